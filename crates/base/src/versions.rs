@@ -93,7 +93,7 @@ pub enum Feature {
     /// Runs of the updates and deletes of an ordered write are committed together.
     OrderedRuns,
     /// Writes that compete for a document take turns at one node, and a node searches its shards as one for a single write.
-    WriteTurns,
+    WriteQueues,
     /// The primaries of a collection can be kept together.
     GatheredPrimaries,
     /// Nodes report their statistics of query shapes.
@@ -155,7 +155,7 @@ impl Feature {
             | Feature::TransactionLocks
             | Feature::CachedTransactions
             | Feature::OrderedRuns
-            | Feature::WriteTurns
+            | Feature::WriteQueues
             | Feature::GatheredPrimaries
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,

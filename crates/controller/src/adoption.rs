@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::{CollectionId, Result};
 use catalog::{Catalog, CollectionRecord, CollectionState};
 use cluster::peer::Operation;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::{Attempts, unavailable};
 use cluster::{Cluster, OperationContext};
 use shard::client::ShardClient;
@@ -35,8 +35,8 @@ pub(crate) async fn await_shards(
         let catalog = client.cluster().catalog_now().await?;
         let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
         let Some(now) = now else { return Ok(()) };
-        let places = now.kept_shards().map(|placement| Place::of_placement(now, placement)).collect();
-        match client.ask_all(cx, places, &Operation::Reconcile).await {
+        let shard_refs = now.kept_shards().map(|placement| ShardRef::of_placement(now, placement)).collect();
+        match client.ask_all(cx, shard_refs, &Operation::Reconcile).await {
             Ok(_) => return Ok(()),
             Err(error) => attempts
                 .again(client.cluster(), cx, error)

@@ -11,7 +11,7 @@ use base::{Code, CollectionId, Error, Result};
 use catalog::{CollectionRecord, Command, ShardPlacement};
 use cluster::context::offload;
 use cluster::peer::Operation;
-use cluster::resolve::sole_place;
+use cluster::resolve::sole_shard;
 use cluster::retry::is_stale;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::change_log::{ArchiveBatch, LogHead, LogId};
@@ -143,12 +143,12 @@ impl Archiver {
     async fn send_to_archive(&self, source: &ShardHandle, batch: &ArchiveBatch) -> Result<()> {
         let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
         while self.cluster.is_here(source) && !source.is_stopped() {
-            let Some(place) = self.cluster.catalog_copy().archive().and_then(sole_place) else {
+            let Some(shard_ref) = self.cluster.catalog_copy().archive().and_then(sole_shard) else {
                 self.cluster.change_catalog(Command::CreateArchive).await?;
                 self.cluster.catalog_now().await?;
                 continue;
             };
-            match self.client.attempt(&cx, &place, Operation::Archive(Box::new(batch.clone()))).await {
+            match self.client.attempt(&cx, &shard_ref, Operation::Archive(Box::new(batch.clone()))).await {
                 Err(error) if is_stale(&error) && self.cluster.clock.monotonic() >= until => {
                     return Err(Error::new(
                         Code::EXCEEDED_TIME_LIMIT,

@@ -14,7 +14,7 @@ use catalog::{Catalog, CollectionRecord, CollectionState, Command, Hold};
 use cluster::command::{BackupStatus, ChangeMetrics};
 use cluster::context::offload;
 use cluster::peer::Operation;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -164,11 +164,11 @@ impl ChangeLogs {
                 logs.bytes > bytes_max || is_led && logs.oldest.is_some_and(|oldest| oldest <= overdue);
             // With a margin, so that the next write does not exceed the limit again.
             let bytes_max = if logs.bytes > bytes_max { bytes_max - bytes_max / 16 } else { u64::MAX };
-            is_due.then(|| (Place::of_placement(record, placement), TrimLimits { until, bytes_max }))
+            is_due.then(|| (ShardRef::of_placement(record, placement), TrimLimits { until, bytes_max }))
         };
         let exceeding: Vec<_> = replicas.iter().filter_map(exceeding).collect();
         futures::stream::iter(exceeding)
-            .for_each_concurrent(AT_A_TIME, |(place, limits)| self.trim_shard(place, limits))
+            .for_each_concurrent(AT_A_TIME, |(shard_ref, limits)| self.trim_shard(shard_ref, limits))
             .await;
         let replica = self.cluster.catalog_replica();
         if self.cluster.is_here(&replica) && catalog.must_trim_log(overdue) {
@@ -178,12 +178,12 @@ impl ChangeLogs {
         }
     }
 
-    async fn trim_shard(self: &Arc<Self>, place: Place, limits: TrimLimits) {
-        let (client, shard) = (Arc::clone(&self.client), place.shard);
+    async fn trim_shard(self: &Arc<Self>, shard_ref: ShardRef, limits: TrimLimits) {
+        let (client, shard) = (Arc::clone(&self.client), shard_ref.shard);
         let deadline = Some(self.cluster.clock.monotonic() + TRIM_TIME_MAX);
         let trim = |offload| async move {
             let cx = OperationContext { deadline, offload, ..OperationContext::default() };
-            client.attempt(&cx, &place, Operation::TrimLogs(limits)).await
+            client.attempt(&cx, &shard_ref, Operation::TrimLogs(limits)).await
         };
         let trim = offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), trim);
         if let Ok(Some(Err(error))) = tokio::time::timeout(2 * TRIM_TIME_MAX, trim).await {

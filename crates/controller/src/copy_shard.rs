@@ -22,7 +22,7 @@ use catalog::{
     Catalog, CollectionRecord, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep,
 };
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::{Attempts, ends_command};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use document::ShardKey;
@@ -31,7 +31,7 @@ use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardR
 use query::staged::Area;
 use query::state::{Driver, Origin, Reached, ShardState};
 use replica::bugs::Bug;
-use shard::client::{Asked, ShardClient, unexpected};
+use shard::client::{ShardCall, ShardClient, unexpected};
 use storage::{DiskReservation, Purpose};
 
 use crate::background::{PENDING_INTERVAL, Transfers};
@@ -178,7 +178,7 @@ struct Copier<'a> {
     collection: CollectionId,
     reshard: Reshard,
     source: ShardHandle,
-    targets: Vec<Place>,
+    targets: Vec<ShardRef>,
     driver: Driver,
     copy: Copy,
     numbers: Vec<u64>,
@@ -211,8 +211,8 @@ impl<'a> Copier<'a> {
         }
         source.write(ShardCommand::Configure(ConfigChange::Note(reshard.id))).await?;
         let (_, state) = source.read_internal().await?;
-        let targets: Vec<Place> =
-            reshard.targets.iter().map(|placement| Place::of_placement(record, placement)).collect();
+        let targets: Vec<ShardRef> =
+            reshard.targets.iter().map(|placement| ShardRef::of_placement(record, placement)).collect();
         let ranges = reshard.targets.iter().map(|target| target.hashes).collect();
         let shard_key = ShardKey::from(reshard.shard_key.clone());
         let copy = Copy::new(source.shard(), &state, shard_key, ranges);
@@ -447,8 +447,8 @@ impl<'a> Copier<'a> {
         let cx = OperationContext::default();
         while !waiting.is_empty() {
             let ask = |(at, batch): &(usize, Batch)| {
-                let place = self.targets.get(*at).cloned()?;
-                Some(Asked { place, node: None, operation: Operation::Receive(batch.clone()) })
+                let shard_ref = self.targets.get(*at).cloned()?;
+                Some(ShardCall { shard_ref, node: None, operation: Operation::Receive(batch.clone()) })
             };
             let asked = waiting.iter().filter_map(ask).collect();
             let answers = self.copies.client.attempt_all(&cx, asked, &mut 0).await;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use base::MonoTime;
 use catalog::Catalog;
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
-use cluster::resolve::{Place, all_places, live_indexes};
+use cluster::resolve::{ShardRef, live_indexes, mapped_shards};
 use cluster::{Cluster, OperationContext};
 use query::series::Span;
 use replica::pace::Pace;
@@ -46,7 +46,7 @@ pub struct ExpiryMetrics {
 
 /// A rule to apply, in a shard that this node leads.
 struct Target {
-    place: Place,
+    shard_ref: ShardRef,
     rule: ExpiryRule,
     expire_after_ms: i64,
     /// In a time series: the places that the round has not searched.
@@ -120,7 +120,7 @@ impl Expiry {
         let begun = self.cluster.clock.monotonic();
         self.add_missing_indexes(catalog).await;
         let mut targets = self.targets(catalog);
-        self.failures.retain(&targets.iter().map(|target| (target.place.shard, target.rule)).collect());
+        self.failures.retain(&targets.iter().map(|target| (target.shard_ref.shard, target.rule)).collect());
         while let Some(target) = targets.pop_front() {
             let started = self.cluster.clock.monotonic();
             if started.since(begun) >= ROUND_MAX
@@ -130,9 +130,12 @@ impl Expiry {
             }
             let until_ms = self.cluster.clock.state().expiry_ms().saturating_sub(target.expire_after_ms);
             let times = (until_ms, target.expire_after_ms);
-            let outcome =
-                self.shards.writer.expire_here(&target.place, target.rule, times, target.rest.clone()).await;
-            self.failures.note(&target.place, target.rule, outcome.as_ref().err());
+            let outcome = self
+                .shards
+                .writer
+                .expire_here(&target.shard_ref, target.rule, times, target.rest.clone())
+                .await;
+            self.failures.note(&target.shard_ref, target.rule, outcome.as_ref().err());
             let Ok(batch) = outcome else { continue };
             self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
             if let Some(rest) = batch.rest {
@@ -149,9 +152,14 @@ impl Expiry {
         let mut targets = VecDeque::new();
         for record in catalog.active() {
             for (rule, seconds) in ExpiryRule::all_of(record) {
-                let led = all_places(record).into_iter().filter(|place| self.cluster.leads(place));
+                let led = mapped_shards(record).into_iter().filter(|shard_ref| self.cluster.leads(shard_ref));
                 let expire_after_ms = seconds.saturating_mul(1_000);
-                targets.extend(led.map(|place| Target { place, rule, expire_after_ms, rest: Span::ALL }));
+                targets.extend(led.map(|shard_ref| Target {
+                    shard_ref,
+                    rule,
+                    expire_after_ms,
+                    rest: Span::ALL,
+                }));
             }
         }
         targets
@@ -164,7 +172,7 @@ impl Expiry {
         let expiring = catalog.active().filter(|record| record.options.expire_after_s.is_some());
         for record in expiring.filter(|record| !catalog.uses_buckets(&record.options)) {
             let Some(series) = &record.options.time_series else { continue };
-            let is_led = all_places(record).iter().any(|place| self.cluster.leads(place));
+            let is_led = mapped_shards(record).iter().any(|shard_ref| self.cluster.leads(shard_ref));
             let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));
             if is_led && !is_indexed && record.reshard.is_none() {
                 let index = index_by_time(series);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Code, Error, ShardId};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::is_stale;
 use parking_lot::Mutex;
 use shard::writes::expire::ExpiryRule;
@@ -19,14 +19,14 @@ impl ExpiryFailures {
     }
 
     /// Notes the outcome of an attempt. It is no failure if another node leads the shard now, or if the collection was dropped.
-    pub(crate) fn note(&self, place: &Place, rule: ExpiryRule, error: Option<&Error>) {
+    pub(crate) fn note(&self, shard_ref: &ShardRef, rule: ExpiryRule, error: Option<&Error>) {
         let Some(error) = error.filter(|error| !is_stale(error) && error.code != Code::NAMESPACE_NOT_FOUND)
         else {
-            self.0.lock().remove(&(place.shard, rule));
+            self.0.lock().remove(&(shard_ref.shard, rule));
             return;
         };
-        if self.0.lock().insert((place.shard, rule), error.message.clone()).is_none() {
-            tracing::warn!(namespace = %place.record.namespace, %error, "expired documents could not be deleted");
+        if self.0.lock().insert((shard_ref.shard, rule), error.message.clone()).is_none() {
+            tracing::warn!(namespace = %shard_ref.record.namespace, %error, "expired documents could not be deleted");
         }
     }
 

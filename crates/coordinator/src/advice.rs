@@ -10,7 +10,7 @@ use bson::{Bson, Document, doc};
 use catalog::CollectionRecord;
 use cluster::command::{ExplainCommand, ReadSpec, Verbosity};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{Place, live_indexes};
+use cluster::resolve::{ShardRef, live_indexes};
 use cluster::{Cluster, OperationContext};
 use document::{DocBuf, DocRef};
 use futures::FutureExt;
@@ -101,11 +101,11 @@ impl Advisor {
         namespace: Namespace,
         mut read: ReadSpec,
     ) -> Option<Document> {
-        let place = self.first_place(&namespace)?;
-        read.collation = Some(place.record.collation().clone());
+        let shard_ref = self.first_shard(&namespace)?;
+        read.collation = Some(shard_ref.record.collation().clone());
         let command = ExplainCommand::Read { namespace, read };
         let explain = Operation::Explain(command.clone(), Verbosity::QueryPlanner);
-        let OperationReply::Document(explanation) = self.ask_primary(cx, &place, explain).await? else {
+        let OperationReply::Document(explanation) = self.ask_primary(cx, &shard_ref, explain).await? else {
             return None;
         };
         let mut advice = doc! { "planSummary": PlanOutline::of(&explanation).summary() };
@@ -122,13 +122,14 @@ impl Advisor {
         command: &ExplainCommand,
         explanation: &Document,
     ) -> Option<Document> {
-        let place = self.first_place(command.namespace())?;
-        let (key, reason) = missing_index(&place.record, command, &PlanOutline::of(explanation))?;
+        let shard_ref = self.first_shard(command.namespace())?;
+        let (key, reason) = missing_index(&shard_ref.record, command, &PlanOutline::of(explanation))?;
         let statistics = Operation::CollectionStats(command.namespace().clone());
-        let OperationReply::CollectionStats(shard) = self.ask_primary(cx, &place, statistics).await? else {
+        let OperationReply::CollectionStats(shard) = self.ask_primary(cx, &shard_ref, statistics).await?
+        else {
             return None;
         };
-        let hashes = place.placement().hashes;
+        let hashes = shard_ref.placement().hashes;
         let share = (hashes.last.abs_diff(hashes.first) as f64 + 1.0) / u64::MAX as f64;
         let documents = (shard.documents as f64 / share).round();
         let bytes = documents * (ENTRY_BYTES + FIELD_BYTES * key.len() as f64);
@@ -141,21 +142,21 @@ impl Advisor {
         )
     }
 
-    fn first_place(&self, namespace: &Namespace) -> Option<Place> {
+    fn first_shard(&self, namespace: &Namespace) -> Option<ShardRef> {
         let catalog = self.cluster.catalog_copy();
         let record = catalog.find(namespace)?;
-        Some(Place::of_placement(record, record.shard_map.shards.first()?))
+        Some(ShardRef::of_placement(record, record.shard_map.shards.first()?))
     }
 
     /// Tries twice: the first attempt may only learn where the primary is.
     async fn ask_primary(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         operation: Operation,
     ) -> Option<OperationReply> {
         for _ in 0..2 {
-            if let Ok(reply) = self.client.attempt(cx, place, operation.clone()).boxed().await {
+            if let Ok(reply) = self.client.attempt(cx, shard_ref, operation.clone()).boxed().await {
                 return Some(reply);
             }
         }

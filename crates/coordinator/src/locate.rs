@@ -13,13 +13,13 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::{ReadMode, ReadSpec, WriteStatement};
 use cluster::peer::Intent;
-use cluster::resolve::{Place, place_of, shard_key};
+use cluster::resolve::{ShardRef, owner_of, shard_key};
 use document::filter::Filter;
 use query::directory::{HINTED, Keys, hash_of_document};
 use query::encoding::document_key;
 use replica::bugs::Bug;
 use shard::client::ShardClient;
-use shard::directory::Holders;
+use shard::directory::Locations;
 
 use crate::together;
 
@@ -33,19 +33,19 @@ pub(crate) struct Located {
     record: Arc<CollectionRecord>,
     pub(crate) index: IndexId,
     hashes: Vec<(IndexId, u64)>,
-    holders: Holders,
+    locations: Locations,
     /// The shards that may have them, in the order of the shard map. Empty if the keys are absent.
-    pub(crate) places: Vec<Place>,
+    pub(crate) shard_refs: Vec<ShardRef>,
 }
 
 /// The collection, if an operation would ask all of its shards, and the directory may help.
 pub(crate) fn eligible<'p>(
     client: &ShardClient,
     cx: &OperationContext,
-    places: &'p [Place],
+    shard_refs: &'p [ShardRef],
 ) -> Option<&'p Arc<CollectionRecord>> {
-    let record = &places.get(1)?.record;
-    let is_eligible = places.len() == record.shard_map.shards.len()
+    let record = &shard_refs.get(1)?.record;
+    let is_eligible = shard_refs.len() == record.shard_map.shards.len()
         && cx.reads.mode == ReadMode::Primary
         && query::directory::indexes(record).next().is_some()
         && cx.at.writes().is_none_or(|writes| !writes.is_new(record.id))
@@ -74,50 +74,54 @@ pub(crate) fn keys_of(
 pub(crate) async fn narrow(
     client: &ShardClient,
     cx: &OperationContext,
-    places: &mut Vec<Place>,
+    shard_refs: &mut Vec<ShardRef>,
     read: &ReadSpec,
     filter: Option<&Filter>,
 ) -> Option<Box<Located>> {
-    let record = eligible(client, cx, places)?;
-    let requests = requests_worth_a_lookup(client, cx, places)?;
+    let record = eligible(client, cx, shard_refs)?;
+    let requests = requests_worth_a_lookup(client, cx, shard_refs)?;
     let located =
         Located::look_up(client, cx, record, &keys_of(record, read, filter, requests)?, Intent::Read).await?;
-    if !located.places.is_empty() {
-        places.clone_from(&located.places);
+    if !located.shard_refs.is_empty() {
+        shard_refs.clone_from(&located.shard_refs);
     } else if !located.is_hint() {
-        *places = vec![located.any_place()];
+        *shard_refs = vec![located.any_shard()];
     }
     Some(Box::new(located))
 }
 
 /// Whether a read of these shards by a unique key would ask the directory.
-pub(crate) fn would_narrow(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> bool {
-    eligible(client, cx, places).is_some() && requests_worth_a_lookup(client, cx, places).is_some()
+pub(crate) fn would_narrow(client: &ShardClient, cx: &OperationContext, shard_refs: &[ShardRef]) -> bool {
+    eligible(client, cx, shard_refs).is_some() && requests_worth_a_lookup(client, cx, shard_refs).is_some()
 }
 
-fn requests_worth_a_lookup(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> Option<usize> {
+fn requests_worth_a_lookup(
+    client: &ShardClient,
+    cx: &OperationContext,
+    shard_refs: &[ShardRef],
+) -> Option<usize> {
     match client.service().directory.is_eager() {
         true => Some(usize::MAX),
         false => {
-            Some(requests(client, cx, places)).filter(|requests| *requests > REQUESTS_WITHOUT_LOOKUP_MAX)
+            Some(requests(client, cx, shard_refs)).filter(|requests| *requests > REQUESTS_WITHOUT_LOOKUP_MAX)
         }
     }
 }
 
 /// The cost of a read of these shards, in requests.
-fn requests(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> usize {
-    if !together::is_possible(client, cx, places) {
-        return places.len();
+fn requests(client: &ShardClient, cx: &OperationContext, shard_refs: &[ShardRef]) -> usize {
+    if !together::is_possible(client, cx, shard_refs) {
+        return shard_refs.len();
     }
-    let seeks = places.len() / SEEKS_PER_REQUEST;
+    let seeks = shard_refs.len() / SEEKS_PER_REQUEST;
     // Then it does not matter where the primaries are.
     if client.cluster().catalog_copy().nodes().nth(REQUESTS_WITHOUT_LOOKUP_MAX).is_none() {
         return seeks.max(REQUESTS_WITHOUT_LOOKUP_MAX);
     }
-    let primary = |place: &Place| {
-        client.primary_node(place.placement(), client.cluster().host.shard(place.shard).as_ref())
+    let primary = |shard_ref: &ShardRef| {
+        client.primary_node(shard_ref.placement(), client.cluster().host.shard(shard_ref.shard).as_ref())
     };
-    places.iter().filter_map(primary).collect::<BTreeSet<_>>().len().max(seeks)
+    shard_refs.iter().filter_map(primary).collect::<BTreeSet<_>>().len().max(seeks)
 }
 
 /// Leaves hints for the documents that a command inserts, if this node's clients look for documents by `_id`.
@@ -132,14 +136,14 @@ pub(crate) fn note_inserts(
         let hint = |statement: &WriteStatement| {
             let WriteStatement::Insert(document) = statement else { return None };
             let id = document_key(&document.as_doc().get("_id")?);
-            Some((hash_of_document(&id), place_of(record, key.hash(document.as_doc()).ok()?)))
+            Some((hash_of_document(&id), owner_of(record, key.hash(document.as_doc()).ok()?)))
         };
         directory.add_hints(record, &mut statements.iter().filter_map(hint));
     }
 }
 
 impl Located {
-    /// `None` if the directory has no answer. If a home has failed, asking all shards reports why.
+    /// `None` if the directory has no answer. If a directory shard has failed, asking all shards reports why.
     pub(crate) async fn look_up(
         client: &ShardClient,
         cx: &OperationContext,
@@ -148,9 +152,9 @@ impl Located {
         intent: Intent,
     ) -> Option<Located> {
         let hashes = keys.hashes();
-        let holders = client.service().directory.holders(cx, record, &hashes, intent).await.ok()?;
+        let locations = client.service().directory.locations(cx, record, &hashes, intent).await.ok()?;
         let mut positions = BTreeSet::new();
-        for shards in &holders.shards {
+        for shards in &locations.shards {
             positions.extend(shards.as_ref()?);
         }
         // A transaction registers its keys only when it commits.
@@ -165,13 +169,13 @@ impl Located {
                 }
             }
         }
-        let places = positions.into_iter().map(|position| Place::at(record, position)).collect();
-        Some(Located { record: Arc::clone(record), index: keys.index, hashes, holders, places })
+        let shard_refs = positions.into_iter().map(|position| ShardRef::at(record, position)).collect();
+        Some(Located { record: Arc::clone(record), index: keys.index, hashes, locations, shard_refs })
     }
 
     /// The positions in the shard map of the shards that may have each key.
-    pub(crate) fn holders(&self) -> impl Iterator<Item = &Vec<usize>> {
-        self.holders.shards.iter().flatten()
+    pub(crate) fn locations(&self) -> impl Iterator<Item = &Vec<usize>> {
+        self.locations.shards.iter().flatten()
     }
 
     /// Whether other shards may have the keys too.
@@ -179,30 +183,30 @@ impl Located {
         self.index == HINTED
     }
 
-    /// A shard that replies if nothing matches: the first home, which has just answered.
-    pub(crate) fn any_place(&self) -> Place {
-        place_of(&self.record, self.hashes.first().map_or(0, |(_, hash)| *hash))
+    /// A shard that replies if nothing matches: the first directory shard, which has just answered.
+    pub(crate) fn any_shard(&self) -> ShardRef {
+        owner_of(&self.record, self.hashes.first().map_or(0, |(_, hash)| *hash))
     }
 
     /// Whether a search that has found this many documents in the named shards is complete.
     pub(crate) async fn confirm(&self, client: &ShardClient, cx: &OperationContext, found: usize) -> bool {
         if self.is_hint() {
             // Without a hint, all shards were asked.
-            return found > 0 || self.places.is_empty();
+            return found > 0 || self.shard_refs.is_empty();
         }
-        let listed = self.holders().filter(|shards| !shards.is_empty()).count();
+        let listed = self.locations().filter(|shards| !shards.is_empty()).count();
         if found >= listed || cx.at.chosen().is_some() || client.cluster().has_bug(Bug::MissNotConfirmed) {
             return true;
         }
-        let again = client.service().directory.holders(cx, &self.record, &self.hashes, Intent::Read).await;
-        again.is_ok_and(|again| again == self.holders)
+        let again = client.service().directory.locations(cx, &self.record, &self.hashes, Intent::Read).await;
+        again.is_ok_and(|again| again == self.locations)
     }
 
     /// Leaves a hint if the document was found in a shard that the directory did not name.
-    pub(crate) fn note_found(&self, client: &ShardClient, place: &Place) {
-        if self.is_hint() && self.places.iter().all(|named| named.shard != place.shard) {
-            let mut hints = self.hashes.iter().map(|(_, hash)| (*hash, place.clone()));
-            client.service().directory.add_hints(&place.record, &mut hints);
+    pub(crate) fn note_found(&self, client: &ShardClient, shard_ref: &ShardRef) {
+        if self.is_hint() && self.shard_refs.iter().all(|named| named.shard != shard_ref.shard) {
+            let mut hints = self.hashes.iter().map(|(_, hash)| (*hash, shard_ref.clone()));
+            client.service().directory.add_hints(&shard_ref.record, &mut hints);
         }
     }
 }

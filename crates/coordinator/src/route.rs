@@ -9,7 +9,7 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::buckets::check_not_buckets;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{all_places, sole_place};
+use cluster::resolve::{mapped_shards, sole_shard};
 use cluster::retry::{Attempts, is_stale, unavailable};
 use futures::future::BoxFuture;
 use shard::client::ShardClient;
@@ -44,8 +44,8 @@ pub(crate) fn route<'a>(
             };
             let mut operation = operation.clone();
             operation.use_default_collation(&record);
-            let executed = match sole_place(&record) {
-                Some(place) => client.attempt(cx, &place, operation).await,
+            let executed = match sole_shard(&record) {
+                Some(shard_ref) => client.attempt(cx, &shard_ref, operation).await,
                 None => several.scatter(cx, &record, operation).await,
             };
             let Err(error) = executed else { return executed };
@@ -82,7 +82,7 @@ impl Scatter for Broadcast<'_> {
         operation: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
-            let replies = self.client.ask_all(cx, all_places(record), &operation).await?;
+            let replies = self.client.ask_all(cx, mapped_shards(record), &operation).await?;
             let mut replies = record.shard_map.shards.iter().zip(replies);
             let (_, mut total) = replies.next().expect("a collection has a shard");
             replies.try_for_each(|(placement, reply)| (self.add)(&mut total, placement.shard, reply))?;

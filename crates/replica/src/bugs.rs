@@ -142,7 +142,7 @@ pub enum Bug {
     /// A build of the key directory ignores retry records.
     BuildWithoutSessions,
     /// The key directory takes each attempt at a write for the first.
-    TicketForRetry,
+    FirstBallotForRetry,
     /// A key that is not in the shards which the directory has named counts as absent.
     MissNotConfirmed,
     /// A shard stops registering the keys of a dropped index while the directory still answers for it.
@@ -283,7 +283,7 @@ impl Bug {
         ("reservation-outlives-barrier", Bug::ReservationOutlivesBarrier),
         ("build-without-prepared", Bug::BuildWithoutPrepared),
         ("build-without-sessions", Bug::BuildWithoutSessions),
-        ("ticket-for-retry", Bug::TicketForRetry),
+        ("first-ballot-for-retry", Bug::FirstBallotForRetry),
         ("miss-not-confirmed", Bug::MissNotConfirmed),
         ("dropped-index-not-revoked", Bug::DroppedIndexNotRevoked),
         ("old-directory-admitted", Bug::OldDirectoryAdmitted),
@@ -352,7 +352,7 @@ impl Bug {
                 | Bug::ReservationOutlivesBarrier
                 | Bug::BuildWithoutPrepared
                 | Bug::BuildWithoutSessions
-                | Bug::TicketForRetry
+                | Bug::FirstBallotForRetry
                 | Bug::MissNotConfirmed
                 | Bug::DroppedIndexNotRevoked
                 | Bug::OldDirectoryAdmitted

@@ -3,7 +3,7 @@
 use base::Result;
 use cluster::OperationContext;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use futures::future::BoxFuture;
 
 /// Sends operations to the primaries of other shards. The shard client implements it, which itself uses the shard service.
@@ -12,6 +12,6 @@ pub trait OtherShards: Send + Sync {
     fn execute<'a>(
         &'a self,
         cx: &'a OperationContext,
-        operations: Vec<(Place, Operation)>,
+        operations: Vec<(ShardRef, Operation)>,
     ) -> BoxFuture<'a, Result<Vec<OperationReply>>>;
 }

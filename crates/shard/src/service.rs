@@ -13,7 +13,7 @@ use cluster::context::offload::{self, Offload};
 use cluster::context::read_time::{Cutoff, ReadAt};
 use cluster::leadership::{check_fresh, not_here, refused};
 use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{Cluster, OperationContext};
 use document::filter::has_regex;
 use document::validate::is_deeper_than;
@@ -76,19 +76,19 @@ impl ShardService {
         }
     }
 
-    /// Executes an operation on this node's replica of a shard. `place` is `None` if the collection does not exist. A
+    /// Executes an operation on this node's replica of a shard. `shard_ref` is `None` if the collection does not exist. A
     /// write is executed in this shard or not at all. Fails as stale if the replica does not lead.
     pub fn execute<'a>(
         &'a self,
         cx: &'a OperationContext,
-        place: Option<&'a Place>,
+        shard_ref: Option<&'a ShardRef>,
         operation: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         // Boxed, like other large futures with many callers: the compiler would check all of it again for each of them.
         Box::pin(async move {
-            match (self.dispatch(cx, place, operation).await, place) {
-                (Err(error), Some(place)) if error.code == Code::INDEX_NOT_FOUND => {
-                    Err(self.cluster.confirm_missing_index(&place.record, error).boxed().await)
+            match (self.dispatch(cx, shard_ref, operation).await, shard_ref) {
+                (Err(error), Some(shard_ref)) if error.code == Code::INDEX_NOT_FOUND => {
+                    Err(self.cluster.confirm_missing_index(&shard_ref.record, error).boxed().await)
                 }
                 (executed, _) => executed,
             }
@@ -98,19 +98,19 @@ impl ShardService {
     async fn dispatch(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         operation: Operation,
     ) -> Result<OperationReply> {
-        let existing = || place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
+        let existing = || shard_ref.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
         Ok(match operation {
             Operation::Write(command) => {
-                OperationReply::Write(self.writer.write_here(cx, place, &command).await?)
+                OperationReply::Write(self.writer.write_here(cx, shard_ref, &command).await?)
             }
-            Operation::FindAndModify(command) => {
-                OperationReply::FindAndModify(self.writer.find_and_modify_here(cx, place, &command).await?)
-            }
+            Operation::FindAndModify(command) => OperationReply::FindAndModify(
+                self.writer.find_and_modify_here(cx, shard_ref, &command).await?,
+            ),
             Operation::Scan(command) => {
-                OperationReply::Scan(self.reader.scan_here(cx, place, &command).await?)
+                OperationReply::Scan(self.reader.scan_here(cx, shard_ref, &command).await?)
             }
             Operation::Continue { namespace, cursor, size } => {
                 OperationReply::Scan(self.reader.continue_scan_here(cx, &namespace, cursor, size).await?)
@@ -123,21 +123,21 @@ impl ShardService {
                 OperationReply::Killed(killed.collect())
             }
             Operation::Count(command) => {
-                OperationReply::Count(self.reader.count_here(cx, place, &command).await?)
+                OperationReply::Count(self.reader.count_here(cx, shard_ref, &command).await?)
             }
             Operation::Distinct(command) => {
-                OperationReply::Values(self.reader.distinct_here(cx, place, &command).await?)
+                OperationReply::Values(self.reader.distinct_here(cx, shard_ref, &command).await?)
             }
             Operation::Explain(command, verbosity) => {
-                OperationReply::Document(self.reader.explain_here(cx, place, &command, verbosity).await?)
+                OperationReply::Document(self.reader.explain_here(cx, shard_ref, &command, verbosity).await?)
             }
             Operation::CollectionStats(_) => {
-                OperationReply::CollectionStats(self.reader.collection_stats_here(cx, place).await?)
+                OperationReply::CollectionStats(self.reader.collection_stats_here(cx, shard_ref).await?)
             }
             Operation::Reconcile => {
-                if let Some(place) = place {
-                    self.definitions.apply_definition(place).await?;
-                    self.definitions.apply_index_options(place).await?;
+                if let Some(shard_ref) = shard_ref {
+                    self.definitions.apply_definition(shard_ref).await?;
+                    self.definitions.apply_index_options(shard_ref).await?;
                 }
                 OperationReply::Reconciled
             }
@@ -145,8 +145,8 @@ impl ShardService {
                 OperationReply::Values(self.definitions.duplicates_here(cx, existing()?, index).await?)
             }
             Operation::AwaitCopies(copies) => {
-                if let Some(place) = place {
-                    self.writer.await_copies_here(cx, place, copies).await?;
+                if let Some(shard_ref) = shard_ref {
+                    self.writer.await_copies_here(cx, shard_ref, copies).await?;
                 }
                 OperationReply::Reconciled
             }
@@ -175,7 +175,7 @@ impl ShardService {
                 OperationReply::Joint(Box::new(self.joint_here(cx, existing()?, &command).boxed().await?))
             }
             Operation::Validate(namespace) => {
-                OperationReply::Document(self.reader.validate_here(cx, place, &namespace).await?)
+                OperationReply::Document(self.reader.validate_here(cx, shard_ref, &namespace).await?)
             }
             Operation::Receive(batch) => {
                 let target = self.cluster.shard_of(existing()?)?;
@@ -231,10 +231,10 @@ impl ShardService {
         let placed = placed.filter(|(record, _)| {
             record.state == CollectionState::Active || request.operation.outlives_drop()
         });
-        let place = placed
-            .map(|(record, placement)| Place::of_placement(record, placement).seen_with(request.revision));
+        let shard_ref = placed
+            .map(|(record, placement)| ShardRef::of_placement(record, placement).seen_with(request.revision));
         if !goes_by_cursor {
-            let replica = replica.as_ref().filter(|_| place.is_some());
+            let replica = replica.as_ref().filter(|_| shard_ref.is_some());
             let replica = replica.ok_or_else(|| not_here(request.shard))?;
             match &request.behind {
                 None => self.cluster.check_leads(replica)?,
@@ -276,7 +276,7 @@ impl ShardService {
         if request.operation.has_regex() {
             self.cluster.offload(&cx).await;
         }
-        let executed = self.execute(&cx, place.as_ref(), request.operation).await;
+        let executed = self.execute(&cx, shard_ref.as_ref(), request.operation).await;
         match executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply)) {
             Ok(reply) => {
                 let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());
@@ -303,7 +303,7 @@ impl ShardService {
     pub(super) async fn joint_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &JointCommand,
     ) -> Result<JointReply> {
         let has_regex =
@@ -317,7 +317,7 @@ impl ShardService {
         if may_take_long {
             self.cluster.offload(cx).await;
         }
-        let mut members = Members::new(place, Some(&command.others));
+        let mut members = Members::new(shard_ref, Some(&command.others));
         let outcome = match &command.work {
             JointWork::Count(count) => {
                 JointOutcome::Count(self.reader.count_in(cx, Some(&mut members), count).await?)
@@ -331,9 +331,9 @@ impl ShardService {
             JointWork::SeekOne(seek) => {
                 JointOutcome::Sought(Box::pin(self.writer.seek_together(cx, &mut members, seek)).await?)
             }
-            JointWork::Run(run) => JointOutcome::Run(self.writer.evaluate_run(cx, place, run).await?),
+            JointWork::Run(run) => JointOutcome::Run(self.writer.evaluate_run(cx, shard_ref, run).await?),
             JointWork::Write { command, found } => {
-                JointOutcome::Written(self.writer.write_located(cx, place, command, found).await?)
+                JointOutcome::Written(self.writer.write_located(cx, shard_ref, command, found).await?)
             }
         };
         Ok(JointReply { others_applied: members.applied, outcome })

@@ -41,7 +41,7 @@ use storage::fault::FaultKind;
 
 use crate::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
 use crate::{ClientOperations, Host, OperationContext};
-use resolve::Place;
+use resolve::ShardRef;
 use retry::RETRY_MS_MAX;
 
 /// The parts of a node that all roles use.
@@ -231,20 +231,25 @@ impl Cluster {
         Nesting::of_version(self.version())
     }
 
-    /// The parsed form of a read from a shard of this place.
+    /// The parsed form of a read from this shard.
     pub fn parse_read(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         read: &ReadSpec,
     ) -> Result<Box<ReadRequest>> {
-        read.parse(self.read_context(cx, place, read)).map(Box::new)
+        read.parse(self.read_context(cx, shard_ref, read)).map(Box::new)
     }
 
     /// The context in which a read and the stages after it are evaluated.
-    pub fn read_context(&self, cx: &OperationContext, place: Option<&Place>, read: &ReadSpec) -> EvalContext {
+    pub fn read_context(
+        &self,
+        cx: &OperationContext,
+        shard_ref: Option<&ShardRef>,
+        read: &ReadSpec,
+    ) -> EvalContext {
         let mut variables = read.parse_variables();
-        variables.text_fields = place.and_then(Place::text_fields);
+        variables.text_fields = shard_ref.and_then(ShardRef::text_fields);
         self.eval_context(cx, variables).with_spill(self.spill_area(read))
     }
 

@@ -15,7 +15,7 @@ use crate::OperationContext;
 pub struct ShownOmissions(Omissions);
 
 impl ShownOmissions {
-    /// Looks at these indexes of the catalog.
+    /// Hides the places in documents from a client that may not read the collection.
     pub fn new(
         mut omissions: Omissions,
         catalog: &Catalog,

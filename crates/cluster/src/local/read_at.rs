@@ -22,7 +22,7 @@ use crate::context::read_time::ReadTime;
 use crate::context::transaction::WriteBuffer;
 use crate::local::catalog::unanswered;
 use crate::local::leadership::{not_here, refused};
-use crate::local::resolve::Place;
+use crate::local::resolve::ShardRef;
 use crate::local::retry::{Attempts, unavailable};
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
@@ -76,11 +76,12 @@ impl Cluster {
 
     /// Whether a client's transaction can read a shard on this node's secondary without waiting. The primary has then served it
     /// before, and has told up to which index the snapshot goes.
-    pub fn has_snapshot_here(&self, cx: &OperationContext, place: &Place) -> bool {
+    pub fn has_snapshot_here(&self, cx: &OperationContext, shard_ref: &ShardRef) -> bool {
         let Some((time, writes)) = cx.at.time().zip(cx.at.writes()) else { return false };
-        let Some(index) = self.closed_index(writes, place.shard) else { return false };
-        let Some(replica) = self.host.shard(place.shard) else { return false };
-        let needs_primary = writes.is_new(place.record.id) || writes.staging_of(place.shard).is_some();
+        let Some(index) = self.closed_index(writes, shard_ref.shard) else { return false };
+        let Some(replica) = self.host.shard(shard_ref.shard) else { return false };
+        let needs_primary =
+            writes.is_new(shard_ref.record.id) || writes.staging_of(shard_ref.shard).is_some();
         if needs_primary || replica.is_stopped() || replica.applied_index() < index {
             return false;
         }

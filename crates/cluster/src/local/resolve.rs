@@ -90,10 +90,10 @@ impl Cluster {
     }
 
     /// This node's replica of a shard. Fails as stale if there is none.
-    pub fn shard_of(&self, place: &Place) -> Result<ShardHandle> {
-        self.host.shard(place.shard).ok_or_else(|| {
+    pub fn shard_of(&self, shard_ref: &ShardRef) -> Result<ShardHandle> {
+        self.host.shard(shard_ref.shard).ok_or_else(|| {
             let message =
-                format!("this node has no replica of {} of {}", place.shard, place.record.namespace);
+                format!("this node has no replica of {} of {}", shard_ref.shard, shard_ref.record.namespace);
             Error::new(Code::STALE_CONFIG, message)
         })
     }
@@ -101,7 +101,7 @@ impl Cluster {
 
 /// A shard to which an operation is routed, and its collection.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ShardRef {
     /// The collection.
     pub record: Arc<CollectionRecord>,
     /// The shard.
@@ -112,11 +112,11 @@ pub struct Place {
     position: usize,
 }
 
-impl Place {
+impl ShardRef {
     /// The shard at a position of the shard map.
-    pub fn at(record: &Arc<CollectionRecord>, position: usize) -> Place {
+    pub fn at(record: &Arc<CollectionRecord>, position: usize) -> ShardRef {
         let placement = record.shard_map.shards.get(position).expect("the caller counted the shards");
-        Place {
+        ShardRef {
             record: Arc::clone(record),
             shard: placement.shard,
             since: record.served_since(placement),
@@ -125,10 +125,10 @@ impl Place {
     }
 
     /// The shard of a placement. It may not be in the shard map.
-    pub fn of_placement(record: &Arc<CollectionRecord>, placement: &ShardPlacement) -> Place {
+    pub fn of_placement(record: &Arc<CollectionRecord>, placement: &ShardPlacement) -> ShardRef {
         let shards = &record.shard_map.shards;
         let position = shards.iter().position(|shard| shard.shard == placement.shard).unwrap_or(shards.len());
-        Place {
+        ShardRef {
             record: Arc::clone(record),
             shard: placement.shard,
             since: record.served_since(placement),
@@ -142,9 +142,9 @@ impl Place {
         (self.since != self.placement().since).then_some(self.since)
     }
 
-    /// The place as the sender of a request has seen it, whose copy of the catalog may be older or newer than this node's.
-    pub fn seen_with(self, revision: Option<Epoch>) -> Place {
-        Place { since: revision.unwrap_or(self.placement().since), ..self }
+    /// The shard as the sender of a request has seen it, whose copy of the catalog may be older or newer than this node's.
+    pub fn seen_with(self, revision: Option<Epoch>) -> ShardRef {
+        ShardRef { since: revision.unwrap_or(self.placement().since), ..self }
     }
 
     /// The shard's position in the shard map, if it is there.
@@ -153,9 +153,9 @@ impl Place {
     }
 
     /// The shards after this one in the shard map.
-    pub fn later(&self) -> impl Iterator<Item = Place> {
+    pub fn later(&self) -> impl Iterator<Item = ShardRef> {
         (self.position + 1..self.record.shard_map.shards.len())
-            .map(|position| Place::at(&self.record, position))
+            .map(|position| ShardRef::at(&self.record, position))
     }
 
     /// The fields of the collection's text index, for `$text`.
@@ -173,23 +173,23 @@ impl Place {
     pub fn placement(&self) -> &ShardPlacement {
         let mapped = self.record.shard_map.shards.get(self.position);
         let kept = || self.record.all_shards().find(|placement| placement.shard == self.shard);
-        mapped.or_else(kept).expect("a place is made of a placement of its record")
+        mapped.or_else(kept).expect("a reference is made of a placement of its record")
     }
 }
 
 /// All shards of a collection, in the order of the shard map.
-pub fn all_places(record: &Arc<CollectionRecord>) -> Vec<Place> {
-    (0..record.shard_map.shards.len()).map(|position| Place::at(record, position)).collect()
+pub fn mapped_shards(record: &Arc<CollectionRecord>) -> Vec<ShardRef> {
+    (0..record.shard_map.shards.len()).map(|position| ShardRef::at(record, position)).collect()
 }
 
 /// The shard that owns a hash.
-pub fn place_of(record: &Arc<CollectionRecord>, hash: u64) -> Place {
-    Place::at(record, record.shard_map.owner_position(hash))
+pub fn owner_of(record: &Arc<CollectionRecord>, hash: u64) -> ShardRef {
+    ShardRef::at(record, record.shard_map.owner_position(hash))
 }
 
 /// The collection's only shard. `None` if it has several.
-pub fn sole_place(record: &Arc<CollectionRecord>) -> Option<Place> {
-    (record.shard_map.shards.len() == 1).then(|| Place::at(record, 0))
+pub fn sole_shard(record: &Arc<CollectionRecord>) -> Option<ShardRef> {
+    (record.shard_map.shards.len() == 1).then(|| ShardRef::at(record, 0))
 }
 
 /// The shard key of a collection.
@@ -198,19 +198,19 @@ pub fn shard_key(record: &CollectionRecord) -> ShardKey {
 }
 
 /// The shards that may have documents of a read. At least one.
-pub fn places_of_read(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Result<Vec<Place>> {
+pub fn shards_of_read(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Result<Vec<ShardRef>> {
     if let Some(hashes) = hashes_of_plain_filter(record, read) {
         return Ok(owners(record, hashes));
     }
-    Ok(places_of(record, &read.parse_filter(&read.parse_variables())?))
+    Ok(shards_matching(record, &read.parse_filter(&read.parse_variables())?))
 }
 
 /// The shards that may have documents that match the filter. At least one.
-pub fn places_of(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<Place> {
-    if let Some(sole) = sole_place(record) {
+pub fn shards_matching(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<ShardRef> {
+    if let Some(sole) = sole_shard(record) {
         return vec![sole];
     }
-    shard_key(record).hashes(filter).map_or_else(|| all_places(record), |hashes| owners(record, hashes))
+    shard_key(record).hashes(filter).map_or_else(|| mapped_shards(record), |hashes| owners(record, hashes))
 }
 
 /// The commonest filters need no parsing.
@@ -219,29 +219,29 @@ fn hashes_of_plain_filter(record: &CollectionRecord, read: &ReadSpec) -> Option<
     ShardKey::plain_hashes(field, read.filter.as_ref()?.as_doc())
 }
 
-fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<Place> {
+fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<ShardRef> {
     let mut positions: Vec<usize> =
         hashes.into_iter().map(|hash| record.shard_map.owner_position(hash)).collect();
     positions.sort_unstable();
     positions.dedup();
     match positions.is_empty() {
         // Nothing can match, so any shard can reply.
-        true => vec![Place::at(record, 0)],
-        false => positions.into_iter().map(|position| Place::at(record, position)).collect(),
+        true => vec![ShardRef::at(record, 0)],
+        false => positions.into_iter().map(|position| ShardRef::at(record, position)).collect(),
     }
 }
 
 impl Cluster {
     /// Whether this node's replica of the shard leads, as far as it knows.
-    pub fn leads(&self, place: &Place) -> bool {
-        self.host.with_shard(place.shard, |replica| self.is_here(replica)) == Some(true)
+    pub fn leads(&self, shard_ref: &ShardRef) -> bool {
+        self.host.with_shard(shard_ref.shard, |replica| self.is_here(replica)) == Some(true)
     }
 
     /// The collection's only shard, if this node's replica of it leads, as far as it knows.
-    pub fn led(&self, namespace: &Namespace) -> Option<Place> {
+    pub fn led(&self, namespace: &Namespace) -> Option<ShardRef> {
         let catalog = self.catalog_copy();
-        let place = sole_place(catalog.find(namespace)?)?;
-        self.leads(&place).then_some(place)
+        let shard_ref = sole_shard(catalog.find(namespace)?)?;
+        self.leads(&shard_ref).then_some(shard_ref)
     }
 }
 

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use query::directory::Keys;
 use query::read::ReadSpec;
 
-use super::resolve::places_of;
+use super::resolve::shards_matching;
 
 /// One of this many operations is looked at.
 const SAMPLED: u64 = 16;
@@ -44,7 +44,7 @@ impl WorkCounters {
     fn add(&self, record: &Arc<CollectionRecord>, read: Option<&ReadSpec>, operations: u64) {
         let filter = read.and_then(|read| read.parse_filter(&read.parse_variables()).ok());
         let scatters = filter.is_some_and(|filter| {
-            places_of(record, &filter).len() == record.shard_map.shards.len()
+            shards_matching(record, &filter).len() == record.shard_map.shards.len()
                 && Keys::of_filter(record, &filter).is_none()
         });
         let mut collections = self.collections.lock();

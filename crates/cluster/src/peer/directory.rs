@@ -5,7 +5,7 @@ use bytes::Bytes;
 use catalog::CollectionRecord;
 use minicbor::{Decode, Encode};
 
-/// A request to the primary of a shard, as the home of some keys or as their holder.
+/// A request to the primary of a shard, as the directory shard of some keys or as their location.
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]
 pub enum DirectoryCommand {
@@ -57,7 +57,7 @@ impl Layout {
     }
 }
 
-/// A question to the home of some keys.
+/// A question to the directory shard of some keys.
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct KeyLookup {
@@ -70,7 +70,7 @@ pub struct KeyLookup {
     /// The hashes of the keys.
     #[n(2)]
     pub hashes: Vec<u64>,
-    /// What the home does in the same step.
+    /// What the directory shard does in the same step.
     #[n(3)]
     pub intent: Intent,
 }
@@ -114,7 +114,7 @@ pub struct Attempt {
 pub enum DirectoryReply {
     /// To `Lookup`. `None` if any shard may have the keys.
     #[n(0)]
-    Holders(#[n(0)] Option<Listing>),
+    Locations(#[n(0)] Option<Listing>),
     /// To `Revoke` and `Barrier`.
     #[n(1)]
     Done,
@@ -132,7 +132,7 @@ pub struct Listing {
     pub build: RequestId,
     /// The position of a key in the lookup, and that of a shard that may have it.
     #[n(1)]
-    pub holders: Vec<(usize, u16)>,
+    pub locations: Vec<(usize, u16)>,
 }
 
 /// A part of what a shard contributes to a table.

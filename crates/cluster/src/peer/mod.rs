@@ -130,10 +130,10 @@ pub enum PeerRequest {
     /// The node's report for the health of the cluster. Since the cluster's version 2.
     #[n(11)]
     Health,
-    /// Coordinates one attempt at a write when it is its turn among those that want the same documents. Its shard only names the
+    /// Coordinates one attempt at a write, one at a time with those that want the same documents. Its shard only names the
     /// collection. From cluster version 12 on.
     #[n(60)]
-    InTurn(#[n(0)] Box<RemoteOperation>),
+    Queued(#[n(0)] Box<RemoteOperation>),
     /// About the copies that the node has. Since the cluster's version 4.
     #[n(12)]
     Copies(#[n(0)] CopyRequest),

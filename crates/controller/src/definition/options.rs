@@ -1,6 +1,6 @@
 //! Changes of a collection's options: `collMod`.
 //!
-//! The catalog changes the options, and then each shard adopts them (`shard_service::definition`). Always holds: on
+//! The catalog changes the options, and then each shard adopts them (`shard::definitions`). Always holds: on
 //! return, every write is subject to the new options.
 
 use base::{Code, Namespace, Result};

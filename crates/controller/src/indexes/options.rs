@@ -12,7 +12,7 @@ use catalog::{CollectionRecord, Command, IndexOptions, IndexSpec};
 use cluster::OperationContext;
 use cluster::command::{ChangeIndexCommand, ChangedIndex, IndexChange};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::all_places;
+use cluster::resolve::mapped_shards;
 use document::DocBuf;
 use shard::client::unexpected;
 
@@ -80,7 +80,8 @@ impl Indexes {
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
         let mut violations = Vec::new();
-        for reply in self.client.ask_all(cx, all_places(record), &Operation::FindDuplicates(index)).await? {
+        for reply in self.client.ask_all(cx, mapped_shards(record), &Operation::FindDuplicates(index)).await?
+        {
             match reply {
                 OperationReply::Values(found) => violations.extend(found),
                 other => return Err(unexpected(&other)),

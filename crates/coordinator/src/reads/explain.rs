@@ -9,13 +9,13 @@ use catalog::{CollectionRecord, ResolvedView};
 use cluster::OperationContext;
 use cluster::command::{AggregateCommand, CountCommand, ExplainCommand, Verbosity};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{Place, all_places, places_of, places_of_read};
+use cluster::resolve::{ShardRef, mapped_shards, shards_matching, shards_of_read};
 use document::Collation;
 use document::pipeline::{Pipeline, RouterStage, Stage};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::tree::LogicalPlan;
-use shard::client::{Asked, unexpected};
+use shard::client::{ShardCall, unexpected};
 
 use super::explain_search::Searches;
 use super::merge::on_fields;
@@ -130,7 +130,7 @@ async fn explain_on_shards(
     verbosity: Verbosity,
 ) -> Result<OperationReply> {
     let mut located = None;
-    let places = match (&command, command.read()) {
+    let shard_refs = match (&command, command.read()) {
         (ExplainCommand::Aggregate(command), _) => {
             let (given, variables) = (&command.pipeline, command.read.parse_variables());
             let plan = LogicalPlan::new(
@@ -141,31 +141,36 @@ async fn explain_on_shards(
             );
             let exchange = plan.optimized(&variables)?.exchange;
             let filter = exchange.as_ref().and_then(|exchange| exchange.filter.as_deref());
-            let mut places = filter.map_or_else(|| all_places(record), |filter| places_of(record, filter));
+            let mut shard_refs =
+                filter.map_or_else(|| mapped_shards(record), |filter| shards_matching(record, filter));
             if let Some(exchange) = &exchange {
-                located = locate::narrow(&reads.client, cx, &mut places, &exchange.read, filter).await;
+                located = locate::narrow(&reads.client, cx, &mut shard_refs, &exchange.read, filter).await;
             }
-            places
+            shard_refs
         }
         (_, Some(read)) => {
-            let mut places = places_of_read(record, read)?;
-            located = locate::narrow(&reads.client, cx, &mut places, read, None).await;
-            places
+            let mut shard_refs = shards_of_read(record, read)?;
+            located = locate::narrow(&reads.client, cx, &mut shard_refs, read, None).await;
+            shard_refs
         }
         (_, None) => Vec::new(),
     };
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
     let operation = Operation::Explain(part_of(command), verbosity);
-    let ask = |place: &Place| Asked { place: place.clone(), node: None, operation: operation.clone() };
+    let ask = |shard_ref: &ShardRef| ShardCall {
+        shard_ref: shard_ref.clone(),
+        node: None,
+        operation: operation.clone(),
+    };
     let mut calls = 0;
-    let answers = reads.client.attempt_all(cx, places.iter().map(ask).collect(), &mut calls).await;
+    let answers = reads.client.attempt_all(cx, shard_refs.iter().map(ask).collect(), &mut calls).await;
     let mut shards = Vec::new();
-    for (place, answer) in places.iter().zip(answers) {
+    for (shard_ref, answer) in shard_refs.iter().zip(answers) {
         match answer? {
             (node, OperationReply::Document(document)) => {
                 let node = reads.cluster.node_name(node).unwrap_or_else(|| node.to_string());
-                shards.push((place.shard.to_string(), node, document));
+                shards.push((shard_ref.shard.to_string(), node, document));
             }
             (_, other) => return Err(unexpected(&other)),
         }
@@ -181,7 +186,7 @@ async fn explain_on_shards(
         && let Some((spec, _)) = record.indexes.iter().find(|(spec, _)| spec.id == located.index)
         && let Ok(own) = explanation.get_document_mut("psdb")
     {
-        let named = Vec::from_iter(located.places.iter().map(|place| place.shard.to_string()));
+        let named = Vec::from_iter(located.shard_refs.iter().map(|shard_ref| shard_ref.shard.to_string()));
         own.extend(
             doc! { "roundTrips": 2, "keyDirectory": { "keyPattern": spec.key_document(), "shards": named } },
         );

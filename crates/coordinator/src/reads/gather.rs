@@ -21,7 +21,7 @@ use cluster::command::{
 };
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{Place, all_places, place_of};
+use cluster::resolve::{ShardRef, mapped_shards, owner_of};
 use cluster::retry::{Attempts, graver, is_stale, unavailable};
 use document::batch::Batch;
 use document::pipeline::Row;
@@ -29,7 +29,7 @@ use document::pipeline::operator::{Flow, NextBatch, Operator};
 use document::{DocBuf, HashRange, ShardKey};
 use query::execute::HashScope;
 use query::tree::Merge;
-use shard::client::{Asked, ShardClient, unexpected};
+use shard::client::{ShardCall, ShardClient, unexpected};
 
 use super::buffer::Buffer;
 use super::context::RouterContext;
@@ -75,11 +75,11 @@ struct Part {
     shard_key: Vec<String>,
     range: HashRange,
     /// Further shards that are read as one with its own.
-    others: Vec<Place>,
+    others: Vec<ShardRef>,
     /// The ranges that contained these documents under earlier shard keys of the collection, since the read began.
     earlier: Vec<HashScope>,
     /// The shard that has the documents. `None` if it must be looked up again.
-    place: Option<Place>,
+    shard_ref: Option<ShardRef>,
     /// Whether the shard also has documents outside of the range.
     is_scoped: bool,
     /// Whether it is read on this node's replicas, although they may not lead.
@@ -93,15 +93,15 @@ struct Part {
 }
 
 impl Part {
-    fn whole((place, others): (Place, Vec<Place>)) -> Part {
-        let placement = place.placement();
+    fn whole((shard_ref, others): (ShardRef, Vec<ShardRef>)) -> Part {
+        let placement = shard_ref.placement();
         let range = placement.hashes;
         Part {
-            shard_key: place.record.shard_key.clone(),
+            shard_key: shard_ref.record.shard_key.clone(),
             range,
             others,
             earlier: Vec::new(),
-            place: Some(place),
+            shard_ref: Some(shard_ref),
             is_scoped: false,
             is_leased: false,
             cursor: None,
@@ -125,7 +125,7 @@ impl Part {
 
     /// Divides the part among the shards that have its documents according to `record`.
     fn relocated(&self, record: &Arc<CollectionRecord>) -> Vec<Part> {
-        let others = self.others.iter().map(|place| place.placement().hashes);
+        let others = self.others.iter().map(|shard_ref| shard_ref.placement().hashes);
         std::iter::once(self.range)
             .chain(others)
             .flat_map(|range| self.relocated_range(range, record))
@@ -138,8 +138,8 @@ impl Part {
         if !same_key && range != HashRange::WHOLE {
             earlier.push(HashScope { range, ..self.scope() });
         }
-        let cut = |place: Place| {
-            let hashes = place.placement().hashes;
+        let cut = |shard_ref: ShardRef| {
+            let hashes = shard_ref.placement().hashes;
             let range = if same_key { range } else { HashRange::WHOLE };
             hashes.intersection(range).map(|owned| Part {
                 shard_key: record.shard_key.clone(),
@@ -148,14 +148,14 @@ impl Part {
                 earlier: earlier.clone(),
                 is_scoped: owned != hashes,
                 is_leased: false,
-                place: Some(place),
+                shard_ref: Some(shard_ref),
                 cursor: None,
                 position: self.position.clone(),
                 buffer: Buffer::default(),
                 is_done: false,
             })
         };
-        all_places(record).into_iter().filter_map(cut).collect()
+        mapped_shards(record).into_iter().filter_map(cut).collect()
     }
 }
 
@@ -176,16 +176,16 @@ impl Gather {
         client: &Arc<ShardClient>,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
-        mut places: Vec<Place>,
+        mut shard_refs: Vec<ShardRef>,
         scan: ScanCommand,
         merge: Merge,
     ) -> Gather {
         // A find in one shard takes one call at most, and keeps the shard in the cache of one node.
-        let wants_leases = places.len() > 1 || scan.stages.is_some();
-        let leased = together::take_leased(client, cx, &mut places, wants_leases).into_iter();
+        let wants_leases = shard_refs.len() > 1 || scan.stages.is_some();
+        let leased = together::take_leased(client, cx, &mut shard_refs, wants_leases).into_iter();
         let mut parts = Vec::from_iter(leased.map(|group| Part { is_leased: true, ..Part::whole(group) }));
-        if !places.is_empty() {
-            parts.extend(together::group(client, cx, places).into_iter().map(Part::whole));
+        if !shard_refs.is_empty() {
+            parts.extend(together::group(client, cx, shard_refs).into_iter().map(Part::whole));
         }
         // Pages without a sort are merged in the order of their scans, so that they fit together however the shards are grouped.
         let is_page = merge == Merge::Any
@@ -220,7 +220,7 @@ impl Gather {
     /// The read of only the documents in a range of hashes.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
         self.is_chunk = true;
-        self.parts = Part::whole((place_of(&self.record, hashes.first), Vec::new()))
+        self.parts = Part::whole((owner_of(&self.record, hashes.first), Vec::new()))
             .relocated_range(hashes, &self.record);
         self
     }
@@ -254,9 +254,10 @@ impl Gather {
             self.restart(Some(&Arc::clone(&self.record)))?;
             self.ask_parts(cx, wanted).await?;
         }
-        if let Some(Part { place: Some(place), .. }) = self.parts.iter().find(|part| !part.buffer.is_empty())
+        if let Some(Part { shard_ref: Some(shard_ref), .. }) =
+            self.parts.iter().find(|part| !part.buffer.is_empty())
         {
-            located.note_found(&self.client, place);
+            located.note_found(&self.client, shard_ref);
         }
         Ok(())
     }
@@ -355,15 +356,15 @@ impl Gather {
     /// Replaces parts that could not begin under a lease.
     fn send_to_primaries(&mut self, cx: &OperationContext, refused: &[usize]) {
         for at in refused.iter().rev() {
-            let Part { place, others, .. } = self.parts.remove(*at);
-            let groups = together::group(&self.client, cx, place.into_iter().chain(others).collect());
+            let Part { shard_ref, others, .. } = self.parts.remove(*at);
+            let groups = together::group(&self.client, cx, shard_ref.into_iter().chain(others).collect());
             self.parts.extend(groups.into_iter().map(Part::whole));
         }
     }
 
     /// Looks up the shards of parts that have lost theirs.
     async fn locate_parts(&mut self) -> Result<()> {
-        if self.parts.iter().all(|part| part.is_done || part.place.is_some()) {
+        if self.parts.iter().all(|part| part.is_done || part.shard_ref.is_some()) {
             return Ok(());
         }
         let catalog = self.client.cluster().catalog_now().await?;
@@ -378,7 +379,7 @@ impl Gather {
         self.record = Arc::clone(record);
         let mut parts = Vec::with_capacity(self.parts.len());
         for part in self.parts.drain(..) {
-            if part.is_done || part.place.is_some() {
+            if part.is_done || part.shard_ref.is_some() {
                 parts.push(part);
             } else {
                 // Its buffer is empty: a part is asked for more only after its documents were returned.
@@ -398,8 +399,10 @@ impl Gather {
         self.end();
         if let Some(record) = record {
             self.record = Arc::clone(record);
-            self.parts =
-                all_places(record).into_iter().map(|place| Part::whole((place, Vec::new()))).collect();
+            self.parts = mapped_shards(record)
+                .into_iter()
+                .map(|shard_ref| Part::whole((shard_ref, Vec::new())))
+                .collect();
         }
         Ok(())
     }
@@ -474,13 +477,13 @@ impl Gather {
     }
 
     /// The next request for a part.
-    fn operation(&self, at: usize, size: ScanSize) -> Option<Asked> {
+    fn operation(&self, at: usize, size: ScanSize) -> Option<ShardCall> {
         let part = self.parts.get(at)?;
-        let place = part.place.clone()?;
+        let shard_ref = part.shard_ref.clone()?;
         if let Some((node, cursor)) = part.cursor {
             let namespace = self.scan.namespace.to_string();
-            return Some(Asked {
-                place,
+            return Some(ShardCall {
+                shard_ref,
                 node: Some(node),
                 operation: Operation::Continue { namespace, cursor, size },
             });
@@ -496,11 +499,11 @@ impl Gather {
             scopes,
             size,
             others: (!part.others.is_empty())
-                .then(|| part.others.iter().map(|place| (place.shard, place.since)).collect()),
+                .then(|| part.others.iter().map(|shard_ref| (shard_ref.shard, shard_ref.since)).collect()),
             ..self.scan.clone()
         };
-        Some(Asked {
-            place,
+        Some(ShardCall {
+            shard_ref,
             node: part.is_leased.then_some(self.client.cluster().node),
             operation: Operation::Scan(scan),
         })
@@ -526,7 +529,7 @@ impl Gather {
     fn forget_cursor(&mut self, at: usize) {
         if let Some(part) = self.parts.get_mut(at) {
             part.cursor = None;
-            part.place = None;
+            part.shard_ref = None;
             if self.grouped {
                 // None of its results were used, so it starts again.
                 (part.position, part.buffer) = (None, Buffer::default());
@@ -543,8 +546,8 @@ impl Gather {
     /// Closes the cursors on the shards' nodes, which would otherwise keep them until they expire.
     fn close_cursors(&mut self) {
         for part in &mut self.parts {
-            if let (Some((node, cursor)), Some(place)) = (part.cursor.take(), &part.place) {
-                self.client.close_cursor(node, place.shard, self.scan.namespace.to_string(), cursor);
+            if let (Some((node, cursor)), Some(shard_ref)) = (part.cursor.take(), &part.shard_ref) {
+                self.client.close_cursor(node, shard_ref.shard, self.scan.namespace.to_string(), cursor);
             }
         }
     }

@@ -14,7 +14,7 @@ use cluster::command::ScanSize;
 use cluster::peer::{
     Operation, OperationReply, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
-use cluster::resolve::{all_places, places_of, shard_key};
+use cluster::resolve::{mapped_shards, shard_key, shards_matching};
 use cluster::retry::{Attempts, unavailable};
 use document::batch::Batch;
 use document::filter::Filter;
@@ -25,7 +25,7 @@ use document::{EvalContext, ShardKey, Value, key};
 use fulltext::{Statistics, Totals};
 use futures::future::BoxFuture;
 use replica::bugs::Bug;
-use shard::client::{Asked, unexpected};
+use shard::client::{ShardCall, unexpected};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::Reads;
@@ -65,22 +65,24 @@ impl IndexShards {
         Box::pin(async move {
             let (cluster, mut attempts, mut is_first) = (&reads.cluster, Attempts::of_read(), true);
             loop {
-                let places = self
-                    .filter
-                    .as_ref()
-                    .map_or_else(|| all_places(&self.record), |filter| places_of(&self.record, filter));
+                let shard_refs = self.filter.as_ref().map_or_else(
+                    || mapped_shards(&self.record),
+                    |filter| shards_matching(&self.record, filter),
+                );
                 // On its own, each shard finds its primary or reports its fault.
                 let groups = match std::mem::take(&mut is_first) {
-                    true => together::group(&reads.client, cx, places),
-                    false => places.into_iter().map(|place| (place, Vec::new())).collect(),
+                    true => together::group(&reads.client, cx, shard_refs),
+                    false => shard_refs.into_iter().map(|shard_ref| (shard_ref, Vec::new())).collect(),
                 };
                 let works = std::iter::repeat_n(work(groups.len() as u64), groups.len());
-                let asked = Vec::from_iter(groups.into_iter().zip(works).map(|((place, others), work)| {
-                    let others = others.iter().map(|place| (place.shard, place.since)).collect();
-                    let command =
-                        SearchCommand { index: self.id.clone(), version: self.version, work, others };
-                    Asked { place, node: None, operation: Operation::Search(Box::new(command)) }
-                }));
+                let asked =
+                    Vec::from_iter(groups.into_iter().zip(works).map(|((shard_ref, others), work)| {
+                        let others =
+                            others.iter().map(|shard_ref| (shard_ref.shard, shard_ref.since)).collect();
+                        let command =
+                            SearchCommand { index: self.id.clone(), version: self.version, work, others };
+                        ShardCall { shard_ref, node: None, operation: Operation::Search(Box::new(command)) }
+                    }));
                 let error = match reads.client.ask_each(cx, asked).await {
                     Ok(replies) => return replies.into_iter().map(search_reply).collect(),
                     Err(error) => error,

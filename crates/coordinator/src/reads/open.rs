@@ -12,7 +12,7 @@ use cluster::command::buckets::is_buckets;
 use cluster::command::{ReadSpec, ScanCommand};
 use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::Operation;
-use cluster::resolve::{places_of, places_of_read, sole_place};
+use cluster::resolve::{shards_matching, shards_of_read, sole_shard};
 use document::memory::decoded_bytes;
 use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
 use document::pipeline::{
@@ -201,14 +201,14 @@ impl Opening<'_> {
             return Ok(ShardSummary::tree(record, namespace, *exchange.read, summary));
         }
         let chunk = chunk_read::take_hashes(record, &mut exchange.read)?;
-        let mut places = match (sole_place(record), &exchange.filter) {
-            (Some(place), _) => vec![place],
-            (None, Some(filter)) => places_of(record, filter),
-            (None, None) => places_of_read(record, &exchange.read)?,
+        let mut shard_refs = match (sole_shard(record), &exchange.filter) {
+            (Some(shard_ref), _) => vec![shard_ref],
+            (None, Some(filter)) => shards_matching(record, filter),
+            (None, None) => shards_of_read(record, &exchange.read)?,
         };
         let located = match chunk {
             None => {
-                locate::narrow(&reads.client, cx, &mut places, &exchange.read, exchange.filter.as_deref())
+                locate::narrow(&reads.client, cx, &mut shard_refs, &exchange.read, exchange.filter.as_deref())
                     .await
             }
             Some(_) => None,
@@ -226,7 +226,8 @@ impl Opening<'_> {
         if plan.stages().any(|stage| matches!(stage, Stage::Sort { .. })) {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }
-        let gather = Gather::new(&reads.client, cx, record, places, scan, exchange.merge).located_by(located);
+        let gather =
+            Gather::new(&reads.client, cx, record, shard_refs, scan, exchange.merge).located_by(located);
         compile(self.scope, Box::new(chunk.into_iter().fold(gather, Gather::of_hashes)), plan)
     }
 

@@ -11,7 +11,7 @@ use base::{Code, Error, MonoTime, Namespace, Reservation, Result};
 use bson::{Bson, Document, doc};
 use cluster::OperationContext;
 use cluster::command::ReadSource;
-use cluster::resolve::all_places;
+use cluster::resolve::mapped_shards;
 use cluster::retry::is_stale;
 use document::DocBuf;
 use document::batch::Batch;
@@ -211,22 +211,22 @@ async fn access_of(
     RouterContext { reads, operation, .. }: &RouterContext,
     namespace: &Namespace,
 ) -> Result<Access> {
-    let mut places = match Relation::named(&reads.cluster, operation, namespace).await? {
-        Relation::Collection(record) => all_places(&record),
+    let mut shard_refs = match Relation::named(&reads.cluster, operation, namespace).await? {
+        Relation::Collection(record) => mapped_shards(&record),
         Relation::View | Relation::Catalog => return Ok(Access::Elsewhere),
         Relation::Missing => return Ok(Access::Absent),
     };
-    if locate::would_narrow(&reads.client, operation, &places) {
+    if locate::would_narrow(&reads.client, operation, &shard_refs) {
         return Ok(Access::Elsewhere);
     }
-    let mut groups = together::take_leased(&reads.client, operation, &mut places, true);
-    if !places.iter().all(|place| reads.cluster.leads(place)) {
+    let mut groups = together::take_leased(&reads.client, operation, &mut shard_refs, true);
+    if !shard_refs.iter().all(|shard_ref| reads.cluster.leads(shard_ref)) {
         return Ok(Access::Elsewhere);
     }
     let source = if groups.is_empty() { operation.source } else { ReadSource::Leased };
-    groups.extend(together::group(&reads.client, operation, places));
+    groups.extend(together::group(&reads.client, operation, shard_refs));
     let [(first, others)] = &groups[..] else { return Ok(Access::Elsewhere) };
-    let others = Vec::from_iter(others.iter().map(|place| (place.shard, place.since)));
+    let others = Vec::from_iter(others.iter().map(|shard_ref| (shard_ref.shard, shard_ref.since)));
     let (mut members, here) =
         (Members::new(first, Some(&others)), OperationContext { source, ..operation.clone() });
     // A pipeline waits only for the prepared transactions that it can meet.

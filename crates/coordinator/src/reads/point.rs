@@ -7,7 +7,7 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::collation::use_default;
 use cluster::command::{ReadMode, ReadSpec, ScanCommand};
-use cluster::resolve::{places_of_read, sole_place};
+use cluster::resolve::{shards_of_read, sole_shard};
 use document::pipeline::operator::Flow;
 use document::{DocBuf, Value};
 use futures::FutureExt;
@@ -33,23 +33,23 @@ pub(super) async fn find(
         return Ok(None);
     }
     use_default(&mut scan.read, record);
-    let place = match sole_place(record) {
-        Some(place) => place,
-        None => match <[_; 1]>::try_from(places_of_read(record, &scan.read)?) {
-            Ok([place]) => place,
+    let shard_ref = match sole_shard(record) {
+        Some(shard_ref) => shard_ref,
+        None => match <[_; 1]>::try_from(shards_of_read(record, &scan.read)?) {
+            Ok([shard_ref]) => shard_ref,
             Err(_) => return Ok(None),
         },
     };
     reads.cluster.work.count(record, None, 1);
-    if cx.reads.mode == ReadMode::Primary && reads.cluster.leads(&place) {
+    if cx.reads.mode == ReadMode::Primary && reads.cluster.leads(&shard_ref) {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
-        let outcome = reads.shards.reader.scan_here(cx, Some(&place), scan).await;
+        let outcome = reads.shards.reader.scan_here(cx, Some(&shard_ref), scan).await;
         if !has_moved(&outcome) {
             return outcome.map(|reply| reply.is_done.then_some(reply.documents));
         }
     }
     let elsewhere = async {
-        Gather::new(&reads.client, cx, record, vec![place], scan.clone(), Merge::Any)
+        Gather::new(&reads.client, cx, record, vec![shard_ref], scan.clone(), Merge::Any)
             .documents(cx, DOCUMENTS_ASKED)
             .await
     };

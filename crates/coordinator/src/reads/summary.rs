@@ -8,7 +8,7 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::{CountCommand, DistinctCommand, JointOutcome, JointWork, ReadSource, ReadSpec};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{Place, all_places, places_of_read};
+use cluster::resolve::{ShardRef, mapped_shards, shards_of_read};
 use cluster::retry::is_stale;
 use document::batch::Batch;
 use document::path::Path;
@@ -177,9 +177,9 @@ impl Summaries<'_> {
         else {
             unreachable!("{operation:?} has no summary")
         };
-        let mut places = places_of_read(record, read)?;
-        if let Some(located) = locate::narrow(self.client, cx, &mut places, read, None).await {
-            let replies = self.ask_readers(cx, places, operation.clone()).boxed().await?;
+        let mut shard_refs = shards_of_read(record, read)?;
+        if let Some(located) = locate::narrow(self.client, cx, &mut shard_refs, read, None).await {
+            let replies = self.ask_readers(cx, shard_refs, operation.clone()).boxed().await?;
             let found = replies
                 .iter()
                 .map(|reply| match reply {
@@ -190,30 +190,30 @@ impl Summaries<'_> {
             if located.confirm(self.client, cx, found).await {
                 return Ok(replies);
             }
-            places = all_places(record);
+            shard_refs = mapped_shards(record);
         }
-        self.ask_readers(cx, places, operation).await
+        self.ask_readers(cx, shard_refs, operation).await
     }
 
     /// Executes the parts of a `count` or `distinct`, on this node's replicas if it has their leases.
     async fn ask_readers(
         &self,
         cx: &OperationContext,
-        mut places: Vec<Place>,
+        mut shard_refs: Vec<ShardRef>,
         operation: Operation,
     ) -> Result<Vec<OperationReply>> {
-        let (wants_leases, mut replies) = (places.len() > 1, Vec::new());
-        for (place, others) in together::take_leased(self.client, cx, &mut places, wants_leases) {
+        let (wants_leases, mut replies) = (shard_refs.len() > 1, Vec::new());
+        for (shard_ref, others) in together::take_leased(self.client, cx, &mut shard_refs, wants_leases) {
             let here = OperationContext { source: ReadSource::Leased, ..cx.clone() };
-            let asked = together::asked(&place, &others, joint_work(operation.clone()));
-            match self.client.service().execute(&here, Some(&place), asked.operation).await {
-                Err(error) if is_stale(&error) => places.extend(std::iter::once(place).chain(others)),
+            let asked = together::asked(&shard_ref, &others, joint_work(operation.clone()));
+            match self.client.service().execute(&here, Some(&shard_ref), asked.operation).await {
+                Err(error) if is_stale(&error) => shard_refs.extend(std::iter::once(shard_ref).chain(others)),
                 reply => replies.push(summary_in(together::outcome(reply?)?)?),
             }
         }
-        if !places.is_empty() {
-            places.sort_by_key(|place| place.placement().hashes.first);
-            replies.extend(self.ask_primaries(cx, places, operation).await?);
+        if !shard_refs.is_empty() {
+            shard_refs.sort_by_key(|shard_ref| shard_ref.placement().hashes.first);
+            replies.extend(self.ask_primaries(cx, shard_refs, operation).await?);
         }
         Ok(replies)
     }
@@ -222,13 +222,14 @@ impl Summaries<'_> {
     async fn ask_primaries(
         &self,
         cx: &OperationContext,
-        places: Vec<Place>,
+        shard_refs: Vec<ShardRef>,
         operation: Operation,
     ) -> Result<Vec<OperationReply>> {
-        if !(together::has_joint_commands(self.client) && together::is_possible(self.client, cx, &places)) {
-            return self.client.ask_all(cx, places, &operation).await;
+        if !(together::has_joint_commands(self.client) && together::is_possible(self.client, cx, &shard_refs))
+        {
+            return self.client.ask_all(cx, shard_refs, &operation).await;
         }
-        let outcomes = together::ask_groups(self.client, cx, &places, &joint_work(operation)).await?;
+        let outcomes = together::ask_groups(self.client, cx, &shard_refs, &joint_work(operation)).await?;
         outcomes.into_iter().map(|(_, outcome)| summary_in(outcome)).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Tailable cursors of capped collections: reads that continue with documents that are inserted later.
 //!
 //! A [`Tail`] keeps only its position. Each request for more is a scan of the shard after this position, which may be on another
-//! node than before. If there is nothing new, the shard waits for a write before it replies (`shard_service::tail`). Always
+//! node than before. If there is nothing new, the shard waits for a write before it replies (`shard::reads::tail`). Always
 //! holds: no document is returned twice, and none is missed; if the oldest documents were removed up to the position, the read
 //! fails with `CappedPositionLost` (136).
 
@@ -17,7 +17,7 @@ use cluster::command::{
     CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize,
 };
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::sole_place;
+use cluster::resolve::sole_shard;
 use cluster::retry::{Attempts, unavailable};
 use document::DocBuf;
 use shard::client::{ShardClient, unexpected};
@@ -133,8 +133,8 @@ impl Tail {
         }
         let (mut attempts, mut size) = (Attempts::of_read(), *size);
         loop {
-            let place = sole_place(&self.record).ok_or_else(|| dropped(&self.record))?;
-            let asked = client.attempt(cx, &place, self.operation(&size, wait)).await;
+            let shard_ref = sole_shard(&self.record).ok_or_else(|| dropped(&self.record))?;
+            let asked = client.attempt(cx, &shard_ref, self.operation(&size, wait)).await;
             match asked {
                 Ok(OperationReply::Scan(reply)) => {
                     let wanted = reply.documents.get(self.skip as usize..).unwrap_or_default();

@@ -13,10 +13,10 @@ use base::{Namespace, NodeId, Result, ShardId};
 use bson::{Bson, Document, doc};
 use cluster::command::CollectionStats;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{all_places, name_of};
+use cluster::resolve::{mapped_shards, name_of};
 use cluster::retry::{Attempts, unavailable};
 use cluster::{Cluster, OperationContext};
-use shard::client::{Asked, ShardClient, unexpected};
+use shard::client::{ShardCall, ShardClient, unexpected};
 
 use crate::route::broadcast;
 
@@ -105,11 +105,11 @@ impl Statistics {
         let mut attempts = Attempts::new();
         loop {
             let Some(record) = self.cluster.collection(namespace).await? else { return Ok(Vec::new()) };
-            let ask = |place| {
+            let ask = |shard_ref| {
                 let operation = Operation::CollectionStats(namespace.clone());
-                Asked { place, node: None, operation }
+                ShardCall { shard_ref, node: None, operation }
             };
-            let asked = all_places(&record).into_iter().map(ask).collect();
+            let asked = mapped_shards(&record).into_iter().map(ask).collect();
             let answers = self.client.attempt_all(&cx, asked, &mut 0).await;
             match answers.into_iter().map(|answer| answer.and_then(stats_of)).collect() {
                 Ok(stats) => return Ok(stats),

@@ -23,7 +23,7 @@ use cluster::command::{CursorId, ReadPreference};
 use cluster::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
 use cluster::context::transaction::{Claims, WriteBuffer};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::{Attempts, aborts_transaction, ends_command, is_refusal, is_stale};
 use cluster::{Cluster, OperationContext};
 use document::HashRange;
@@ -31,7 +31,7 @@ use futures::future::join_all;
 use query::staged::Owner;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 use replica::bugs::Bug;
-use shard::client::settle::Found;
+use shard::client::settle::ShardFate;
 use shard::client::{ShardClient, unexpected};
 
 use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
@@ -216,11 +216,11 @@ impl Transactions {
         let find = || self.registry.find(id.session, cx.user, id.number, self.cluster.clock.monotonic());
         loop {
             let awaited = find()?.1;
-            let turn = Arc::clone(&awaited).lock_owned().await;
+            let statement_lock = Arc::clone(&awaited).lock_owned().await;
             match find()? {
                 // The first statement is being repeated.
                 (_, current) if !Arc::ptr_eq(&current, &awaited) => {}
-                (Phase::Open(at), _) => return Ok((self.registry.run(id, turn), at)),
+                (Phase::Open(at), _) => return Ok((self.registry.run(id, statement_lock), at)),
                 (Phase::Committing(_) | Phase::Committed, _) => return Err(committed(id.number)),
                 (Phase::Starting | Phase::Aborted, _) => return Err(aborted(id.number)),
             }
@@ -239,10 +239,10 @@ impl Transactions {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
         let now = self.cluster.clock.monotonic();
         // Held to the end: a repeated commit that did not wait for this one would ask the anchor, and so abort the transaction.
-        let _turn;
+        let _statement_lock;
         let known = match self.registry.find(session, cx.user, number, now) {
-            Ok((_, turn)) => {
-                _turn = turn.lock_owned().await;
+            Ok((_, statement_lock)) => {
+                _statement_lock = statement_lock.lock_owned().await;
                 self.registry.find(session, cx.user, number, now).map(|(phase, _)| phase)
             }
             Err(error) => Err(error),
@@ -367,10 +367,11 @@ impl Transactions {
     }
 
     /// Finds a shard that the transaction has written to. One that cannot take these writes any more counts as gone.
-    async fn find_written(&self, shard: &ShardAddress, at: &ReadTime) -> Result<Found> {
-        let is_outdated = |place: &Place| at.writes.iter().any(|writes| writes.is_outdated_by(&place.record));
+    async fn find_written(&self, shard: &ShardAddress, at: &ReadTime) -> Result<ShardFate> {
+        let is_outdated =
+            |shard_ref: &ShardRef| at.writes.iter().any(|writes| writes.is_outdated_by(&shard_ref.record));
         Ok(match self.client.find_shard(shard).await? {
-            Found::Same(place) if is_outdated(&place) => Found::Gone,
+            ShardFate::Same(shard_ref) if is_outdated(&shard_ref) => ShardFate::Gone,
             found => found,
         })
     }
@@ -387,10 +388,12 @@ impl Transactions {
         let mut attempts = Attempts::new();
         loop {
             let sent = match self.find_written(shard, at).await {
-                Ok(Found::Same(place)) => {
-                    self.client.step_transaction(cx, id, &place, step.clone(), Some(at)).await
+                Ok(ShardFate::Same(shard_ref)) => {
+                    self.client.step_transaction(cx, id, &shard_ref, step.clone(), Some(at)).await
                 }
-                Ok(Found::Successor(_) | Found::Closing | Found::Archiving(_) | Found::Gone) => {
+                Ok(
+                    ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Archiving(_) | ShardFate::Gone,
+                ) => {
                     return Err(aborted(id.number));
                 }
                 Err(error) => Err(error),
@@ -419,9 +422,9 @@ impl Transactions {
         let (mut attempts, mut may_be_executed) = (Attempts::new(), false);
         let error = loop {
             let error = match self.find_written(anchor, at).await {
-                Ok(Found::Same(place)) => {
+                Ok(ShardFate::Same(shard_ref)) => {
                     let step = TransactionStep::Commit(others.to_vec());
-                    match self.client.step_transaction(cx, id, &place, step, Some(at)).await {
+                    match self.client.step_transaction(cx, id, &shard_ref, step, Some(at)).await {
                         Ok(Some(decision)) => {
                             if matches!(decision, Decision::Committed(_)) && !may_be_executed {
                                 self.settled.note_forgotten(anchor.shard, &settled);
@@ -442,7 +445,9 @@ impl Transactions {
                         }
                     }
                 }
-                Ok(Found::Successor(_) | Found::Closing | Found::Archiving(_) | Found::Gone) => {
+                Ok(
+                    ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Archiving(_) | ShardFate::Gone,
+                ) => {
                     break aborted(id.number);
                 }
                 Err(error) => error,

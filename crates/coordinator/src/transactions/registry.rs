@@ -120,7 +120,7 @@ struct Transaction {
     /// It is dropped to wake those who wait for the transaction's locks.
     watched: Option<watch::Sender<()>>,
     /// Held by the statement that runs.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    statement_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Transaction {
@@ -168,7 +168,7 @@ impl Transaction {
             bytes: size.bytes,
             documents: size.documents,
             shards: writes.shards().iter().map(|address| address.shard).collect(),
-            is_running: self.turn.try_lock().is_err(),
+            is_running: self.statement_lock.try_lock().is_err(),
             is_committing: matches!(self.phase, Phase::Committing(_)),
         })
     }
@@ -194,7 +194,7 @@ pub(crate) struct Running {
     pub(super) is_first: bool,
     pub(super) is_repeated: bool,
     is_complete: bool,
-    _turn: OwnedMutexGuard<()>,
+    _statement_lock: OwnedMutexGuard<()>,
 }
 
 impl Running {
@@ -239,7 +239,7 @@ impl TransactionRegistry {
     }
 
     /// Marks a statement as running. Its transaction is aborted if the statement does not succeed.
-    pub(super) fn run(self: &Arc<Self>, id: TransactionId, turn: OwnedMutexGuard<()>) -> Running {
+    pub(super) fn run(self: &Arc<Self>, id: TransactionId, statement_lock: OwnedMutexGuard<()>) -> Running {
         let transactions = Arc::clone(self);
         Running {
             transactions,
@@ -248,7 +248,7 @@ impl TransactionRegistry {
             is_first: false,
             is_repeated: false,
             is_complete: false,
-            _turn: turn,
+            _statement_lock: statement_lock,
         }
     }
 
@@ -285,11 +285,12 @@ impl TransactionRegistry {
             is_repeated: false,
             has_started: false,
             watched: None,
-            turn: Arc::default(),
+            statement_lock: Arc::default(),
         };
-        let turn = Arc::clone(&transaction.turn).try_lock_owned().expect("the lock is new");
+        let statement_lock =
+            Arc::clone(&transaction.statement_lock).try_lock_owned().expect("the lock is new");
         sessions.insert(id.session, transaction);
-        let mut running = self.run(id, turn);
+        let mut running = self.run(id, statement_lock);
         running.is_first = true;
         Ok(running)
     }
@@ -332,7 +333,7 @@ impl TransactionRegistry {
         };
         self.abort_if_old(known, now);
         known.used = now;
-        Ok((known.phase.clone(), Arc::clone(&known.turn)))
+        Ok((known.phase.clone(), Arc::clone(&known.statement_lock)))
     }
 
     /// The collections that a committed transaction has written to. `None` if this node does not know it.
@@ -342,7 +343,7 @@ impl TransactionRegistry {
     }
 
     fn abort_if_old(&self, known: &mut Transaction, now: MonoTime) {
-        let (age, is_busy) = (now.since(known.begun), known.turn.try_lock().is_err());
+        let (age, is_busy) = (now.since(known.begun), known.statement_lock.try_lock().is_err());
         if is_busy {
             known.used = now;
         }
@@ -496,7 +497,7 @@ impl RunningTransactions for TransactionRegistry {
         let needs_locks = match &known.phase {
             Phase::Starting => true,
             Phase::Open(at) => at.time == since || !known.has_started,
-            Phase::Committing(at) => at.time == since && known.turn.try_lock().is_err(),
+            Phase::Committing(at) => at.time == since && known.statement_lock.try_lock().is_err(),
             Phase::Aborted => known.may_restart && known.is_repeated,
             Phase::Committed => false,
         };
@@ -516,7 +517,7 @@ impl RunningTransactions for TransactionRegistry {
         // A first statement that is repeated has another snapshot.
         match &known.phase {
             Phase::Open(at) => at.time == since,
-            Phase::Committing(at) => at.time == since && known.turn.try_lock().is_err(),
+            Phase::Committing(at) => at.time == since && known.statement_lock.try_lock().is_err(),
             Phase::Starting | Phase::Committed | Phase::Aborted => false,
         }
     }

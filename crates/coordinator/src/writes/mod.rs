@@ -2,7 +2,7 @@
 //!
 //! 1. Each attempt looks up the collection, and chooses a [`WriteRoute`] (`route`).
 //! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered_insert`, `ordered_run`). A single-document
-//!    write without the shard key needs a search in all shards (`seek`). Writes that want the same documents take `turns`.
+//!    write without the shard key needs a search in all shards (`seek`). Writes that want the same documents are serialized (`queued`).
 //! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline.
 //! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
 //!
@@ -17,7 +17,7 @@ mod statements;
 mod ordered_insert;
 mod ordered_run;
 mod moves;
-mod turns;
+mod queued;
 
 use std::sync::Arc;
 
@@ -79,14 +79,14 @@ impl Writes {
     pub async fn write(&self, cx: &OperationContext, mut command: WriteCommand) -> Result<WriteReply> {
         let cx = &self.identified(cx, command.statements.len());
         let mut tried = None;
-        if let Some(place) = self.cluster.led(&command.namespace) {
-            command.use_default_collation(&place.record);
-            sort_sources(cx, &mut command, &place.record);
-            let outcome = self.shards.writer.write_here(cx, Some(&place), &command).await;
+        if let Some(shard_ref) = self.cluster.led(&command.namespace) {
+            command.use_default_collation(&shard_ref.record);
+            sort_sources(cx, &mut command, &shard_ref.record);
+            let outcome = self.shards.writer.write_here(cx, Some(&shard_ref), &command).await;
             if !has_moved(&outcome) {
                 return outcome;
             }
-            tried = may_be_done(&outcome).then_some(place.record.id);
+            tried = may_be_done(&outcome).then_some(shard_ref.record.id);
         }
         self.cluster.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
@@ -113,14 +113,14 @@ impl Writes {
     ) -> Result<FindAndModifyReply> {
         let cx = &self.identified(cx, 1);
         let mut tried = None;
-        if let Some(place) = self.cluster.led(&command.namespace) {
+        if let Some(shard_ref) = self.cluster.led(&command.namespace) {
             let target = command.statement.target_mut();
-            target.into_iter().for_each(|target| use_default(target, &place.record));
-            let outcome = self.shards.writer.find_and_modify_here(cx, Some(&place), &command).await;
+            target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
+            let outcome = self.shards.writer.find_and_modify_here(cx, Some(&shard_ref), &command).await;
             if !has_moved(&outcome) {
                 return outcome;
             }
-            tried = may_be_done(&outcome).then_some(place.record.id);
+            tried = may_be_done(&outcome).then_some(shard_ref.record.id);
         }
         let create = command.statement.may_insert();
         let namespace = command.namespace.clone();
@@ -272,9 +272,9 @@ impl Writes {
                 }
                 let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
                 self.count_work(&record, &write);
-                let name = || self.line_name(&record, &write).filter(|_| !in_transaction);
+                let name = || self.queue_key(&record, &write).filter(|_| !in_transaction);
                 let executed = match self.shards.writer.contention.join(&self.cluster.clock, name) {
-                    Some(line) => self.attempt_in_line(cx, &record, write, line).await,
+                    Some(queue) => self.attempt_queued(cx, &record, write, queue).await,
                     None => self.attempt(cx, &record, write).await,
                 };
                 let Err(error) = executed else { return executed };
@@ -313,9 +313,9 @@ impl Writes {
     ) -> Result<OperationReply> {
         let has = |feature| self.cluster.has(feature);
         match WriteRoute::choose(record, &write, cx.at.writes().is_some(), has)? {
-            WriteRoute::Whole(place) => self.client.attempt(cx, &place, write).await,
-            WriteRoute::Seek(statement, places) => {
-                self.seeker.seek(cx, places, (0, statement), &write).boxed().await
+            WriteRoute::Whole(shard_ref) => self.client.attempt(cx, &shard_ref, write).await,
+            WriteRoute::Seek(statement, shard_refs) => {
+                self.seeker.seek(cx, shard_refs, (0, statement), &write).boxed().await
             }
             WriteRoute::Divided(schedule, destinations) => self.divide(cx, schedule, destinations).await,
         }

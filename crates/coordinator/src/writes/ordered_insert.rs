@@ -15,7 +15,7 @@ use cluster::Cluster;
 use cluster::command::{WriteCommand, WriteReply, WriteStatement};
 use cluster::context::read_time::ReadTime;
 use cluster::context::transaction::WriteBuffer;
-use cluster::resolve::{Place, place_of, shard_key};
+use cluster::resolve::{ShardRef, owner_of, shard_key};
 use cluster::retry::is_stale;
 use document::DocBuf;
 use query::transaction::RetriedOutcome;
@@ -104,7 +104,7 @@ impl OrderedInsert<'_> {
     async fn insert_together(
         &self,
         record: &CollectionRecord,
-        parts: Vec<(Place, Vec<usize>)>,
+        parts: Vec<(ShardRef, Vec<usize>)>,
     ) -> Result<Attempt> {
         let Sender { cx, command, .. } = self.sender;
         let mut positions: Vec<usize> = parts.iter().flat_map(|(_, part)| part).copied().collect();
@@ -115,8 +115,8 @@ impl OrderedInsert<'_> {
         let writes = WriteBuffer::of_inserts(record, self.cluster.memory_of(cx).reservation());
         let own = own_context(cx, &ReadTime::new(self.cluster.clock.tick(), Vec::new()), writes);
         let mut reply = WriteReply::default();
-        for (place, part) in &parts {
-            match self.shards.writer.write_here(&own, Some(place), &command.part(part)).await {
+        for (shard_ref, part) in &parts {
+            match self.shards.writer.write_here(&own, Some(shard_ref), &command.part(part)).await {
                 Ok(done) if done.write_errors.is_empty() => merge(&mut reply, done, part),
                 Ok(_) => return Ok(Attempt::Refused),
                 Err(error) if error.code == Code::TRANSACTION_TOO_LARGE => return Ok(Attempt::TooLarge),
@@ -160,12 +160,12 @@ fn by_shard(
     record: &Arc<CollectionRecord>,
     command: &WriteCommand,
     run: Range<usize>,
-) -> Option<Vec<(Place, Vec<usize>)>> {
+) -> Option<Vec<(ShardRef, Vec<usize>)>> {
     let key = shard_key(record);
-    let mut parts: BTreeMap<ShardId, (Place, Vec<usize>)> = BTreeMap::new();
+    let mut parts: BTreeMap<ShardId, (ShardRef, Vec<usize>)> = BTreeMap::new();
     for at in run {
-        let place = place_of(record, key.hash(inserted(command.statements.get(at)?)?.as_doc()).ok()?);
-        parts.entry(place.shard).or_insert_with(|| (place, Vec::new())).1.push(at);
+        let shard_ref = owner_of(record, key.hash(inserted(command.statements.get(at)?)?.as_doc()).ok()?);
+        parts.entry(shard_ref.shard).or_insert_with(|| (shard_ref, Vec::new())).1.push(at);
     }
     Some(parts.into_values().collect())
 }

@@ -1,7 +1,7 @@
 //! Ordered updates and deletes in several shards (`docs/decisions/073-ordered-runs-and-queues.md`).
 //!
 //! A *run* consists of consecutive statements whose documents are known before any of them is executed: they name them by `_id`, or
-//! cannot affect each other's search (`shard_service::searched`). All shards evaluate their parts at once on a snapshot, and the run is
+//! cannot affect each other's search (`shard::writes::searched`). All shards evaluate their parts at once on a snapshot, and the run is
 //! committed as a transaction. A run that fails has written nothing. It is shortened, until its statements are sent one by one.
 //!
 //! Always holds: the statements that were executed are the first ones of the command. Only a statement that is sent without a
@@ -16,14 +16,14 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::{JointOutcome, JointWork, RunCommand, RunReply, StatementCount, WriteReply};
 use cluster::context::transaction::WriteBuffer;
-use cluster::resolve::{Place, places_of};
+use cluster::resolve::{ShardRef, shards_matching};
 use cluster::retry::is_stale;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::transaction::{RetriedOutcome, RunOutcome, RunPart};
 use shard::client::unexpected;
 use shard::target;
-use shard::writes::contention::LineName;
+use shard::writes::contention::QueueKey;
 
 use super::reply::merge;
 use super::route::{Destinations, RUN_MIN};
@@ -50,7 +50,7 @@ struct Run {
     /// `None` if they name their documents.
     batch: Option<Batch>,
     /// The shards that the last statement may go to. If these are several, they are the same for all.
-    places: Vec<Place>,
+    shard_refs: Vec<ShardRef>,
     /// The statements, if their filters determine their shards.
     parts: Parts,
 }
@@ -128,24 +128,27 @@ impl<'a> OrderedRuns<'a> {
         let (Sender { seeker, cx, command, .. }, at) = (self.sender, run.positions.end);
         let read = command.statements.get(at).filter(|statement| !statement.is_multi())?.target()?;
         let filter = read.parse_filter(&read.parse_variables()).ok()?;
-        let places = places_of(self.record, &filter);
-        let is_targeted = places.len() == 1;
+        let shard_refs = shards_matching(self.record, &filter);
+        let is_targeted = shard_refs.len() == 1;
         let is_named =
             is_targeted && read.hint.is_none() && read.sort.is_none() && target::ids(&filter).is_some();
-        let is_alike = places.iter().map(|place| place.shard).eq(run.places.iter().map(|place| place.shard));
+        let is_alike = shard_refs
+            .iter()
+            .map(|shard_ref| shard_ref.shard)
+            .eq(run.shard_refs.iter().map(|shard_ref| shard_ref.shard));
         if run.positions.is_empty() {
             run.batch = (!is_named).then(|| seeker.begin_batch(cx, command, at));
         } else {
-            let fits = (is_alike || is_targeted && run.places.len() == 1)
+            let fits = (is_alike || is_targeted && run.shard_refs.len() == 1)
                 && is_named == run.batch.is_none()
                 && run.batch.as_mut().is_none_or(|batch| seeker.add_to_batch(cx, command, at, batch));
             fits.then_some(())?;
         }
-        if let [place] = &places[..] {
-            run.parts.add(at, place.clone(), None);
+        if let [shard_ref] = &shard_refs[..] {
+            run.parts.add(at, shard_ref.clone(), None);
         }
         run.requests += usize::from(!is_targeted || !is_alike);
-        (run.places, run.positions.end) = (places, at + 1);
+        (run.shard_refs, run.positions.end) = (shard_refs, at + 1);
         Some(())
     }
 
@@ -159,7 +162,7 @@ impl<'a> OrderedRuns<'a> {
                         .service()
                         .writer
                         .contention
-                        .open(&client.cluster().clock, LineName::Runs(self.record.id));
+                        .open(&client.cluster().clock, QueueKey::Runs(self.record.id));
                 }
                 Ok(Attempt::Refused)
             }
@@ -167,12 +170,12 @@ impl<'a> OrderedRuns<'a> {
         }
     }
 
-    async fn attempt(&self, Run { batch, places, mut parts, .. }: Run) -> Result<Attempt, NotCommitted> {
+    async fn attempt(&self, Run { batch, shard_refs, mut parts, .. }: Run) -> Result<Attempt, NotCommitted> {
         let Sender { seeker, cx, command, .. } = self.sender;
         let is_conditional = batch.as_ref().is_some_and(|batch| batch.known.is_conditional);
-        if let Some(batch) = batch.filter(|_| places.len() > 1) {
+        if let Some(batch) = batch.filter(|_| shard_refs.len() > 1) {
             let (located, rest) =
-                seeker.locate_batch(cx, command, batch, &places).await.map_err(NotCommitted::Aborted)?;
+                seeker.locate_batch(cx, command, batch, &shard_refs).await.map_err(NotCommitted::Aborted)?;
             if let Some(first) = rest.first() {
                 return Ok(Attempt::EndsBefore(*first));
             }
@@ -185,7 +188,7 @@ impl<'a> OrderedRuns<'a> {
         let replies = self.evaluate(&own, &parts, is_conditional).await.map_err(NotCommitted::Aborted)?;
         let (mut results, mut recorded, mut added, mut ends) =
             (WriteReply::default(), Vec::new(), Vec::new(), Vec::new());
-        for (Part { place, positions, found }, reply) in parts.into_iter().zip(replies) {
+        for (Part { shard_ref, positions, found }, reply) in parts.into_iter().zip(replies) {
             match reply {
                 RunReply::Evaluated { outcomes, new_keys } if outcomes.len() == positions.len() => {
                     positions
@@ -195,11 +198,11 @@ impl<'a> OrderedRuns<'a> {
                     let outcomes =
                         positions.iter().map(|at| command.statement_id(*at)).zip(outcomes).collect();
                     recorded.push(RunPart {
-                        shard: place.shard,
+                        shard: shard_ref.shard,
                         fence: found.first().and_then(|found| found.fence),
                         outcomes,
                     });
-                    added.extend(new_keys.into_iter().map(|key| (key, place.shard)));
+                    added.extend(new_keys.into_iter().map(|key| (key, shard_ref.shard)));
                 }
                 RunReply::EndsBefore(at) if at < positions.len() => ends.extend(positions.get(at).copied()),
                 other => return Err(NotCommitted::Aborted(unexpected(&other))),
@@ -227,11 +230,11 @@ impl<'a> OrderedRuns<'a> {
         is_conditional: bool,
     ) -> Result<Vec<RunReply>> {
         let statements: usize = parts.iter().map(|part| part.positions.len()).sum();
-        let ask = |Part { place, positions, found }: &Part| {
+        let ask = |Part { shard_ref, positions, found }: &Part| {
             let bytes_max = (positions.len() * STATEMENT_BYTES_MAX.min(RUN_BYTES_MAX / statements)) as u64;
             let command = self.sender.command.part(positions);
             together::asked(
-                place,
+                shard_ref,
                 &[],
                 JointWork::Run(RunCommand { command, found: found.clone(), is_conditional, bytes_max }),
             )

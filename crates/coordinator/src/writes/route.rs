@@ -14,7 +14,7 @@ use base::versions::Feature;
 use catalog::CollectionRecord;
 use cluster::command::{FindAndModifyCommand, WriteCommand, WriteStatement};
 use cluster::peer::Operation;
-use cluster::resolve::{Place, place_of, places_of_read, shard_key, sole_place};
+use cluster::resolve::{ShardRef, owner_of, shard_key, shards_of_read, sole_shard};
 
 /// A run must save this many requests to pay for its snapshot and its two entries in each shard.
 pub(super) const RUN_MIN: usize = 6;
@@ -22,9 +22,9 @@ pub(super) const RUN_MIN: usize = 6;
 /// How a command is executed.
 pub(super) enum WriteRoute<'a> {
     /// One shard gets the command as it is.
-    Whole(Place),
+    Whole(ShardRef),
     /// The statement of a `findAndModify` goes to the one of these shards that has its document.
-    Seek(&'a WriteStatement, Vec<Place>),
+    Seek(&'a WriteStatement, Vec<ShardRef>),
     /// Each statement has a destination of its own.
     Divided(Schedule, Destinations<'a>),
 }
@@ -51,11 +51,11 @@ pub(super) enum Schedule {
 /// The shards that a statement goes to.
 pub(super) enum Destination {
     /// One shard.
-    One(Place),
+    One(ShardRef),
     /// All of these.
-    Many(Vec<Place>),
+    Many(Vec<ShardRef>),
     /// The one of these that has the document.
-    Seek(Vec<Place>),
+    Seek(Vec<ShardRef>),
 }
 
 /// The positions of statements, each with its destination. It is lazy, because it parses their filters.
@@ -75,16 +75,16 @@ impl<'a> WriteRoute<'a> {
         in_transaction: bool,
         has: impl Fn(Feature) -> bool,
     ) -> Result<WriteRoute<'a>> {
-        if let Some(place) = sole_place(record) {
-            return Ok(WriteRoute::Whole(place));
+        if let Some(shard_ref) = sole_shard(record) {
+            return Ok(WriteRoute::Whole(shard_ref));
         }
         let command = match write {
             Operation::Write(command) => command,
             Operation::FindAndModify(FindAndModifyCommand { statement, .. }) => {
                 return Ok(match destination(record, statement)? {
-                    Destination::One(place) => WriteRoute::Whole(place),
-                    Destination::Many(places) | Destination::Seek(places) => {
-                        WriteRoute::Seek(statement, places)
+                    Destination::One(shard_ref) => WriteRoute::Whole(shard_ref),
+                    Destination::Many(shard_refs) | Destination::Seek(shard_refs) => {
+                        WriteRoute::Seek(statement, shard_refs)
                     }
                 });
             }
@@ -123,16 +123,16 @@ impl Iterator for Destinations<'_> {
 fn destination(record: &Arc<CollectionRecord>, statement: &WriteStatement) -> Result<Destination> {
     let target = match statement {
         WriteStatement::Insert(document) => {
-            return Ok(Destination::One(place_of(record, shard_key(record).hash(document.as_doc())?)));
+            return Ok(Destination::One(owner_of(record, shard_key(record).hash(document.as_doc())?)));
         }
         WriteStatement::Update(update) => &update.target,
         WriteStatement::Delete(target) => target,
     };
-    let mut places = places_of_read(record, target)?;
-    Ok(match (places.len(), statement.is_multi()) {
-        (1, _) => Destination::One(places.remove(0)),
-        (_, true) => Destination::Many(places),
-        (_, false) => Destination::Seek(places),
+    let mut shard_refs = shards_of_read(record, target)?;
+    Ok(match (shard_refs.len(), statement.is_multi()) {
+        (1, _) => Destination::One(shard_refs.remove(0)),
+        (_, true) => Destination::Many(shard_refs),
+        (_, false) => Destination::Seek(shard_refs),
     })
 }
 

@@ -10,10 +10,10 @@ use base::{Result, ShardId};
 use cluster::OperationContext;
 use cluster::command::{WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::{ends_command, is_refusal};
 use futures::FutureExt;
-use shard::client::{Asked, ShardClient, unexpected};
+use shard::client::{ShardCall, ShardClient, unexpected};
 use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 
 use super::reply::{merge, not_as_refused};
@@ -54,22 +54,22 @@ impl Sender<'_> {
         destinations: Destinations<'_>,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let mut together: Option<(Place, Vec<usize>)> = None;
+        let mut together: Option<(ShardRef, Vec<usize>)> = None;
         for (at, destination) in destinations {
-            if let (Ok(Destination::One(place)), Some((shard, run))) = (&destination, &mut together)
-                && place.shard == shard.shard
+            if let (Ok(Destination::One(shard_ref)), Some((shard, run))) = (&destination, &mut together)
+                && shard_ref.shard == shard.shard
             {
                 run.push(at);
                 continue;
             }
-            if let Some((place, run)) = together.take() {
-                self.send_runs(vec![(place, run)], reply).await?;
+            if let Some((shard_ref, run)) = together.take() {
+                self.send_runs(vec![(shard_ref, run)], reply).await?;
             }
             if !reply.write_errors.is_empty() {
                 return Ok(());
             }
             match destination {
-                Ok(Destination::One(place)) => together = Some((place, vec![at])),
+                Ok(Destination::One(shard_ref)) => together = Some((shard_ref, vec![at])),
                 Ok(destination) => self.run_alone(at, destination, reply).await?,
                 Err(error) => reply.write_errors.push((at, error)),
             }
@@ -90,12 +90,12 @@ impl Sender<'_> {
         shares_searches: bool,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let mut runs: BTreeMap<ShardId, (Place, Vec<usize>)> = BTreeMap::new();
+        let mut runs: BTreeMap<ShardId, (ShardRef, Vec<usize>)> = BTreeMap::new();
         let mut alone = Vec::new();
         for (at, destination) in destinations {
             match destination {
-                Ok(Destination::One(place)) => {
-                    runs.entry(place.shard).or_insert_with(|| (place, Vec::new())).1.push(at);
+                Ok(Destination::One(shard_ref)) => {
+                    runs.entry(shard_ref.shard).or_insert_with(|| (shard_ref, Vec::new())).1.push(at);
                 }
                 Ok(destination) => alone.push((at, destination)),
                 Err(error) => reply.write_errors.push((at, error)),
@@ -121,21 +121,24 @@ impl Sender<'_> {
         let mut statements = statements.into_iter().peekable();
         while let Some((at, destination)) = statements.next() {
             self.cx.check(self.client.cluster().clock.monotonic())?;
-            let Destination::Seek(places) = destination else {
+            let Destination::Seek(shard_refs) = destination else {
                 self.run_alone(at, destination, reply).await?;
                 continue;
             };
             let mut batch = self.seeker.begin_batch(self.cx, self.command, at);
-            let is_alike = |others: &[Place]| {
-                others.iter().map(|place| place.shard).eq(places.iter().map(|place| place.shard))
+            let is_alike = |others: &[ShardRef]| {
+                others
+                    .iter()
+                    .map(|shard_ref| shard_ref.shard)
+                    .eq(shard_refs.iter().map(|shard_ref| shard_ref.shard))
             };
             let mut joins = |(at, next): &(usize, Destination)| {
                 matches!(next, Destination::Seek(others) if is_alike(others))
                     && self.seeker.add_to_batch(self.cx, self.command, *at, &mut batch)
             };
             while statements.next_if(&mut joins).is_some() {}
-            for at in self.seeker.seek_batch(self.cx, self.command, batch, &places, reply).await? {
-                self.run_alone(at, Destination::Seek(places.clone()), reply).await?;
+            for at in self.seeker.seek_batch(self.cx, self.command, batch, &shard_refs, reply).await? {
+                self.run_alone(at, Destination::Seek(shard_refs.clone()), reply).await?;
             }
         }
         Ok(())
@@ -143,8 +146,8 @@ impl Sender<'_> {
 
     /// Sends statements to their shards concurrently. In a transaction with a global unique index, the shards take turns, so that
     /// each knows the keys that the others have added.
-    async fn send_runs(&self, runs: Vec<(Place, Vec<usize>)>, reply: &mut WriteReply) -> Result<()> {
-        let is_global = |(place, _): &(Place, _)| place.record.global_indexes().next().is_some();
+    async fn send_runs(&self, runs: Vec<(ShardRef, Vec<usize>)>, reply: &mut WriteReply) -> Result<()> {
+        let is_global = |(shard_ref, _): &(ShardRef, _)| shard_ref.record.global_indexes().next().is_some();
         let in_turns = self.cx.at.writes().is_some() && runs.first().is_some_and(is_global);
         for runs in runs.chunks(if in_turns { 1 } else { usize::MAX }) {
             self.send_concurrently(runs, reply).await?;
@@ -152,9 +155,9 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn send_concurrently(&self, runs: &[(Place, Vec<usize>)], reply: &mut WriteReply) -> Result<()> {
-        let ask = |(place, run): &(Place, Vec<usize>)| Asked {
-            place: place.clone(),
+    async fn send_concurrently(&self, runs: &[(ShardRef, Vec<usize>)], reply: &mut WriteReply) -> Result<()> {
+        let ask = |(shard_ref, run): &(ShardRef, Vec<usize>)| ShardCall {
+            shard_ref: shard_ref.clone(),
             node: None,
             operation: Operation::Write(self.command.part(run)),
         };
@@ -175,12 +178,12 @@ impl Sender<'_> {
     /// Executes a statement that may affect several shards.
     async fn run_alone(&self, at: usize, destination: Destination, reply: &mut WriteReply) -> Result<()> {
         let done = match destination {
-            Destination::One(place) => {
-                return self.send_runs(vec![(place, vec![at])], reply).await;
+            Destination::One(shard_ref) => {
+                return self.send_runs(vec![(shard_ref, vec![at])], reply).await;
             }
-            Destination::Many(places) => self.run_everywhere(at, places, reply).boxed().await,
-            Destination::Seek(places) => {
-                self.seeker.seek_statement(self.cx, self.command, at, places, reply).boxed().await
+            Destination::Many(shard_refs) => self.run_everywhere(at, shard_refs, reply).boxed().await,
+            Destination::Seek(shard_refs) => {
+                self.seeker.seek_statement(self.cx, self.command, at, shard_refs, reply).boxed().await
             }
         };
         match done {
@@ -194,9 +197,14 @@ impl Sender<'_> {
 
     /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert. Begins again if
     /// another client has inserted a matching document before that.
-    async fn run_everywhere(&self, at: usize, places: Vec<Place>, reply: &mut WriteReply) -> Result<()> {
+    async fn run_everywhere(
+        &self,
+        at: usize,
+        shard_refs: Vec<ShardRef>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
         for _ in 0..UPSERT_ATTEMPTS_MAX {
-            match self.try_everywhere(at, places.clone(), reply).await {
+            match self.try_everywhere(at, shard_refs.clone(), reply).await {
                 Err(error) if error.code == base::Code::WRITE_CONFLICT && self.cx.at.writes().is_none() => {
                     self.cx.check(self.client.cluster().clock.monotonic())?;
                 }
@@ -209,14 +217,16 @@ impl Sender<'_> {
 
     /// Sends the only statement of the command to those of these shards that may have its documents. A later attempt asks all of them,
     /// because a shard that has executed it may no longer have its keys.
-    async fn send_to_holders(&self, places: Vec<Place>) -> Result<WriteReply> {
-        let (mut reply, mut named, mut located) = (WriteReply::default(), places.clone(), None);
+    async fn send_to_holders(&self, shard_refs: Vec<ShardRef>) -> Result<WriteReply> {
+        let (mut reply, mut named, mut located) = (WriteReply::default(), shard_refs.clone(), None);
         if let Some(target) = self.command.statements.first().and_then(WriteStatement::target)
             && (self.cx.is_first_attempt || self.cx.at.writes().is_some())
         {
             located = locate::narrow(self.client, self.cx, &mut named, target, None).await;
         }
-        let runs = |places: Vec<Place>| places.into_iter().map(|place| (place, vec![0])).collect();
+        let runs = |shard_refs: Vec<ShardRef>| {
+            shard_refs.into_iter().map(|shard_ref| (shard_ref, vec![0])).collect()
+        };
         self.send_runs(runs(named), &mut reply).await?;
         if let Some(located) = located
             && reply.write_errors.is_empty()
@@ -224,7 +234,7 @@ impl Sender<'_> {
         {
             // The retry records of the named shards repeat their counts.
             let earlier = std::mem::take(&mut reply);
-            self.send_runs(runs(places), &mut reply)
+            self.send_runs(runs(shard_refs), &mut reply)
                 .await
                 .map_err(|error| not_as_refused(error, &earlier))?;
             reply.retried_statement_ids.clear();
@@ -232,17 +242,22 @@ impl Sender<'_> {
         Ok(reply)
     }
 
-    async fn try_everywhere(&self, at: usize, places: Vec<Place>, reply: &mut WriteReply) -> Result<()> {
+    async fn try_everywhere(
+        &self,
+        at: usize,
+        shard_refs: Vec<ShardRef>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
         let mut alone = self.command.part(&[at]);
         let upsert = match alone.statements.first_mut() {
             Some(WriteStatement::Update(update)) if update.upsert => {
                 let whole = update.clone();
                 update.upsert = false;
-                places.first().map(|place| (Arc::clone(&place.record), whole))
+                shard_refs.first().map(|shard_ref| (Arc::clone(&shard_ref.record), whole))
             }
             _ => None,
         };
-        let mut all = Sender { command: &alone, ..*self }.send_to_holders(places).await?;
+        let mut all = Sender { command: &alone, ..*self }.send_to_holders(shard_refs).await?;
         all.write_errors.truncate(1);
         let nothing = all.n == 0 && all.write_errors.is_empty();
         merge(reply, all, &[at]);

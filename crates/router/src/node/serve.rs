@@ -32,9 +32,9 @@ impl Router {
                         operations.into_iter().map(|one| self.shards.run_operation(from, one, &interrupt));
                     Ok(PeerReply::Operations(join_all(each).await))
                 }
-                PeerRequest::InTurn(mut write) => {
+                PeerRequest::Queued(mut write) => {
                     write.connection = connection::of_node(from, write.connection);
-                    let executed = self.coordinator.writes.serve_in_turn(*write, interrupt).await?;
+                    let executed = self.coordinator.writes.serve_queued(*write, interrupt).await?;
                     Ok(PeerReply::Operation(Box::new(executed)))
                 }
                 PeerRequest::CatalogWrite(command) => {

@@ -481,7 +481,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         ..operation
     };
     let run = RemoteOperation { written: Some(written(|_| joint::recorded_run())), ..operation.clone() };
-    requests.push(PeerRequest::InTurn(Box::new(run)));
+    requests.push(PeerRequest::Queued(Box::new(run)));
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);

@@ -129,7 +129,7 @@ impl Service for Recorder {
                 }
                 PeerRequest::CatalogWrite(_)
                 | PeerRequest::ClientOperations(_)
-                | PeerRequest::InTurn(_)
+                | PeerRequest::Queued(_)
                 | PeerRequest::Loads
                 | PeerRequest::ReadLeases { .. }
                 | PeerRequest::IsBuilding(_)

@@ -23,7 +23,7 @@ use cluster::command::{CursorId, ReadMode};
 use cluster::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
-use cluster::resolve::{Place, name_of};
+use cluster::resolve::{ShardRef, name_of};
 use cluster::retry::graver;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::future::{BoxFuture, join_all};
@@ -105,10 +105,10 @@ impl ShardClient {
     pub async fn attempt(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         operation: Operation,
     ) -> Result<OperationReply> {
-        let asked = Asked { place: place.clone(), node: None, operation };
+        let asked = ShardCall { shard_ref: shard_ref.clone(), node: None, operation };
         self.attempt_one(cx, asked).await.map(|(_, reply)| reply)
     }
 
@@ -116,38 +116,38 @@ impl ShardClient {
     pub(crate) async fn attempt_one(
         &self,
         cx: &OperationContext,
-        asked: Asked,
+        asked: ShardCall,
     ) -> Result<(NodeId, OperationReply)> {
-        let Asked { place, node, operation } = asked;
-        if place.placement().replicas.is_empty() && self.cluster.catalog_copy().cluster().is_read_only {
+        let ShardCall { shard_ref, node, operation } = asked;
+        if shard_ref.placement().replicas.is_empty() && self.cluster.catalog_copy().cluster().is_read_only {
             let message = format!(
                 "This read-only node has no copy of shard {} of {}. Read the directory of another node.",
-                place.shard, place.record.namespace
+                shard_ref.shard, shard_ref.record.namespace
             );
             return Err(Error::new(Code::SHARD_NOT_FOUND, message));
         }
         if node.is_none() && cx.reads.mode != ReadMode::Primary {
-            return self.read_by_preference(cx, &place, operation).await;
+            return self.read_by_preference(cx, &shard_ref, operation).await;
         }
-        let node = node.or_else(|| self.snapshot_node(cx, &place, &operation));
-        let here = self.cluster.host.shard(place.shard);
-        let node = match node.or_else(|| self.primary_node(place.placement(), here.as_ref())) {
+        let node = node.or_else(|| self.snapshot_node(cx, &shard_ref, &operation));
+        let here = self.cluster.host.shard(shard_ref.shard);
+        let node = match node.or_else(|| self.primary_node(shard_ref.placement(), here.as_ref())) {
             Some(node) => node,
             // An election is in progress, and this replica learns its result.
-            None => self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(place.shard))?).await?,
+            None => self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(shard_ref.shard))?).await?,
         };
         if node == self.cluster.node {
-            let reply = self.shards.execute(cx, Some(&place), operation).await?;
+            let reply = self.shards.execute(cx, Some(&shard_ref), operation).await?;
             return Ok((node, reply));
         }
-        let request = self.routed_operation(cx, &place, operation);
+        let request = self.routed_operation(cx, &shard_ref, operation);
         match self.ask(cx, node, here.as_ref(), request).await {
             Ok(reply) => {
-                self.note_answer(place.shard, node, here.is_some());
+                self.note_answer(shard_ref.shard, node, here.is_some());
                 Ok((node, reply))
             }
             Err(failure) => {
-                self.note_failure(place.shard, node, &failure);
+                self.note_failure(shard_ref.shard, node, &failure);
                 Err(unanswered(failure))
             }
         }
@@ -158,7 +158,7 @@ impl ShardClient {
     pub async fn attempt_all(
         &self,
         cx: &OperationContext,
-        mut asked: Vec<Asked>,
+        mut asked: Vec<ShardCall>,
         calls: &mut u64,
     ) -> Vec<Result<(NodeId, OperationReply)>> {
         if asked.len() == 1
@@ -167,7 +167,7 @@ impl ShardClient {
             *calls += 1;
             return vec![Box::pin(self.attempt_one(cx, only)).await];
         }
-        let mut by_node: BTreeMap<NodeId, Vec<(usize, Asked)>> = BTreeMap::new();
+        let mut by_node: BTreeMap<NodeId, Vec<(usize, ShardCall)>> = BTreeMap::new();
         let mut single = Vec::new();
         let count = asked.len();
         for (at, one) in asked.into_iter().enumerate() {
@@ -192,22 +192,27 @@ impl ShardClient {
     }
 
     /// This node, if the operation is a transaction's read that its secondary can serve.
-    fn snapshot_node(&self, cx: &OperationContext, place: &Place, operation: &Operation) -> Option<NodeId> {
-        (operation.is_query() && self.cluster.has_snapshot_here(cx, place)).then_some(self.cluster.node)
+    fn snapshot_node(
+        &self,
+        cx: &OperationContext,
+        shard_ref: &ShardRef,
+        operation: &Operation,
+    ) -> Option<NodeId> {
+        (operation.is_query() && self.cluster.has_snapshot_here(cx, shard_ref)).then_some(self.cluster.node)
     }
 
     /// The node that an operation goes to, if that is certainly another node.
-    fn other_node(&self, cx: &OperationContext, asked: &Asked) -> Option<NodeId> {
+    fn other_node(&self, cx: &OperationContext, asked: &ShardCall) -> Option<NodeId> {
         let by_role = || match cx.reads.mode {
             ReadMode::Primary => {
-                let here = self.cluster.host.shard(asked.place.shard);
-                self.primary_node(asked.place.placement(), here.as_ref())
+                let here = self.cluster.host.shard(asked.shard_ref.shard);
+                self.primary_node(asked.shard_ref.placement(), here.as_ref())
             }
             _ => None,
         };
         asked
             .node
-            .or_else(|| self.snapshot_node(cx, &asked.place, &asked.operation))
+            .or_else(|| self.snapshot_node(cx, &asked.shard_ref, &asked.operation))
             .or_else(by_role)
             .filter(|node| *node != self.cluster.node)
     }
@@ -217,13 +222,14 @@ impl ShardClient {
         &self,
         cx: &OperationContext,
         node: NodeId,
-        many: Vec<(usize, Asked)>,
+        many: Vec<(usize, ShardCall)>,
     ) -> Vec<(usize, Result<(NodeId, OperationReply)>)> {
-        let shards: Vec<(usize, ShardId)> = many.iter().map(|(at, asked)| (*at, asked.place.shard)).collect();
+        let shards: Vec<(usize, ShardId)> =
+            many.iter().map(|(at, asked)| (*at, asked.shard_ref.shard)).collect();
         let here = shards.first().and_then(|(_, shard)| self.cluster.host.shard(*shard));
         let requests: Vec<RemoteOperation> = many
             .into_iter()
-            .map(|(_, asked)| self.routed_operation(cx, &asked.place, asked.operation))
+            .map(|(_, asked)| self.routed_operation(cx, &asked.shard_ref, asked.operation))
             .collect();
         let answers = self.ask_many(cx, node, here.as_ref(), requests).await;
         let note = |((at, shard), answer): ((usize, ShardId), Result<OperationReply, PeerFailure>)| {
@@ -243,12 +249,13 @@ impl ShardClient {
     pub(crate) fn routed_operation(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         operation: Operation,
     ) -> RemoteOperation {
-        let revision = place.revision();
-        let written = cx.at.writes().map(|writes| needed::written(&self.cluster, writes, place, &operation));
-        RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
+        let revision = shard_ref.revision();
+        let written =
+            cx.at.writes().map(|writes| needed::written(&self.cluster, writes, shard_ref, &operation));
+        RemoteOperation { revision, written, ..self.remote_operation(cx, shard_ref.shard, operation) }
     }
 
     /// The same for an operation that the collection's revision does not matter to.
@@ -317,20 +324,21 @@ impl ShardClient {
     }
 
     /// Lets `node`, which leads this shard, coordinate an attempt at a write to its collection.
-    pub async fn ask_in_turn(
+    pub async fn ask_queued(
         &self,
         cx: &OperationContext,
         node: NodeId,
-        place: &Place,
+        shard_ref: &ShardRef,
         write: Operation,
     ) -> Result<OperationReply> {
-        let request = PeerRequest::InTurn(Box::new(self.routed_operation(cx, place, write)));
-        let answer = match self.call(cx, node, self.cluster.host.shard(place.shard).as_ref(), request).await {
-            Ok(PeerReply::Operation(executed)) => self.noted(cx, place.shard, *executed),
-            Ok(other) => Err(unexpected_reply(node, &other)),
-            Err(failure) => Err(failure),
-        };
-        answer.inspect_err(|failure| self.note_failure(place.shard, node, failure)).map_err(unanswered)
+        let request = PeerRequest::Queued(Box::new(self.routed_operation(cx, shard_ref, write)));
+        let answer =
+            match self.call(cx, node, self.cluster.host.shard(shard_ref.shard).as_ref(), request).await {
+                Ok(PeerReply::Operation(executed)) => self.noted(cx, shard_ref.shard, *executed),
+                Ok(other) => Err(unexpected_reply(node, &other)),
+                Err(failure) => Err(failure),
+            };
+        answer.inspect_err(|failure| self.note_failure(shard_ref.shard, node, failure)).map_err(unanswered)
     }
 
     /// Sends several operations to `node` in one call. `here` is this node's replica of the first one's shard.
@@ -468,7 +476,7 @@ impl ShardClient {
 
 fn may_wait_for_locks(request: &PeerRequest) -> bool {
     match request {
-        PeerRequest::Operation(one) | PeerRequest::InTurn(one) => !one.operation.is_query(),
+        PeerRequest::Operation(one) | PeerRequest::Queued(one) => !one.operation.is_query(),
         PeerRequest::Operations(many) => many.iter().any(|one| !one.operation.is_query()),
         _ => false,
     }
@@ -513,15 +521,19 @@ impl ShardClient {
     pub async fn ask_all(
         &self,
         cx: &OperationContext,
-        places: Vec<Place>,
+        shard_refs: Vec<ShardRef>,
         operation: &Operation,
     ) -> Result<Vec<OperationReply>> {
-        let ask = |place| Asked { place, node: None, operation: operation.clone() };
-        self.ask_each(cx, places.into_iter().map(ask).collect()).await
+        let ask = |shard_ref| ShardCall { shard_ref, node: None, operation: operation.clone() };
+        self.ask_each(cx, shard_refs.into_iter().map(ask).collect()).await
     }
 
     /// The same with an operation of its own for each.
-    pub async fn ask_each(&self, cx: &OperationContext, asked: Vec<Asked>) -> Result<Vec<OperationReply>> {
+    pub async fn ask_each(
+        &self,
+        cx: &OperationContext,
+        asked: Vec<ShardCall>,
+    ) -> Result<Vec<OperationReply>> {
         let answers = self.attempt_all(cx, asked, &mut 0).await;
         let (mut replies, mut failed) = (Vec::with_capacity(answers.len()), None);
         for answer in answers {
@@ -538,17 +550,21 @@ impl OtherShards for ShardClient {
     fn execute<'a>(
         &'a self,
         cx: &'a OperationContext,
-        operations: Vec<(Place, Operation)>,
+        operations: Vec<(ShardRef, Operation)>,
     ) -> BoxFuture<'a, Result<Vec<OperationReply>>> {
-        let asked = operations.into_iter().map(|(place, operation)| Asked { place, node: None, operation });
+        let asked = operations.into_iter().map(|(shard_ref, operation)| ShardCall {
+            shard_ref,
+            node: None,
+            operation,
+        });
         Box::pin(self.ask_each(cx, asked.collect()))
     }
 }
 
 /// An operation and its destination: the primary of its shard, or the node that holds its cursor.
-pub struct Asked {
+pub struct ShardCall {
     /// The shard.
-    pub place: Place,
+    pub shard_ref: ShardRef,
     /// The node that must execute it. `None` for the primary, or for what the read preference allows.
     pub node: Option<NodeId>,
     /// The operation.

@@ -13,7 +13,7 @@ use cluster::Cluster;
 use cluster::command::{ReadSpec, WriteStatement};
 use cluster::context::transaction::{Needed, WriteBuffer, Written};
 use cluster::peer::Operation;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use query::encoding::document_key;
 
 /// Up to this many bytes of changes, it is cheaper to send all of them.
@@ -23,21 +23,21 @@ const FEW_BYTES: usize = 1024;
 pub(super) fn written(
     cluster: &Cluster,
     writes: &WriteBuffer,
-    place: &Place,
+    shard_ref: &ShardRef,
     operation: &Operation,
 ) -> Written {
     let events = matches!(operation, Operation::Transaction(_));
     let unique = !operation.is_query()
-        && place.record.indexes.iter().any(|(spec, _)| spec.options.refuses_duplicates());
+        && shard_ref.record.indexes.iter().any(|(spec, _)| spec.options.refuses_duplicates());
     let are_many =
-        writes.kept_bytes(place.shard) > FEW_BYTES || unique && writes.size().bytes > FEW_BYTES as u64;
+        writes.kept_bytes(shard_ref.shard) > FEW_BYTES || unique && writes.size().bytes > FEW_BYTES as u64;
     let documents = are_many.then(|| named_documents(operation)).flatten();
     let is_cached = are_many
         && !events
         && (unique || documents.is_none())
         && writes.owner().is_some()
         && cluster.has(Feature::CachedTransactions);
-    writes.message_for(&place.record, place.shard, Needed { documents, unique, events, is_cached })
+    writes.message_for(&shard_ref.record, shard_ref.shard, Needed { documents, unique, events, is_cached })
 }
 
 /// The keys of the only documents that an operation reads. `None` if it may search for others.

@@ -14,7 +14,7 @@ use catalog::{Catalog, CollectionRecord};
 use cluster::command::ReadMode;
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{PeerReply, PeerRequest};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -83,13 +83,14 @@ impl ShardClient {
     pub fn take_leased(
         &self,
         cx: &OperationContext,
-        places: &mut Vec<Place>,
+        shard_refs: &mut Vec<ShardRef>,
         wants_leases: bool,
-    ) -> Vec<Place> {
+    ) -> Vec<ShardRef> {
         let is_current = cx.reads.mode == ReadMode::Primary
             && matches!(cx.at, ReadAt::Now)
             && cx.reads.cutoff.time().is_none();
-        let Some(first) = places.first().filter(|first| is_current && first.placement().replicas.len() > 1)
+        let Some(first) =
+            shard_refs.first().filter(|first| is_current && first.placement().replicas.len() > 1)
         else {
             return Vec::new();
         };
@@ -100,9 +101,9 @@ impl ShardClient {
             (follows, has_lease) = (follows || !leads, has_lease || is_leased);
             leads || is_leased
         };
-        let mut readable = Vec::with_capacity(places.len());
-        for place in &*places {
-            let Some(one) = self.cluster.host.with_shard(place.shard, &mut is_readable) else {
+        let mut readable = Vec::with_capacity(shard_refs.len());
+        for shard_ref in &*shard_refs {
+            let Some(one) = self.cluster.host.with_shard(shard_ref.shard, &mut is_readable) else {
                 return Vec::new();
             };
             readable.push(one);
@@ -117,10 +118,10 @@ impl ShardClient {
             self.cluster.spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(&first.record), reads)));
         }
         if has_lease && !readable.contains(&false) {
-            return std::mem::take(places);
+            return std::mem::take(shard_refs);
         }
         let mut readable = readable.into_iter();
-        places.extract_if(.., |_| has_lease && readable.next() == Some(true)).collect()
+        shard_refs.extract_if(.., |_| has_lease && readable.next() == Some(true)).collect()
     }
 }
 

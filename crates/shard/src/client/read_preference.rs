@@ -14,13 +14,13 @@ use cluster::command::{ReadMode, ReadPreference, ReadSource};
 use cluster::cutoff::NO_CUTOFF;
 use cluster::leadership::check_fresh;
 use cluster::peer::{Behind, Operation, OperationReply, RemoteOperation};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::is_stale;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::ShardClient;
-use crate::client::{Asked, no_primary};
+use crate::client::{ShardCall, no_primary};
 
 /// A replica that may execute a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,15 +37,15 @@ impl ShardClient {
     pub(crate) async fn read_by_preference(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         operation: Operation,
     ) -> Result<(NodeId, OperationReply)> {
         let mut error = unsatisfied(cx);
-        for choice in self.choices(cx, place.placement()) {
+        for choice in self.choices(cx, shard_ref.placement()) {
             let read = match choice {
-                Choice::Primary => self.read_at_primary(cx, place, operation.clone()).await,
+                Choice::Primary => self.read_at_primary(cx, shard_ref, operation.clone()).await,
                 Choice::Replica(node) => {
-                    self.read_at(cx, place, node, operation.clone()).await.map(|reply| (node, reply))
+                    self.read_at(cx, shard_ref, node, operation.clone()).await.map(|reply| (node, reply))
                 }
             };
             match read {
@@ -62,12 +62,12 @@ impl ShardClient {
     fn read_at_primary<'a>(
         &'a self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         operation: Operation,
     ) -> BoxFuture<'a, Result<(NodeId, OperationReply)>> {
         let reads = ReadPreference { mode: ReadMode::Primary, ..cx.reads.clone() };
         let cx = OperationContext { reads, ..cx.clone() };
-        let asked = Asked { place: place.clone(), node: None, operation };
+        let asked = ShardCall { shard_ref: shard_ref.clone(), node: None, operation };
         async move { self.attempt_one(&cx, asked).await }.boxed()
     }
 
@@ -120,11 +120,11 @@ impl ShardClient {
     async fn read_at(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         node: NodeId,
         operation: Operation,
     ) -> Result<OperationReply> {
-        let placement = place.placement();
+        let placement = shard_ref.placement();
         let staleness_ms_max =
             cx.reads.staleness_max.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
         let closed = match cx.reads.cutoff.time() {
@@ -137,11 +137,12 @@ impl ShardClient {
                 self.cluster.host.shard(placement.shard).ok_or_else(|| no_primary(placement.shard))?;
             check_fresh(&replica, &behind, node).map_err(unanswered)?;
             let here = OperationContext { source: ReadSource::Replica(behind.at_least), ..cx.clone() };
-            let reply = self.shards.execute(&here, Some(place), operation).await?;
+            let reply = self.shards.execute(&here, Some(shard_ref), operation).await?;
             self.note_seen(placement.shard, replica.applied_index());
             return Ok(reply);
         }
-        let request = RemoteOperation { behind: Some(behind), ..self.routed_operation(cx, place, operation) };
+        let request =
+            RemoteOperation { behind: Some(behind), ..self.routed_operation(cx, shard_ref, operation) };
         self.ask(cx, node, None, request).await.map_err(unanswered)
     }
 

@@ -10,7 +10,7 @@ use cluster::OperationContext;
 use cluster::command::ReadPreference;
 use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{Place, place_of};
+use cluster::resolve::{ShardRef, owner_of};
 use cluster::retry::Attempts;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -23,22 +23,22 @@ use super::{ShardClient, unexpected};
 const ASKED_MAX: usize = 32;
 
 /// What a shard that took part in a transaction has become.
-pub enum Found {
+pub enum ShardFate {
     /// It is there.
-    Same(Place),
+    Same(ShardRef),
     /// Another one has replaced it.
-    Successor(Place),
+    Successor(ShardRef),
     /// Its collection was dropped, and it may still have to tell others what it has committed.
     Closing,
     /// Its collection was dropped, and its change log still lacks what it has only prepared.
-    Archiving(Place),
+    Archiving(ShardRef),
     /// Its collection was dropped.
     Gone,
 }
 
 impl ShardClient {
     /// Finds a shard that took part in a transaction.
-    pub async fn find_shard(&self, address: &ShardAddress) -> Result<Found> {
+    pub async fn find_shard(&self, address: &ShardAddress) -> Result<ShardFate> {
         let mut catalog = self.cluster.catalog_copy();
         let is_known = |catalog: &catalog::Catalog| {
             let placed = catalog.placement(address.shard);
@@ -47,19 +47,19 @@ impl ShardClient {
         if !is_known(&catalog) {
             catalog = self.cluster.catalog_now().await?;
         }
-        let Some(record) = catalog.collection(address.collection) else { return Ok(Found::Gone) };
+        let Some(record) = catalog.collection(address.collection) else { return Ok(ShardFate::Gone) };
         if record.state != CollectionState::Active {
             let placement = record.all_shards().find(|placement| placement.shard == address.shard);
             return Ok(match placement.filter(|_| record.must_archive(address.shard)) {
-                Some(placement) => Found::Archiving(Place::of_placement(record, placement)),
-                None if record.must_close(address.shard) => Found::Closing,
-                None => Found::Gone,
+                Some(placement) => ShardFate::Archiving(ShardRef::of_placement(record, placement)),
+                None if record.must_close(address.shard) => ShardFate::Closing,
+                None => ShardFate::Gone,
             });
         }
         let kept = record.kept_shards().find(|placement| placement.shard == address.shard);
         Ok(match kept {
-            Some(placement) => Found::Same(Place::of_placement(record, placement)),
-            None => Found::Successor(place_of(record, address.hashes.first)),
+            Some(placement) => ShardFate::Same(ShardRef::of_placement(record, placement)),
+            None => ShardFate::Successor(owner_of(record, address.hashes.first)),
         })
     }
 
@@ -68,7 +68,7 @@ impl ShardClient {
         &self,
         cx: &OperationContext,
         id: TransactionId,
-        place: &Place,
+        shard_ref: &ShardRef,
         step: TransactionStep,
         at: Option<&Arc<ReadTime>>,
     ) -> Result<Option<Decision>> {
@@ -79,7 +79,7 @@ impl ShardClient {
             reads: ReadPreference::default(),
             ..cx.clone()
         };
-        match self.attempt(&cx, place, Operation::Transaction(step)).await? {
+        match self.attempt(&cx, shard_ref, Operation::Transaction(step)).await? {
             OperationReply::Decided(decision) => Ok(Some(decision)),
             OperationReply::Reconciled => Ok(None),
             other => Err(unexpected(&other)),
@@ -96,13 +96,15 @@ impl ShardClient {
         let mut attempts = Attempts::new();
         loop {
             let asked = match self.find_shard(anchor).await {
-                Ok(Found::Gone) => return Ok(None),
-                Ok(Found::Closing) => {
+                Ok(ShardFate::Gone) => return Ok(None),
+                Ok(ShardFate::Closing) => {
                     Err(Error::new(Code::STALE_CONFIG, format!("{} is being dropped", anchor.shard)))
                 }
-                Ok(Found::Same(place) | Found::Successor(place) | Found::Archiving(place)) => {
-                    self.step_transaction(cx, id, &place, TransactionStep::Decide, None).await
-                }
+                Ok(
+                    ShardFate::Same(shard_ref)
+                    | ShardFate::Successor(shard_ref)
+                    | ShardFate::Archiving(shard_ref),
+                ) => self.step_transaction(cx, id, &shard_ref, TransactionStep::Decide, None).await,
                 Err(error) => Err(error),
             };
             match asked {
@@ -186,12 +188,12 @@ impl ShardClient {
         let mut attempts = Attempts::new();
         loop {
             let told = match self.find_shard(shard).await {
-                Ok(Found::Same(place) | Found::Archiving(place)) => {
+                Ok(ShardFate::Same(shard_ref) | ShardFate::Archiving(shard_ref)) => {
                     let step = TransactionStep::Resolve(committed);
-                    self.step_transaction(cx, id, &place, step, None).await.map(drop)
+                    self.step_transaction(cx, id, &shard_ref, step, None).await.map(drop)
                 }
                 // It was replaced only after it had written everything.
-                Ok(Found::Successor(_) | Found::Closing | Found::Gone) => Ok(()),
+                Ok(ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Gone) => Ok(()),
                 Err(error) => Err(error),
             };
             match told {
@@ -216,11 +218,13 @@ impl ShardClient {
     /// Lets the anchor forget a transaction after all other shards have written its documents.
     pub async fn forget(&self, id: TransactionId, anchor: &ShardAddress) -> Result<()> {
         match self.find_shard(anchor).await? {
-            Found::Same(place) => {
+            ShardFate::Same(shard_ref) => {
                 let (cx, step) = (OperationContext::default(), TransactionStep::Forget);
-                self.step_transaction(&cx, id, &place, step, None).await.map(drop)
+                self.step_transaction(&cx, id, &shard_ref, step, None).await.map(drop)
             }
-            Found::Successor(_) | Found::Closing | Found::Archiving(_) | Found::Gone => Ok(()),
+            ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Archiving(_) | ShardFate::Gone => {
+                Ok(())
+            }
         }
     }
 }

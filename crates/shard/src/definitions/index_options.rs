@@ -3,7 +3,7 @@
 use base::{Code, Error, IndexId, Result, StepCounter};
 use bson::Bson;
 use catalog::{CollectionRecord, IndexSpec, IndexState};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{OperationContext, ShardHandle};
 use query::evaluate::{ConfigChange, ShardCommand};
 use query::state::ShardState;
@@ -13,10 +13,10 @@ use crate::views::undecided::Footprint;
 
 impl ShardDefinitions {
     /// On return, the shard has the current options of its indexes. Fails as stale if this node's replica does not lead.
-    pub(crate) async fn apply_index_options(&self, place: &Place) -> Result<()> {
+    pub(crate) async fn apply_index_options(&self, shard_ref: &ShardRef) -> Result<()> {
         let catalog = self.cluster.catalog_now().await?;
-        let Some(record) = catalog.collection(place.record.id) else { return Ok(()) };
-        let replica = self.cluster.shard_of(place)?;
+        let Some(record) = catalog.collection(shard_ref.record.id) else { return Ok(()) };
+        let replica = self.cluster.shard_of(shard_ref)?;
         self.adopt_index_options(record, &replica).await?;
         // The read proves that this replica still leads.
         let (_, state) = replica.read().await?;
@@ -43,15 +43,15 @@ impl ShardDefinitions {
     pub(crate) async fn duplicates_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         index: IndexId,
     ) -> Result<Vec<Bson>> {
         self.cluster.offload(cx).await;
-        let Some((view, _)) = self.views.view(cx, place, Footprint::Everything).await? else {
+        let Some((view, _)) = self.views.view(cx, shard_ref, Footprint::Everything).await? else {
             return Ok(Vec::new());
         };
         let steps = StepCounter::new(cx.interrupt.clone());
-        self.cluster.step(place.shard, query::execute::duplicates(view.as_ref(), index, &steps))
+        self.cluster.step(shard_ref.shard, query::execute::duplicates(view.as_ref(), index, &steps))
     }
 }
 

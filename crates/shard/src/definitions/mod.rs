@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use base::{Code, Error, IndexId, Result};
 use catalog::{CollectionRecord, IndexSpec, IndexState};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{Cluster, ShardHandle};
 use query::evaluate::{ConfigChange, ShardCommand};
 use query::state::ShardState;
@@ -25,10 +25,10 @@ pub struct ShardDefinitions {
 impl ShardDefinitions {
     /// On return, the shard has adopted the collection's current revision, and uses none of the indexes that the catalog has
     /// dropped before. Fails as stale if this node's replica does not lead.
-    pub(crate) async fn apply_definition(&self, place: &Place) -> Result<()> {
+    pub(crate) async fn apply_definition(&self, shard_ref: &ShardRef) -> Result<()> {
         let catalog = self.cluster.catalog_now().await?;
-        let Some(record) = catalog.collection(place.record.id) else { return Ok(()) };
-        let replica = self.cluster.shard_of(place)?;
+        let Some(record) = catalog.collection(shard_ref.record.id) else { return Ok(()) };
+        let replica = self.cluster.shard_of(shard_ref)?;
         self.adopt_revision(record, &replica).await?;
         self.stop_using_dropped_indexes(record, &replica).await?;
         // The read proves that this replica still leads. A new leader may still use an index that this replica has

@@ -1,7 +1,7 @@
 //! Builds the missing tables of an index for all shards that this node leads, with one scan of each shard.
 //!
-//! 1. The homes get empty tables, which record registrations from now on.
-//! 2. The current catalog confirms the layout, and all homes discard tables with another one.
+//! 1. The directory shards get empty tables, which record registrations from now on.
+//! 2. The current catalog confirms the layout, and all directory shards discard tables with another one.
 //! 3. Each shard passes a barrier. What has registered earlier is then in its store, or must register again.
 //! 4. Each shard is scanned for keys and sessions.
 //!
@@ -16,14 +16,14 @@ use bytes::Bytes;
 use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::peer::{DirectoryCommand, DirectoryPage, DirectoryReply, Layout};
-use cluster::resolve::{Place, all_places};
+use cluster::resolve::{ShardRef, mapped_shards};
 use futures::future::try_join_all;
 use replica::bugs::Bug;
 
 use super::Directory;
 use super::entries::Entries;
-use super::home::{Home, Table, serving};
 use super::lookup::{malformed, to_all};
+use super::partition::{Partition, Table, serving};
 
 /// The shards that are scanned at a time.
 const SCANS_MAX: usize = 8;
@@ -46,7 +46,7 @@ struct Build<'a> {
     record: Arc<CollectionRecord>,
     index: IndexId,
     /// In the order of their hashes.
-    homes: Vec<Place>,
+    partitions: Vec<ShardRef>,
 }
 
 impl Directory {
@@ -59,7 +59,8 @@ impl Directory {
         let directory = Arc::clone(self);
         self.cluster.spawn_query(Box::pin(async move {
             let (id, namespace) = (directory.cluster.next_request(), record.namespace.clone());
-            let built = Build { directory: &directory, id, record, index, homes: Vec::new() }.run().await;
+            let built =
+                Build { directory: &directory, id, record, index, partitions: Vec::new() }.run().await;
             let pause = match built {
                 Ok(()) => PAUSE,
                 Err(error) if error.code == Code::EXCEEDED_MEMORY_LIMIT => {
@@ -81,10 +82,10 @@ impl Build<'_> {
     async fn run(mut self) -> Result<()> {
         let (cluster, layout, index) = (&self.directory.cluster, Layout::of(&self.record), self.index);
         if !cluster.has_bug(Bug::TableOfEarlierTerm) {
-            self.directory.forget_former_homes();
+            self.directory.forget_former_partitions();
         }
         self.open_tables(&layout).await?;
-        if self.homes.is_empty() {
+        if self.partitions.is_empty() {
             return Ok(());
         }
         cluster.catalog_now().await?;
@@ -92,7 +93,7 @@ impl Build<'_> {
         // Each on its own: writes would starve if one shard's failures made the others repeat theirs.
         let barriers = to_all(&self.record, &DirectoryCommand::Barrier);
         try_join_all(Vec::from_iter(barriers.chunks(1).map(|barrier| self.ask(barrier)))).await?;
-        let hashes = self.homes.iter().map(|home| home.placement().hashes);
+        let hashes = self.partitions.iter().map(|partition| partition.placement().hashes);
         let ranges = Vec::from_iter(hashes.map(|range| (range.first, range.last)));
         self.scan(&|from| DirectoryCommand::Keys { index, ranges: ranges.clone(), from }).await?;
         if !cluster.has_bug(Bug::BuildWithoutSessions) {
@@ -101,8 +102,8 @@ impl Build<'_> {
         // The replies have advanced the clock beyond the removal of each key that the scan has not seen.
         let (since, garbage) =
             (cluster.clock.tick(), if self.directory.is_eager() { 8 } else { GARBAGE_MIN });
-        for home in &self.homes {
-            self.with_table(home, |table| {
+        for partition in &self.partitions {
+            self.with_table(partition, |table| {
                 (table.since, table.review_at) = (Some(since), 2 * table.entries.count() + garbage)
             });
         }
@@ -112,32 +113,32 @@ impl Build<'_> {
 
     async fn open_tables(&mut self, layout: &Layout) -> Result<()> {
         let Directory { cluster, table_memory, .. } = self.directory;
-        for place in all_places(&self.record) {
-            if !layout.indexes.contains(&self.index) || !cluster.leads(&place) {
+        for shard_ref in mapped_shards(&self.record) {
+            if !layout.indexes.contains(&self.index) || !cluster.leads(&shard_ref) {
                 continue;
             }
-            let (term, _) = serving(&cluster.shard_of(&place)?).await?;
-            let mut home = self.directory.home(place.shard, term)?;
-            if home.tables.get(&self.index).is_none_or(|table| table.layout != *layout) {
+            let (term, _) = serving(&cluster.shard_of(&shard_ref)?).await?;
+            let mut partition = self.directory.partition(shard_ref.shard, term)?;
+            if partition.tables.get(&self.index).is_none_or(|table| table.layout != *layout) {
                 let (layout, entries) = (layout.clone(), Entries::new(table_memory.share()));
-                home.tables.insert(
+                partition.tables.insert(
                     self.index,
                     Table { build: self.id, layout, entries, since: None, review_at: usize::MAX },
                 );
-                self.homes.push(place);
+                self.partitions.push(shard_ref);
             }
         }
         Ok(())
     }
 
-    fn with_home<T>(&self, home: &Place, change: impl FnOnce(&mut Home) -> T) -> Option<T> {
-        self.directory.homes.lock().get_mut(&home.shard).map(change)
+    fn with_partition<T>(&self, partition: &ShardRef, change: impl FnOnce(&mut Partition) -> T) -> Option<T> {
+        self.directory.partitions.lock().get_mut(&partition.shard).map(change)
     }
 
     /// `None` if the table was discarded.
-    fn with_table<T>(&self, home: &Place, change: impl FnOnce(&mut Table) -> T) -> Option<T> {
-        self.with_home(home, |home| {
-            home.tables.get_mut(&self.index).filter(|table| table.build == self.id).map(change)
+    fn with_table<T>(&self, partition: &ShardRef, change: impl FnOnce(&mut Table) -> T) -> Option<T> {
+        self.with_partition(partition, |partition| {
+            partition.tables.get_mut(&self.index).filter(|table| table.build == self.id).map(change)
         })?
     }
 
@@ -145,17 +146,17 @@ impl Build<'_> {
     fn check_wanted(&self) -> Result<()> {
         let cluster = &self.directory.cluster;
         let layout = cluster.catalog_copy().collection(self.record.id).map(|record| Layout::of(record));
-        let is_wanted = |home: &Place| {
-            cluster.leads(home)
-                && self.with_table(home, |table| Some(&table.layout) == layout.as_ref()) == Some(true)
+        let is_wanted = |partition: &ShardRef| {
+            cluster.leads(partition)
+                && self.with_table(partition, |table| Some(&table.layout) == layout.as_ref()) == Some(true)
         };
-        match self.homes.iter().any(is_wanted) {
+        match self.partitions.iter().any(is_wanted) {
             true => Ok(()),
             false => Err(Error::new(Code::STALE_CONFIG, "the collection or its primaries have changed")),
         }
     }
 
-    async fn ask(&self, commands: &[(Place, DirectoryCommand)]) -> Result<Vec<DirectoryReply>> {
+    async fn ask(&self, commands: &[(ShardRef, DirectoryCommand)]) -> Result<Vec<DirectoryReply>> {
         let mut attempts = 1;
         loop {
             self.check_wanted()?;
@@ -176,11 +177,11 @@ impl Build<'_> {
         while !waiting.is_empty() {
             let (others, began) = (waiting.len().saturating_sub(SCANS_MAX), clock.monotonic());
             let asked = waiting.split_off(others);
-            for (reply, (place, _)) in self.ask(&asked).await?.into_iter().zip(asked) {
+            for (reply, (shard_ref, _)) in self.ask(&asked).await?.into_iter().zip(asked) {
                 let DirectoryReply::Page(mut page) = reply else { return Err(malformed()) };
-                self.add(place.position().ok_or_else(malformed)?, &mut page).await?;
+                self.add(shard_ref.position().ok_or_else(malformed)?, &mut page).await?;
                 if !page.rest.is_empty() {
-                    waiting.push((place, page_from(page.rest)));
+                    waiting.push((shard_ref, page_from(page.rest)));
                 }
             }
             if waiting.len() > others {
@@ -192,11 +193,12 @@ impl Build<'_> {
 
     async fn add(&self, shard: u16, page: &mut DirectoryPage) -> Result<()> {
         page.hashes.sort_unstable();
-        for home in &self.homes {
-            let (range, now) = (home.placement().hashes, self.directory.cluster.clock.monotonic());
+        for partition in &self.partitions {
+            let (range, now) = (partition.placement().hashes, self.directory.cluster.clock.monotonic());
             let hashes = &page.hashes[page.hashes.partition_point(|hash| *hash < range.first)..];
             for slice in hashes[..hashes.partition_point(|hash| *hash <= range.last)].chunks(SLICE_ENTRIES) {
-                if self.with_table(home, |table| slice.iter().all(|hash| table.entries.add(*hash, shard)))
+                if self
+                    .with_table(partition, |table| slice.iter().all(|hash| table.entries.add(*hash, shard)))
                     == Some(false)
                 {
                     let message = "The key directory has no memory for an index, so operations by its keys ask all shards. \
@@ -206,8 +208,10 @@ impl Build<'_> {
                 tokio::task::yield_now().await;
             }
             for slice in page.sessions.chunks(SLICE_ENTRIES) {
-                self.with_home(home, |home| {
-                    slice.iter().for_each(|(session, txn)| home.tickets.note_executed(*session, *txn, now))
+                self.with_partition(partition, |partition| {
+                    slice
+                        .iter()
+                        .for_each(|(session, txn)| partition.first_ballots.note_executed(*session, *txn, now))
                 });
                 tokio::task::yield_now().await;
             }
@@ -218,8 +222,8 @@ impl Build<'_> {
 
 impl Drop for Build<'_> {
     fn drop(&mut self) {
-        for home in &self.homes {
-            self.directory.retain(home.shard, |table| table.build != self.id || table.since.is_some());
+        for partition in &self.partitions {
+            self.directory.retain(partition.shard, |table| table.build != self.id || table.since.is_some());
         }
     }
 }

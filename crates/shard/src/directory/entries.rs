@@ -14,7 +14,7 @@ const GROWTH: usize = 32;
 /// About what a leaf takes besides its entries.
 const LEAF_BYTES: usize = 64;
 
-/// The low bits of the hash, and the shard. The high bits have chosen the home.
+/// The low bits of the hash, and the shard. The high bits have chosen the directory shard.
 type Entry = (u16, u16, u16);
 
 fn entry(hash: u64, shard: u16) -> Entry {

@@ -1,4 +1,4 @@
-//! Asks the homes of keys, with one call for each node.
+//! Asks the directory shards of keys, with one call for each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use cluster::OperationContext;
 use cluster::context::ReadPreference;
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{DirectoryCommand, DirectoryReply, Intent, KeyLookup, Layout, Operation, OperationReply};
-use cluster::resolve::{Place, all_places};
+use cluster::resolve::{ShardRef, mapped_shards};
 use futures::future::BoxFuture;
 use query::directory::HINTED;
 use replica::bugs::Bug;
@@ -22,7 +22,7 @@ const HINT_BYTES: usize = 1_024;
 
 /// Which shards may have each of some keys.
 #[derive(PartialEq, Eq)]
-pub struct Holders {
+pub struct Locations {
     /// For each key: positions in the shard map. `None` stands for all.
     pub shards: Vec<Option<Vec<usize>>>,
     /// The tables that have answered. They only grow, so if two answers are equal, they were true all the time in between.
@@ -30,14 +30,14 @@ pub struct Holders {
 }
 
 impl Directory {
-    /// Looks keys up by their indexes and hashes, for the time of the operation. Fails if a home does not answer.
-    pub fn holders<'a>(
+    /// Looks keys up by their indexes and hashes, for the time of the operation. Fails if a directory shard does not answer.
+    pub fn locations<'a>(
         &'a self,
         cx: &'a OperationContext,
         record: &'a Arc<CollectionRecord>,
         keys: &'a [(IndexId, u64)],
         intent: Intent,
-    ) -> BoxFuture<'a, Result<Holders>> {
+    ) -> BoxFuture<'a, Result<Locations>> {
         Box::pin(async move {
             let mut by_table: BTreeMap<(usize, IndexId), Vec<usize>> = BTreeMap::new();
             for (at, (index, hash)) in keys.iter().enumerate() {
@@ -50,28 +50,28 @@ impl Directory {
             }
             let layout = Layout::of(record);
             let mut lookups = Vec::new();
-            for (&(home, index), positions) in &by_table {
+            for (&(partition, index), positions) in &by_table {
                 let hashes = positions.iter().map(|at| keys[*at].1).collect();
                 let lookup = KeyLookup { layout: layout.clone(), index, hashes, intent };
-                lookups.push((Place::at(record, home), DirectoryCommand::Lookup(lookup)));
+                lookups.push((ShardRef::at(record, partition), DirectoryCommand::Lookup(lookup)));
             }
             let at = cx.at.chosen().map_or(ReadAt::Now, |at| ReadAt::Time(Arc::new(at.with_writes(None))));
             let reads = ReadPreference { cutoff: cx.reads.cutoff, ..ReadPreference::default() };
             let replies =
                 self.ask(&OperationContext { at, reads, found: None, ..cx.clone() }, &lookups).await?;
-            let mut holders = Holders { shards: vec![None; keys.len()], builds: Vec::new() };
+            let mut locations = Locations { shards: vec![None; keys.len()], builds: Vec::new() };
             for (positions, reply) in by_table.values().zip(replies) {
-                let DirectoryReply::Holders(listing) = reply else { return Err(malformed()) };
+                let DirectoryReply::Locations(listing) = reply else { return Err(malformed()) };
                 let Some(listing) = listing else { continue };
-                holders.builds.push(listing.build);
-                positions.iter().for_each(|at| holders.shards[*at] = Some(Vec::new()));
-                for (key, shard) in listing.holders {
+                locations.builds.push(listing.build);
+                positions.iter().for_each(|at| locations.shards[*at] = Some(Vec::new()));
+                for (key, shard) in listing.locations {
                     let at =
                         positions.get(key).filter(|_| usize::from(shard) < record.shard_map.shards.len());
-                    holders.shards[*at.ok_or_else(malformed)?].get_or_insert_default().push(shard.into());
+                    locations.shards[*at.ok_or_else(malformed)?].get_or_insert_default().push(shard.into());
                 }
             }
-            Ok(holders)
+            Ok(locations)
         })
     }
 
@@ -80,16 +80,16 @@ impl Directory {
         record.shard_key != ["_id"] && self.hinted.lock().contains(&record.id)
     }
 
-    /// Tells the homes in the background which shards have the documents with these hashes. A lost hint only costs a search.
+    /// Tells the directory shards in the background which shards have the documents with these hashes. A lost hint only costs a search.
     pub fn add_hints(
         self: &Arc<Self>,
         record: &Arc<CollectionRecord>,
-        hints: &mut dyn Iterator<Item = (u64, Place)>,
+        hints: &mut dyn Iterator<Item = (u64, ShardRef)>,
     ) {
         let (mut by_shard, mut memory) =
             (BTreeMap::<u16, Vec<(IndexId, u64)>>::new(), self.hint_memory.share());
-        for (hash, place) in hints.take_while(|_| memory.grow(HINT_BYTES)) {
-            if let Some(shard) = place.position() {
+        for (hash, shard_ref) in hints.take_while(|_| memory.grow(HINT_BYTES)) {
+            if let Some(shard) = shard_ref.position() {
                 by_shard.entry(shard).or_default().push((HINTED, hash));
             }
         }
@@ -100,12 +100,12 @@ impl Directory {
         self.cluster.spawner.spawn(Box::pin(async move {
             let (cx, _memory) = (OperationContext::default(), memory);
             for (shard, keys) in by_shard {
-                let _ = directory.holders(&cx, &record, &keys, Intent::Register(shard)).await;
+                let _ = directory.locations(&cx, &record, &keys, Intent::Register(shard)).await;
             }
         }));
     }
 
-    /// On return, no home answers for an index that the record has dropped. Only then may a shard stop registering its keys.
+    /// On return, no directory shard answers for an index that the record has dropped. Only then may a shard stop registering its keys.
     pub(crate) async fn revoke(&self, record: &Arc<CollectionRecord>) -> Result<()> {
         if !self.cluster.has(Feature::KeyDirectory) || self.cluster.has_bug(Bug::DroppedIndexNotRevoked) {
             return Ok(());
@@ -119,7 +119,7 @@ impl Directory {
     pub(super) async fn ask(
         &self,
         cx: &OperationContext,
-        commands: &[(Place, DirectoryCommand)],
+        commands: &[(ShardRef, DirectoryCommand)],
     ) -> Result<Vec<DirectoryReply>> {
         let others = self
             .others
@@ -128,7 +128,7 @@ impl Directory {
         let operations = || {
             commands
                 .iter()
-                .map(|(place, command)| (place.clone(), Operation::Directory(command.clone())))
+                .map(|(shard_ref, command)| (shard_ref.clone(), Operation::Directory(command.clone())))
                 .collect()
         };
         let replies = match others.execute(cx, operations()).await {
@@ -146,8 +146,8 @@ impl Directory {
 pub(super) fn to_all(
     record: &Arc<CollectionRecord>,
     command: &DirectoryCommand,
-) -> Vec<(Place, DirectoryCommand)> {
-    all_places(record).into_iter().map(|place| (place, command.clone())).collect()
+) -> Vec<(ShardRef, DirectoryCommand)> {
+    mapped_shards(record).into_iter().map(|shard_ref| (shard_ref, command.clone())).collect()
 }
 
 pub(super) fn malformed() -> Error {

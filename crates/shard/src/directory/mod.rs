@@ -1,21 +1,21 @@
 //! The key directory: which shards may have a key of a unique index (`docs/decisions/069-key-directory.md`).
 //!
-//! The *home* of a key is the shard whose range contains the key's hash. Its leader keeps a *table* for each index in memory, from hashes
-//! to *holders*. A table is a superset of the truth, and the holders' own indexes decide.
+//! The *directory shard* of a key is the shard whose range contains the key's hash. Its leader keeps a *table* for each index in memory, from hashes
+//! to *locations*. A table is a superset of the truth, and the shards' own indexes decide.
 //!
-//! 1. A writer reserves its new keys, and then registers them at their homes. In the same step it learns whom to ask for them.
-//! 2. A reader looks its keys up, and asks only their holders (`lookup`).
-//! 3. A home without a complete table answers "any shard" (`home`), and its node builds one from the shards' indexes (`build`, `holder`).
-//! 4. The first attempt at a write by a key needs no probes (`tickets`).
+//! 1. A writer reserves its new keys, and then registers them at their directory shards. In the same step it learns whom to ask for them.
+//! 2. A reader looks its keys up, and asks only their locations (`lookup`).
+//! 3. A directory shard without a complete table answers "any shard" (`partition`), and its node builds one from the shards' indexes (`build`, `commands`).
+//! 4. The first attempt at a write by a key needs no probes (`first_ballots`).
 //!
 //! Always holds: a complete table names every shard that has had a key since the table was completed, or can commit it without
-//! registering again. A home answers only under its lease, from tables of its current term.
+//! registering again. A directory shard answers only under its lease, from tables of its current term.
 
 mod quota;
 mod entries;
-mod tickets;
-mod home;
-mod holder;
+mod first_ballots;
+mod partition;
+mod commands;
 mod lookup;
 mod build;
 
@@ -26,10 +26,10 @@ use std::sync::{Arc, Weak};
 use base::{CollectionId, IndexId, ShardId};
 use parking_lot::Mutex;
 
-use self::home::Home;
+use self::partition::Partition;
 use crate::views::Views;
 
-pub use self::lookup::Holders;
+pub use self::lookup::Locations;
 use self::quota::Quota;
 use crate::other_shards::OtherShards;
 use cluster::Cluster;
@@ -37,7 +37,7 @@ use cluster::Cluster;
 /// The tables of a node may take this much, or a quarter as much as its clients if that is more.
 const TABLE_BYTES_MIN: usize = 160 * 1024 * 1024;
 /// The memory for the marks of sessions.
-const TICKET_BYTES_MAX: usize = 32 * 1024 * 1024;
+const MARK_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The memory for hints that are being sent.
 const HINT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -59,13 +59,13 @@ pub struct Directory {
     cluster: Arc<Cluster>,
     others: Weak<dyn OtherShards>,
     views: Arc<Views>,
-    homes: Mutex<BTreeMap<ShardId, Home>>,
+    partitions: Mutex<BTreeMap<ShardId, Partition>>,
     /// The indexes whose tables are being built, or were a moment ago.
     building: Mutex<BTreeSet<(CollectionId, IndexId)>>,
     /// The collections in which this node has looked for hints since the last sweep.
     hinted: Mutex<BTreeSet<CollectionId>>,
     table_memory: Arc<Quota>,
-    ticket_memory: Arc<Quota>,
+    mark_memory: Arc<Quota>,
     hint_memory: Arc<Quota>,
     is_eager: AtomicBool,
     answered: AtomicU64,
@@ -83,11 +83,11 @@ impl Directory {
             cluster: Arc::clone(cluster),
             others: Weak::clone(others),
             views: Arc::clone(views),
-            homes: Mutex::default(),
+            partitions: Mutex::default(),
             building: Mutex::default(),
             hinted: Mutex::default(),
             table_memory: Quota::new(TABLE_BYTES_MIN.max(cluster.memory.bytes_max().unwrap_or(0) / 4)),
-            ticket_memory: Quota::new(TICKET_BYTES_MAX),
+            mark_memory: Quota::new(MARK_BYTES_MAX),
             hint_memory: Quota::new(HINT_BYTES_MAX),
             is_eager: AtomicBool::new(false),
             answered: AtomicU64::new(0),
@@ -112,24 +112,24 @@ impl Directory {
             answered: self.answered.load(Ordering::Relaxed),
             unanswered: self.unanswered.load(Ordering::Relaxed),
             builds: self.builds.load(Ordering::Relaxed),
-            bytes: self.table_memory.used() + self.ticket_memory.used(),
+            bytes: self.table_memory.used() + self.mark_memory.used(),
         }
     }
 
     /// Frees what is no longer needed. Call it about once a minute.
     pub fn sweep(&self) {
         self.hinted.lock().clear();
-        self.forget_former_homes();
+        self.forget_former_partitions();
         let now = self.cluster.clock.monotonic();
-        for home in self.homes.lock().values_mut() {
-            if home.tickets.expire(now) {
-                home.tables.clear();
+        for partition in self.partitions.lock().values_mut() {
+            if partition.first_ballots.expire(now) {
+                partition.tables.clear();
             }
         }
     }
 
-    fn forget_former_homes(&self) {
+    fn forget_former_partitions(&self) {
         let term = |shard: ShardId| self.cluster.host.shard(shard).map(|replica| replica.term());
-        self.homes.lock().retain(|shard, home| term(*shard) == Some(home.term));
+        self.partitions.lock().retain(|shard, partition| term(*shard) == Some(partition.term));
     }
 }

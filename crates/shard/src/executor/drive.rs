@@ -70,7 +70,7 @@ impl Executor {
         // The primaries share a long scan, and its calls do not matter.
         if cx.source == ReadSource::Leased
             && self.is_large_scan(members, &plan, request, view)?
-            && !members.places()?.iter().all(|place| self.cluster.leads(place))
+            && !members.shard_refs()?.iter().all(|shard_ref| self.cluster.leads(shard_ref))
         {
             return Err(for_primaries());
         }

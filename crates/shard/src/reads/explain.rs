@@ -4,7 +4,7 @@ use base::{Namespace, Result};
 use bson::{Bson, Document, doc};
 use cluster::OperationContext;
 use cluster::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
-use cluster::resolve::{Place, sole_place};
+use cluster::resolve::{ShardRef, sole_shard};
 use document::DocBuf;
 use document::pipeline::Pipeline;
 use query::demand::Demand;
@@ -32,34 +32,36 @@ impl Reader {
     pub(crate) async fn explain_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &ExplainCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
         let mut explanation = match command {
-            ExplainCommand::Aggregate(command) => self.explain_aggregate(cx, place, command, verbosity).await,
+            ExplainCommand::Aggregate(command) => {
+                self.explain_aggregate(cx, shard_ref, command, verbosity).await
+            }
             ExplainCommand::Read { namespace, read } => {
-                let mut request = self.cluster.parse_read(cx, place, read)?;
+                let mut request = self.cluster.parse_read(cx, shard_ref, read)?;
                 let projection = read.parse_projection(&request.context.variables).ok().flatten();
                 let distinct =
                     request.demand.path().map(|path| path.split('.').take(1).map(str::to_owned).collect());
                 request.need_only(projection.as_ref().filter(|_| !read.return_key), distinct);
                 self.explain_read(
                     cx,
-                    (place, namespace),
+                    (shard_ref, namespace),
                     (read, request, ShardStages::default()),
                     verbosity,
                     &mut |_| Ok(()),
                 )
                 .await
             }
-            ExplainCommand::Count(command) => self.explain_count(cx, place, command, verbosity).await,
+            ExplainCommand::Count(command) => self.explain_count(cx, shard_ref, command, verbosity).await,
             ExplainCommand::Write { namespace, statement } => {
-                self.explain_write(cx, (place, namespace), statement, verbosity).await
+                self.explain_write(cx, (shard_ref, namespace), statement, verbosity).await
             }
         }?;
         // The explanations of all shards share a message.
-        let shards = place.map_or(1, |place| place.record.shard_map.shards.len());
+        let shards = shard_ref.map_or(1, |shard_ref| shard_ref.record.shard_map.shards.len());
         shorten(&mut explanation, (EXPLANATION_BYTES_MAX / shards).max(SHARD_BYTES_MIN));
         Ok(explanation)
     }
@@ -67,26 +69,26 @@ impl Reader {
     async fn explain_aggregate(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &AggregateCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
-        let variables = self.cluster.read_context(cx, place, &command.read).variables;
+        let variables = self.cluster.read_context(cx, shard_ref, &command.read).variables;
         let pipeline = Pipeline::parse(&command.pipeline, &variables)?;
         let tree = LogicalPlan::new(Some(Box::new(command.read.clone())), &command.pipeline, pipeline, None)
             .for_version(self.cluster.version())
             .optimized(&variables)?;
         let exchange = tree.exchange.as_ref().expect("the plan has a read");
         let mut read = exchange.read.clone();
-        if place.is_some_and(|place| sole_place(&place.record).is_none()) {
+        if shard_ref.is_some_and(|shard_ref| sole_shard(&shard_ref.record).is_none()) {
             // The documents to skip may be in any shard.
             (read.skip, read.limit) = (0, read.limit.map(|limit| limit.saturating_add(read.skip)));
         }
-        let mut request = self.cluster.parse_read(cx, place, &read)?;
+        let mut request = self.cluster.parse_read(cx, shard_ref, &read)?;
         let mut part = ShardStages::parse(&exchange.stages, &variables)?;
-        choose_key(&mut part.stages, place)?;
+        choose_key(&mut part.stages, shard_ref)?;
         part.direct(&mut request);
-        let target = (place, &command.namespace);
+        let target = (shard_ref, &command.namespace);
         let mut explained =
             self.explain_read(cx, target, (&read, request, part), verbosity, &mut |_| Ok(())).await?;
         if let Ok(planner) = explained.get_document_mut("queryPlanner") {
@@ -112,18 +114,18 @@ impl Reader {
     pub(crate) async fn explain_read(
         &self,
         cx: &OperationContext,
-        (place, namespace): (Option<&Place>, &Namespace),
+        (shard_ref, namespace): (Option<&ShardRef>, &Namespace),
         (read, request, part): (&ReadSpec, Box<ReadRequest>, ShardStages),
         verbosity: Verbosity,
         observe: Observe<'_>,
     ) -> Result<Document> {
         self.cluster.offload(cx).await;
-        let shard = match place {
-            Some(place) => self
+        let shard = match shard_ref {
+            Some(shard_ref) => self
                 .views
-                .view(cx, place, Footprint::Read(&request))
+                .view(cx, shard_ref, Footprint::Read(&request))
                 .await?
-                .map(|(view, state)| (Members::new(place, None), view, state)),
+                .map(|(view, state)| (Members::new(shard_ref, None), view, state)),
             None => None,
         };
         let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));

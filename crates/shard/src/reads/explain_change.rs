@@ -8,7 +8,7 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use cluster::OperationContext;
 use cluster::command::{CountCommand, ReadSpec, Verbosity, WriteStatement};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use document::DocBuf;
 use document::filter::Node;
 use query::read::ReadRequest;
@@ -20,25 +20,25 @@ impl Reader {
     pub(crate) async fn explain_count(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &CountCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
         let CountCommand { namespace, read } = command;
-        let request = self.cluster.parse_read(cx, place, read)?;
+        let request = self.cluster.parse_read(cx, shard_ref, read)?;
         // Without a filter, a count reads the number of documents and scans nothing.
         let scans = !matches!(request.filter.root(), Node::True) || request.hint.is_some();
         let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
         let request =
             Box::new(ReadRequest { skip: 0, limit, demand: query::demand::Demand::Number, ..*request });
         let shown = ReadSpec { skip: 0, limit: None, projection: None, ..read.clone() };
-        let target = (place.filter(|_| scans), namespace);
+        let target = (shard_ref.filter(|_| scans), namespace);
         let mut explained = self
             .explain_read(cx, target, (&shown, request, Default::default()), verbosity, &mut |_| Ok(()))
             .await?;
         let counted = match (scans, verbosity) {
             (_, Verbosity::QueryPlanner) => 0,
-            (false, _) => self.count_here(cx, place, command).await?,
+            (false, _) => self.count_here(cx, shard_ref, command).await?,
             (true, _) => returned(&explained).saturating_sub(read.skip),
         };
         let counts = doc! { "nCounted": number(counted), "nSkipped": number(read.skip) };
@@ -53,7 +53,7 @@ impl Reader {
     pub(crate) async fn explain_write(
         &self,
         cx: &OperationContext,
-        target: (Option<&Place>, &Namespace),
+        target: (Option<&ShardRef>, &Namespace),
         statement: &WriteStatement,
         verbosity: Verbosity,
     ) -> Result<Document> {

@@ -12,7 +12,7 @@ use base::{Error, MonoTime, Result, StepCounter, Timestamp};
 use cluster::OperationContext;
 use cluster::command::{CursorId, ReadSource, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
 use cluster::cursor::OpenCursor;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use document::DocBuf;
 use document::pipeline::{Pipeline, Stage};
 use document::projection::Projection;
@@ -56,13 +56,13 @@ impl Reader {
     pub async fn scan_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &ScanCommand,
     ) -> Result<ScanReply> {
-        if let (Some(wait_ms), Some(place)) = (command.tail_wait_ms, place) {
-            return self.tail_here(cx, place, command, Duration::from_millis(wait_ms)).boxed().await;
+        if let (Some(wait_ms), Some(shard_ref)) = (command.tail_wait_ms, shard_ref) {
+            return self.tail_here(cx, shard_ref, command, Duration::from_millis(wait_ms)).boxed().await;
         }
-        let mut scan = match self.start_scan(cx, place, command).await? {
+        let mut scan = match self.start_scan(cx, shard_ref, command).await? {
             Started::Complete(documents) => {
                 return Ok(ScanReply { documents, is_done: true, ..ScanReply::default() });
             }
@@ -73,7 +73,8 @@ impl Reader {
         if command.keep && !reply.is_done {
             self.views.note_replicas(&mut scan.members);
             let (connection, session, user) = (cx.connection, cx.session, cx.user);
-            let (namespace, collection) = (command.namespace.full_name(), place.map(|place| place.record.id));
+            let (namespace, collection) =
+                (command.namespace.full_name(), shard_ref.map(|shard_ref| shard_ref.record.id));
             let open = OpenCursor {
                 namespace,
                 collection,
@@ -94,7 +95,7 @@ impl Reader {
     pub(crate) async fn start_scan(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &ScanCommand,
     ) -> Result<Started> {
         let quota = command
@@ -111,14 +112,14 @@ impl Reader {
             self.cluster.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();
-        let mut members = place.map(|place| Members::new(place, command.others.as_deref()));
-        let parse = || Ok(vec![*self.parse_scan(cx, place, command)?.0]);
+        let mut members = shard_ref.map(|shard_ref| Members::new(shard_ref, command.others.as_deref()));
+        let parse = || Ok(vec![*self.parse_scan(cx, shard_ref, command)?.0]);
         let view = match &mut members {
             Some(members) => self.views.view_of(cx, members, Footprint::Reads(&parse)).await?,
             None => None,
         };
         // What was parsed never waits for anything, so that the callers' futures stay small.
-        let mut started = self.plan_scan(cx, place, command, members.zip(view), (view_since, quota))?;
+        let mut started = self.plan_scan(cx, shard_ref, command, members.zip(view), (view_since, quota))?;
         if let Started::Scan(scan) = &mut started {
             if command.after.is_some() {
                 self.check_position(scan)?;
@@ -134,10 +135,10 @@ impl Reader {
     fn parse_scan(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &ScanCommand,
     ) -> Result<(Box<ReadRequest>, Output)> {
-        let mut request = self.cluster.parse_read(cx, place, &command.read)?;
+        let mut request = self.cluster.parse_read(cx, shard_ref, &command.read)?;
         if let Some(after) = &command.after {
             request.after = Position::decode(after)?;
         }
@@ -151,11 +152,11 @@ impl Reader {
         if let Some(stages) = &command.stages {
             (part, is_annotated) =
                 (ShardStages::parse(stages, &request.context.variables)?, command.annotated);
-            choose_key(&mut part.stages, place)?;
+            choose_key(&mut part.stages, shard_ref)?;
             part.direct(&mut request);
         } else if !command.pipeline.is_empty() {
             let mut parsed = Pipeline::parse(&command.pipeline, &request.context.variables)?;
-            choose_key(&mut parsed.stages, place)?;
+            choose_key(&mut parsed.stages, shard_ref)?;
             (part, is_annotated) = legacy::shard_part(parsed, command.rearranged, &mut request);
             is_annotated |= command.annotated;
         }
@@ -171,12 +172,12 @@ impl Reader {
     fn plan_scan(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &ScanCommand,
         shard: Option<(Members, ReadView<ShardState>)>,
         (view_since, quota): (MonoTime, Option<Quota>),
     ) -> Result<Started> {
-        let (request, mut output) = self.parse_scan(cx, place, command)?;
+        let (request, mut output) = self.parse_scan(cx, shard_ref, command)?;
         output.quota = quota;
         let Some((members, view)) = shard else { return Ok(Started::Complete(Vec::new())) };
         let plan = self.executor.plan_on(cx, &members, &view, &request)?;
@@ -337,14 +338,14 @@ fn is_small(read: &ReadSpec) -> bool {
 }
 
 /// Lets a leading `$geoNear` find its field among the indexes of the collection.
-pub(crate) fn choose_key(stages: &mut [Stage], place: Option<&Place>) -> Result<()> {
-    match (stages.first_mut(), place) {
-        (Some(Stage::GeoNear(stage)), Some(place)) => stage.choose_key(&place.location_fields()),
+pub(crate) fn choose_key(stages: &mut [Stage], shard_ref: Option<&ShardRef>) -> Result<()> {
+    match (stages.first_mut(), shard_ref) {
+        (Some(Stage::GeoNear(stage)), Some(shard_ref)) => stage.choose_key(&shard_ref.location_fields()),
         _ => Ok(()),
     }
 }
 
-fn dropped(place: &Place) -> Error {
-    let message = format!("collection dropped. UUID of {} is gone", place.record.namespace);
+fn dropped(shard_ref: &ShardRef) -> Error {
+    let message = format!("collection dropped. UUID of {} is gone", shard_ref.record.namespace);
     Error::new(base::Code::QUERY_PLAN_KILLED, message)
 }

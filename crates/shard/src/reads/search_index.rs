@@ -13,7 +13,7 @@ use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::search_indexes::Definition;
 use document::pipeline::{Pipeline, Stage};
 use document::{DocRef, EvalContext};
@@ -52,10 +52,10 @@ impl Reader {
     pub(crate) async fn search_index_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &SearchCommand,
     ) -> Result<SearchReply> {
-        let (hash, definition) = self.definition_for(cx, place, command).await?;
+        let (hash, definition) = self.definition_for(cx, shard_ref, command).await?;
         let footprint = match command.work {
             SearchWork::Progress => Footprint::OWN,
             SearchWork::Page(..) if self.cluster.has_bug(Bug::SearchWithoutPrepared) => Footprint::OWN,
@@ -63,8 +63,9 @@ impl Reader {
             // Statistics have the terms that a fuzzy one stands for, so they too decide what matches.
             SearchWork::Page(..) | SearchWork::Statistics(_) => Footprint::Everything,
         };
-        let mut members = Members::new(place, Some(&command.others));
-        let first = self.views.view(cx, place, footprint).boxed().await?.ok_or_else(|| gone(place))?;
+        let mut members = Members::new(shard_ref, Some(&command.others));
+        let first =
+            self.views.view(cx, shard_ref, footprint).boxed().await?.ok_or_else(|| gone(shard_ref))?;
         let views = self.views.views_with_others(cx, &mut members, first, footprint).boxed().await?;
         // Segments know nothing of buckets.
         if matches!(command.work, SearchWork::Page(..)) && views.iter().any(|(_, state)| state.has_buckets())
@@ -72,8 +73,9 @@ impl Reader {
             return Ok(SearchReply::NeedsScan);
         }
         let (mut shards, mut repairs) = (Vec::new(), 0);
-        for (place, (view, _)) in members.places()?.iter().zip(views) {
-            let index = self.cluster.search.segments.index(self.cluster.shard_of(place)?.keyspace(), hash);
+        for (shard_ref, (view, _)) in members.shard_refs()?.iter().zip(views) {
+            let index =
+                self.cluster.search.segments.index(self.cluster.shard_of(shard_ref)?.keyspace(), hash);
             shards.push(Opened { kind: definition.kind(), index, view });
         }
         loop {
@@ -105,14 +107,14 @@ impl Reader {
     async fn definition_for(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &SearchCommand,
     ) -> Result<(DefinitionHash, Definition)> {
         let mut catalog = self.cluster.catalog_copy();
-        if index_in(&catalog, place, command).is_err() {
+        if index_in(&catalog, shard_ref, command).is_err() {
             catalog = self.cluster.catalog_now().await?;
         }
-        let index = &index_in(&catalog, place, command)?;
+        let index = &index_in(&catalog, shard_ref, command)?;
         let is_light = match &command.work {
             SearchWork::Statistics(query) | SearchWork::Page(query, _) => {
                 index.kind == SearchIndexKind::Text
@@ -124,7 +126,7 @@ impl Reader {
         if !is_light {
             self.cluster.offload(cx).await;
         }
-        self.cluster.search.definition(&catalog, place.record.id, index)
+        self.cluster.search.definition(&catalog, shard_ref.record.id, index)
     }
 
     async fn work_on(
@@ -260,15 +262,18 @@ impl Reader {
 
 fn index_in<'c>(
     catalog: &'c Catalog,
-    place: &Place,
+    shard_ref: &ShardRef,
     command: &SearchCommand,
 ) -> Result<Cow<'c, SearchIndexRecord>> {
-    let indexes = catalog.collection(place.record.id).into_iter().flat_map(|record| &record.search_indexes);
+    let indexes =
+        catalog.collection(shard_ref.record.id).into_iter().flat_map(|record| &record.search_indexes);
     let mut indexes =
         indexes.filter(|index| command.index.starts_with(&index.id)).flat_map(SearchIndexRecord::parts);
     indexes.find(|index| index.id == command.index && index.version == command.version).ok_or_else(|| {
-        let message =
-            format!("a search index of {} was dropped or changed during the search", place.record.namespace);
+        let message = format!(
+            "a search index of {} was dropped or changed during the search",
+            shard_ref.record.namespace
+        );
         Error::new(Code::QUERY_PLAN_KILLED, message)
     })
 }

@@ -5,7 +5,7 @@ use bson::{Document, doc};
 use catalog::{CollectionRecord, IndexSpec};
 use cluster::OperationContext;
 use cluster::command::{CollectionStats, number};
-use cluster::resolve::{Place, live_indexes};
+use cluster::resolve::{ShardRef, live_indexes};
 use document::Variables;
 use query::change_log::stored_bytes;
 use query::execute::{ValidationReport, collection_count, count_non_compliant};
@@ -23,42 +23,44 @@ impl Reader {
     pub(crate) async fn collection_stats_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
     ) -> Result<CollectionStats> {
         // Statistics are never those of a snapshot, but they may be those of a secondary.
         let now =
             OperationContext { source: cx.source, reads: cx.reads.clone(), ..OperationContext::default() };
-        let Some(place) = place else { return Ok(CollectionStats::default()) };
-        let Some((view, state)) = self.views.view(&now, place, Footprint::Everything).await? else {
+        let Some(shard_ref) = shard_ref else { return Ok(CollectionStats::default()) };
+        let Some((view, state)) = self.views.view(&now, shard_ref, Footprint::Everything).await? else {
             return Ok(CollectionStats::default());
         };
-        let count = self.cluster.step(place.shard, collection_count(view.as_ref()))?;
+        let count = self.cluster.step(shard_ref.shard, collection_count(view.as_ref()))?;
         let mut series = None;
         if state.options.time_series.is_some() {
             self.cluster.offload(cx).await;
             series = Some(
-                self.cluster.step(place.shard, Statistics::of(&state, view.as_ref()).map_err(Into::into))?,
+                self.cluster
+                    .step(shard_ref.shard, Statistics::of(&state, view.as_ref()).map_err(Into::into))?,
             );
         }
-        let indexes = live_indexes(&place.record).map(|spec| {
+        let indexes = live_indexes(&shard_ref.record).map(|spec| {
             let bytes = match state.has_buckets() {
                 true => view.size_bytes(&source_index::range(spec.id)),
                 false => sampled_index_bytes(view.as_ref(), spec, count.documents),
             };
-            Ok((spec.name.clone(), self.cluster.step(place.shard, bytes.map_err(Into::into))?))
+            Ok((spec.name.clone(), self.cluster.step(shard_ref.shard, bytes.map_err(Into::into))?))
         });
-        let log_bytes = self.cluster.step(place.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
+        let log_bytes =
+            self.cluster.step(shard_ref.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
         Ok(CollectionStats {
             documents: count.documents,
             data_bytes: count.bytes,
-            storage_bytes: self.cluster.shard_of(place)?.size_bytes()?.saturating_sub(log_bytes),
+            storage_bytes: self.cluster.shard_of(shard_ref)?.size_bytes()?.saturating_sub(log_bytes),
             log_bytes: Some(log_bytes).filter(|bytes| *bytes > 0),
             indexes: indexes.collect::<Result<_>>()?,
             shards: 1,
-            columns: self.cluster.columns.stats(self.cluster.shard_of(place)?.keyspace()),
+            columns: self.cluster.columns.stats(self.cluster.shard_of(shard_ref)?.keyspace()),
             series,
-            index_uses: self.executor.index_uses.of(place.shard, live_indexes(&place.record)),
-            capped: place.record.options.capped,
+            index_uses: self.executor.index_uses.of(shard_ref.shard, live_indexes(&shard_ref.record)),
+            capped: shard_ref.record.options.capped,
         })
     }
 
@@ -66,24 +68,25 @@ impl Reader {
     pub(crate) async fn validate_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         namespace: &Namespace,
     ) -> Result<Document> {
         let missing = || {
             let message = format!("Collection '{namespace}' does not exist to validate.");
             Error::new(Code::NAMESPACE_NOT_FOUND, message)
         };
-        let place = place.ok_or_else(missing)?;
+        let shard_ref = shard_ref.ok_or_else(missing)?;
         self.cluster.offload(cx).await;
-        let (view, state) = self.views.view(cx, place, Footprint::Everything).await?.ok_or_else(missing)?;
+        let (view, state) =
+            self.views.view(cx, shard_ref, Footprint::Everything).await?.ok_or_else(missing)?;
         let steps = StepCounter::new(cx.interrupt.clone());
         let report =
-            self.cluster.step(place.shard, query::execute::validate(&state, view.as_ref(), &steps))?;
+            self.cluster.step(shard_ref.shard, query::execute::validate(&state, view.as_ref(), &steps))?;
         let variables = Variables::default().with_collation(state.options.collation.clone());
         let context = self.cluster.eval_context(cx, variables);
         let non_compliant =
-            self.cluster.step(place.shard, count_non_compliant(&state, view.as_ref(), &context))?;
-        Ok(validation_reply(&place.record, &report, non_compliant))
+            self.cluster.step(shard_ref.shard, count_non_compliant(&state, view.as_ref(), &context))?;
+        Ok(validation_reply(&shard_ref.record, &report, non_compliant))
     }
 
     /// Bytes on disk of a collection's shards on this node.

@@ -5,7 +5,7 @@ use bson::Bson;
 use cluster::OperationContext;
 use cluster::command::{CountCommand, DistinctCommand};
 use cluster::context::plan_statistics::PlanStage;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use document::filter::Node;
 use document::path::Path;
 use query::demand::Demand;
@@ -20,10 +20,10 @@ impl Reader {
     pub(crate) async fn count_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &CountCommand,
     ) -> Result<u64> {
-        self.count_in(cx, place.map(|place| Members::new(place, None)).as_mut(), command).await
+        self.count_in(cx, shard_ref.map(|shard_ref| Members::new(shard_ref, None)).as_mut(), command).await
     }
 
     /// `members` is `None` if the collection does not exist.
@@ -62,10 +62,10 @@ impl Reader {
     pub(crate) async fn distinct_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &DistinctCommand,
     ) -> Result<Vec<Bson>> {
-        self.distinct_in(cx, place.map(|place| Members::new(place, None)).as_mut(), command).await
+        self.distinct_in(cx, shard_ref.map(|shard_ref| Members::new(shard_ref, None)).as_mut(), command).await
     }
 
     /// `members` is `None` if the collection does not exist.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::{Code, Error, Result};
 use cluster::OperationContext;
 use cluster::command::{ScanCommand, ScanReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 
 use super::Reader;
 use super::scan::Started;
@@ -20,17 +20,17 @@ impl Reader {
     pub(crate) async fn tail_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &ScanCommand,
         wait: Duration,
     ) -> Result<ScanReply> {
         let until = self.cluster.clock.monotonic() + wait;
         let mut after = command.after.clone();
         loop {
-            let replica = self.cluster.shard_of(place)?;
+            let replica = self.cluster.shard_of(shard_ref)?;
             let (applied, leader) = (replica.applied_index(), replica.leader());
             let command = &ScanCommand { after: after.clone(), ..command.clone() };
-            let mut reply = self.read_after(cx, place, command).await?;
+            let mut reply = self.read_after(cx, shard_ref, command).await?;
             let left = until.since(self.cluster.clock.monotonic());
             if !reply.documents.is_empty() || left.is_zero() {
                 return Ok(reply);
@@ -47,16 +47,16 @@ impl Reader {
     async fn read_after(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &ScanCommand,
     ) -> Result<ScanReply> {
-        let Started::Scan(mut scan) = self.start_scan(cx, Some(place), command).await? else {
+        let Started::Scan(mut scan) = self.start_scan(cx, Some(shard_ref), command).await? else {
             return Err(Error::new(Code::STALE_CONFIG, "the collection was dropped meanwhile"));
         };
         let mut reply = ScanReply::default();
         let more = self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if !more {
-            let end = self.cluster.step(place.shard, scan.read.end_of_insertions())?;
+            let end = self.cluster.step(shard_ref.shard, scan.read.end_of_insertions())?;
             reply.position =
                 end.map_or_else(|| command.after.clone().unwrap_or_default(), |end| end.encode());
         }

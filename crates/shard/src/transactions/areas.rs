@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{Code, Error, Result};
 use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::context::transaction::WriteBuffer;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{OperationContext, ShardHandle};
 use query::evaluate::{
     AreaCommand, Item, Piece, ReservationAge, ShardCommand, ShardReply, Target, Verifier, conflict,
@@ -30,14 +30,14 @@ impl Participant {
     pub(crate) async fn stage(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         writes: &WriteBuffer,
     ) -> Result<()> {
-        let (replica, owner) = (self.cluster.shard_of(place)?, writes.owner().ok_or_else(discarded)?);
+        let (replica, owner) = (self.cluster.shard_of(shard_ref)?, writes.owner().ok_or_else(discarded)?);
         self.cluster.offload(cx).await;
-        let (target, items) = writes.unstaged(place.shard)?;
+        let (target, items) = writes.unstaged(shard_ref.shard)?;
         if let Target::After(staging) = self.add_pieces(cx, &replica, owner, target, &items).await? {
-            writes.set_staged(address_of(place), staging);
+            writes.set_staged(address_of(shard_ref), staging);
         }
         writes.check_size()
     }
@@ -75,20 +75,25 @@ impl Participant {
     pub(crate) async fn prepare_area(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         at: &ReadTime,
         anchor: ShardAddress,
     ) -> Result<()> {
         self.cluster.offload(cx).await;
         let writes = at.writes.as_ref().ok_or_else(discarded)?;
-        let (owner, staging) = writes.owner().zip(writes.staging_of(place.shard)).ok_or_else(discarded)?;
-        let replica = self.cluster.shard_of(place)?;
+        let (owner, staging) =
+            writes.owner().zip(writes.staging_of(shard_ref.shard)).ok_or_else(discarded)?;
+        let replica = self.cluster.shard_of(shard_ref)?;
         let Snapshot { view: snapshot, state: seen, .. } =
-            self.views.snapshot(cx, place, at, Footprint::Everything).await?;
-        let seen = self.views.state_with(place, seen, &writes.changes_of(place.shard).unwrap_or_default())?;
+            self.views.snapshot(cx, shard_ref, at, Footprint::Everything).await?;
+        let seen = self.views.state_with(
+            shard_ref,
+            seen,
+            &writes.changes_of(shard_ref.shard).unwrap_or_default(),
+        )?;
         let _space;
         if replica.state().area(&staging.layer).is_some_and(|area| area.phase == Phase::Open) {
-            self.check_not_awaiting_seal(place)?;
+            self.check_not_awaiting_seal(shard_ref)?;
             // After the decision, nothing can refuse the copy of the area, to the Raft log and to the store.
             let purpose =
                 if staging.size.document_bytes == 0 { Purpose::Delete } else { Purpose::Replication };
@@ -98,17 +103,17 @@ impl Participant {
         send(&replica, AreaCommand::Lock(staging.clone())).await?;
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
         let verifier =
-            Verifier::new(place.record.namespace.clone(), layer, (view, &state), (snapshot, &seen));
-        let mut verifier = self.cluster.step(place.shard, verifier)?;
-        while let Some(missing) = self.cluster.step(place.shard, verifier.check_documents())? {
+            Verifier::new(shard_ref.record.namespace.clone(), layer, (view, &state), (snapshot, &seen));
+        let mut verifier = self.cluster.step(shard_ref.shard, verifier)?;
+        while let Some(missing) = self.cluster.step(shard_ref.shard, verifier.check_documents())? {
             self.add_pieces(cx, &replica, owner, Target::Locked(staging.layer.area), &missing).await?;
             self.cluster.yield_and_check_deadline(cx).await?;
         }
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
-        self.cluster.step(place.shard, verifier.begin_keys((view, &state), layer))?;
+        self.cluster.step(shard_ref.shard, verifier.begin_keys((view, &state), layer))?;
         // Its locks take the place of a reservation.
         let age = ReservationAge { time: self.cluster.clock.tick(), hash: state.hash_range.first };
-        while let Some(keys) = self.cluster.step(place.shard, verifier.check_keys())? {
+        while let Some(keys) = self.cluster.step(shard_ref.shard, verifier.check_keys())? {
             if !keys.is_empty() {
                 match self.taken_elsewhere(cx, ReadAt::Now, &replica, age, keys).await {
                     Ok(taken) if taken.is_empty() => {}
@@ -118,21 +123,21 @@ impl Participant {
             }
             self.cluster.yield_and_check_deadline(cx).await?;
         }
-        let verified = verifier.finish(place.since, anchor, writes.shown());
+        let verified = verifier.finish(shard_ref.since, anchor, writes.shown());
         send(&replica, AreaCommand::Prepare(Box::new(verified))).await.map(drop)
     }
 
     /// Fails with `NoSuchTransaction` (251) if a reshard takes the shard to be ready for its seal, and has other sources. These would
     /// be sealed, and refuse their clients for as long as the commit takes.
-    fn check_not_awaiting_seal(&self, place: &Place) -> Result<()> {
+    fn check_not_awaiting_seal(&self, shard_ref: &ShardRef) -> Result<()> {
         let catalog = self.cluster.catalog_copy();
-        let reshard = catalog.collection(place.record.id).and_then(|record| record.reshard.as_deref());
+        let reshard = catalog.collection(shard_ref.record.id).and_then(|record| record.reshard.as_deref());
         if reshard
-            .is_some_and(|reshard| reshard.sources.len() > 1 && reshard.caught_up.contains(&place.shard))
+            .is_some_and(|reshard| reshard.sources.len() > 1 && reshard.caught_up.contains(&shard_ref.shard))
         {
             let message = format!(
                 "A large transaction cannot be committed until the reshard of {} has ended. Try again then.",
-                place.record.namespace
+                shard_ref.record.namespace
             );
             return Err(Error::new(Code::NO_SUCH_TRANSACTION, message));
         }
@@ -143,10 +148,10 @@ impl Participant {
     pub(crate) async fn finish_area(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         id: TransactionId,
     ) -> Result<()> {
-        let replica = self.cluster.shard_of(place)?;
+        let replica = self.cluster.shard_of(shard_ref)?;
         let mut prepared = replica.read_internal().await?.1.prepared.clone();
         prepared.retain(|prepared| prepared.id == id);
         tokio::time::timeout(DECISION_WAIT, self.views.await_decisions(cx, &replica, &prepared))

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster::OperationContext;
 use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::context::transaction::WriteBuffer;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use document::HashRange;
 use futures::FutureExt;
 use query::Failure;
@@ -36,23 +36,23 @@ impl Participant {
     pub(crate) async fn write_apart(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         request: WriteRequest,
         writes: &WriteBuffer,
     ) -> Result<Vec<StatementResult>> {
         if !writes.only_inserts() {
-            check_collection(place)?;
-            self.cluster.shard_of(place)?.check_space(|| crate::disk_space::of_request(&request))?;
+            check_collection(shard_ref)?;
+            self.cluster.shard_of(shard_ref)?.check_space(|| crate::disk_space::of_request(&request))?;
         }
         let mut request = WriteRequest { session: None, fence: None, ..request };
-        let mut results = self.write_part(cx, place, &request, writes).await?;
+        let mut results = self.write_part(cx, shard_ref, &request, writes).await?;
         // No retry record tells the shard where a statement continues that has paused.
         if let Some(last) = results.last_mut() {
             let mut statement = last.statement;
             while let Some(position) = last.paused_at {
                 self.cluster.yield_and_check_deadline(cx).await?;
                 request = rest_of(request, std::mem::take(&mut statement), position);
-                let rest = self.write_part(cx, place, &request, writes).boxed().await?.pop();
+                let rest = self.write_part(cx, shard_ref, &request, writes).boxed().await?.pop();
                 let rest = rest.expect("a shard replies for the first statement");
                 last.paused_at = rest.paused_at;
                 last.outcome =
@@ -66,7 +66,7 @@ impl Participant {
     async fn write_part(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         request: &WriteRequest,
         writes: &WriteBuffer,
     ) -> Result<Vec<StatementResult>> {
@@ -81,8 +81,8 @@ impl Participant {
         // Nothing is kept of an attempt that is repeated.
         let (snapshot, state, mut batch, mut results) = loop {
             let Snapshot { view: snapshot, state, mut undecided } =
-                self.views.snapshot(cx, place, at, footprint).await?;
-            let view = self.views.with_writes(cx, place, at, (Arc::clone(&snapshot), state)).await?;
+                self.views.snapshot(cx, shard_ref, at, footprint).await?;
+            let view = self.views.with_writes(cx, shard_ref, at, (Arc::clone(&snapshot), state)).await?;
             // Beyond its own documents, a statement that inserts nothing can meet prepared ones only in a unique index.
             let has_unique = || view.1.indexes.iter().any(|index| index.spec.options.refuses_duplicates());
             if let Some(undecided) = undecided.as_mut().filter(|_| named.is_some() && !has_unique()) {
@@ -91,7 +91,7 @@ impl Participant {
             let request = WriteRequest { epoch: view.1.epoch, ..request.clone() };
             let interrupt = (!is_limited).then(|| cx.interrupt.clone());
             let (batch, results) =
-                self.evaluate_writes(cx, place, &view, undecided.as_deref(), request, interrupt).await?;
+                self.evaluate_writes(cx, shard_ref, &view, undecided.as_deref(), request, interrupt).await?;
             if !is_limited {
                 cx.check(self.cluster.clock.monotonic())?;
             }
@@ -106,41 +106,43 @@ impl Participant {
             }
         };
         if !writes.only_inserts() {
-            self.take_documents(cx, place, snapshot.as_ref(), writes, &batch).await?;
+            self.take_documents(cx, shard_ref, snapshot.as_ref(), writes, &batch).await?;
         }
-        if writes.is_new(place.record.id)
+        if writes.is_new(shard_ref.record.id)
             && !writes.only_inserts()
             && !batch.is_empty()
-            && writes.changes_of(place.shard).is_none()
+            && writes.changes_of(shard_ref.shard).is_none()
         {
             // No snapshot has the shard's state. Later statements must not read an index that is newer than these changes.
             batch.ops.splice(..0, state.initial_batch().ops);
         }
         if writes.owner().is_some() {
-            self.cluster
-                .step(place.shard, count_relative_to(snapshot.as_ref(), &mut batch).map_err(Failure::from))?;
+            self.cluster.step(
+                shard_ref.shard,
+                count_relative_to(snapshot.as_ref(), &mut batch).map_err(Failure::from),
+            )?;
         }
         // Such a transaction writes one document for each insert. The key of a measurement has more than its `_id`.
-        let logs_inserts = writes.only_inserts() && place.record.log.switch.is_on();
+        let logs_inserts = writes.only_inserts() && shard_ref.record.log.switch.is_on();
         let written = batch.ops.iter().take_while(|_| logs_inserts).map(storage::KvOp::key);
         let inserted = written.filter(|key| key.first() == Some(&TAG_DOCUMENT));
         for (result, key) in results.iter_mut().filter(|result| result.outcome.is_ok()).zip(inserted) {
             result.events.push(PendingEvent::Insert(key.clone()));
         }
-        writes.add_batch(address_of(place), batch)?;
+        writes.add_batch(address_of(shard_ref), batch)?;
         let mut events = Vec::new();
         for result in &mut results {
             let Some(Statement { stmt_id, .. }) = request.statements.get(result.statement) else { continue };
             events.extend(result.events.drain(..).map(|event| (u64::from(stmt_id.unsigned_abs()), event)));
         }
         if !self.cluster.has_bug(Bug::EventsOfNetChanges) {
-            writes.add_events(place.shard, events)?;
+            writes.add_events(shard_ref.shard, events)?;
         }
         writes.add_moved(results.iter_mut().flat_map(|result| std::mem::take(&mut result.moved)).collect());
         if writes.owner().is_some()
-            && self.cluster.is_over_threshold(place.record.id, writes.kept_bytes(place.shard))
+            && self.cluster.is_over_threshold(shard_ref.record.id, writes.kept_bytes(shard_ref.shard))
         {
-            self.stage(cx, place, writes).boxed().await?;
+            self.stage(cx, shard_ref, writes).boxed().await?;
         }
         Ok(results)
     }
@@ -148,22 +150,22 @@ impl Participant {
     async fn evaluate_writes(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         (view, state): &ReadView<ShardState>,
         undecided: Option<&ShardState>,
         request: WriteRequest,
         interrupt: Option<Interrupt>,
     ) -> Result<(KvBatch, Vec<StatementResult>)> {
         let (context, mut command) =
-            (self.context_apart(place.shard, interrupt), ShardCommand::Write(request));
+            (self.context_apart(shard_ref.shard, interrupt), ShardCommand::Write(request));
         loop {
             let evaluated = {
                 let changes_of =
-                    &|prepared: &_| self.views.prepared_changes(place.shard, view.as_ref(), prepared);
+                    &|prepared: &_| self.views.prepared_changes(shard_ref.shard, view.as_ref(), prepared);
                 let undecided = undecided.map(|state| Undecided { state, changes_of });
                 evaluate_apart(&context, view, state, undecided, &command)
             };
-            let (batch, reply) = self.cluster.step(place.shard, evaluated.map_err(Failure::from))?;
+            let (batch, reply) = self.cluster.step(shard_ref.shard, evaluated.map_err(Failure::from))?;
             let mut reserved = match reply? {
                 ShardReply::Write(results) => return Ok((batch, results)),
                 ShardReply::Reserved(reserved) => reserved,
@@ -171,7 +173,7 @@ impl Participant {
             };
             cx.check(self.cluster.clock.monotonic())?;
             let snapshot = cx.at.chosen().expect("a transaction has a snapshot").with_writes(None);
-            let (at, shard) = (ReadAt::Time(Arc::new(snapshot)), self.cluster.shard_of(place)?);
+            let (at, shard) = (ReadAt::Time(Arc::new(snapshot)), self.cluster.shard_of(shard_ref)?);
             self.find_taken(cx, at, &shard, &mut reserved).boxed().await?;
             command = ShardCommand::Reserved(reserved);
         }
@@ -202,12 +204,12 @@ impl Participant {
     async fn take_documents(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         snapshot: &dyn View,
         writes: &WriteBuffer,
         batch: &KvBatch,
     ) -> Result<()> {
-        let written = writes.changes_of(place.shard);
+        let written = writes.changes_of(shard_ref.shard);
         let is_new = move |key: &&Bytes| {
             key.first() == Some(&TAG_DOCUMENT)
                 && written.as_ref().is_none_or(|written| !written.contains_key(*key))
@@ -216,33 +218,33 @@ impl Participant {
         if keys.is_empty() {
             return Ok(());
         }
-        let replica = self.cluster.shard_of(place)?;
+        let replica = self.cluster.shard_of(shard_ref)?;
         let locker =
             writes.owner().zip(writes.locking()).filter(|_| !self.cluster.has_bug(Bug::VersionsNotCompared));
         if let Some((owner, locking)) = locker {
-            let contended = self.open.try_lock(owner, place.shard, &keys);
+            let contended = self.open.try_lock(owner, shard_ref.shard, &keys);
             if !contended.is_empty() {
-                self.open.lock(cx, (owner, locking), place.shard, contended).boxed().await?;
+                self.open.lock(cx, (owner, locking), shard_ref.shard, contended).boxed().await?;
             }
-            if self.open.may_be_written(place.shard, &keys) {
+            if self.open.may_be_written(shard_ref.shard, &keys) {
                 // A write that has not seen the lock must fail this statement, which may be repeated, and not the commit.
                 replica.write_internal(ShardCommand::Noop).boxed().await?;
             }
         } else if writes.owner().is_none() {
             // The router executes a plain command in this transaction.
             for key in &keys {
-                if self.open.may_wait(cx, place.shard) && self.open.is_locked(place.shard, key) {
-                    self.open.await_turn(cx, place.shard, key.clone()).boxed().await?;
+                if self.open.may_wait(cx, shard_ref.shard) && self.open.is_locked(shard_ref.shard, key) {
+                    self.open.await_permit(cx, shard_ref.shard, key.clone()).boxed().await?;
                 }
             }
         }
-        if writes.is_new(place.record.id) {
+        if writes.is_new(shard_ref.record.id) {
             return Ok(());
         }
         let mut now = replica.read().await?;
         if let Some((owner, _)) = locker {
             // The previous holder may be committed, although this shard does not know that yet.
-            let writers = self.views.later_writers(place, &now, owner.since, &keys)?;
+            let writers = self.views.later_writers(shard_ref, &now, owner.since, &keys)?;
             if !writers.is_empty() {
                 let decided = tokio::time::timeout(
                     STATEMENT_WAIT_MAX,
@@ -255,7 +257,7 @@ impl Participant {
         let (now, _) = self.views.with_committed(now);
         for key in &keys {
             let differs = || Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
-            if self.cluster.step(place.shard, differs())? {
+            if self.cluster.step(shard_ref.shard, differs())? {
                 return Err(conflict());
             }
         }
@@ -274,51 +276,51 @@ impl Participant {
     pub(crate) async fn end_transaction_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         step: TransactionStep,
     ) -> Result<Option<Decision>> {
         let (session, number) = cx.session.zip(cx.txn_number).ok_or_else(|| {
             Error::new(Code::INVALID_OPTIONS, "a transaction needs a session and a transaction number")
         })?;
         let id = TransactionId { session, number };
-        let staging = cx.at.writes().and_then(|writes| writes.staging_of(place.shard));
+        let staging = cx.at.writes().and_then(|writes| writes.staging_of(shard_ref.shard));
         let changes = match (&step, cx.at.chosen()) {
             (TransactionStep::Stage, _) => {
                 let writes = cx.at.writes().ok_or_else(query::staged::discarded)?;
-                return self.stage(cx, place, writes).boxed().await.map(|()| None);
+                return self.stage(cx, shard_ref, writes).boxed().await.map(|()| None);
             }
             (TransactionStep::Finish, _) => {
-                return self.finish_area(cx, place, id).boxed().await.map(|()| None);
+                return self.finish_area(cx, shard_ref, id).boxed().await.map(|()| None);
             }
             (TransactionStep::Prepare(anchor), Some(at)) if staging.is_some() => {
-                return self.prepare_area(cx, place, at, *anchor).boxed().await.map(|()| None);
+                return self.prepare_area(cx, shard_ref, at, *anchor).boxed().await.map(|()| None);
             }
             // The anchor has prepared what it has staged.
             (TransactionStep::Commit(_), _) if staging.is_some() => None,
             (TransactionStep::Commit(_) | TransactionStep::Prepare(_), Some(at)) => {
-                self.transaction_changes(cx, place, at).await?
+                self.transaction_changes(cx, shard_ref, at).await?
             }
             _ => None,
         };
         let is_prepare = matches!(step, TransactionStep::Prepare(_));
         let is_last = matches!(step, TransactionStep::Commit(_) | TransactionStep::Resolve(_));
-        let changes = match changes.as_ref().is_some_and(|changes| self.meets_lock(cx, place.shard, changes))
-        {
-            true if is_prepare => return Err(conflict()),
-            // Without its changes, the transaction is aborted, unless an earlier attempt has committed it.
-            true => None,
-            false => changes,
-        };
+        let changes =
+            match changes.as_ref().is_some_and(|changes| self.meets_lock(cx, shard_ref.shard, changes)) {
+                true if is_prepare => return Err(conflict()),
+                // Without its changes, the transaction is aborted, unless an earlier attempt has committed it.
+                true => None,
+                false => changes,
+            };
         let command = TransactionCommand {
-            namespace: place.record.namespace.clone(),
-            epoch: place.since,
+            namespace: shard_ref.record.namespace.clone(),
+            epoch: shard_ref.since,
             id,
             step,
             changes,
             stores_apart: self.cluster.has(Feature::TransactionsRecord),
             settled: cx.at.writes().map(|writes| writes.settled()).unwrap_or_default(),
         };
-        let shard = self.cluster.shard_of(place)?;
+        let shard = self.cluster.shard_of(shard_ref)?;
         if let Some(changes) = &command.changes {
             shard.check_space(|| crate::disk_space::of_changes(changes))?;
         }
@@ -327,7 +329,7 @@ impl Participant {
         }
         let reply = self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await;
         if is_last {
-            self.open.end(id, place.shard);
+            self.open.end(id, shard_ref.shard);
         }
         match reply? {
             ShardReply::Decided(decision) => Ok(Some(decision)),
@@ -341,12 +343,12 @@ impl Participant {
     async fn transaction_changes(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         at: &ReadTime,
     ) -> Result<Option<TransactionChanges>> {
         let Some(writes) = &at.writes else { return Ok(None) };
-        let Some(written) = writes.changes_of(place.shard) else { return Ok(None) };
-        let (snapshot, state) = match self.views.snapshot(cx, place, at, Footprint::OWN).await {
+        let Some(written) = writes.changes_of(shard_ref.shard) else { return Ok(None) };
+        let (snapshot, state) = match self.views.snapshot(cx, shard_ref, at, Footprint::OWN).await {
             Ok(Snapshot { view, state, .. }) => (view, state),
             Err(error) if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD) => {
                 return Ok(None);
@@ -354,23 +356,23 @@ impl Participant {
             Err(error) => return Err(error),
         };
         let snapshot = match self.cluster.has_bug(Bug::VersionsNotCompared) {
-            true => self.cluster.shard_of(place)?.read().await?.0,
+            true => self.cluster.shard_of(shard_ref)?.read().await?.0,
             false => snapshot,
         };
         let documents = written.iter().filter(|(key, _)| key.first() == Some(&TAG_DOCUMENT));
         let documents: storage::Result<Vec<_>> = documents
             .map(|(key, value)| DocumentChange::new(snapshot.as_ref(), key, value.as_ref()))
             .collect();
-        let documents = Arc::new(self.cluster.step(place.shard, documents.map_err(Failure::from))?);
+        let documents = Arc::new(self.cluster.step(shard_ref.shard, documents.map_err(Failure::from))?);
         let since =
             if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
-        let options = self.views.state_with(place, state, &written)?.options.clone();
-        let events = writes.events_for(&place.record, place.shard).map(Arc::new);
+        let options = self.views.state_with(shard_ref, state, &written)?.options.clone();
+        let events = writes.events_for(&shard_ref.record, shard_ref.shard).map(Arc::new);
         Ok(Some(TransactionChanges {
             since,
             options,
             documents,
-            retried: writes.retried(place.shard),
+            retried: writes.retried(shard_ref.shard),
             events,
         }))
     }
@@ -401,8 +403,8 @@ fn rest_of(mut request: WriteRequest, statement: usize, position: usize) -> Writ
 }
 
 /// Fails with `OperationNotSupportedInTransaction` (263) for collections whose documents depend on each other.
-fn check_collection(place: &Place) -> Result<()> {
-    let options = &place.record.options;
+fn check_collection(shard_ref: &ShardRef) -> Result<()> {
+    let options = &shard_ref.record.options;
     let reason = if options.time_series.is_some() {
         "Cannot insert into a time-series collection in a multi-document transaction"
     } else if options.capped.is_some() {
@@ -410,7 +412,7 @@ fn check_collection(place: &Place) -> Result<()> {
     } else {
         return Ok(());
     };
-    let message = format!("{reason}: {}", place.record.namespace);
+    let message = format!("{reason}: {}", shard_ref.record.namespace);
     Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message))
 }
 
@@ -418,7 +420,7 @@ fn is_locked(result: &StatementResult) -> bool {
     matches!(&result.outcome, Err(error) if error.code == Code::LOCK_BUSY)
 }
 
-pub(crate) fn address_of(place: &Place) -> ShardAddress {
-    let hashes: HashRange = place.placement().hashes;
-    ShardAddress { collection: place.record.id, hashes, shard: place.shard }
+pub(crate) fn address_of(shard_ref: &ShardRef) -> ShardAddress {
+    let hashes: HashRange = shard_ref.placement().hashes;
+    ShardAddress { collection: shard_ref.record.id, hashes, shard: shard_ref.shard }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use cluster::context::read_time::ReadAt;
 use cluster::context::transaction::WriteBuffer;
 use cluster::peer::{Intent, Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::is_stale;
 use cluster::{OperationContext, ShardHandle};
 use futures::FutureExt;
@@ -123,7 +123,7 @@ impl Participant {
         let cx = OperationContext { at, found: None, reads: Default::default(), ..cx.clone() };
         let has_directory = self.cluster.has(Feature::KeyDirectory);
         let mut asked = match has_directory && new.is_none() {
-            true => self.keys_by_holder(&cx, &Place::of_placement(record, placement), &keys).await?,
+            true => self.keys_by_location(&cx, &ShardRef::of_placement(record, placement), &keys).await?,
             false if new.is_some() => BTreeMap::new(),
             false => {
                 self.directory.note_unregistered(shard.shard());
@@ -137,13 +137,13 @@ impl Participant {
         }
         let (mut checks, is_registered) = (Vec::new(), has_directory.then_some(true));
         for (position, keys) in asked {
-            let place = Place::at(record, position);
-            let there = written.iter().find(|written| written.shard == place.shard);
+            let shard_ref = ShardRef::at(record, position);
+            let there = written.iter().find(|written| written.shard == shard_ref.shard);
             let (removed, staged) =
                 there.map(|there| (there.removed.clone(), there.staged.clone())).unwrap_or_default();
-            if place.shard != shard.shard() {
+            if shard_ref.shard != shard.shard() {
                 checks.push((
-                    place,
+                    shard_ref,
                     Operation::CheckKeys(KeyCheck { age, keys, removed, staged, is_registered }),
                 ));
             }
@@ -162,18 +162,19 @@ impl Participant {
     }
 
     /// Registers the new keys of a shard, or looks them up for a snapshot. Returns those that each position of the shard map may have.
-    async fn keys_by_holder(
+    async fn keys_by_location(
         &self,
         cx: &OperationContext,
-        own: &Place,
+        own: &ShardRef,
         keys: &[Bytes],
     ) -> Result<BTreeMap<usize, Vec<Bytes>>> {
         let position = own.position().ok_or_else(|| unchecked("the collection is being resharded"))?;
         let intent = if cx.at.chosen().is_some() { Intent::Read } else { Intent::Register(position) };
         let hashes = Vec::from_iter(keys.iter().map(|key| query::directory::hash(key)));
-        let holders = self.directory.holders(cx, &own.record, &hashes, intent).await.map_err(as_refusal)?;
+        let locations =
+            self.directory.locations(cx, &own.record, &hashes, intent).await.map_err(as_refusal)?;
         let mut asked: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
-        for (key, shards) in keys.iter().zip(holders.shards) {
+        for (key, shards) in keys.iter().zip(locations.shards) {
             let add = |shard| asked.entry(shard).or_default().push(key.clone());
             match shards {
                 Some(shards) => shards.into_iter().for_each(add),
@@ -187,27 +188,33 @@ impl Participant {
     pub(crate) async fn check_keys_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         mut check: KeyCheck,
     ) -> Result<OperationReply> {
         let reply = match cx.at.chosen() {
             None => {
                 if check.is_registered.is_none() {
-                    self.directory.note_unregistered(place.shard);
+                    self.directory.note_unregistered(shard_ref.shard);
                 }
                 // It does not count as load, which a split would not reduce.
-                self.cluster.shard_of(place)?.write_internal(ShardCommand::CheckKeys(Arc::new(check))).await?
+                self.cluster
+                    .shard_of(shard_ref)?
+                    .write_internal(ShardCommand::CheckKeys(Arc::new(check)))
+                    .await?
             }
             Some(_) => {
-                let (mut view, state) =
-                    self.views.view(cx, place, Footprint::Everything).await?.ok_or_else(|| gone(place))?;
+                let (mut view, state) = self
+                    .views
+                    .view(cx, shard_ref, Footprint::Everything)
+                    .await?
+                    .ok_or_else(|| gone(shard_ref))?;
                 if let Some(layer) = check.staged.take() {
-                    view = self.views.with_staged(cx, place, view, &layer).await?;
+                    view = self.views.with_staged(cx, shard_ref, view, &layer).await?;
                 }
                 let (context, command) =
-                    (self.context_apart(place.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
+                    (self.context_apart(shard_ref.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
                 let evaluated = evaluate_apart(&context, &view, &state, None, &command);
-                self.cluster.step(place.shard, evaluated.map_err(Failure::from))?.1?
+                self.cluster.step(shard_ref.shard, evaluated.map_err(Failure::from))?.1?
             }
         };
         match reply {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use base::{Code, Epoch, Error, LogIndex, ReplicaId, Result, ShardId};
 use cluster::OperationContext;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use query::Failure;
@@ -21,7 +21,7 @@ use super::undecided::Footprint;
 
 /// See the module's comment.
 pub struct Members {
-    pub(crate) first: Place,
+    pub(crate) first: ShardRef,
     /// The others, in the order of their hashes.
     pub others: Vec<(ShardId, Epoch)>,
     /// The replicas whose views the scan began with.
@@ -54,16 +54,19 @@ impl Unions {
 
 impl Members {
     /// A shard, and the others that are read as one with it.
-    pub fn new(first: &Place, others: Option<&[(ShardId, Epoch)]>) -> Members {
+    pub fn new(first: &ShardRef, others: Option<&[(ShardId, Epoch)]>) -> Members {
         let others = others.unwrap_or_default().to_vec();
         Members { first: first.clone(), others, replicas: Vec::new(), applied: Vec::new() }
     }
 
-    /// Their places, as the router has seen them. Fails as stale if this node's copy of the catalog lacks one.
-    pub fn places(&self) -> Result<Vec<Place>> {
+    /// All of them, as the router has seen them. Fails as stale if this node's copy of the catalog lacks one.
+    pub fn shard_refs(&self) -> Result<Vec<ShardRef>> {
         let mut later = self.first.later();
         let others = self.others.iter().map(|(shard, since)| {
-            Ok(later.find(|place| place.shard == *shard).ok_or_else(not_together)?.seen_with(Some(*since)))
+            Ok(later
+                .find(|shard_ref| shard_ref.shard == *shard)
+                .ok_or_else(not_together)?
+                .seen_with(Some(*since)))
         });
         std::iter::once(Ok(self.first.clone())).chain(others).collect()
     }
@@ -114,9 +117,11 @@ impl Views {
         }
         let mut later = members.first.later();
         for (shard, since) in &members.others {
-            let place =
-                later.find(|place| place.shard == *shard).ok_or_else(not_together)?.seen_with(Some(*since));
-            let (view, state) = self.view(cx, &place, footprint).await?.ok_or_else(not_together)?;
+            let shard_ref = later
+                .find(|shard_ref| shard_ref.shard == *shard)
+                .ok_or_else(not_together)?
+                .seen_with(Some(*since));
+            let (view, state) = self.view(cx, &shard_ref, footprint).await?.ok_or_else(not_together)?;
             members
                 .applied
                 .push((*shard, self.cluster.step(*shard, view.applied_index().map_err(Failure::from))?));

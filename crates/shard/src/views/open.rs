@@ -8,7 +8,7 @@ use base::{Code, Error, LogIndex, Result};
 use catalog::ShardPlacement;
 use cluster::command::ReadSource;
 use cluster::context::read_time::ReadTime;
-use cluster::resolve::{Place, shard_key};
+use cluster::resolve::{ShardRef, shard_key};
 use cluster::retry::is_stale;
 use cluster::{OperationContext, ShardHandle};
 use futures::FutureExt;
@@ -31,16 +31,16 @@ impl Views {
     pub async fn view(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         footprint: Footprint<'_>,
     ) -> Result<Option<(Arc<dyn View>, Arc<ShardState>)>> {
         if let Some(at) = cx.at.chosen() {
-            return self.view_at(cx, place, at, footprint).boxed().await.map(Some);
+            return self.view_at(cx, shard_ref, at, footprint).boxed().await.map(Some);
         }
-        let read = match (self.cluster.shard_of(place), cx.source) {
+        let read = match (self.cluster.shard_of(shard_ref), cx.source) {
             (Ok(shard), ReadSource::Primary) if cx.reads.cutoff.time().is_some() => {
                 async {
-                    self.close_at_cutoff(cx, place.shard).await?;
+                    self.close_at_cutoff(cx, shard_ref.shard).await?;
                     shard.read().await
                 }
                 .boxed()
@@ -52,19 +52,19 @@ impl Views {
             }
             (Ok(shard), ReadSource::Primary | ReadSource::Leased) => shard.read().await,
             (Ok(shard), ReadSource::Replica(at_least)) => {
-                self.read_behind(cx, place.placement(), &shard, at_least).boxed().await
+                self.read_behind(cx, shard_ref.placement(), &shard, at_least).boxed().await
             }
             (Err(error), _) => Err(error),
         };
         match read {
             // A reshard has replaced this shard, or is still copying documents to it.
             Ok((_, state)) if !self.answers_reads(&state) => {
-                self.dropped_or(place, not_serving(place)).boxed().await
+                self.dropped_or(shard_ref, not_serving(shard_ref)).boxed().await
             }
-            Ok((_, state)) if !is_routed(&state, place, cx.source) => Err(revised(place)),
+            Ok((_, state)) if !is_routed(&state, shard_ref, cx.source) => Err(revised(shard_ref)),
             Ok(read) if read.1.is_settled() => Ok(Some(read)),
-            Ok(read) => self.view_beside_transactions(cx, place, read, footprint).boxed().await.map(Some),
-            Err(error) if is_stale(&error) => self.dropped_or(place, error).boxed().await,
+            Ok(read) => self.view_beside_transactions(cx, shard_ref, read, footprint).boxed().await.map(Some),
+            Err(error) if is_stale(&error) => self.dropped_or(shard_ref, error).boxed().await,
             Err(error) => Err(error),
         }
     }
@@ -82,12 +82,12 @@ impl Views {
     async fn view_at(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         at: &ReadTime,
         footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
-        let Snapshot { view, state, undecided } = self.snapshot(cx, place, at, footprint).await?;
-        let (view, mut state) = self.with_writes(cx, place, at, (view, state)).await?;
+        let Snapshot { view, state, undecided } = self.snapshot(cx, shard_ref, at, footprint).await?;
+        let (view, mut state) = self.with_writes(cx, shard_ref, at, (view, state)).await?;
         // As in a current view, the state lists what the view lacks.
         if let Some(undecided) = undecided {
             Arc::make_mut(&mut state).prepared = undecided.prepared;
@@ -99,29 +99,29 @@ impl Views {
     pub async fn with_writes(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         at: &ReadTime,
         (mut view, state): ReadView<ShardState>,
     ) -> Result<ReadView<ShardState>> {
-        let Some(written) = at.writes.as_ref().and_then(|writes| writes.changes_of(place.shard)) else {
+        let Some(written) = at.writes.as_ref().and_then(|writes| writes.changes_of(shard_ref.shard)) else {
             return Ok((view, state));
         };
-        if let Some(staging) = at.writes.as_ref().and_then(|writes| writes.staging_of(place.shard)) {
-            view = self.with_staged(cx, place, view, &staging.layer).boxed().await?;
+        if let Some(staging) = at.writes.as_ref().and_then(|writes| writes.staging_of(shard_ref.shard)) {
+            view = self.with_staged(cx, shard_ref, view, &staging.layer).boxed().await?;
         }
-        let state = self.state_with(place, state, &written)?;
+        let state = self.state_with(shard_ref, state, &written)?;
         Ok((Arc::new(LayeredView::new(view, written)), state))
     }
 
     /// The state of a shard for a transaction that has written this, which may include the first arrays of an index.
     pub(crate) fn state_with(
         &self,
-        place: &Place,
+        shard_ref: &ShardRef,
         state: Arc<ShardState>,
         written: &Changes,
     ) -> Result<Arc<ShardState>> {
         let changed = state.after(|key| written.get(key).map(Option::as_ref));
-        let Some(mut changed) = self.cluster.step(place.shard, changed.map_err(Failure::from))? else {
+        let Some(mut changed) = self.cluster.step(shard_ref.shard, changed.map_err(Failure::from))? else {
             return Ok(state);
         };
         // The snapshot may have a prepared transaction now that it lacked for the earlier statements.
@@ -133,43 +133,48 @@ impl Views {
     pub(crate) async fn snapshot(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         at: &ReadTime,
         footprint: Footprint<'_>,
     ) -> Result<Snapshot> {
         let empty = |state| Snapshot { view: Arc::new(EmptyView), state: Arc::new(state), undecided: None };
         if at.writes.as_ref().is_some_and(|writes| writes.only_inserts()) {
-            let options = place.record.options.clone();
-            let mut state = ShardState { options, ..ShardState::new(place.record.id, place.since) };
+            let options = shard_ref.record.options.clone();
+            let mut state = ShardState { options, ..ShardState::new(shard_ref.record.id, shard_ref.since) };
             if state.options.time_series.is_some() {
                 // The keys of measurements depend on both.
-                (state.shard_key, state.hash_range) = (shard_key(&place.record), place.placement().hashes);
+                (state.shard_key, state.hash_range) =
+                    (shard_key(&shard_ref.record), shard_ref.placement().hashes);
             }
             return Ok(empty(state));
         }
-        let replica = self.cluster.shard_of(place)?;
-        if at.writes.as_ref().is_some_and(|writes| writes.is_new(place.record.id)) {
+        let replica = self.cluster.shard_of(shard_ref)?;
+        if at.writes.as_ref().is_some_and(|writes| writes.is_new(shard_ref.record.id)) {
             return Ok(empty(replica.read().await?.1.without_transactions()));
         }
         let (view, state) = self.cluster.read_at(cx, &replica, at).await?;
         if !state.serves() {
-            let reason = format!("{} was resharded since", place.record.namespace);
+            let reason = format!("{} was resharded since", shard_ref.record.namespace);
             return Err(self.cluster.not_kept(at.time, &reason));
         }
         // The shard may have got other options since. The router's copy of the catalog is newer than the time.
-        if state.epoch > place.since {
-            return Err(revised(place));
+        if state.epoch > shard_ref.since {
+            return Err(revised(shard_ref));
         }
         if let Some(writes) = &at.writes
             && writes.owner().is_some()
             && writes.is_received()
             && self.cluster.has(Feature::CachedTransactions)
         {
-            writes.reply_closed(self.cluster.step(place.shard, view.applied_index().map_err(Failure::from))?);
+            writes.reply_closed(
+                self.cluster.step(shard_ref.shard, view.applied_index().map_err(Failure::from))?,
+            );
         }
         match state.is_settled() {
             true => Ok(Snapshot { view, state, undecided: None }),
-            false => self.snapshot_beside_transactions(cx, place, at, (view, state), footprint).boxed().await,
+            false => {
+                self.snapshot_beside_transactions(cx, shard_ref, at, (view, state), footprint).boxed().await
+            }
         }
     }
 
@@ -182,8 +187,8 @@ impl Views {
     }
 
     /// Returns `None` if the collection was dropped, and the error otherwise.
-    async fn dropped_or<T>(&self, place: &Place, error: Error) -> Result<Option<T>> {
-        let (current, record) = (self.cluster.catalog_now().await?, &place.record);
+    async fn dropped_or<T>(&self, shard_ref: &ShardRef, error: Error) -> Result<Option<T>> {
+        let (current, record) = (self.cluster.catalog_now().await?, &shard_ref.record);
         match current.find(&record.namespace).is_some_and(|found| found.id == record.id) {
             true => Err(error),
             false => Ok(None),
@@ -235,13 +240,13 @@ impl Views {
     pub(crate) async fn with_staged(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         snapshot: Arc<dyn View>,
         layer: &Layer,
     ) -> Result<Arc<dyn View>> {
         // One step of a scan may pass over a million deleted keys.
         self.cluster.offload(cx).await;
-        let (store, state) = self.cluster.shard_of(place)?.read_internal().await?;
+        let (store, state) = self.cluster.shard_of(shard_ref)?.read_internal().await?;
         state.area(layer).ok_or_else(discarded)?;
         Ok(layer.over(snapshot, store, None))
     }
@@ -249,10 +254,10 @@ impl Views {
 
 /// Whether the read was routed by the collection's current name and options. A secondary may have adopted them later than
 /// the primary.
-fn is_routed(state: &ShardState, place: &Place, source: ReadSource) -> bool {
+fn is_routed(state: &ShardState, shard_ref: &ShardRef, source: ReadSource) -> bool {
     match source {
-        ReadSource::Primary | ReadSource::Leased => state.epoch == place.since,
-        ReadSource::Replica(_) => state.epoch <= place.since,
+        ReadSource::Primary | ReadSource::Leased => state.epoch == shard_ref.since,
+        ReadSource::Replica(_) => state.epoch <= shard_ref.since,
     }
 }
 
@@ -261,20 +266,22 @@ pub(crate) fn for_primaries() -> Error {
     Error::new(Code::STALE_CONFIG, "this read needs the primaries of its shards")
 }
 
-pub(crate) fn gone(place: &Place) -> Error {
-    Error::new(Code::STALE_CONFIG, format!("{} was dropped meanwhile", place.record.namespace))
+pub(crate) fn gone(shard_ref: &ShardRef) -> Error {
+    Error::new(Code::STALE_CONFIG, format!("{} was dropped meanwhile", shard_ref.record.namespace))
 }
 
-fn revised(place: &Place) -> Error {
+fn revised(shard_ref: &ShardRef) -> Error {
     let message = format!(
         "the read was routed by version {} of the shard map of {}, and the shard has another one",
-        place.since, place.record.namespace
+        shard_ref.since, shard_ref.record.namespace
     );
     Error::new(Code::STALE_CONFIG, message)
 }
 
-fn not_serving(place: &Place) -> Error {
-    let message =
-        format!("shard {} of {} is being resharded; retry in a moment", place.shard, place.record.namespace);
+fn not_serving(shard_ref: &ShardRef) -> Error {
+    let message = format!(
+        "shard {} of {} is being resharded; retry in a moment",
+        shard_ref.shard, shard_ref.record.namespace
+    );
     Error::new(Code::STALE_CONFIG, message)
 }

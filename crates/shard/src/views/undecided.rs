@@ -14,7 +14,7 @@ use base::{Code, Error, LogIndex, MonoTime, Result, ShardId, Timestamp};
 use bytes::Bytes;
 use cluster::command::ReadSource;
 use cluster::context::read_time::ReadTime;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{OperationContext, ShardHandle};
 use document::filter::Node;
 use parking_lot::Mutex;
@@ -92,7 +92,7 @@ enum Pending<'a> {
 
 /// A prepared transaction in a view of its shard.
 struct PreparedInView<'a> {
-    place: &'a Place,
+    shard_ref: &'a ShardRef,
     read: &'a ReadView<ShardState>,
     prepared: &'a Prepared,
     pending: Pending<'a>,
@@ -130,17 +130,17 @@ impl Views {
     pub(crate) async fn view_beside_transactions(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         read: ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
         let read = self.for_client(cx, read).await;
-        let met = self.met(cx, place, &read, footprint).await?;
+        let met = self.met(cx, shard_ref, &read, footprint).await?;
         if met.is_empty() || self.cluster.has_bug(Bug::ReadWithoutPrepared) {
             return Ok(read);
         }
         drop(read);
-        let replica = self.cluster.shard_of(place)?;
+        let replica = self.cluster.shard_of(shard_ref)?;
         self.await_decisions(cx, &replica, &met).await?;
         // Transactions that were prepared since do not matter: nobody knew that they were committed when this read began.
         let read = match cx.source {
@@ -148,7 +148,7 @@ impl Views {
             ReadSource::Replica(_) => replica.read_behind().await?,
         };
         if !read.1.serves() {
-            let message = format!("{} was resharded meanwhile", place.record.namespace);
+            let message = format!("{} was resharded meanwhile", shard_ref.record.namespace);
             return Err(Error::new(Code::STALE_CONFIG, message));
         }
         Ok(self.for_client(cx, read).await)
@@ -159,13 +159,13 @@ impl Views {
     pub(crate) async fn snapshot_beside_transactions(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         at: &ReadTime,
         read: ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<Snapshot> {
-        let (read, replica) = (self.for_client(cx, read).await, self.cluster.shard_of(place)?);
-        let met = self.met(cx, place, &read, footprint).await?;
+        let (read, replica) = (self.for_client(cx, read).await, self.cluster.shard_of(shard_ref)?);
+        let met = self.met(cx, shard_ref, &read, footprint).await?;
         let mut committed = Vec::new();
         for prepared in &met {
             let time = self.await_outcome(cx, &replica, at, prepared).await?;
@@ -173,7 +173,7 @@ impl Views {
         }
         let (view, state) = self
             .cluster
-            .step(place.shard, resolve_apart(&read.0, &read.1, &committed).map_err(Failure::from))??;
+            .step(shard_ref.shard, resolve_apart(&read.0, &read.1, &committed).map_err(Failure::from))??;
         let prepared =
             Vec::from_iter(read.1.prepared.iter().filter(|prepared| !met.contains(prepared)).copied());
         let undecided = (!prepared.is_empty()).then(|| {
@@ -204,12 +204,13 @@ impl Views {
     async fn met(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         read: &ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<Vec<Prepared>> {
         let all = &read.1.prepared;
-        if all.is_empty() || cx.at.writes().is_some_and(|writes| writes.staging_of(place.shard).is_some()) {
+        if all.is_empty() || cx.at.writes().is_some_and(|writes| writes.staging_of(shard_ref.shard).is_some())
+        {
             return Ok(all.clone());
         }
         let parsed;
@@ -223,16 +224,20 @@ impl Views {
             }
         };
         // The index entries that a transaction has changed fit only the versions that it has replaced.
-        let own = cx.at.writes().and_then(|writes| writes.changes_of(place.shard)).unwrap_or_default();
+        let own = cx.at.writes().and_then(|writes| writes.changes_of(shard_ref.shard)).unwrap_or_default();
         let mut met = Vec::new();
         if keys.is_empty() && requests.is_empty() && own.is_empty() {
             return Ok(met);
         }
         for prepared in all {
-            let undecided =
-                PreparedInView { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
-            let mut is_met = self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?
-                || self.cluster.step(place.shard, undecided.overlaps(&own))?;
+            let undecided = PreparedInView {
+                shard_ref,
+                read,
+                prepared,
+                pending: self.pending(shard_ref.shard, read, prepared)?,
+            };
+            let mut is_met = self.cluster.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
+                || self.cluster.step(shard_ref.shard, undecided.overlaps(&own))?;
             if let (Pending::Documents(changes), [_, _, ..]) = (&undecided.pending, requests) {
                 is_met |= changes.len().saturating_mul(requests.len()) > TESTS_MAX;
             }
@@ -247,17 +252,21 @@ impl Views {
     /// The transactions of a view that were prepared after a time, and write one of these documents.
     pub(crate) fn later_writers(
         &self,
-        place: &Place,
+        shard_ref: &ShardRef,
         read: &ReadView<ShardState>,
         time: Timestamp,
         keys: &[Bytes],
     ) -> Result<Vec<Prepared>> {
         let mut writers = Vec::new();
         for prepared in read.1.prepared.iter().filter(|prepared| prepared.time > time) {
-            let undecided =
-                PreparedInView { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
+            let undecided = PreparedInView {
+                shard_ref,
+                read,
+                prepared,
+                pending: self.pending(shard_ref.shard, read, prepared)?,
+            };
             writers.extend(
-                self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?.then_some(*prepared),
+                self.cluster.step(shard_ref.shard, undecided.writes_any(keys.iter()))?.then_some(*prepared),
             );
         }
         Ok(writers)
@@ -315,7 +324,7 @@ impl Views {
         let ids =
             target::document_keys(&request.filter).filter(|_| undecided.read.1.options.time_series.is_none());
         if let Some(keys) = ids {
-            return self.cluster.step(undecided.place.shard, undecided.writes_any(keys.iter()));
+            return self.cluster.step(undecided.shard_ref.shard, undecided.writes_any(keys.iter()));
         }
         let (filter, has_range) = (request.filter.root(), request.index_range != IndexRange::default());
         if may_vary(filter) || matches!(filter, Node::True) && !has_range {
@@ -333,7 +342,7 @@ impl Views {
     async fn matches_any(
         &self,
         cx: &OperationContext,
-        PreparedInView { place, read: (view, _), .. }: &PreparedInView<'_>,
+        PreparedInView { shard_ref, read: (view, _), .. }: &PreparedInView<'_>,
         changes: &[DocumentChange],
         request: &ReadRequest,
     ) -> Result<bool> {
@@ -347,7 +356,7 @@ impl Views {
             let old = match version.is_some() && !self.cluster.has_bug(Bug::OldVersionNotMet) {
                 true => self
                     .cluster
-                    .step(place.shard, stored().map_err(Failure::from))?
+                    .step(shard_ref.shard, stored().map_err(Failure::from))?
                     .map(|stored| stored.document),
                 false => None,
             };
@@ -375,9 +384,10 @@ impl Views {
         request: &ReadRequest,
     ) -> Result<bool> {
         self.cluster.offload(cx).await;
-        let PreparedInView { place, read: (view, state), prepared, .. } = *undecided;
+        let PreparedInView { shard_ref, read: (view, state), prepared, .. } = *undecided;
         let after = resolve_apart(view, state, &[(*prepared, prepared.time)]).map_err(Failure::from);
-        let (after, replica) = (self.cluster.step(place.shard, after)??, self.cluster.shard_of(place)?);
+        let (after, replica) =
+            (self.cluster.step(shard_ref.shard, after)??, self.cluster.shard_of(shard_ref)?);
         let (start, demand) = (Position::default(), Demand::Documents);
         let all = ReadRequest {
             sort: None,
@@ -390,17 +400,21 @@ impl Views {
         };
         let mut slices = 0;
         for (view, state) in [(view, state.as_ref()), (&after.0, &after.1)] {
-            let Ok(plan) = self.cluster.step(place.shard, plan(state, view, &all)) else { return Ok(true) };
+            let Ok(plan) = self.cluster.step(shard_ref.shard, plan(state, view, &all)) else {
+                return Ok(true);
+            };
             let mut read = ShardRead::new(plan, Box::new(all.clone()), Output::default(), Arc::clone(view));
             let mut progress = Progress::Paused;
             while progress != Progress::Done {
                 let mut keys = Vec::new();
                 let outcome = read.pull(&Slice::DEFAULT, &mut |found| {
-                    keys.push(Bytes::copy_from_slice(query::series::place::document_key(found.document_key)));
+                    keys.push(Bytes::copy_from_slice(query::series::shard_ref::document_key(
+                        found.document_key,
+                    )));
                     Ok(())
                 });
-                let Ok(next) = self.cluster.step(place.shard, outcome) else { return Ok(true) };
-                if self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?
+                let Ok(next) = self.cluster.step(shard_ref.shard, outcome) else { return Ok(true) };
+                if self.cluster.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
                     || !replica.state().prepared.contains(prepared)
                     || slices == SLICES_MAX
                 {
@@ -414,8 +428,8 @@ impl Views {
     }
 
     /// Waits until a write that has met the locks of a transaction should be sent again.
-    pub(crate) async fn await_locks(&self, cx: &OperationContext, place: &Place) -> Result<()> {
-        let replica = self.cluster.shard_of(place)?;
+    pub(crate) async fn await_locks(&self, cx: &OperationContext, shard_ref: &ShardRef) -> Result<()> {
+        let replica = self.cluster.shard_of(shard_ref)?;
         let state = replica.state();
         // A large transaction takes long, and may not be the one that is in the way. So only sending the write again tells.
         let is_small = |prepared: &&Prepared| state.prepared_area(prepared.id).is_none();

@@ -1,10 +1,10 @@
 //! Writes that want the same documents, like the workers of a queue (`docs/decisions/073-ordered-runs-and-queues.md`).
 //!
-//! A write that loses its document to another one opens a *line*, which similar writes join for a while. In one shard, a member
-//! searches for as many documents as the line has members, and the owner loop takes the first that still matches. With several shards,
-//! members take turns (`coordinator::writes::turns`).
+//! A write that loses its document to another one opens a *write queue*, which similar writes join for a while. In one shard, a member
+//! searches for as many documents as the write queue has members, and the owner loop takes the first that still matches. With several shards,
+//! members are serialized (`coordinator::writes::queued`).
 //!
-//! Always holds: a line only saves work. A write is correct in any line, and in none.
+//! Always holds: a write queue only saves work. A write is correct in any write queue, and in none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use super::Writer;
 use super::statements::WriteContext;
 use crate::views::members::Members;
 
-/// How long a line stays open after a conflict. If it is still needed then, the next conflict opens it again.
+/// How long a write queue stays open after a conflict. If it is still needed then, the next conflict opens it again.
 const OPEN_FOR: Duration = Duration::from_secs(2);
-/// Most open lines of a node.
-const LINES_MAX: usize = 256;
+/// Most open write queues of a node.
+const QUEUES_MAX: usize = 256;
 /// Most documents that a member searches for.
 const CANDIDATES_MAX: usize = 512;
 
-/// Each member has a reference. The member whose turn it is has the lock.
-pub type Line = Arc<tokio::sync::Mutex<()>>;
+/// Each member has a reference. The member that is being executed has the lock.
+pub type WriteQueue = Arc<tokio::sync::Mutex<()>>;
 
-/// Which writes a line is for.
+/// Which writes a write queue is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LineName {
+pub enum QueueKey {
     /// Those that search a shard with filters of this [`fingerprint`].
     Search(ShardId, u64),
     /// Those that search several shards of a collection with such filters.
@@ -46,38 +46,38 @@ pub enum LineName {
     Runs(CollectionId),
 }
 
-/// The open lines of a node.
+/// The open write queues of a node.
 #[derive(Default)]
 pub struct Contention {
     /// Spares most writes the lock and the name.
-    has_lines: AtomicBool,
+    has_queues: AtomicBool,
     /// Each with the time at which it closes.
-    lines: Mutex<BTreeMap<LineName, (MonoTime, Line)>>,
+    queues: Mutex<BTreeMap<QueueKey, (MonoTime, WriteQueue)>>,
 }
 
 impl Contention {
-    /// Opens a line or keeps it open, and joins it.
-    pub fn open(&self, clock: &HybridClock, name: LineName) -> Line {
-        let (until, mut lines) = (clock.monotonic() + OPEN_FOR, self.lines.lock());
-        let line = lines.remove(&name).map(|(_, line)| line).unwrap_or_default();
-        if lines.len() >= LINES_MAX {
-            let oldest = lines.values().map(|(until, _)| *until).min();
-            lines.retain(|_, (until, _)| Some(*until) != oldest);
+    /// Opens a write queue or keeps it open, and joins it.
+    pub fn open(&self, clock: &HybridClock, name: QueueKey) -> WriteQueue {
+        let (until, mut queues) = (clock.monotonic() + OPEN_FOR, self.queues.lock());
+        let queue = queues.remove(&name).map(|(_, queue)| queue).unwrap_or_default();
+        if queues.len() >= QUEUES_MAX {
+            let oldest = queues.values().map(|(until, _)| *until).min();
+            queues.retain(|_, (until, _)| Some(*until) != oldest);
         }
-        lines.insert(name, (until, Arc::clone(&line)));
-        self.has_lines.store(true, Ordering::Relaxed);
-        line
+        queues.insert(name, (until, Arc::clone(&queue)));
+        self.has_queues.store(true, Ordering::Relaxed);
+        queue
     }
 
-    /// Joins a line if it is open.
-    pub fn join(&self, clock: &HybridClock, name: impl FnOnce() -> Option<LineName>) -> Option<Line> {
-        if !self.has_lines.load(Ordering::Relaxed) {
+    /// Joins a write queue if it is open.
+    pub fn join(&self, clock: &HybridClock, name: impl FnOnce() -> Option<QueueKey>) -> Option<WriteQueue> {
+        if !self.has_queues.load(Ordering::Relaxed) {
             return None;
         }
-        let (name, now, mut lines) = (name(), clock.monotonic(), self.lines.lock());
-        lines.retain(|_, (until, _)| now < *until);
-        self.has_lines.store(!lines.is_empty(), Ordering::Relaxed);
-        lines.get(&name?).map(|(_, line)| Arc::clone(line))
+        let (name, now, mut queues) = (name(), clock.monotonic(), self.queues.lock());
+        queues.retain(|_, (until, _)| now < *until);
+        self.has_queues.store(!queues.is_empty(), Ordering::Relaxed);
+        queues.get(&name?).map(|(_, queue)| Arc::clone(queue))
     }
 }
 
@@ -107,32 +107,32 @@ pub fn fingerprint(filter: &Filter) -> u64 {
 }
 
 /// `None` in a transaction, whose snapshot nobody else changes.
-fn line_name(context: &WriteContext<'_>, search: &ReadRequest) -> Option<LineName> {
-    let place = context.place.filter(|_| context.cx.at.writes().is_none())?;
-    Some(LineName::Search(place.shard, fingerprint(&search.filter)))
+fn queue_key(context: &WriteContext<'_>, search: &ReadRequest) -> Option<QueueKey> {
+    let shard_ref = context.shard_ref.filter(|_| context.cx.at.writes().is_none())?;
+    Some(QueueKey::Search(shard_ref.shard, fingerprint(&search.filter)))
 }
 
 impl Writer {
-    /// Joins the line of a single-document write, if that is open.
-    pub(crate) fn line_of(&self, context: &WriteContext<'_>, search: &ReadRequest) -> Option<Line> {
-        self.contention.join(&self.cluster.clock, || line_name(context, search))
+    /// Joins the write queue of a single-document write, if that is open.
+    pub(crate) fn queue_of(&self, context: &WriteContext<'_>, search: &ReadRequest) -> Option<WriteQueue> {
+        self.contention.join(&self.cluster.clock, || queue_key(context, search))
     }
 
-    /// Opens the line of a single-document write that has lost its document.
-    pub(crate) fn open_line(&self, context: &WriteContext<'_>, search: &ReadRequest) -> Option<Line> {
-        line_name(context, search).map(|name| self.contention.open(&self.cluster.clock, name))
+    /// Opens the write queue of a single-document write that has lost its document.
+    pub(crate) fn open_queue(&self, context: &WriteContext<'_>, search: &ReadRequest) -> Option<WriteQueue> {
+        queue_key(context, search).map(|name| self.contention.open(&self.cluster.clock, name))
     }
 
     /// The candidates of a single-document write, in the order of its sort.
-    pub(crate) async fn search_in_line(
+    pub(crate) async fn search_queued(
         &self,
         context: &WriteContext<'_>,
         search: &ReadRequest,
-        line: Option<&Line>,
+        queue: Option<&WriteQueue>,
     ) -> Result<Vec<Bytes>> {
-        if let Some(line) = line {
+        if let Some(queue) = queue {
             // A member that has its reply may come back before this write is evaluated.
-            let limit = Some((2 * Arc::strong_count(line)).min(CANDIDATES_MAX) as u64);
+            let limit = Some((2 * Arc::strong_count(queue)).min(CANDIDATES_MAX) as u64);
             match Box::pin(self.search(context, &Box::new(ReadRequest { limit, ..search.clone() }))).await {
                 // The filter may have failed for a document behind the first match.
                 Err(error) if !ends_command(&error) => {}
@@ -145,8 +145,8 @@ impl Writer {
     /// The keys of the documents that a write may affect, in the order of its sort. Empty if the collection does not
     /// exist.
     pub async fn search(&self, context: &WriteContext<'_>, request: &ReadRequest) -> Result<Vec<Bytes>> {
-        let Some(place) = context.place else { return Ok(Vec::new()) };
-        let mut members = Members::new(place, None);
+        let Some(shard_ref) = context.shard_ref else { return Ok(Vec::new()) };
+        let mut members = Members::new(shard_ref, None);
         let started =
             self.executor.start_read(context.cx, &mut members, Box::new(request.clone()), Output::default());
         let Some(mut read) = started.await? else { return Ok(Vec::new()) };

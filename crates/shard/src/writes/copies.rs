@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::{Code, Error, Result};
 use cluster::OperationContext;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 
 use super::Writer;
 
@@ -17,15 +17,15 @@ impl Writer {
     pub(crate) async fn await_copies_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         copies: usize,
     ) -> Result<()> {
-        let shard = self.cluster.shard_of(place)?;
+        let shard = self.cluster.shard_of(shard_ref)?;
         let written = shard.commit_index();
         loop {
             cx.check(self.cluster.clock.monotonic())?;
             if !self.cluster.is_here(&shard) {
-                let message = format!("the replica of {} on this node is not the primary", place.shard);
+                let message = format!("the replica of {} on this node is not the primary", shard_ref.shard);
                 return Err(Error::new(Code::NOT_WRITABLE_PRIMARY, message));
             }
             let progress = shard.progress().await;

@@ -7,7 +7,7 @@ use base::{Code, Error, IndexId, Result};
 use bytes::Bytes;
 use catalog::{CollectionRecord, IndexSpec, IndexState, KeyKind, TimeSeries};
 use cluster::OperationContext;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use query::evaluate::{
     Candidates, Outcome, ReturnDocument, SeriesCommand, ShardCommand, ShardReply, Statement, WriteOp,
 };
@@ -91,12 +91,13 @@ impl Writer {
     /// Deletes a batch of the documents that have expired at `until_ms` by a rule. Fails as stale if this node's replica does not lead.
     pub async fn expire_here(
         &self,
-        place: &Place,
+        shard_ref: &ShardRef,
         rule: ExpiryRule,
         (until_ms, after_ms): (i64, i64),
         span: Span,
     ) -> Result<ExpiredBatch> {
-        let (view, state) = self.views.with_committed(self.cluster.shard_of(place)?.read_internal().await?);
+        let (view, state) =
+            self.views.with_committed(self.cluster.shard_of(shard_ref)?.read_internal().await?);
         let Some(index) = &rule.index(&state)? else {
             return Ok(ExpiredBatch { deleted: 0, cost: 0, rest: None });
         };
@@ -105,26 +106,26 @@ impl Writer {
             let search = async move {
                 Expiry { index: &spec, until_ms, after_ms }.search(&state, view.as_ref(), span)
             };
-            let found = self.cluster.step(place.shard, self.cluster.on_query_threads(search).await?)?;
-            let dropped = self.drop_buckets(place, found.buckets).await?;
-            let single = self.delete_expired(place, found.addresses, index, until_ms).await?;
+            let found = self.cluster.step(shard_ref.shard, self.cluster.on_query_threads(search).await?)?;
+            let dropped = self.drop_buckets(shard_ref, found.buckets).await?;
+            let single = self.delete_expired(shard_ref, found.addresses, index, until_ms).await?;
             let cost = single + dropped / DROPPED_PER_DELETE;
             return Ok(ExpiredBatch { deleted: single + dropped, cost, rest: found.rest });
         }
         let keys =
-            self.cluster.step(place.shard, expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
+            self.cluster.step(shard_ref.shard, expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
         // The view would keep deleted documents on the disk.
         drop(view);
-        let deleted = self.delete_expired(place, keys, index, until_ms).await?;
+        let deleted = self.delete_expired(shard_ref, keys, index, until_ms).await?;
         Ok(ExpiredBatch { deleted, cost: deleted, rest: (deleted > 0).then_some(span) })
     }
 
     /// Returns the number of their measurements.
-    async fn drop_buckets(&self, place: &Place, buckets: Vec<ExpiredBucket>) -> Result<u64> {
+    async fn drop_buckets(&self, shard_ref: &ShardRef, buckets: Vec<ExpiredBucket>) -> Result<u64> {
         if buckets.is_empty() {
             return Ok(0);
         }
-        let shard = self.cluster.shard_of(place)?;
+        let shard = self.cluster.shard_of(shard_ref)?;
         shard.check_space(|| Purpose::Delete)?;
         match shard.write_internal(ShardCommand::Series(Box::new(SeriesCommand::Expire(buckets)))).await? {
             ShardReply::Dropped(measurements) => Ok(measurements),
@@ -134,7 +135,7 @@ impl Writer {
 
     async fn delete_expired(
         &self,
-        place: &Place,
+        shard_ref: &ShardRef,
         keys: Vec<Bytes>,
         index: &ShardIndex,
         until_ms: i64,
@@ -151,7 +152,8 @@ impl Writer {
             multi: true,
             return_document: ReturnDocument::None,
         };
-        let context = WriteContext::new(&self.cluster, &cx, &place.record.namespace, Some(place), &[]);
+        let context =
+            WriteContext::new(&self.cluster, &cx, &shard_ref.record.namespace, Some(shard_ref), &[]);
         let result = self.send_one(&context, Statement { stmt_id: 0, op }).await?;
         match result.outcome? {
             Outcome::Deleted { deleted, .. } => Ok(deleted),

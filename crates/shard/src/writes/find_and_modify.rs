@@ -3,7 +3,7 @@
 use base::{Code, Error, Result};
 use cluster::OperationContext;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteStatement};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use query::evaluate::{Outcome, ReturnDocument, StatementResult, WriteOp};
 
 use super::Writer;
@@ -14,12 +14,12 @@ impl Writer {
     pub async fn find_and_modify_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &FindAndModifyCommand,
     ) -> Result<FindAndModifyReply> {
         let statement = &command.statement;
         let statements = std::slice::from_ref(statement);
-        let context = WriteContext::new(&self.cluster, cx, &command.namespace, place, statements);
+        let context = WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, statements);
         let projection = statement.target().map(|target| target.parse_projection(&context.variables));
         let projection = projection.transpose()?.flatten();
         let return_document = if command.return_new { ReturnDocument::After } else { ReturnDocument::Before };

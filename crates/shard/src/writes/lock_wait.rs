@@ -63,7 +63,7 @@ impl Writer {
     }
 
     /// Executes at least the first statement of a request that has a locked document.
-    pub(crate) async fn write_in_turn(
+    pub(crate) async fn write_after_locks(
         &self,
         context: &WriteContext<'_>,
         shard: &ShardHandle,
@@ -95,7 +95,7 @@ impl Writer {
             drop(turn.take());
             (passed, turn) = (
                 candidate + 1,
-                Some(self.participant.open.await_turn(context.cx, shard.shard(), key).await?),
+                Some(self.participant.open.await_permit(context.cx, shard.shard(), key).await?),
             );
         }
         self.write_past_prepared(context, shard, &request).await

@@ -33,7 +33,7 @@ pub struct Writer {
     executor: Arc<Executor>,
     directory: Arc<Directory>,
     participant: Arc<Participant>,
-    series_turns: time_series::Turns,
+    series_permits: time_series::Permits,
     unpacking: time_series::Unpacking,
     /// The writes that want the same documents.
     pub contention: contention::Contention,
@@ -53,7 +53,7 @@ impl Writer {
             executor: Arc::clone(executor),
             directory: Arc::clone(directory),
             participant: Arc::clone(participant),
-            series_turns: Default::default(),
+            series_permits: Default::default(),
             unpacking: Default::default(),
             contention: Default::default(),
         }

@@ -86,8 +86,8 @@ impl Writer {
 
     /// What the documents of the collection must fulfil, and the context to evaluate it.
     async fn conditions(&self, context: &WriteContext<'_>) -> Result<(DocumentCheck, EvalContext)> {
-        let place = context.place.ok_or_else(gone)?;
-        let (_, state) = self.views.view(context.cx, place, Footprint::OWN).await?.ok_or_else(gone)?;
+        let shard_ref = context.shard_ref.ok_or_else(gone)?;
+        let (_, state) = self.views.view(context.cx, shard_ref, Footprint::OWN).await?.ok_or_else(gone)?;
         let eval = self.cluster.eval_context(context.cx, context.variables.clone());
         Ok((DocumentCheck::new(&state.options), eval))
     }
@@ -99,9 +99,9 @@ impl Writer {
         op: &WriteOp,
         keys: &[Bytes],
     ) -> Result<PreparedChanges> {
-        let place = context.place.ok_or_else(gone)?;
+        let shard_ref = context.shard_ref.ok_or_else(gone)?;
         let (view, state) =
-            self.views.view(context.cx, place, Footprint::Documents(keys)).await?.ok_or_else(gone)?;
+            self.views.view(context.cx, shard_ref, Footprint::Documents(keys)).await?.ok_or_else(gone)?;
         let conditions = DocumentCheck::new(&state.options);
         let check = conditions.for_request(context.namespace, context.cx.bypasses_validator);
         let variables = context.variables.clone().with_collation(op.collation());
@@ -111,8 +111,9 @@ impl Writer {
         let mut prepared = PreparedChanges::default();
         let (mut bytes, mut matches) = (0, false);
         for key in keys {
-            let change =
-                self.cluster.step(place.shard, PreparedChange::new(op, key, view.as_ref(), &check, &eval))?;
+            let change = self
+                .cluster
+                .step(shard_ref.shard, PreparedChange::new(op, key, view.as_ref(), &check, &eval))?;
             matches |= change.as_ref().is_some_and(PreparedChange::matches);
             bytes += change.as_ref().map_or(0, PreparedChange::bytes);
             prepared.changes.push(change);

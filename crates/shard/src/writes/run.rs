@@ -9,7 +9,7 @@ use base::{Code, Error, Result};
 use bytes::Bytes;
 use cluster::OperationContext;
 use cluster::command::{RunCommand, RunReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use futures::future::BoxFuture;
 use query::Failure;
 use query::encoding::{COUNT_KEY, Count};
@@ -42,7 +42,7 @@ impl Writer {
     pub(crate) fn evaluate_run<'a>(
         &'a self,
         cx: &'a OperationContext,
-        place: &'a Place,
+        shard_ref: &'a ShardRef,
         run: &'a RunCommand,
     ) -> BoxFuture<'a, Result<RunReply>> {
         Box::pin(async move {
@@ -52,17 +52,22 @@ impl Writer {
                 .chosen()
                 .zip(cx.at.writes())
                 .ok_or_else(|| Error::new(Code::INTERNAL_ERROR, "a run has no transaction"))?;
-            let context =
-                WriteContext::new(&self.cluster, cx, &command.namespace, Some(place), &command.statements);
+            let context = WriteContext::new(
+                &self.cluster,
+                cx,
+                &command.namespace,
+                Some(shard_ref),
+                &command.statements,
+            );
             let statements = self.statements_of(&context, run).await?;
             if statements.len() < command.statements.len() {
                 return Ok(RunReply::EndsBefore(statements.len()));
             }
             let Snapshot { view, state, .. } =
-                self.views.snapshot(cx, place, at, Footprint::Everything).await?;
+                self.views.snapshot(cx, shard_ref, at, Footprint::Everything).await?;
             let read = (view, state);
             let Evaluated { mut batch, results, new_keys } =
-                self.evaluate_part(&context, place, &read, &statements)?;
+                self.evaluate_part(&context, shard_ref, &read, &statements)?;
             let outcomes = Vec::from_iter(results.iter().map_while(outcome_of));
             if outcomes.len() < statements.len() {
                 return Ok(RunReply::EndsBefore(outcomes.len()));
@@ -82,12 +87,13 @@ impl Writer {
                 .saturating_sub(events.iter().map(|(_, event)| event.size_bytes()).sum());
             let tested = if self.cluster.has_bug(Bug::RunReadsNotChecked) { &[] } else { &statements[..] };
             let fits = add_tested(&mut batch, read.0.as_ref(), tested, room);
-            if !self.cluster.step(place.shard, fits.map_err(Failure::from))? || !keeps_all(&batch, &new_keys)
+            if !self.cluster.step(shard_ref.shard, fits.map_err(Failure::from))?
+                || !keeps_all(&batch, &new_keys)
             {
                 return Ok(RunReply::EndsBefore(statements.len() / 4));
             }
-            writes.add_batch(address_of(place), batch)?;
-            writes.add_events(place.shard, events)?;
+            writes.add_batch(address_of(shard_ref), batch)?;
+            writes.add_events(shard_ref.shard, events)?;
             Ok(RunReply::Evaluated { outcomes, new_keys })
         })
     }
@@ -128,13 +134,13 @@ impl Writer {
     fn evaluate_part(
         &self,
         context: &WriteContext<'_>,
-        place: &Place,
+        shard_ref: &ShardRef,
         (view, state): &ReadView<ShardState>,
         statements: &[Statement],
     ) -> Result<Evaluated> {
         let mut command = ShardCommand::Write(WriteRequest {
             namespace: context.namespace.clone(),
-            epoch: place.since,
+            epoch: shard_ref.since,
             session: None,
             statements: statements.into(),
             ordered: true,
@@ -144,11 +150,11 @@ impl Writer {
             bypasses_validator: context.cx.bypasses_validator,
         });
         let (apart, mut new_keys) =
-            (self.participant.context_apart(place.shard, Some(context.cx.interrupt.clone())), Vec::new());
+            (self.participant.context_apart(shard_ref.shard, Some(context.cx.interrupt.clone())), Vec::new());
         loop {
             context.cx.check(self.cluster.clock.monotonic())?;
             let evaluated = evaluate_apart(&apart, view, state, None, &command);
-            let (batch, reply) = self.cluster.step(place.shard, evaluated.map_err(Failure::from))?;
+            let (batch, reply) = self.cluster.step(shard_ref.shard, evaluated.map_err(Failure::from))?;
             match reply? {
                 ShardReply::Write(results) => return Ok(Evaluated { batch, results, new_keys }),
                 ShardReply::Reserved(reserved) => {

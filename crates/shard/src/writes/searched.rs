@@ -229,16 +229,16 @@ impl Writer {
         paths: &[Path],
         statements: &mut Vec<Statement>,
     ) -> Result<()> {
-        let Some(place) = context.place else { return Ok(()) };
+        let Some(shard_ref) = context.shard_ref else { return Ok(()) };
         let keys = Vec::from_iter(statements.iter().flat_map(candidates).cloned());
-        let (view, _) = Box::pin(self.views.view(context.cx, place, Footprint::Documents(&keys)))
+        let (view, _) = Box::pin(self.views.view(context.cx, shard_ref, Footprint::Documents(&keys)))
             .await?
-            .ok_or_else(|| gone(place))?;
+            .ok_or_else(|| gone(shard_ref))?;
         self.cluster.offload(context.cx).await;
         let mut lookup = query::series::Lookup::default();
         for key in &keys {
             let mut read = || lookup.get(&view, key)?.map(|value| decode_document(key, &value)).transpose();
-            let stored = self.cluster.step(place.shard, read().map_err(Failure::from))?;
+            let stored = self.cluster.step(shard_ref.shard, read().map_err(Failure::from))?;
             if stored.is_some_and(|stored| paths.iter().any(|path| has_array(stored.document.as_doc(), path)))
             {
                 statements.truncate(

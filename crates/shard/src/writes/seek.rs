@@ -4,7 +4,7 @@
 use base::Result;
 use cluster::OperationContext;
 use cluster::command::{ReadSpec, SeekCommand, SeekReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use futures::future::try_join_all;
 use query::evaluate::ProbeReply;
 use query::execute::Output;
@@ -17,21 +17,21 @@ impl Writer {
     pub(crate) async fn seek_here(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &SeekCommand,
     ) -> Result<SeekReply> {
         if cx.at.writes().is_some() {
             // Nobody else can execute a statement of the transaction.
             return Ok(SeekReply::Found(
-                self.best_match(cx, &mut Members::new(place, None), &command.target).await?,
+                self.best_match(cx, &mut Members::new(shard_ref, None), &command.target).await?,
             ));
         }
-        let fence = match self.probe(cx, place, &[command.statement_id].into(), command.ballot).await? {
+        let fence = match self.probe(cx, shard_ref, &[command.statement_id].into(), command.ballot).await? {
             ProbeReply::Executed(_) => return Ok(SeekReply::Executed),
             ProbeReply::Outranked(higher) => return Ok(SeekReply::Outranked(higher)),
             ProbeReply::Fenced(fence) => fence,
         };
-        let found = self.best_match(cx, &mut Members::new(place, None), &command.target).await?;
+        let found = self.best_match(cx, &mut Members::new(shard_ref, None), &command.target).await?;
         Ok(SeekReply::Fenced { fence, found })
     }
 
@@ -42,23 +42,25 @@ impl Writer {
         members: &mut Members,
         command: &SeekCommand,
     ) -> Result<Vec<SeekReply>> {
-        let (places, ids) = (members.places()?, [command.statement_id].into());
+        let (shard_refs, ids) = (members.shard_refs()?, [command.statement_id].into());
         let probes =
-            try_join_all(places.iter().map(|place| self.probe(cx, place, &ids, command.ballot))).await?;
+            try_join_all(shard_refs.iter().map(|shard_ref| self.probe(cx, shard_ref, &ids, command.ballot)))
+                .await?;
         let mut best = match probes.iter().all(|probe| matches!(probe, ProbeReply::Fenced(_))) {
             true => self.best_match(cx, members, &command.target).await?,
             false => None,
         };
-        let hash = best.as_ref().filter(|_| places.len() > 1).and_then(|(_, key)| query::union::hash_of(key));
-        let reply = |(place, probe): (&Place, ProbeReply)| match probe {
+        let hash =
+            best.as_ref().filter(|_| shard_refs.len() > 1).and_then(|(_, key)| query::union::hash_of(key));
+        let reply = |(shard_ref, probe): (&ShardRef, ProbeReply)| match probe {
             ProbeReply::Executed(_) => SeekReply::Executed,
             ProbeReply::Outranked(higher) => SeekReply::Outranked(higher),
             ProbeReply::Fenced(fence) => {
-                let has_best = hash.is_none_or(|hash| place.placement().hashes.contains(hash));
+                let has_best = hash.is_none_or(|hash| shard_ref.placement().hashes.contains(hash));
                 SeekReply::Fenced { fence, found: best.take_if(|_| has_best) }
             }
         };
-        Ok(places.iter().zip(probes).map(reply).collect())
+        Ok(shard_refs.iter().zip(probes).map(reply).collect())
     }
 
     /// The sort key and the document key of the first match.

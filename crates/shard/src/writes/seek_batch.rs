@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{Code, Error, Result};
 use cluster::OperationContext;
 use cluster::command::{JointOutcome, Match, ReadSpec};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use futures::future::try_join_all;
 use query::evaluate::{Ballot, Fence, Probe, ProbeReply, ShardCommand, ShardReply};
 use query::execute::Output;
@@ -33,9 +33,10 @@ impl Writer {
         // Nobody else can execute a statement of a transaction.
         if cx.at.writes().is_none() {
             let stmt_ids: Arc<[i32]> = targets.iter().map(|(id, _)| *id).collect();
-            let places = members.places()?;
+            let shard_refs = members.shard_refs()?;
             for reply in
-                try_join_all(places.iter().map(|place| self.probe(cx, place, &stmt_ids, ballot))).await?
+                try_join_all(shard_refs.iter().map(|shard_ref| self.probe(cx, shard_ref, &stmt_ids, ballot)))
+                    .await?
             {
                 match reply {
                     ProbeReply::Executed(_) => return Ok(JointOutcome::Executed),
@@ -51,7 +52,7 @@ impl Writer {
     pub async fn probe(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         stmt_ids: &Arc<[i32]>,
         ballot: Ballot,
     ) -> Result<ProbeReply> {
@@ -59,14 +60,14 @@ impl Writer {
             Error::new(Code::INTERNAL_ERROR, "a write without the shard key has no identity")
         })?;
         let probe = Probe { session, txn, stmt_ids: Arc::clone(stmt_ids), ballot };
-        self.directory.note_probe(place, &probe).await?;
+        self.directory.note_probe(shard_ref, &probe).await?;
         loop {
-            match self.cluster.shard_of(place)?.write(ShardCommand::Probe(probe.clone())).await {
+            match self.cluster.shard_of(shard_ref)?.write(ShardCommand::Probe(probe.clone())).await {
                 Ok(ShardReply::Probed(reply)) => return Ok(reply),
                 Ok(other) => unreachable!("a shard replied to a probe with {other:?}"),
                 // Another attempt has prepared one of the statements.
                 Err(error) if error.code == Code::LOCK_BUSY => {
-                    Box::pin(self.views.await_locks(cx, place)).await?
+                    Box::pin(self.views.await_locks(cx, shard_ref)).await?
                 }
                 Err(error) => return Err(error),
             }

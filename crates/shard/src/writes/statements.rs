@@ -13,7 +13,7 @@ use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
 use base::{Code, Error, Namespace, Reservation, Result};
 use catalog::IndexState;
 use cluster::command::{Found, StatementCount, WriteCommand, WriteReply, WriteStatement};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::retry::{ends_command, is_refusal};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use document::{Collation, Variables};
@@ -49,7 +49,7 @@ pub struct WriteContext<'a> {
     /// The values of `let`, which all statements of a command share.
     pub variables: Variables,
     /// The shard that executes the operation. `None` if the collection does not exist, so that nothing matches.
-    pub place: Option<&'a Place>,
+    pub shard_ref: Option<&'a ShardRef>,
     /// Whether a part of the operation has been executed.
     pub(crate) is_begun: AtomicBool,
     /// The memory of the keys of the documents that a statement has found.
@@ -75,7 +75,7 @@ impl<'a> WriteContext<'a> {
         cluster: &Cluster,
         cx: &'a OperationContext,
         namespace: &'a Namespace,
-        place: Option<&'a Place>,
+        shard_ref: Option<&'a ShardRef>,
         statements: &[WriteStatement],
     ) -> WriteContext<'a> {
         let target = statements.iter().find_map(WriteStatement::target);
@@ -88,8 +88,10 @@ impl<'a> WriteContext<'a> {
                 let ready = state.indexes.iter().filter(|index| index.state == IndexState::Ready);
                 ready.map(|index| &index.spec.options).find_map(|options| options.text.clone())
             };
-            variables.text_fields = place.and_then(|place| {
-                place.text_fields().or_else(|| cluster.host.with_shard(place.shard, of_shard).flatten())
+            variables.text_fields = shard_ref.and_then(|shard_ref| {
+                shard_ref
+                    .text_fields()
+                    .or_else(|| cluster.host.with_shard(shard_ref.shard, of_shard).flatten())
             });
         }
         WriteContext {
@@ -98,7 +100,7 @@ impl<'a> WriteContext<'a> {
             ordered: true,
             counts: false,
             variables,
-            place,
+            shard_ref,
             is_begun: AtomicBool::new(false),
             found: cluster.memory.reservation(),
         }
@@ -119,10 +121,11 @@ impl Writer {
     pub async fn write_here(
         &self,
         cx: &OperationContext,
-        place: Option<&Place>,
+        shard_ref: Option<&ShardRef>,
         command: &WriteCommand,
     ) -> Result<WriteReply> {
-        let context = WriteContext::new(&self.cluster, cx, &command.namespace, place, &command.statements);
+        let context =
+            WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, &command.statements);
         // The first error aborts a transaction.
         let ordered = command.ordered || cx.at.writes().is_some();
         let context = WriteContext { ordered, counts: command.counts, ..context };
@@ -144,7 +147,7 @@ impl Writer {
     pub(crate) async fn write_located(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: &WriteCommand,
         found: &[Found],
     ) -> Result<WriteReply> {
@@ -157,7 +160,7 @@ impl Writer {
         }
         let cx = &OperationContext { found: found.first().cloned().map(Box::new), ..cx.clone() };
         let context =
-            WriteContext::new(&self.cluster, cx, &command.namespace, Some(place), &command.statements);
+            WriteContext::new(&self.cluster, cx, &command.namespace, Some(shard_ref), &command.statements);
         let context = WriteContext { ordered: command.ordered, counts: command.counts, ..context };
         let prepared = command.statements.iter().zip(found).enumerate().map(|(index, (statement, found))| {
             let parsed = self.parse_statement(
@@ -192,7 +195,7 @@ impl Writer {
         };
         let variables = &*context.variables_of(target);
         let filter = Arc::new(target.parse_filter(variables)?);
-        let series = context.place.and_then(|place| place.record.options.time_series.as_ref());
+        let series = context.shard_ref.and_then(|shard_ref| shard_ref.record.options.time_series.as_ref());
         // Any number of measurements may have an `_id`.
         let is_by_filter = target.hint.is_none() && target.sort.is_none() && series.is_none();
         let (candidates, search) = match is_by_filter.then(|| target::document_keys(&filter)).flatten() {
@@ -347,8 +350,8 @@ impl Writer {
 
     /// Waits until the shard has resolved the transactions that keep a statement from writing.
     pub(crate) async fn await_locks_of(&self, context: &WriteContext<'_>) -> Result<()> {
-        match context.place {
-            Some(place) => self.views.await_locks(context.cx, place).boxed().await,
+        match context.shard_ref {
+            Some(shard_ref) => self.views.await_locks(context.cx, shard_ref).boxed().await,
             None => Ok(()),
         }
     }
@@ -403,10 +406,10 @@ impl Writer {
         stmt_id: i32,
         mut op: WriteOp,
     ) -> Result<StatementResult> {
-        let (mut collisions, mut line) = (0, self.line_of(context, search));
+        let (mut collisions, mut queue) = (0, self.queue_of(context, search));
         loop {
             context.cx.check(self.cluster.clock.monotonic())?;
-            let keys = self.search_in_line(context, search, line.as_ref()).await?;
+            let keys = self.search_queued(context, search, queue.as_ref()).await?;
             let exact = keys.is_empty();
             *candidates_mut(&mut op) = Candidates { keys, exact, more: false };
             let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
@@ -414,7 +417,7 @@ impl Writer {
             if !is_lost(&result) || collisions >= UPSERT_ATTEMPTS_MAX {
                 return Ok(result);
             }
-            line = self.open_line(context, search);
+            queue = self.open_queue(context, search);
             self.executor.counters.count_write_conflict();
         }
     }
@@ -442,9 +445,10 @@ impl Writer {
         op: WriteOp,
     ) -> Result<StatementResult> {
         let is_upsert = matches!(op, WriteOp::Update { upsert: Some(_), .. });
-        let _turn = match context.place.filter(|place| place.record.options.time_series.is_some()) {
-            Some(place) => {
-                Some(self.series_turns.take(&self.cluster, context.cx, place.shard, &op).boxed().await?)
+        let _turn = match context.shard_ref.filter(|shard_ref| shard_ref.record.options.time_series.is_some())
+        {
+            Some(shard_ref) => {
+                Some(self.series_permits.take(&self.cluster, context.cx, shard_ref.shard, &op).boxed().await?)
             }
             None => None,
         };
@@ -457,7 +461,7 @@ impl Writer {
                 Ok(Outcome::LostCandidate | Outcome::Updated { matched: 0, upserted: None, .. })
             );
             attempts += 1;
-            let is_final = result.repeated || context.place.is_none() || attempts >= UPSERT_ATTEMPTS_MAX;
+            let is_final = result.repeated || context.shard_ref.is_none() || attempts >= UPSERT_ATTEMPTS_MAX;
             if !is_upsert || !did_nothing || is_final {
                 return Ok(result);
             }
@@ -481,15 +485,16 @@ impl Writer {
             *upsert = None;
         }
         let is_large_update = keys.len() > MULTI_WRITE_BATCH && matches!(op, WriteOp::Update { .. });
-        let series =
-            context.place.filter(|place| is_large_update && place.record.options.time_series.is_some());
+        let series = context
+            .shard_ref
+            .filter(|shard_ref| is_large_update && shard_ref.record.options.time_series.is_some());
         let (mut total, mut holds) = (None, Vec::new());
         // Without keys, there is one empty batch, so that the shard evaluates the statement.
         for start in (0..keys.len().max(1)).step_by(MULTI_WRITE_BATCH) {
             context.cx.check(self.cluster.clock.monotonic())?;
-            if let Some(place) = series.filter(|_| start.is_multiple_of(time_series::UNPACKED_MAX)) {
+            if let Some(shard_ref) = series.filter(|_| start.is_multiple_of(time_series::UNPACKED_MAX)) {
                 let next = &keys[start..keys.len().min(start + time_series::UNPACKED_MAX)];
-                holds.extend(self.unpack(context.cx, place, next).boxed().await?);
+                holds.extend(self.unpack(context.cx, shard_ref, next).boxed().await?);
             }
             let end = keys.len().min(start + MULTI_WRITE_BATCH);
             *candidates_mut(&mut op) =
@@ -530,8 +535,8 @@ impl Writer {
         statements: Arc<[Statement]>,
         prepared: Option<PreparedChanges>,
     ) -> Result<Vec<StatementResult>> {
-        match context.place {
-            Some(place) => self.send_to(context, place, statements, prepared).await,
+        match context.shard_ref {
+            Some(shard_ref) => self.send_to(context, shard_ref, statements, prepared).await,
             None => Ok(nothing_matched(&statements)),
         }
     }
@@ -539,13 +544,13 @@ impl Writer {
     async fn send_to(
         &self,
         context: &WriteContext<'_>,
-        place: &Place,
+        shard_ref: &ShardRef,
         statements: Arc<[Statement]>,
         prepared: Option<PreparedChanges>,
     ) -> Result<Vec<StatementResult>> {
         let request = WriteRequest {
             namespace: context.namespace.clone(),
-            epoch: place.since,
+            epoch: shard_ref.since,
             session: context.cx.retry_identity(),
             statements,
             ordered: context.ordered,
@@ -554,17 +559,17 @@ impl Writer {
             prepared,
             bypasses_validator: context.cx.bypasses_validator,
         };
-        let _writing = context.cx.at.writes().is_none().then(|| self.begin_write(place.shard, &request));
-        let written = match (self.cluster.shard_of(place), context.cx.at.writes()) {
+        let _writing = context.cx.at.writes().is_none().then(|| self.begin_write(shard_ref.shard, &request));
+        let written = match (self.cluster.shard_of(shard_ref), context.cx.at.writes()) {
             (_, Some(writes)) => self
                 .participant
-                .write_apart(context.cx, place, request, writes)
+                .write_apart(context.cx, shard_ref, request, writes)
                 .boxed()
                 .await
                 .map(ShardReply::Write),
             (Ok(shard), None) => match shard.check_space(|| crate::disk_space::of_request(&request)) {
-                Ok(()) if self.first_locked(context.cx, place.shard, &request, 0).is_some() => {
-                    self.write_in_turn(context, &shard, request).boxed().await
+                Ok(()) if self.first_locked(context.cx, shard_ref.shard, &request, 0).is_some() => {
+                    self.write_after_locks(context, &shard, request).boxed().await
                 }
                 Ok(()) => match shard.write(ShardCommand::Write(request)).await {
                     Ok(ShardReply::Reserved(reserved)) => {

@@ -1,5 +1,5 @@
 //! The restrictions of updates in time series collections: they can only change the field that identifies a source, and only in all
-//! measurements that match. They also take [`Turns`], and a large one unpacks its measurements first.
+//! measurements that match. They also take [`Permits`], and a large one unpacks its measurements first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,7 +9,7 @@ use base::limits::MULTI_WRITE_BATCH;
 use base::{Code, Error, Result, ShardId};
 use bytes::Bytes;
 use catalog::TimeSeries;
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{Cluster, OperationContext};
 use document::update::Update;
 use parking_lot::Mutex;
@@ -22,18 +22,18 @@ use super::Writer;
 
 /// The candidates of an update that are unpacked together.
 pub(crate) const UNPACKED_MAX: usize = 100 * MULTI_WRITE_BATCH;
-/// The deletes that can share a turn.
+/// The deletes that can run together.
 const DELETES_MAX: u32 = 1 << 16;
-/// How often a statement that waits for its turn checks its deadline.
+/// How often a statement that waits for its permit checks its deadline.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An update gives measurements other addresses, so a statement that has found them before would miss them. Therefore no other
 /// statement for many measurements runs beside it in its shard.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<BTreeMap<ShardId, Weak<Semaphore>>>);
+pub(crate) struct Permits(Mutex<BTreeMap<ShardId, Weak<Semaphore>>>);
 
-impl Turns {
-    /// Waits for the turn of a statement, which lasts until the result is dropped.
+impl Permits {
+    /// Waits for the permit of a statement, which lasts until the result is dropped.
     pub(super) async fn take(
         &self,
         cluster: &Cluster,
@@ -42,10 +42,10 @@ impl Turns {
         op: &WriteOp,
     ) -> Result<OwnedSemaphorePermit> {
         let permits = if matches!(op, WriteOp::Update { .. }) { DELETES_MAX } else { 1 };
-        let mut turn = std::pin::pin!(self.of(shard).acquire_many_owned(permits));
+        let mut permit = std::pin::pin!(self.of(shard).acquire_many_owned(permits));
         loop {
-            match tokio::time::timeout(CHECK_INTERVAL, &mut turn).await {
-                Ok(turn) => return Ok(turn.expect("the semaphore is never closed")),
+            match tokio::time::timeout(CHECK_INTERVAL, &mut permit).await {
+                Ok(permit) => return Ok(permit.expect("the semaphore is never closed")),
                 Err(_) => cx.check(cluster.clock.monotonic())?,
             }
         }
@@ -53,11 +53,11 @@ impl Turns {
 
     fn of(&self, shard: ShardId) -> Arc<Semaphore> {
         let mut shards = self.0.lock();
-        shards.retain(|_, turns| turns.strong_count() > 0);
-        let turns = shards.get(&shard).and_then(Weak::upgrade);
-        let turns = turns.unwrap_or_else(|| Arc::new(Semaphore::new(DELETES_MAX as usize)));
-        shards.insert(shard, Arc::downgrade(&turns));
-        turns
+        shards.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let semaphore = shards.get(&shard).and_then(Weak::upgrade);
+        let semaphore = semaphore.unwrap_or_else(|| Arc::new(Semaphore::new(DELETES_MAX as usize)));
+        shards.insert(shard, Arc::downgrade(&semaphore));
+        semaphore
     }
 }
 
@@ -70,12 +70,12 @@ impl Writer {
     pub(crate) async fn unpack(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         candidates: &[Bytes],
     ) -> Result<Option<Arc<ShardId>>> {
         self.cluster.offload(cx).await;
         let Some(addresses) = query::series::to_unpack(candidates) else { return Ok(None) };
-        let (shard, hold) = (self.cluster.shard_of(place)?, Arc::new(place.shard));
+        let (shard, hold) = (self.cluster.shard_of(shard_ref)?, Arc::new(shard_ref.shard));
         self.unpacking.0.lock().push(Arc::downgrade(&hold));
         let mut rest = &addresses[..];
         while let Some(next) = rest.chunks(MULTI_WRITE_BATCH).next() {

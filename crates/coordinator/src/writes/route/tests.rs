@@ -103,13 +103,13 @@ fn route(
     let record = Arc::new(record.clone());
     let show = |(_, destination)| match destination {
         Ok(Destination::One(_)) => "one".to_owned(),
-        Ok(Destination::Many(places)) => format!("all {}", places.len()),
-        Ok(Destination::Seek(places)) => format!("seek {}", places.len()),
+        Ok(Destination::Many(shard_refs)) => format!("all {}", shard_refs.len()),
+        Ok(Destination::Seek(shard_refs)) => format!("seek {}", shard_refs.len()),
         Err(_) => "invalid".to_owned(),
     };
     match WriteRoute::choose(&record, write, in_transaction, |feature| Some(feature) != lacking) {
         Ok(WriteRoute::Whole(_)) => "whole".to_owned(),
-        Ok(WriteRoute::Seek(_, places)) => format!("seek {}", places.len()),
+        Ok(WriteRoute::Seek(_, shard_refs)) => format!("seek {}", shard_refs.len()),
         Ok(WriteRoute::Divided(schedule, destinations)) => {
             format!("{schedule:?}: {}", Vec::from_iter(destinations.map(show)).join(", "))
         }

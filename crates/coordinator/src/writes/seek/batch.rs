@@ -1,6 +1,6 @@
 //! Many single-document writes whose filters do not determine the shard, with one search in all shards.
 //!
-//! It follows `seek`, for statements that cannot affect each other's search (`shard_service::searched`): one probe of each shard
+//! It follows `seek`, for statements that cannot affect each other's search (`shard::writes::searched`): one probe of each shard
 //! covers all of them, and each shard then gets its statements in one request. Whatever does not go smoothly is left to `seek`, which
 //! recognises the statements that were executed. Always holds: no statement is left to it while a request with it is awaited.
 
@@ -13,7 +13,7 @@ use bson::Bson;
 use bytes::Bytes;
 use cluster::OperationContext;
 use cluster::command::{Found, JointOutcome, JointWork, WriteCommand, WriteReply, WriteStatement};
-use cluster::resolve::{Place, place_of};
+use cluster::resolve::{ShardRef, owner_of};
 use cluster::retry::{aborts_transaction, ends_command, is_refusal};
 use futures::future::BoxFuture;
 use query::evaluate::{Ballot, Fence};
@@ -36,12 +36,12 @@ struct Sought {
     ballot: Ballot,
     fences: BTreeMap<ShardId, Fence>,
     /// For each statement: the key of its document, and the shard that has it.
-    matches: Vec<Option<(Bytes, Place)>>,
+    matches: Vec<Option<(Bytes, ShardRef)>>,
 }
 
 /// The statements for one shard.
 pub(in crate::writes) struct Part {
-    pub(in crate::writes) place: Place,
+    pub(in crate::writes) shard_ref: ShardRef,
     pub(in crate::writes) positions: Vec<usize>,
     pub(in crate::writes) found: Vec<Found>,
 }
@@ -51,9 +51,9 @@ pub(in crate::writes) struct Part {
 pub(in crate::writes) struct Parts(pub(in crate::writes) BTreeMap<ShardId, Part>);
 
 impl Parts {
-    pub(in crate::writes) fn add(&mut self, at: usize, place: Place, found: Option<Found>) {
-        let part = self.0.entry(place.shard).or_insert_with(|| Part {
-            place,
+    pub(in crate::writes) fn add(&mut self, at: usize, shard_ref: ShardRef, found: Option<Found>) {
+        let part = self.0.entry(shard_ref.shard).or_insert_with(|| Part {
+            shard_ref,
             positions: Vec::new(),
             found: Vec::new(),
         });
@@ -118,10 +118,10 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         batch: Batch,
-        places: &[Place],
+        shard_refs: &[ShardRef],
         reply: &mut WriteReply,
     ) -> Result<Vec<usize>> {
-        let (parts, mut rest) = self.locate_batch(cx, command, batch, places).await?;
+        let (parts, mut rest) = self.locate_batch(cx, command, batch, shard_refs).await?;
         rest.extend(self.send_located(cx, command, parts.0.into_values().collect(), reply).await?);
         rest.sort_unstable();
         Ok(rest)
@@ -133,12 +133,14 @@ impl Seeker {
         cx: &'a OperationContext,
         command: &'a WriteCommand,
         Batch { positions, known }: Batch,
-        places: &'a [Place],
+        shard_refs: &'a [ShardRef],
     ) -> BoxFuture<'a, Result<(Parts, Vec<usize>)>> {
         Box::pin(async move {
             let mut parts = Parts::default();
-            let (Some(first), 2..) = (places.first(), positions.len()) else { return Ok((parts, positions)) };
-            let sought = match self.search_all(cx, command, &positions, places).await {
+            let (Some(first), 2..) = (shard_refs.first(), positions.len()) else {
+                return Ok((parts, positions));
+            };
+            let sought = match self.search_all(cx, command, &positions, shard_refs).await {
                 Err(error) if ends_command(&error) => return Err(error),
                 Ok(Some(sought)) => sought,
                 // The statement whose search has failed reports the error.
@@ -146,38 +148,38 @@ impl Seeker {
             };
             let missing = positions.iter().zip(&sought.matches).filter(|(_, found)| found.is_none());
             let missing: Vec<usize> = missing.map(|(at, _)| *at).collect();
-            let is_confirmed = self.none_matches(cx, command, &missing, places, sought.ballot).await?;
-            let mut located: Vec<Option<(&WriteStatement, Place, Found)>> = Vec::new();
+            let is_confirmed = self.none_matches(cx, command, &missing, shard_refs, sought.ballot).await?;
+            let mut located: Vec<Option<(&WriteStatement, ShardRef, Found)>> = Vec::new();
             for (at, mut matched) in positions.iter().zip(sought.matches) {
                 cx.interrupt.check()?;
                 let locate = || {
                     let statement = command.statements.get(*at)?;
                     if let Some(previous) = known.previous(located.len()) {
-                        let (statement, place, found) = located.get(previous)?.as_ref()?;
+                        let (statement, shard_ref, found) = located.get(previous)?.as_ref()?;
                         let key = match &found.upsert_id {
                             Some(id) => Some(self.upserted_key(cx, statement, id)?),
                             None => found.key.clone(),
                         };
-                        matched = key.map(|key| (key, place.clone()));
+                        matched = key.map(|key| (key, shard_ref.clone()));
                     }
-                    let (place, key, upsert_id) = match matched {
-                        Some((key, place)) => (place, Some(key), None),
+                    let (shard_ref, key, upsert_id) = match matched {
+                        Some((key, shard_ref)) => (shard_ref, Some(key), None),
                         None if !is_confirmed => return None,
-                        None => match self.upsert_place(cx, &first.record, statement).ok()? {
-                            Some((place, id)) => (place, None, Some(id)),
+                        None => match self.upsert_shard(cx, &first.record, statement).ok()? {
+                            Some((shard_ref, id)) => (shard_ref, None, Some(id)),
                             // Nothing matches, so any shard can reply.
                             None => (first.clone(), None, None),
                         },
                     };
-                    let fence = Some(*sought.fences.get(&place.shard)?);
-                    Some((statement, place, Found { fence, key, upsert_id }))
+                    let fence = Some(*sought.fences.get(&shard_ref.shard)?);
+                    Some((statement, shard_ref, Found { fence, key, upsert_id }))
                 };
                 located.push(locate());
             }
             let mut rest = Vec::new();
             for (at, located) in positions.into_iter().zip(located) {
                 match located {
-                    Some((_, place, found)) => parts.add(at, place, Some(found)),
+                    Some((_, shard_ref, found)) => parts.add(at, shard_ref, Some(found)),
                     None => rest.push(at),
                 }
             }
@@ -199,9 +201,9 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         positions: &[usize],
-        places: &[Place],
+        shard_refs: &[ShardRef],
     ) -> Result<Option<Sought>> {
-        if let Some(sought) = Box::pin(self.search_by_keys(cx, command, positions, places)).await? {
+        if let Some(sought) = Box::pin(self.search_by_keys(cx, command, positions, shard_refs)).await? {
             return Ok(Some(sought));
         }
         let (mut higher, mut attempts) = (None, 0);
@@ -211,7 +213,7 @@ impl Seeker {
             let mut sought = Sought { ballot, fences: BTreeMap::new(), matches: vec![None; positions.len()] };
             let began = self.fences.now();
             let work = seek_work(command, positions, ballot);
-            for (group, outcome) in together::ask_groups(&self.client, cx, places, &work).await? {
+            for (group, outcome) in together::ask_groups(&self.client, cx, shard_refs, &work).await? {
                 match outcome {
                     JointOutcome::Executed => return Ok(None),
                     JointOutcome::Outranked(other) => higher = higher.max(Some(other)),
@@ -234,18 +236,18 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         positions: &[usize],
-        places: &[Place],
+        shard_refs: &[ShardRef],
         ballot: Ballot,
     ) -> Result<bool> {
         if positions.is_empty()
             || ballot == Ballot::FIRST
-            || places.iter().all(|place| place.record.shard_key == ["_id"])
+            || shard_refs.iter().all(|shard_ref| shard_ref.record.shard_key == ["_id"])
         {
             return Ok(true);
         }
         let Some(snapshot) = self.transactions.snapshot_for_write(cx).await? else { return Ok(false) };
         let own = self.transactions.own_transaction(cx, &snapshot);
-        match together::ask_groups(&self.client, &own, places, &seek_work(command, positions, ballot)).await {
+        match together::ask_groups(&self.client, &own, shard_refs, &seek_work(command, positions, ballot)).await {
             Ok(outcomes) => Ok(outcomes.iter().all(|(_, outcome)| {
                 matches!(outcome, JointOutcome::Matches { matches, .. } if matches.iter().all(|found| found.key.is_none()))
             })),
@@ -264,7 +266,7 @@ impl Seeker {
     ) -> Result<Vec<usize>> {
         let ask = |run: &Part| {
             let work = JointWork::Write { command: command.part(&run.positions), found: run.found.clone() };
-            together::asked(&run.place, &[], work)
+            together::asked(&run.shard_ref, &[], work)
         };
         let answers = self.client.attempt_all(cx, runs.iter().map(ask).collect(), &mut 0).await;
         let (mut rest, mut failed) = (Vec::new(), None::<Error>);
@@ -310,13 +312,13 @@ impl Sought {
         fences: Vec<Fence>,
         keys: impl Iterator<Item = Option<Bytes>>,
     ) {
-        self.fences.extend(std::iter::once(first).chain(others).map(|place| place.shard).zip(fences));
+        self.fences.extend(std::iter::once(first).chain(others).map(|shard_ref| shard_ref.shard).zip(fences));
         for (best, key) in self.matches.iter_mut().zip(keys) {
             let Some(key) = key.filter(|key| best.as_ref().is_none_or(|(best, _)| key < best)) else {
                 continue;
             };
             let hash = query::union::hash_of(&key).filter(|_| !others.is_empty());
-            *best = Some((key, hash.map_or_else(|| first.clone(), |hash| place_of(&first.record, hash))));
+            *best = Some((key, hash.map_or_else(|| first.clone(), |hash| owner_of(&first.record, hash))));
         }
     }
 }

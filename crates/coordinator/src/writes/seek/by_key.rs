@@ -9,7 +9,7 @@ use base::{Code, Result};
 use cluster::OperationContext;
 use cluster::command::{Found, WriteStatement};
 use cluster::peer::{Attempt, Intent, Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use query::evaluate::Ballot;
 
 use super::fences::Moment;
@@ -27,10 +27,10 @@ impl Seeker {
     pub(super) async fn claim(
         &self,
         cx: &OperationContext,
-        places: &[Place],
+        shard_refs: &[ShardRef],
         wanted: &Wanted<'_>,
     ) -> Option<Claim> {
-        let record = locate::eligible(&self.client, cx, places)?;
+        let record = locate::eligible(&self.client, cx, shard_refs)?;
         let intent = match cx.session.zip(cx.txn_number) {
             _ if cx.at.writes().is_some() => Intent::Read,
             Some((session, txn)) => Intent::Claim(Attempt {
@@ -44,7 +44,7 @@ impl Seeker {
         };
         let target = wanted.target;
         let filter = target.parse_filter(&target.parse_variables()).ok()?;
-        let keys = locate::keys_of(record, target, Some(&filter), places.len())?;
+        let keys = locate::keys_of(record, target, Some(&filter), shard_refs.len())?;
         // An upsert with `$expr` must fail even if it matches. And a match is not the best one if another key has just moved.
         if wanted.statement.may_insert() && filter.has_expression()
             || target.sort.is_some() && keys.keys.len() > 1
@@ -64,27 +64,29 @@ impl Seeker {
     ) -> Result<Option<OperationReply>> {
         let (located, unsought) = (&claim.located, || Found { fence: None, key: None, upsert_id: None });
         let mut missed = None;
-        match &located.places[..] {
+        match &located.shard_refs[..] {
             [] => {}
-            [holder] => {
-                match self.send_first(cx, claim, holder, unsought(), without_upsert(wanted.operation)).await?
+            [location] => {
+                match self
+                    .send_first(cx, claim, location, unsought(), without_upsert(wanted.operation))
+                    .await?
                 {
                     Some(reply) if is_miss(&reply) => missed = Some(reply),
                     done => return Ok(done),
                 }
             }
-            holders => {
+            locations => {
                 let search = wanted.search(Ballot::FIRST);
-                let round = self.search(cx, holders, &search).await?;
+                let round = self.search(cx, locations, &search).await?;
                 if round.executed.is_some() || round.outranked.is_some() {
                     return Ok(None);
                 }
                 if let Some(best) = round.best {
                     return self
-                        .send_first(cx, claim, &best.place, best.found, wanted.operation.clone())
+                        .send_first(cx, claim, &best.shard_ref, best.found, wanted.operation.clone())
                         .await;
                 }
-                if located.is_hint() || !self.nothing_matches(cx, holders, &search).await? {
+                if located.is_hint() || !self.nothing_matches(cx, locations, &search).await? {
                     return Ok(None);
                 }
             }
@@ -99,7 +101,7 @@ impl Seeker {
             Some(reply) => Ok(Some(reply)),
             // The statement may be invalid.
             None => {
-                self.send_first(cx, claim, &located.any_place(), unsought(), wanted.operation.clone()).await
+                self.send_first(cx, claim, &located.any_shard(), unsought(), wanted.operation.clone()).await
             }
         }
     }
@@ -112,7 +114,7 @@ impl Seeker {
     ) -> Result<Option<OperationReply>> {
         // The document of the upsert is evaluated here, which may take long.
         self.cluster.offload(cx).await;
-        let Some((target, id)) = self.upsert_place(cx, wanted.record, wanted.statement)? else {
+        let Some((target, id)) = self.upsert_shard(cx, wanted.record, wanted.statement)? else {
             return Ok(None);
         };
         let found = Found { fence: None, key: None, upsert_id: Some(id) };
@@ -128,18 +130,18 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         claim: &Claim,
-        place: &Place,
+        shard_ref: &ShardRef,
         found: Found,
         operation: Operation,
     ) -> Result<Option<OperationReply>> {
-        let found = match (cx.at.writes(), self.fences.first(claim.began, place.shard)) {
+        let found = match (cx.at.writes(), self.fences.first(claim.began, shard_ref.shard)) {
             // A transaction needs no ballot.
             (Some(_), _) => (found.key.is_some() || found.upsert_id.is_some()).then_some(found),
             (None, None) => return Ok(None),
             (None, fence) => Some(Found { fence, ..found }),
         };
         let here = OperationContext { found: found.map(Box::new), ..cx.clone() };
-        match self.client.attempt(&here, place, operation).await {
+        match self.client.attempt(&here, shard_ref, operation).await {
             Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => Ok(None),
             done => done.map(Some),
         }

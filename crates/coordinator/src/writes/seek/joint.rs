@@ -5,7 +5,7 @@ use base::versions::Feature;
 use cluster::OperationContext;
 use cluster::command::{JointOutcome, JointWork};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use shard::client::unexpected;
 
 use super::Seeker;
@@ -16,18 +16,18 @@ impl Seeker {
     pub(super) async fn ask_shards(
         &self,
         cx: &OperationContext,
-        places: &[Place],
+        shard_refs: &[ShardRef],
         seek: &Operation,
-    ) -> Result<Vec<(Place, OperationReply)>> {
+    ) -> Result<Vec<(ShardRef, OperationReply)>> {
         let is_joint = cx.at.writes().is_none()
-            && together::is_possible(&self.client, cx, places)
-            && self.cluster.has(Feature::WriteTurns);
+            && together::is_possible(&self.client, cx, shard_refs)
+            && self.cluster.has(Feature::WriteQueues);
         let (true, Operation::Seek(command)) = (is_joint, seek) else {
-            let replies = self.client.ask_all(cx, places.to_vec(), seek).await?;
-            return Ok(places.iter().cloned().zip(replies).collect());
+            let replies = self.client.ask_all(cx, shard_refs.to_vec(), seek).await?;
+            return Ok(shard_refs.iter().cloned().zip(replies).collect());
         };
-        let (mut all, work) = (Vec::with_capacity(places.len()), JointWork::SeekOne(command.clone()));
-        for ((first, others), outcome) in together::ask_groups(&self.client, cx, places, &work).await? {
+        let (mut all, work) = (Vec::with_capacity(shard_refs.len()), JointWork::SeekOne(command.clone()));
+        for ((first, others), outcome) in together::ask_groups(&self.client, cx, shard_refs, &work).await? {
             match outcome {
                 JointOutcome::Sought(replies) if replies.len() == 1 + others.len() => {
                     all.extend(

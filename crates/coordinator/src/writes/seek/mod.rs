@@ -14,7 +14,7 @@ pub(super) mod batch;
 mod by_key;
 mod fences;
 mod joint;
-mod line;
+mod queue;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,14 +29,14 @@ use query::evaluate::{Ballot, Fence};
 
 use self::fences::{KnownFences, Moment};
 
-pub(super) use self::line::line_of_seek;
+pub(super) use self::queue::queue_of_seek;
 use super::reply::{error_of, merge};
 use crate::transactions::Transactions;
 use cluster::Cluster;
 use cluster::OperationContext;
 use cluster::command::{Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{Place, place_of, shard_key};
+use cluster::resolve::{ShardRef, owner_of, shard_key};
 use cluster::retry::aborts_transaction;
 use shard::client::{ShardClient, unexpected};
 
@@ -48,7 +48,7 @@ const PAUSES_MAX: usize = 16;
 /// The best match so far: its sort key and document key, and its shard.
 struct Best {
     rank: (bytes::Bytes, bytes::Bytes),
-    place: Place,
+    shard_ref: ShardRef,
     found: Found,
 }
 
@@ -78,7 +78,7 @@ impl Wanted<'_> {
 struct Round {
     best: Option<Best>,
     /// A shard in which an earlier attempt was executed.
-    executed: Option<Place>,
+    executed: Option<ShardRef>,
     outranked: Option<Ballot>,
     fences: BTreeMap<ShardId, Fence>,
 }
@@ -114,13 +114,13 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         at: usize,
-        places: Vec<Place>,
+        shard_refs: Vec<ShardRef>,
         reply: &mut WriteReply,
     ) -> Result<()> {
         let alone = command.part(&[at]);
         let statement = alone.statements.first().expect("a statement of the command").clone();
         let statement = (command.statement_id(at), &statement);
-        match self.seek(cx, places, statement, &Operation::Write(alone)).await? {
+        match self.seek(cx, shard_refs, statement, &Operation::Write(alone)).await? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
                 Ok(())
@@ -133,14 +133,14 @@ impl Seeker {
     pub(super) async fn seek(
         &self,
         cx: &OperationContext,
-        places: Vec<Place>,
+        shard_refs: Vec<ShardRef>,
         (statement_id, statement): (i32, &WriteStatement),
         operation: &Operation,
     ) -> Result<OperationReply> {
-        let record = &places.first().expect("a collection has a shard").record;
+        let record = &shard_refs.first().expect("a collection has a shard").record;
         let target = statement.target().expect("the document of an insert determines its shard");
         let wanted = Wanted { record, id: statement_id, statement, target, operation };
-        let claim = self.claim(cx, &places, &wanted).await;
+        let claim = self.claim(cx, &shard_refs, &wanted).await;
         if let Some(claim) = &claim
             && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
         {
@@ -153,41 +153,44 @@ impl Seeker {
         loop {
             self.begin_attempt(cx, &mut attempts).await?;
             let began = self.fences.now();
-            let Round { best, executed, outranked, fences } = self.search(cx, &places, &seek(ballot)).await?;
+            let Round { best, executed, outranked, fences } =
+                self.search(cx, &shard_refs, &seek(ballot)).await?;
             let counts = self.round_counts(cx, began, &fences);
-            if let Some(place) = executed {
+            if let Some(shard_ref) = executed {
                 // This shard recognises the retry and returns the recorded result.
-                return self.client.attempt(cx, &place, operation.clone()).await;
+                return self.client.attempt(cx, &shard_ref, operation.clone()).await;
             }
             if let Some(higher) = outranked {
                 ballot = self.next_ballot(Some(higher));
                 tokio::task::yield_now().await;
                 continue;
             }
-            if !counts || best.is_none() && !self.nothing_matches(cx, &places, &seek(ballot)).boxed().await? {
+            if !counts
+                || best.is_none() && !self.nothing_matches(cx, &shard_refs, &seek(ballot)).boxed().await?
+            {
                 ballot = self.next_ballot(Some(ballot));
                 continue;
             }
-            let (place, found) = match best {
-                Some(Best { place, found, .. }) => (place, found),
+            let (shard_ref, found) = match best {
+                Some(Best { shard_ref, found, .. }) => (shard_ref, found),
                 None => {
                     // The document of the upsert is evaluated here, which may take long.
                     self.cluster.offload(cx).await;
-                    let (place, upsert_id) = match self.upsert_place(cx, record, statement)? {
-                        Some((place, id)) => (place, Some(id)),
+                    let (shard_ref, upsert_id) = match self.upsert_shard(cx, record, statement)? {
+                        Some((shard_ref, id)) => (shard_ref, Some(id)),
                         // Nothing matches, so any shard can reply.
-                        None => (places.first().cloned().expect("a collection has a shard"), None),
+                        None => (shard_refs.first().cloned().expect("a collection has a shard"), None),
                     };
-                    let fence = fences.get(&place.shard).copied();
-                    (place, Found { fence, key: None, upsert_id })
+                    let fence = fences.get(&shard_ref.shard).copied();
+                    (shard_ref, Found { fence, key: None, upsert_id })
                 }
             };
             let inserts = found.key.is_none();
             if let Some(claim) = claim.as_ref().filter(|_| !inserts || statement.may_insert()) {
-                claim.located.note_found(&self.client, &place);
+                claim.located.note_found(&self.client, &shard_ref);
             }
             let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
-            match self.client.attempt(&here, &place, operation.clone()).await {
+            match self.client.attempt(&here, &shard_ref, operation.clone()).await {
                 Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
                     self.note_conflict(record, target);
                     ballot = self.next_ballot(Some(ballot))
@@ -200,12 +203,17 @@ impl Seeker {
     }
 
     /// Asks shards for their best match, and for permission.
-    async fn search(&self, cx: &OperationContext, places: &[Place], seek: &Operation) -> Result<Round> {
+    async fn search(
+        &self,
+        cx: &OperationContext,
+        shard_refs: &[ShardRef],
+        seek: &Operation,
+    ) -> Result<Round> {
         let mut round = Round::default();
-        for (place, reply) in self.ask_shards(cx, places, seek).boxed().await? {
+        for (shard_ref, reply) in self.ask_shards(cx, shard_refs, seek).boxed().await? {
             let (fence, found) = match reply {
                 OperationReply::Seek(SeekReply::Executed) => {
-                    round.executed = Some(place);
+                    round.executed = Some(shard_ref);
                     continue;
                 }
                 OperationReply::Seek(SeekReply::Outranked(higher)) => {
@@ -216,12 +224,12 @@ impl Seeker {
                 OperationReply::Seek(SeekReply::Found(found)) => (None, found),
                 other => return Err(unexpected(&other)),
             };
-            round.fences.extend(fence.map(|fence| (place.shard, fence)));
+            round.fences.extend(fence.map(|fence| (shard_ref.shard, fence)));
             let Some((sort_key, key)) = found else { continue };
             let rank = (sort_key, key.clone());
             if round.best.as_ref().is_none_or(|best| rank < best.rank) {
                 let found = Found { fence, key: Some(key), upsert_id: None };
-                round.best = Some(Best { rank, place, found });
+                round.best = Some(Best { rank, shard_ref, found });
             }
         }
         Ok(round)
@@ -246,10 +254,10 @@ impl Seeker {
     async fn nothing_matches(
         &self,
         cx: &OperationContext,
-        places: &[Place],
+        shard_refs: &[ShardRef],
         seek: &Operation,
     ) -> Result<bool> {
-        let may_move = places.first().is_some_and(|place| place.record.shard_key != ["_id"])
+        let may_move = shard_refs.first().is_some_and(|shard_ref| shard_ref.record.shard_key != ["_id"])
             && self.cluster.has(Feature::SnapshotReads);
         if !may_move || cx.at.writes().is_some() {
             return Ok(true);
@@ -259,7 +267,7 @@ impl Seeker {
                 |reply: &OperationReply| matches!(reply, OperationReply::Seek(SeekReply::Found(None)));
             match self
                 .client
-                .ask_all(&self.transactions.own_transaction(cx, &snapshot), places.to_vec(), seek)
+                .ask_all(&self.transactions.own_transaction(cx, &snapshot), shard_refs.to_vec(), seek)
                 .await
             {
                 Ok(replies) => return Ok(replies.iter().all(is_none)),
@@ -283,10 +291,10 @@ impl Seeker {
     ) -> Result<()> {
         self.cluster.offload(cx).await;
         let statement = alone.statements.first().expect("the statement that upserts");
-        let Some((place, id)) = self.upsert_place(cx, record, statement)? else { return Ok(()) };
+        let Some((shard_ref, id)) = self.upsert_shard(cx, record, statement)? else { return Ok(()) };
         let found = Found { fence: None, key: None, upsert_id: Some(id) };
         let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
-        match self.client.attempt(&here, &place, Operation::Write(alone)).await? {
+        match self.client.attempt(&here, &shard_ref, Operation::Write(alone)).await? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
                 Ok(())
@@ -297,12 +305,12 @@ impl Seeker {
 
     /// The shard and the `_id` of the document that a statement inserts if nothing matches. `None` if it inserts
     /// nothing.
-    fn upsert_place(
+    fn upsert_shard(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         statement: &WriteStatement,
-    ) -> Result<Option<(Place, Bson)>> {
+    ) -> Result<Option<(ShardRef, Bson)>> {
         let WriteStatement::Update(statement) = statement else { return Ok(None) };
         if !statement.upsert {
             return Ok(None);
@@ -313,7 +321,7 @@ impl Seeker {
         let id = self.cluster.upsert_id(statement);
         let document = update.upsert_document(&filter, id.clone(), &context)?;
         let hash = shard_key(record).hash(document.as_doc())?;
-        Ok(Some((place_of(record, hash), id)))
+        Ok(Some((owner_of(record, hash), id)))
     }
 
     /// A ballot that is higher than all earlier ones of this router, and higher than `higher`.

@@ -34,8 +34,8 @@ pub(super) fn replies() -> [OperationReply; 4] {
     let listing = Listing { build: RequestId { boot: BootId(7), sequence: 8 }, holders: vec![(1, u16::MAX)] };
     let page = DirectoryPage { hashes: vec![u64::MAX], sessions: vec![(SESSION, 4)], rest: key() };
     let replies = [
-        DirectoryReply::Holders(None),
-        DirectoryReply::Holders(Some(listing)),
+        DirectoryReply::Locations(None),
+        DirectoryReply::Locations(Some(listing)),
         DirectoryReply::Done,
         DirectoryReply::Page(page),
     ];

@@ -28,7 +28,7 @@ use query::transaction::TransactionId;
 use replica::bugs::Bug;
 use tokio::sync::Notify;
 
-use self::table::{Ahead, DocumentId, LockTable, Ticket, of_session};
+use self::table::{Ahead, DocumentId, LockTable, QueuePosition, of_session};
 use self::waits::{LockWait, Waits};
 
 /// How long a plain command waits for open transactions in all. A program may itself keep the transaction open.
@@ -81,13 +81,13 @@ impl Held {
 pub(crate) struct Queued<'a> {
     open: &'a OpenTransactions,
     document: DocumentId,
-    ticket: Ticket,
+    position: QueuePosition,
     wake: Arc<Notify>,
 }
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        self.open.change(|held| held.locks.dequeue(&self.document, self.ticket));
+        self.open.change(|held| held.locks.dequeue(&self.document, self.position));
     }
 }
 
@@ -161,7 +161,7 @@ impl OpenTransactions {
     }
 
     /// Waits until a plain command may write a document. Transactions that come later wait until the result is dropped.
-    pub(crate) async fn await_turn(
+    pub(crate) async fn await_permit(
         &self,
         cx: &OperationContext,
         shard: ShardId,
@@ -264,10 +264,10 @@ impl OpenTransactions {
     /// What is ahead of a place in a queue. If that is a holder, the connection waits for it until the guard is dropped.
     fn look_ahead(&self, queued: &Queued<'_>, connection: u64) -> (Ahead, Option<Waiting<'_>>) {
         let mut held = self.held.lock();
-        let ahead = held.locks.ahead_of(&queued.document, queued.ticket);
+        let ahead = held.locks.ahead_of(&queued.document, queued.position);
         let Ahead::Holder { owner, .. } = ahead else { return (ahead, None) };
         let holder = (owner, queued.document.0);
-        held.waits.begin(holder, connection, queued.ticket);
+        held.waits.begin(holder, connection, queued.position);
         (ahead, Some(Waiting { open: self, holder, connection }))
     }
 
@@ -339,9 +339,9 @@ impl OpenTransactions {
 
     fn enqueue(&self, document: DocumentId, is_statement: bool) -> Queued<'_> {
         let wake = Arc::new(Notify::new());
-        let ticket =
+        let position =
             self.change(|held| held.locks.enqueue(document.clone(), is_statement, Arc::clone(&wake)));
-        Queued { open: self, document, ticket, wake }
+        Queued { open: self, document, position, wake }
     }
 
     /// Waits while something is ahead that it `waits_for`, until the command has waited for `limit` in all. Returns what is ahead then.

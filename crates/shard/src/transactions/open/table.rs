@@ -23,14 +23,14 @@ const LOCK_BYTES: usize = 320;
 /// A document: its shard and its key.
 pub(super) type DocumentId = (ShardId, Bytes);
 /// A place in a queue. Earlier ones are lower.
-pub(super) type Ticket = u64;
+pub(super) type QueuePosition = u64;
 
 /// See the module's comment.
 pub(super) struct LockTable {
     documents: BTreeMap<DocumentId, Lock>,
     /// The keys that each transaction has locked in a shard. It may have lost some of them.
     holders: BTreeMap<(Owner, ShardId), Vec<Bytes>>,
-    last_ticket: Ticket,
+    last_position: QueuePosition,
     memory: Reservation,
 }
 
@@ -38,8 +38,8 @@ pub(super) struct LockTable {
 struct Lock {
     holder: Option<Owner>,
     /// The queue: plain writes, and statements of transactions.
-    writes: BTreeMap<Ticket, Arc<Notify>>,
-    statements: BTreeMap<Ticket, Arc<Notify>>,
+    writes: BTreeMap<QueuePosition, Arc<Notify>>,
+    statements: BTreeMap<QueuePosition, Arc<Notify>>,
 }
 
 /// What is ahead of a place in a queue.
@@ -57,25 +57,25 @@ pub(super) enum Ahead {
 }
 
 impl Lock {
-    fn first(&self) -> Option<(&Ticket, &Arc<Notify>)> {
+    fn first(&self) -> Option<(&QueuePosition, &Arc<Notify>)> {
         self.writes
             .first_key_value()
             .into_iter()
             .chain(self.statements.first_key_value())
-            .min_by_key(|(ticket, _)| **ticket)
+            .min_by_key(|(position, _)| **position)
     }
 
     /// Wakes those whose turn it is if there is no holder.
     fn wake_next(&self) {
         let statement = self.statements.first_key_value();
-        let writes = self.writes.range(..statement.map_or(Ticket::MAX, |(ticket, _)| *ticket));
+        let writes = self.writes.range(..statement.map_or(QueuePosition::MAX, |(position, _)| *position));
         writes.chain(statement).for_each(|(_, wake)| wake.notify_one());
     }
 }
 
 impl LockTable {
     pub(super) fn new(memory: Reservation) -> LockTable {
-        LockTable { documents: BTreeMap::new(), holders: BTreeMap::new(), last_ticket: 0, memory }
+        LockTable { documents: BTreeMap::new(), holders: BTreeMap::new(), last_position: 0, memory }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -140,32 +140,37 @@ impl LockTable {
         }
     }
 
-    pub(super) fn enqueue(&mut self, document: DocumentId, is_statement: bool, wake: Arc<Notify>) -> Ticket {
-        self.last_ticket += 1;
+    pub(super) fn enqueue(
+        &mut self,
+        document: DocumentId,
+        is_statement: bool,
+        wake: Arc<Notify>,
+    ) -> QueuePosition {
+        self.last_position += 1;
         let lock = self.documents.entry(document).or_default();
-        if is_statement { &mut lock.statements } else { &mut lock.writes }.insert(self.last_ticket, wake);
-        self.last_ticket
+        if is_statement { &mut lock.statements } else { &mut lock.writes }.insert(self.last_position, wake);
+        self.last_position
     }
 
-    pub(super) fn ahead_of(&self, document: &DocumentId, ticket: Ticket) -> Ahead {
+    pub(super) fn ahead_of(&self, document: &DocumentId, position: QueuePosition) -> Ahead {
         let Some(lock) = self.documents.get(document) else { return Ahead::Nothing };
-        let is_next = lock.first().is_some_and(|(first, _)| *first == ticket);
+        let is_next = lock.first().is_some_and(|(first, _)| *first == position);
         match lock.holder {
             Some(owner) => Ahead::Holder { owner, is_next },
-            None if lock.statements.range(..ticket).next().is_some() => Ahead::Statement,
-            None if is_next || lock.writes.contains_key(&ticket) => Ahead::Nothing,
+            None if lock.statements.range(..position).next().is_some() => Ahead::Statement,
+            None if is_next || lock.writes.contains_key(&position) => Ahead::Nothing,
             None => Ahead::Writes,
         }
     }
 
-    pub(super) fn dequeue(&mut self, document: &DocumentId, ticket: Ticket) {
+    pub(super) fn dequeue(&mut self, document: &DocumentId, position: QueuePosition) {
         let Some(lock) = self.documents.get_mut(document) else { return };
-        lock.writes.remove(&ticket);
-        if lock.statements.remove(&ticket).is_some() && lock.holder.is_none() {
+        lock.writes.remove(&position);
+        if lock.statements.remove(&position).is_some() && lock.holder.is_none() {
             lock.wake_next();
         }
         match lock.first() {
-            Some((first, wake)) if *first > ticket => wake.notify_one(),
+            Some((first, wake)) if *first > position => wake.notify_one(),
             None if lock.holder.is_none() => drop(self.documents.remove(document)),
             _ => {}
         }

@@ -12,7 +12,7 @@ use query::staged::Owner;
 use query::transaction::TransactionId;
 use tokio::time::Instant;
 
-use super::table::{Ticket, of_session};
+use super::table::{QueuePosition, of_session};
 
 /// Most pairs of a transaction and a shard, and most connections for each.
 const HOLDERS_MAX: usize = 256;
@@ -42,21 +42,21 @@ pub(super) struct Waits(BTreeMap<(Owner, ShardId), BTreeMap<u64, Waiter>>);
 struct Waiter {
     count: u64,
     /// Its last place in a queue. It may be woken several times there.
-    ticket: Ticket,
+    position: QueuePosition,
     waited: Duration,
     since: Option<Instant>,
 }
 
 impl Waits {
-    pub(super) fn begin(&mut self, holder: (Owner, ShardId), connection: u64, ticket: Ticket) {
+    pub(super) fn begin(&mut self, holder: (Owner, ShardId), connection: u64, position: QueuePosition) {
         if self.0.len() >= HOLDERS_MAX && !self.0.contains_key(&holder) {
             return;
         }
         let waiters = self.0.entry(holder).or_default();
         if waiters.len() < CONNECTIONS_MAX || waiters.contains_key(&connection) {
             let waiter = waiters.entry(connection).or_default();
-            waiter.count += u64::from(waiter.ticket != ticket);
-            (waiter.ticket, waiter.since) = (ticket, Some(Instant::now()));
+            waiter.count += u64::from(waiter.position != position);
+            (waiter.position, waiter.since) = (position, Some(Instant::now()));
         }
     }
 

@@ -18,7 +18,7 @@ use crate::cluster::client::{encode, namespace, update_statement};
 use crate::world::gates::Effect;
 use crate::world::sleep_ms;
 
-/// The collection [`HALVES`], and a key whose home is its left shard.
+/// The collection [`HALVES`], and a key whose directory shard is its left shard.
 struct Hall<'a> {
     fixture: &'a Fixture,
     left: i32,
@@ -26,7 +26,7 @@ struct Hall<'a> {
     seat: i32,
 }
 
-/// The keys whose home is the left shard.
+/// The keys whose directory shard is the left shard.
 fn seats() -> impl Iterator<Item = i32> {
     let hash = |seat: i32| ShardKey::new(["seat"]).hash(DocRef::Tree(&doc! { "seat": seat }));
     (0..100).filter(move |seat| hash(*seat).is_ok_and(|hash| hash >> 63 == 0))
@@ -56,7 +56,7 @@ impl Hall<'_> {
         Ok(hall)
     }
 
-    /// Looks up another key of the same home through both routers, which also learn the fences.
+    /// Looks up another key of the same directory shard through both routers, which also learn the fences.
     async fn look_up(&self) -> Outcome {
         for node in [ROUTER, OTHER_ROUTER] {
             let other = deletion(seats().nth(1).ok_or("no seat")?);

@@ -137,7 +137,7 @@ pub(super) async fn the_node_of_a_line_crashes(fixture: &Fixture) -> Outcome {
         }
     };
     let lost =
-        fixture.world.gates.add(Effect::LoseAnswer, |_, request| matches!(request, PeerRequest::InTurn(_)));
+        fixture.world.gates.add(Effect::LoseAnswer, |_, request| matches!(request, PeerRequest::Queued(_)));
     let (taken, ()) =
         join!(try_join_all([ROUTER, OTHER_ROUTER, ROUTER, OTHER_ROUTER].map(work)), async move {
             lost.reached().await;

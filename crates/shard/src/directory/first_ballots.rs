@@ -1,6 +1,6 @@
-//! How a home recognises the first attempt at a statement of a retryable write, which gets a *ticket*: the right to the lowest ballot.
+//! How a directory shard recognises the first attempt at a statement of a retryable write, which gets a *grant*: the right to the lowest ballot.
 //!
-//! A session's statements ascend, so a high-water mark is enough. Always holds: no ticket is given for a statement that the home
+//! A session's statements ascend, so a high-water mark is enough. Always holds: no grant is given for a statement that the directory shard
 //! has seen in a lookup, in a probe, or in a retry record during a build.
 
 use std::collections::BTreeMap;
@@ -20,31 +20,31 @@ const MARK_BYTES: usize = size_of::<(SessionId, Mark)>() * 3 / 2;
 /// A transaction number and the id of a statement.
 type Position = (i64, i32);
 
-/// The last statement for which a router has a ticket.
+/// The last statement for which a router has a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ticket {
+pub(super) struct Grant {
     last: Position,
     router: BootId,
 }
 
 struct Mark {
     seen: Position,
-    /// `None` if the home has renewed its fences since the last one.
-    ticket: Option<Ticket>,
+    /// `None` if the directory shard has renewed its fences since the last one.
+    grant: Option<Grant>,
     used: MonoTime,
 }
 
 /// See the module's comment.
-pub(super) struct Tickets {
+pub(super) struct FirstBallots {
     marks: BTreeMap<SessionId, Mark>,
     /// Since when sessions have found no room. A session without a mark may not be new.
     overflowed: Option<MonoTime>,
     memory: Share,
 }
 
-impl Tickets {
-    pub(super) fn new(memory: Share) -> Tickets {
-        Tickets { marks: BTreeMap::new(), overflowed: None, memory }
+impl FirstBallots {
+    pub(super) fn new(memory: Share) -> FirstBallots {
+        FirstBallots { marks: BTreeMap::new(), overflowed: None, memory }
     }
 
     /// The mark of a session, raised to a position, and its position before. `None` if the session's past is unknown.
@@ -55,7 +55,7 @@ impl Tickets {
             return None;
         }
         // Builds skip the number 0, which all writes without a session have.
-        let mark = self.marks.entry(session).or_insert(Mark { seen: (0, i32::MAX), ticket: None, used: now });
+        let mark = self.marks.entry(session).or_insert(Mark { seen: (0, i32::MAX), grant: None, used: now });
         let before = mark.seen;
         (mark.seen, mark.used) = (before.max(to), now);
         Some((mark, before))
@@ -66,29 +66,29 @@ impl Tickets {
         self.raise(session, (txn, i32::MAX), now);
     }
 
-    /// Whether the attempt gets a ticket.
+    /// Whether the attempt gets a grant.
     pub(super) fn claim(&mut self, attempt: &Attempt, now: MonoTime) -> bool {
         let Attempt { session, txn, statements: (first, last), router } = *attempt;
         let Some((mark, before)) = self.raise(session, (txn, last), now) else { return false };
-        let is_shared = mark.ticket.is_some_and(|ticket| ticket.last.0 == txn && ticket.router != router);
+        let is_shared = mark.grant.is_some_and(|grant| grant.last.0 == txn && grant.router != router);
         let is_first = before < (txn, first) && !is_shared;
         if is_first {
-            mark.ticket = Some(Ticket { last: (txn, last), router });
+            mark.grant = Some(Grant { last: (txn, last), router });
         }
         is_first
     }
 
-    /// Notes a probe. Returns the last ticket if another router may have one for the same statements.
-    pub(super) fn note_probe(&mut self, attempt: &Attempt, now: MonoTime) -> Option<Ticket> {
+    /// Notes a probe. Returns the last grant if another router may have one for the same statements.
+    pub(super) fn note_probe(&mut self, attempt: &Attempt, now: MonoTime) -> Option<Grant> {
         let Attempt { session, txn, statements: (first, last), router } = *attempt;
-        let ticket = self.raise(session, (txn, last), now)?.0.ticket?;
-        ((txn, first) <= ticket.last && (ticket.last.0, ticket.router) != (txn, router)).then_some(ticket)
+        let grant = self.raise(session, (txn, last), now)?.0.grant?;
+        ((txn, first) <= grant.last && (grant.last.0, grant.router) != (txn, router)).then_some(grant)
     }
 
-    /// Notes that the home has renewed its fences after this ticket.
-    pub(super) fn settle(&mut self, session: SessionId, ticket: Ticket) {
+    /// Notes that the directory shard has renewed its fences after this grant.
+    pub(super) fn settle(&mut self, session: SessionId, grant: Grant) {
         if let Some(mark) = self.marks.get_mut(&session) {
-            mark.ticket.take_if(|last| *last == ticket);
+            mark.grant.take_if(|last| *last == grant);
         }
     }
 
@@ -118,37 +118,37 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_attempt_gets_a_ticket() {
-        let mut tickets = Tickets::new(Quota::new(usize::MAX).share());
-        let claims =
-            [(0, 0), (1, 0), (1, 0), (1, 1), (3, 0), (2, 0)].map(|at| tickets.claim(&attempt(1, at, 1), NOW));
+    fn only_the_first_attempt_gets_a_grant() {
+        let mut first_ballots = FirstBallots::new(Quota::new(usize::MAX).share());
+        let claims = [(0, 0), (1, 0), (1, 0), (1, 1), (3, 0), (2, 0)]
+            .map(|at| first_ballots.claim(&attempt(1, at, 1), NOW));
         assert_eq!(claims, [false, true, false, true, true, false]);
-        assert!(!tickets.claim(&attempt(1, (3, 1), 2), NOW), "another router has begun the command");
-        tickets.note_probe(&attempt(1, (4, 0), 1), NOW);
-        assert!(!tickets.claim(&attempt(1, (4, 0), 1), NOW));
-        tickets.note_executed(SessionId([1; 16]), 5, NOW);
-        assert!(!tickets.claim(&attempt(1, (5, 9), 1), NOW));
+        assert!(!first_ballots.claim(&attempt(1, (3, 1), 2), NOW), "another router has begun the command");
+        first_ballots.note_probe(&attempt(1, (4, 0), 1), NOW);
+        assert!(!first_ballots.claim(&attempt(1, (4, 0), 1), NOW));
+        first_ballots.note_executed(SessionId([1; 16]), 5, NOW);
+        assert!(!first_ballots.claim(&attempt(1, (5, 9), 1), NOW));
     }
 
     #[test]
-    fn a_probe_of_another_router_meets_the_ticket_until_it_is_settled() {
-        let mut tickets = Tickets::new(Quota::new(usize::MAX).share());
+    fn a_probe_of_another_router_meets_the_grant_until_it_is_settled() {
+        let mut first_ballots = FirstBallots::new(Quota::new(usize::MAX).share());
         let (own, rival) = (attempt(1, (1, 0), 1), attempt(1, (1, 0), 2));
-        assert!(tickets.claim(&own, NOW));
-        assert_eq!(tickets.note_probe(&own, NOW), None);
-        let ticket = tickets.note_probe(&rival, NOW).expect("is met");
-        tickets.settle(rival.session, ticket);
-        assert_eq!(tickets.note_probe(&rival, NOW), None);
+        assert!(first_ballots.claim(&own, NOW));
+        assert_eq!(first_ballots.note_probe(&own, NOW), None);
+        let grant = first_ballots.note_probe(&rival, NOW).expect("is met");
+        first_ballots.settle(rival.session, grant);
+        assert_eq!(first_ballots.note_probe(&rival, NOW), None);
     }
 
     #[test]
-    fn a_session_that_found_no_room_gets_no_ticket_before_a_build() {
-        let mut tickets = Tickets::new(Quota::new(MARK_BYTES).share());
-        assert!(tickets.claim(&attempt(1, (1, 0), 1), NOW));
-        assert!(!tickets.claim(&attempt(2, (1, 0), 1), NOW + KEPT / 2));
-        assert!(!tickets.expire(NOW + KEPT));
-        assert!(!tickets.claim(&attempt(2, (1, 0), 1), NOW + KEPT));
-        assert!(tickets.expire(NOW + KEPT * 3 / 2));
-        assert!(tickets.claim(&attempt(2, (2, 0), 1), NOW + KEPT * 2));
+    fn a_session_that_found_no_room_gets_no_grant_before_a_build() {
+        let mut first_ballots = FirstBallots::new(Quota::new(MARK_BYTES).share());
+        assert!(first_ballots.claim(&attempt(1, (1, 0), 1), NOW));
+        assert!(!first_ballots.claim(&attempt(2, (1, 0), 1), NOW + KEPT / 2));
+        assert!(!first_ballots.expire(NOW + KEPT));
+        assert!(!first_ballots.claim(&attempt(2, (1, 0), 1), NOW + KEPT));
+        assert!(first_ballots.expire(NOW + KEPT * 3 / 2));
+        assert!(first_ballots.claim(&attempt(2, (2, 0), 1), NOW + KEPT * 2));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::{Code, Error, Result};
 use cluster::OperationContext;
 use cluster::peer::{DirectoryCommand, DirectoryPage, DirectoryReply};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use futures::FutureExt;
 use query::Failure;
 use query::directory::{scan_keys, scan_sessions};
@@ -15,32 +15,32 @@ use query::state::ShardState;
 use replica::bugs::Bug;
 
 use super::Directory;
-use super::home::serving;
+use super::partition::serving;
 
 impl Directory {
     /// Fails as stale if this node's replica does not lead.
     pub(crate) async fn directory_here(
         self: &Arc<Self>,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         command: DirectoryCommand,
     ) -> Result<DirectoryReply> {
         let view = || async {
             self.cluster.offload(cx).await;
-            serving(&self.cluster.shard_of(place)?).await.map(|(_, view)| view)
+            serving(&self.cluster.shard_of(shard_ref)?).await.map(|(_, view)| view)
         };
         let mut page = DirectoryPage::default();
         let rest = match command {
             DirectoryCommand::Lookup(lookup) => {
-                return self.answer(cx, place, &lookup).await.map(DirectoryReply::Holders);
+                return self.answer(cx, shard_ref, &lookup).await.map(DirectoryReply::Locations);
             }
             DirectoryCommand::Revoke(layout) => {
-                self.cluster.shard_of(place)?.read_internal().await?;
-                self.retain(place.shard, |table| table.layout == layout);
+                self.cluster.shard_of(shard_ref)?.read_internal().await?;
+                self.retain(shard_ref.shard, |table| table.layout == layout);
                 return Ok(DirectoryReply::Done);
             }
             DirectoryCommand::Barrier => {
-                return self.barrier(cx, place).boxed().await.map(|()| DirectoryReply::Done);
+                return self.barrier(cx, shard_ref).boxed().await.map(|()| DirectoryReply::Done);
             }
             DirectoryCommand::Keys { index, ranges, from } => {
                 scan_keys(view().await?, index, from, &mut |hash| {
@@ -52,13 +52,13 @@ impl Directory {
                 page.sessions.extend((txn > 0).then_some((session, txn)));
             }),
         };
-        page.rest = self.cluster.step(place.shard, rest.map_err(Failure::from))?.unwrap_or_default();
+        page.rest = self.cluster.step(shard_ref.shard, rest.map_err(Failure::from))?.unwrap_or_default();
         Ok(DirectoryReply::Page(page))
     }
 
     /// See [`DirectoryCommand::Barrier`]. Fails with `LockBusy` (46) while a large transaction is being committed.
-    async fn barrier(&self, cx: &OperationContext, place: &Place) -> Result<()> {
-        let replica = self.cluster.shard_of(place)?;
+    async fn barrier(&self, cx: &OperationContext, shard_ref: &ShardRef) -> Result<()> {
+        let replica = self.cluster.shard_of(shard_ref)?;
         // A barrier that fails should not make other writes begin again.
         check_no_area(&replica.state())?;
         if !self.cluster.has_bug(Bug::ReservationOutlivesBarrier) {

@@ -1,4 +1,4 @@
-//! A shard's leader as the home of keys: it answers lookups from its tables.
+//! A shard's leader as the directory shard of keys: it answers lookups from its tables.
 //!
 //! Always holds: a table that cannot record a new key is discarded before the writer gets its answer.
 
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use base::{Code, Error, IndexId, RequestId, Result, ShardId, Term, Timestamp};
 use cluster::peer::{Attempt, Intent, KeyLookup, Layout, Listing};
-use cluster::resolve::Place;
+use cluster::resolve::ShardRef;
 use cluster::{OperationContext, ShardHandle};
 use futures::FutureExt;
 use parking_lot::{MappedMutexGuard, MutexGuard};
@@ -20,7 +20,7 @@ use storage::View;
 
 use super::Directory;
 use super::entries::Entries;
-use super::tickets::Tickets;
+use super::first_ballots::FirstBallots;
 
 /// Most keys that are looked up on the threads that serve connections.
 const SERVING_KEYS_MAX: usize = 1_000;
@@ -30,15 +30,15 @@ const ENTRIES_PER_DOCUMENT_MAX: u64 = 2;
 const BYTES_PER_MISS: u64 = 256 * 1024;
 
 /// What the leader of a shard knows in one term.
-pub(super) struct Home {
+pub(super) struct Partition {
     pub(super) term: Term,
     pub(super) tables: BTreeMap<IndexId, Table>,
-    pub(super) tickets: Tickets,
+    pub(super) first_ballots: FirstBallots,
     /// The lookups of hints that found no table.
     misses: u64,
 }
 
-/// The holders of the keys of one index.
+/// The locations of the keys of one index.
 pub(super) struct Table {
     pub(super) build: RequestId,
     pub(super) layout: Layout,
@@ -60,15 +60,15 @@ impl Table {
             return true;
         }
         self.review_at = count + count / 4;
-        // The home's own shard stands for the average. A table of hints can also lack most keys.
+        // The directory shard's own shard stands for the average. A table of hints can also lack most keys.
         let documents = collection_count(view).map_or(0, |count| count.documents);
         count as u64 <= documents * ENTRIES_PER_DOCUMENT_MAX
             && (lookup.index != HINTED || documents <= 2 * count as u64)
     }
 
     fn list(&self, hashes: &[u64]) -> Listing {
-        let holders = |(at, hash): (usize, &u64)| self.entries.shards(*hash).map(move |shard| (at, shard));
-        Listing { build: self.build, holders: hashes.iter().enumerate().flat_map(holders).collect() }
+        let locations = |(at, hash): (usize, &u64)| self.entries.shards(*hash).map(move |shard| (at, shard));
+        Listing { build: self.build, locations: hashes.iter().enumerate().flat_map(locations).collect() }
     }
 }
 
@@ -85,46 +85,47 @@ pub(super) fn changed(shard: ShardId) -> Error {
 
 impl Directory {
     /// Locks the state of a shard that this node leads in this term.
-    pub(super) fn home(&self, shard: ShardId, term: Term) -> Result<MappedMutexGuard<'_, Home>> {
-        let new = || Home {
+    pub(super) fn partition(&self, shard: ShardId, term: Term) -> Result<MappedMutexGuard<'_, Partition>> {
+        let new = || Partition {
             term,
             tables: BTreeMap::new(),
-            tickets: Tickets::new(self.ticket_memory.share()),
+            first_ballots: FirstBallots::new(self.mark_memory.share()),
             misses: 0,
         };
-        let mut home = MutexGuard::map(self.homes.lock(), |homes| homes.entry(shard).or_insert_with(new));
+        let mut partition =
+            MutexGuard::map(self.partitions.lock(), |partitions| partitions.entry(shard).or_insert_with(new));
         if self.cluster.has_bug(Bug::TableOfEarlierTerm) {
-            home.term = term;
+            partition.term = term;
         }
-        if home.term < term {
-            *home = new();
+        if partition.term < term {
+            *partition = new();
         }
-        if home.term == term { Ok(home) } else { Err(changed(shard)) }
+        if partition.term == term { Ok(partition) } else { Err(changed(shard)) }
     }
 
     /// Answers a lookup. `None` if any shard may have the keys.
     pub(super) async fn answer(
         self: &Arc<Self>,
         cx: &OperationContext,
-        place: &Place,
+        shard_ref: &ShardRef,
         lookup: &KeyLookup,
     ) -> Result<Option<Listing>> {
-        let replica = self.cluster.shard_of(place)?;
+        let replica = self.cluster.shard_of(shard_ref)?;
         if lookup.hashes.len() > SERVING_KEYS_MAX {
             self.cluster.offload(cx).await;
         }
-        // Once the home is closed, keys that it or its successors register are written after the time of the read.
+        // Once the directory shard is closed, keys that it or its successors register are written after the time of the read.
         if let Some(at) = cx.at.chosen() {
             self.cluster.read_at(cx, &replica, at).boxed().await?;
         } else if let Some(time) = cx.reads.cutoff.time() {
-            self.cluster.close_on(cx, self.cluster.node, place.shard, time).boxed().await?;
+            self.cluster.close_on(cx, self.cluster.node, shard_ref.shard, time).boxed().await?;
         }
         let (term, view) = serving(&replica).await?;
-        let mut home = self.home(place.shard, term)?;
+        let mut partition = self.partition(shard_ref.shard, term)?;
         let is_old_enough = |since| {
             cx.at.time().is_none_or(|time| since <= time) || self.cluster.has_bug(Bug::TableNewerThanSnapshot)
         };
-        let table = home.tables.get(&lookup.index).filter(|table| table.layout == lookup.layout);
+        let table = partition.tables.get(&lookup.index).filter(|table| table.layout == lookup.layout);
         let is_missing = table.is_none();
         let mut listing = table
             .filter(|table| table.since.is_some_and(is_old_enough))
@@ -132,31 +133,32 @@ impl Directory {
         match &lookup.intent {
             Intent::Read => {}
             Intent::Register(shard) => {
-                if home
+                if partition
                     .tables
                     .get_mut(&lookup.index)
                     .is_some_and(|table| !table.register(lookup, *shard, view.as_ref()))
                 {
-                    home.tables.remove(&lookup.index);
+                    partition.tables.remove(&lookup.index);
                 }
             }
             Intent::Claim(attempt) => {
                 let now = self.cluster.clock.monotonic();
                 listing = listing.filter(|_| {
-                    home.tickets.claim(attempt, now) || self.cluster.has_bug(Bug::TicketForRetry)
+                    partition.first_ballots.claim(attempt, now)
+                        || self.cluster.has_bug(Bug::FirstBallotForRetry)
                 });
             }
         }
         if lookup.index == HINTED {
-            home.misses = if is_missing { home.misses + 1 } else { 0 };
+            partition.misses = if is_missing { partition.misses + 1 } else { 0 };
         }
-        let misses = home.misses;
-        drop(home);
+        let misses = partition.misses;
+        drop(partition);
         if is_missing && lookup.layout.indexes.contains(&lookup.index) {
             let pays =
                 || collection_count(view.as_ref()).is_ok_and(|count| count.bytes / BYTES_PER_MISS < misses);
             if lookup.index != HINTED || pays() {
-                self.start_build(place.record.id, lookup.index);
+                self.start_build(shard_ref.record.id, lookup.index);
             }
         }
         if listing.is_some() { &self.answered } else { &self.unanswered }.fetch_add(1, Ordering::Relaxed);
@@ -165,19 +167,19 @@ impl Directory {
 
     /// Discards those tables of a shard that fail a test.
     pub(super) fn retain(&self, shard: ShardId, keeps: impl Fn(&Table) -> bool) {
-        if let Some(home) = self.homes.lock().get_mut(&shard) {
-            home.tables.retain(|_, table| keeps(table));
+        if let Some(partition) = self.partitions.lock().get_mut(&shard) {
+            partition.tables.retain(|_, table| keeps(table));
         }
     }
 
-    /// Notes a writer that does not know yet that the cluster has a directory. It asks every shard, so its homes too.
+    /// Notes a writer that does not know yet that the cluster has a directory. It asks every shard, so its directory shards too.
     pub(crate) fn note_unregistered(&self, shard: ShardId) {
         self.retain(shard, |_| false);
     }
 
-    /// Called before a shard evaluates a probe. If another router has a ticket, the prober's round may have begun before that was
+    /// Called before a shard evaluates a probe. If another router has a grant, the prober's round may have begun before that was
     /// given. New fences make it begin again.
-    pub(crate) async fn note_probe(&self, place: &Place, probe: &Probe) -> Result<()> {
+    pub(crate) async fn note_probe(&self, shard_ref: &ShardRef, probe: &Probe) -> Result<()> {
         let Probe { session, txn, ballot, .. } = *probe;
         let ids = || probe.stmt_ids.iter().copied();
         let Some(statements) = ids().min().zip(ids().max()).filter(|_| txn > 0 && ballot != Ballot::FIRST)
@@ -186,12 +188,15 @@ impl Directory {
         };
         let (attempt, now) =
             (Attempt { session, txn, statements, router: ballot.boot }, self.cluster.clock.monotonic());
-        let met =
-            self.homes.lock().get_mut(&place.shard).and_then(|home| home.tickets.note_probe(&attempt, now));
-        if let Some(ticket) = met {
-            self.cluster.shard_of(place)?.write_internal(ShardCommand::RenewFences).boxed().await?;
-            if let Some(home) = self.homes.lock().get_mut(&place.shard) {
-                home.tickets.settle(session, ticket);
+        let met = self
+            .partitions
+            .lock()
+            .get_mut(&shard_ref.shard)
+            .and_then(|partition| partition.first_ballots.note_probe(&attempt, now));
+        if let Some(grant) = met {
+            self.cluster.shard_of(shard_ref)?.write_internal(ShardCommand::RenewFences).boxed().await?;
+            if let Some(partition) = self.partitions.lock().get_mut(&shard_ref.shard) {
+                partition.first_ballots.settle(session, grant);
             }
         }
         Ok(())

@@ -1,10 +1,10 @@
-//! Writes to several shards that want the same documents take turns (`docs/decisions/073-ordered-runs-and-queues.md`).
+//! Writes to several shards that want the same documents are serialized (`docs/decisions/073-ordered-runs-and-queues.md`).
 //!
 //! Of the workers of a queue that search at once, all choose the same document and only one gets it. Runs that overlap may all fail.
-//! While their line is open (`shard_service::contention`), routers send such writes to the node that leads the collection's first shard.
+//! While their write queue is open (`shard::writes::contention`), routers send such writes to the node that leads the collection's first shard.
 //! It coordinates one at a time.
 //!
-//! Always holds: an attempt in a turn is an ordinary attempt with the identity of its write.
+//! Always holds: a queued attempt is an ordinary attempt with the identity of its write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,93 +16,93 @@ use cluster::OperationContext;
 use cluster::context::offload;
 use cluster::leadership::not_here;
 use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
-use cluster::resolve::{Place, place_of};
+use cluster::resolve::{ShardRef, owner_of};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use shard::writes::contention::{Line, LineName};
+use shard::writes::contention::{QueueKey, WriteQueue};
 
 use super::Writes;
 use super::route::{Schedule, WriteRoute};
-use super::seek::line_of_seek;
+use super::seek::queue_of_seek;
 
 /// After this time, the next write begins although the previous one has not ended. That may wait for a lock or an election.
-const TURN_MAX: Duration = Duration::from_millis(500);
-/// After this time, a write begins without its turn.
+const EXCLUSIVE_MAX: Duration = Duration::from_millis(500);
+/// After this time, a write begins without the lock.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Writes {
-    /// The line that a write outside of transactions belongs to.
-    pub(super) fn line_name(&self, record: &Arc<CollectionRecord>, write: &Operation) -> Option<LineName> {
+    /// The write queue that a write outside of transactions belongs to.
+    pub(super) fn queue_key(&self, record: &Arc<CollectionRecord>, write: &Operation) -> Option<QueueKey> {
         let statement =
             match WriteRoute::choose(record, write, false, |feature| self.cluster.has(feature)).ok()? {
                 WriteRoute::Whole(_) => return None,
-                WriteRoute::Divided(Schedule::Runs, _) => return Some(LineName::Runs(record.id)),
+                WriteRoute::Divided(Schedule::Runs, _) => return Some(QueueKey::Runs(record.id)),
                 WriteRoute::Divided(_, destinations) => match &destinations.command.statements[..] {
                     [only] if !only.is_multi() => only,
                     _ => return None,
                 },
                 WriteRoute::Seek(statement, _) => statement,
             };
-        line_of_seek(record, statement.target()?)
+        queue_of_seek(record, statement.target()?)
     }
 
-    /// One attempt at a write whose line is open.
-    pub(super) fn attempt_in_line<'a>(
+    /// One attempt at a write whose write queue is open.
+    pub(super) fn attempt_queued<'a>(
         &'a self,
         cx: &'a OperationContext,
         record: &'a Arc<CollectionRecord>,
         write: Operation,
-        line: Line,
+        queue: WriteQueue,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
-            let first = place_of(record, 0);
+            let first = owner_of(record, 0);
             match self.client.primary_node(first.placement(), self.cluster.host.shard(first.shard).as_ref()) {
-                Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteTurns) => {
-                    self.client.ask_in_turn(cx, node, &first, write).await
+                Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteQueues) => {
+                    self.client.ask_queued(cx, node, &first, write).await
                 }
-                _ => self.take_turn(cx, record, write, line).await,
+                _ => self.attempt_exclusively(cx, record, write, queue).await,
             }
         })
     }
 
-    fn take_turn<'a>(
+    fn attempt_exclusively<'a>(
         &'a self,
         cx: &'a OperationContext,
         record: &'a Arc<CollectionRecord>,
         write: Operation,
-        line: Line,
+        queue: WriteQueue,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
-            let turn = tokio::select! {
+            let lock = tokio::select! {
                 biased;
-                turn = tokio::time::timeout(WAIT_MAX, line.lock()) => turn,
+                lock = tokio::time::timeout(WAIT_MAX, queue.lock()) => lock,
                 reason = self.client.cancelled(cx) => return Err(reason.error()),
             };
             let mut attempt = self.attempt(cx, record, write).boxed();
-            if let Ok(done) = tokio::time::timeout(TURN_MAX, &mut attempt).await {
+            if let Ok(done) = tokio::time::timeout(EXCLUSIVE_MAX, &mut attempt).await {
                 return done;
             }
-            drop(turn);
+            drop(lock);
             attempt.await
         })
     }
 
     /// Coordinates an attempt for another router.
-    pub async fn serve_in_turn(
+    pub async fn serve_queued(
         self: &Arc<Self>,
         request: RemoteOperation,
         interrupt: Interrupt,
     ) -> Result<Executed, PeerFailure> {
         let catalog = self.cluster.catalog_copy();
-        let place = catalog
+        let shard_ref = catalog
             .placement(request.shard)
-            .map(|(record, placement)| Place::of_placement(record, placement));
+            .map(|(record, placement)| ShardRef::of_placement(record, placement));
         let is_write = matches!(request.operation, Operation::Write(_) | Operation::FindAndModify(_));
-        let is_current = |place: &Place| {
-            place.record.state == CollectionState::Active && place.revision() == request.revision
+        let is_current = |shard_ref: &ShardRef| {
+            shard_ref.record.state == CollectionState::Active && shard_ref.revision() == request.revision
         };
-        let record = place
-            .filter(|place| is_write && is_current(place))
+        let record = shard_ref
+            .filter(|shard_ref| is_write && is_current(shard_ref))
             .ok_or_else(|| not_here(request.shard))?
             .record;
         let cx = OperationContext {
@@ -124,10 +124,10 @@ impl Writes {
             if write.has_regex() {
                 cluster.offload(&cx).await;
             }
-            let line = writes
-                .line_name(&record, &write)
+            let queue = writes
+                .queue_key(&record, &write)
                 .map(|name| shards.writer.contention.open(&cluster.clock, name));
-            let reply = writes.take_turn(&cx, &record, write, line.unwrap_or_default()).await?;
+            let reply = writes.attempt_exclusively(&cx, &record, write, queue.unwrap_or_default()).await?;
             shards.check_nesting(&reply)?;
             let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
             Ok(Executed {
