@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(15));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(16));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +120,8 @@ pub enum Feature {
     RoutedUpsertIds,
     /// Nodes send the profiler's entries with values that only readers of the collection may see.
     ProfiledStatements,
+    /// A snapshot of one collection names the nodes that have confirmed its time, and needs no catalog.
+    CollectionSnapshots,
 }
 
 impl Feature {
@@ -167,6 +169,7 @@ impl Feature {
             | Feature::ListedIndexOptions
             | Feature::RoutedUpsertIds
             | Feature::ProfiledStatements => 15,
+            Feature::CollectionSnapshots => 16,
         })
     }
 }

@@ -6,7 +6,7 @@ use base::{CollectionId, Result};
 use catalog::{Catalog, CollectionRecord, CollectionState};
 use cluster::peer::Operation;
 use cluster::resolve::ShardRef;
-use cluster::retry::{Attempts, unavailable};
+use cluster::retry::{Retries, unavailable};
 use cluster::{Cluster, OperationContext};
 use shard::client::ShardClient;
 
@@ -30,18 +30,13 @@ pub(crate) async fn await_shards(
     cx: &OperationContext,
     record: &Arc<CollectionRecord>,
 ) -> Result<()> {
-    let mut attempts = Attempts::new();
-    loop {
+    let attempt = || async move {
         let catalog = client.cluster().catalog_now().await?;
         let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
         let Some(now) = now else { return Ok(()) };
-        let shard_refs = now.kept_shards().map(|placement| ShardRef::of_placement(now, placement)).collect();
-        match client.ask_all(cx, shard_refs, &Operation::Reconcile).await {
-            Ok(_) => return Ok(()),
-            Err(error) => attempts
-                .again(client.cluster(), cx, error)
-                .await
-                .map_err(|error| unavailable(&record.namespace, error))?,
-        }
-    }
+        let shards = now.kept_shards().map(|placement| ShardRef::of_placement(now, placement)).collect();
+        client.ask_all(cx, shards, &Operation::Reconcile).await.map(drop)
+    };
+    let done = client.cluster().retry(cx, Retries::of_write(), attempt).await;
+    done.map_err(|error| unavailable(&record.namespace, error))
 }

@@ -30,7 +30,7 @@ const UNAVAILABLE_MAX: Duration = Duration::from_secs(5 * 60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Archives the logs of the ended shards that this node leads.
-pub struct Archiver {
+pub(crate) struct Archiver {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
     client: Arc<ShardClient>,

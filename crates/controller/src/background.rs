@@ -17,7 +17,7 @@ const COPY_BYTES_PER_S: u64 = 48 * 1024 * 1024;
 
 /// The shards whose data this node is sending, to the targets of a reshard or to the archive. A shard has one transfer at a time, and
 /// all share one rate.
-pub struct Transfers {
+pub(crate) struct Transfers {
     pub running: Running<ShardId>,
     pub pace: Pace,
 }
@@ -29,7 +29,7 @@ impl Default for Transfers {
 }
 
 /// The running tasks.
-pub struct Running<K> {
+pub(crate) struct Running<K> {
     keys: Arc<Mutex<BTreeSet<K>>>,
 }
 

@@ -23,7 +23,7 @@ use catalog::{
 };
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
-use cluster::retry::{Attempts, ends_command};
+use cluster::retry::{Attempt, Retries, ends_command};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use document::ShardKey;
 use query::copy::{Copy, Pairs, Piece, PieceSize};
@@ -439,53 +439,10 @@ impl<'a> Copier<'a> {
                 reached: reached.clone(),
                 origins,
             });
-        let mut waiting: Vec<(usize, Batch)> = batches.enumerate().collect();
-        let mut arrived = vec![Reached::default(); self.targets.len()];
-        // For each target: the later halves, of which the last one is sent next.
-        let mut halves: Vec<Vec<Batch>> = vec![Vec::new(); self.targets.len()];
-        let mut attempts = Attempts::new();
-        let cx = OperationContext::default();
-        while !waiting.is_empty() {
-            let ask = |(at, batch): &(usize, Batch)| {
-                let shard_ref = self.targets.get(*at).cloned()?;
-                Some(ShardCall { shard_ref, node: None, operation: Operation::Receive(batch.clone()) })
-            };
-            let asked = waiting.iter().filter_map(ask).collect();
-            let answers = self.copies.client.attempt_all(&cx, asked, &mut 0).await;
-            let (mut left, mut failed) = (Vec::new(), None);
-            for ((at, mut batch), answer) in waiting.into_iter().zip(answers) {
-                let target = (arrived.get_mut(at).zip(halves.get_mut(at))).zip(self.numbers.get_mut(at));
-                match (answer, target) {
-                    (Ok((_, OperationReply::Received(source))), Some(((slot, later), number))) => {
-                        *slot = source.reached;
-                        if let Some(next) = later.pop() {
-                            *number += 1;
-                            left.push((at, Batch { number: *number, ..next }));
-                        }
-                    }
-                    (Err(error), Some(((_, later), _)))
-                        if error.code == BATCH_TOO_LARGE && batch.pairs.len() > 1 =>
-                    {
-                        let mut first = std::mem::take(&mut batch.pairs);
-                        later.push(Batch { pairs: first.split_off(first.len() / 2), ..batch.clone() });
-                        left.push((at, Batch { pairs: first, reached: self.reached.clone(), ..batch }));
-                    }
-                    (Ok((_, other)), _) => return Err(unexpected(&other)),
-                    (Err(error), _) => {
-                        left.push((at, batch));
-                        failed = Some(error);
-                    }
-                }
-            }
-            waiting = left;
-            if let Some(error) = failed {
-                if self.phase().is_none() {
-                    return Err(Error::new(Code::ILLEGAL_OPERATION, "the reshard is over"));
-                }
-                attempts.again(&self.copies.cluster, &cx, error).await?;
-            }
-        }
-        Ok(arrived)
+        let (waiting, targets) = (batches.enumerate().collect(), self.targets.len());
+        let (cluster, cx) = (Arc::clone(&self.copies.cluster), &OperationContext::default());
+        let (arrived, halves) = (vec![Reached::default(); targets], vec![Vec::new(); targets]);
+        cluster.retry(cx, Retries::of_write(), Delivery { copier: self, cx, waiting, arrived, halves }).await
     }
 
     async fn tell(&self, step: ReshardStep) -> Result<()> {
@@ -542,6 +499,65 @@ fn bytes_of_pair((key, value): &Pair) -> usize {
 
 fn bytes_of(pairs: &[Pairs]) -> u64 {
     pairs.iter().flatten().map(|pair| bytes_of_pair(pair) as u64).sum()
+}
+
+/// The batches that the targets of a copy have not committed yet.
+struct Delivery<'a, 'c> {
+    copier: &'a mut Copier<'c>,
+    cx: &'a OperationContext,
+    waiting: Vec<(usize, Batch)>,
+    arrived: Vec<Reached>,
+    /// For each target: the later halves, of which the last one is sent next.
+    halves: Vec<Vec<Batch>>,
+}
+
+impl Attempt for Delivery<'_, '_> {
+    type Output = Vec<Reached>;
+
+    async fn attempt(&mut self) -> Result<Vec<Reached>> {
+        let Delivery { copier, cx, waiting, arrived, halves } = self;
+        while !waiting.is_empty() {
+            let ask = |(at, batch): &(usize, Batch)| {
+                let shard_ref = copier.targets.get(*at).cloned()?;
+                Some(ShardCall::new(shard_ref, Operation::Receive(batch.clone())))
+            };
+            let asked = waiting.iter().filter_map(ask).collect();
+            let answers = copier.copies.client.attempt_all(cx, asked).await;
+            let (mut left, mut failed) = (Vec::new(), None);
+            for ((at, mut batch), answer) in std::mem::take(waiting).into_iter().zip(answers) {
+                let target = (arrived.get_mut(at).zip(halves.get_mut(at))).zip(copier.numbers.get_mut(at));
+                match (answer, target) {
+                    (Ok((_, OperationReply::Received(source))), Some(((slot, later), number))) => {
+                        *slot = source.reached;
+                        if let Some(next) = later.pop() {
+                            *number += 1;
+                            left.push((at, Batch { number: *number, ..next }));
+                        }
+                    }
+                    (Err(error), Some(((_, later), _)))
+                        if error.code == BATCH_TOO_LARGE && batch.pairs.len() > 1 =>
+                    {
+                        let mut first = std::mem::take(&mut batch.pairs);
+                        later.push(Batch { pairs: first.split_off(first.len() / 2), ..batch.clone() });
+                        left.push((at, Batch { pairs: first, reached: copier.reached.clone(), ..batch }));
+                    }
+                    (Ok((_, other)), _) => return Err(unexpected(&other)),
+                    (Err(error), _) => {
+                        left.push((at, batch));
+                        failed = Some(error);
+                    }
+                }
+            }
+            *waiting = left;
+            if let Some(error) = failed {
+                if copier.phase().is_none() {
+                    return Err(Error::new(Code::ILLEGAL_OPERATION, "the reshard is over"));
+                }
+                return Err(error);
+            }
+        }
+        Ok(std::mem::take(arrived))
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use catalog::ShardPlacement;
 use cluster::catalog::unanswered;
 use cluster::peer::PeerRequest;
 use cluster::resolve::name_of;
-use cluster::retry::Attempts;
+use cluster::retry::Retries;
 use cluster::{Cluster, OperationContext};
 use shard::client::{ShardClient, no_primary};
 use tokio::time::timeout;
@@ -70,16 +70,15 @@ impl Primaries {
     /// The node of a shard's primary, confirmed by that node. Fails with `NotWritablePrimary` (10107) if there is
     /// none within the time limit for retries, and with `ShardNotFound` (70).
     pub(crate) async fn confirmed_primary(&self, cx: &OperationContext, shard: ShardId) -> Result<NodeId> {
-        let mut attempts = Attempts::new();
-        loop {
+        let attempt = || async move {
             let catalog = self.cluster.catalog_copy();
-            let placement = catalog.kept(shard).ok_or_else(|| replaced(shard))?;
-            match self.expected_primary(placement) {
+            match self.expected_primary(catalog.kept(shard).ok_or_else(|| replaced(shard))?) {
                 Some(node) if self.is_primary_on(cx, shard, node).await => return Ok(node),
                 _ => self.client.forget_primary(shard),
             };
-            attempts.again(&self.cluster, cx, no_primary(shard)).await?;
-        }
+            Err(no_primary(shard))
+        };
+        self.cluster.retry(cx, Retries::of_write(), attempt).await
     }
 
     /// Waits until the primary of a shard is on `to`. Returns `false` if the shard has no replica there any more.

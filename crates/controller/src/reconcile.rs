@@ -56,7 +56,7 @@ struct Backlog {
 }
 
 /// Compares this node with the catalog, and starts the work that is due.
-pub struct Reconciler {
+pub(crate) struct Reconciler {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
     disk_space: Arc<DiskSpace>,
@@ -69,7 +69,7 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    pub fn new(
+    pub(crate) fn new(
         cluster: &Arc<Cluster>,
         shards: &Arc<ShardService>,
         disk_space: &Arc<DiskSpace>,

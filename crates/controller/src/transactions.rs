@@ -31,7 +31,7 @@ const COMMIT_ROUND_TRIPS: u32 = 6;
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Resolves the transactions that are in doubt in the shards that this node leads.
-pub struct Resolver {
+pub(crate) struct Resolver {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
     client: Arc<ShardClient>,

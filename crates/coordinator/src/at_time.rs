@@ -26,18 +26,9 @@ impl Coordinator {
                 "a tailable cursor returns documents that are inserted later, so it cannot read a snapshot";
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.transactions.at_read_time(cx).await?;
-            match self.reads.find(&chosen, command.clone()).await {
-                Ok(reply) => {
-                    chosen.complete();
-                    return Ok(reply);
-                }
-                Err(error) if repeats.allow(cx, &error) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let command = &command;
+        let find = |cx| async move { self.reads.find(&cx, command.clone()).await };
+        self.read_at_time(cx, Repeats::default(), find).await
     }
 
     /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
@@ -56,18 +47,9 @@ impl Coordinator {
             let message = "$out and $merge are not supported in a multi-document transaction";
             return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
         }
-        let mut repeats = if writes { Repeats::NONE } else { Repeats::default() };
-        loop {
-            let chosen = self.transactions.at_read_time(cx).await?;
-            match self.aggregate(&chosen, command.clone()).await {
-                Ok(reply) => {
-                    chosen.complete();
-                    return Ok(reply);
-                }
-                Err(error) if repeats.allow(cx, &error) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let command = &command;
+        let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
+        self.read_at_time(cx, if writes { Repeats::NONE } else { Repeats::default() }, aggregate).await
     }
 
     /// `distinct` with read concern `snapshot`.
@@ -76,19 +58,25 @@ impl Coordinator {
         cx: &OperationContext,
         command: DistinctCommand,
     ) -> Result<DistinctReply> {
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.transactions.at_read_time(cx).await?;
-            match self.reads.distinct(&chosen, command.clone()).await {
-                Ok(values) => {
-                    let read_time = chosen.at.shown_time();
-                    chosen.complete();
-                    return Ok(DistinctReply { values, read_time });
-                }
-                Err(error) if repeats.allow(cx, &error) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let command = &command;
+        let distinct = |cx| async move {
+            Ok(DistinctReply {
+                values: self.reads.distinct(&cx, command.clone()).await?,
+                read_time: cx.at.shown_time(),
+            })
+        };
+        self.read_at_time(cx, Repeats::default(), distinct).await
+    }
+
+    async fn read_at_time<T, F: Future<Output = Result<T>>>(
+        &self,
+        cx: &OperationContext,
+        repeats: Repeats,
+        read: impl Fn(OperationContext) -> F,
+    ) -> Result<T> {
+        let (chosen, reply) = self.transactions.run_at_time(cx, (repeats, None), read).await?;
+        chosen.complete();
+        Ok(reply)
     }
 
     /// `create` in a transaction. The collection exists at once, for everybody, and stays if the transaction is aborted.

@@ -16,6 +16,8 @@ use crate::advice::Advisor;
 use crate::backup::Backups;
 use crate::catalog_views::CatalogViews;
 use crate::changes::{ChangeStreams, is_change_stream};
+use crate::dispatch::Dispatcher;
+use crate::read_times::ReadTimes;
 use crate::reads::Reads;
 use crate::reads::cursors::Cursors;
 use crate::statistics::Statistics;
@@ -58,9 +60,12 @@ impl Coordinator {
         // Weak, so that a cursor may hold what holds the transactions.
         let open = Arc::downgrade(&registry);
         let close_cursor = Box::new(move |cursor| _ = open.upgrade().map(|open| open.kill(cursor)));
-        let transactions = Arc::new(Transactions::new(cluster.clone(), client.clone(), close_cursor));
-        let writes = Arc::new(Writes::new(&cluster, &shards, &client, &definitions, &transactions));
-        let statistics = Arc::new(Statistics::new(&cluster, &client));
+        let read_times = Arc::new(ReadTimes::new(cluster.clone()));
+        let dispatcher = Arc::new(Dispatcher::new(&client, &read_times));
+        let transactions =
+            Arc::new(Transactions::new(cluster.clone(), client.clone(), read_times, close_cursor));
+        let writes = Arc::new(Writes::new(&cluster, &shards, &dispatcher, &definitions, &transactions));
+        let statistics = Arc::new(Statistics::new(&cluster, &client, &dispatcher));
         let advisor = Arc::new(Advisor::new(&cluster, &client));
         let catalog_views = Arc::new(CatalogViews::new(&cluster, &client, status));
         let changes = Arc::new(ChangeStreams::new(cluster.clone(), shards.clone()));
@@ -68,7 +73,7 @@ impl Coordinator {
         let reads = Arc::new(Reads {
             cluster: cluster.clone(),
             shards,
-            client: client.clone(),
+            dispatcher,
             definitions: definitions.clone(),
             writes: writes.clone(),
             statistics: statistics.clone(),

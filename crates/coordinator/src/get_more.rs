@@ -41,7 +41,9 @@ impl Coordinator {
         match cursor {
             Cursor::Query(query) => query.resume(&self.reads, cx, size, batch).await,
             // There may always be more, except after the collection was dropped.
-            Cursor::Tail(tail) => tail.resume(&self.client, cx, size, batch).boxed().await.map(|()| true),
+            Cursor::Tail(tail) => {
+                tail.resume(&self.reads.dispatcher, cx, size, batch).boxed().await.map(|()| true)
+            }
             Cursor::Changes(stream) => {
                 self.changes.resume(&self.reads, cx, stream, size, batch).boxed().await
             }

@@ -1,18 +1,19 @@
 //! Chooses the times of snapshot reads (`docs/decisions/026-snapshot-reads.md`).
 //!
-//! The coordinator proposes a time that is a little ahead of its clock, and asks every node to open it. A node refuses a time
+//! The coordinator proposes a time that is a little ahead of its clock, and asks the nodes with replicas to open it. A node refuses a time
 //! that its clock has reached. Then the coordinator proposes a later one. If all nodes that answer have opened the time, it is
 //! later than every write that was acknowledged before. Always holds: when a time is used, this node's clock has reached it,
 //! so whatever the client writes next has a later time.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
 use base::versions::Feature;
-use base::{Code, Error, NodeId, Result, Timestamp};
+use base::{Code, CollectionId, Error, NodeId, Result, Timestamp};
+use catalog::{Catalog, CollectionRecord};
 use cluster::context::read_time::ReadTime;
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, OperationContext};
@@ -43,17 +44,27 @@ const ADOPTION_WAIT: Duration = Duration::from_millis(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The times that this coordinator has chosen.
-pub(crate) struct ReadTimes {
+pub struct ReadTimes {
     cluster: Arc<Cluster>,
-    /// The number of reads that have asked for a time.
-    asked: AtomicU64,
-    /// The last chosen time, and the number of reads that had asked when its choice began. Locked during a choice.
-    last: tokio::sync::Mutex<Option<(u64, Arc<ReadTime>)>>,
+    /// The choices of times for the whole cluster, and for single collections while any is under way.
+    whole: Arc<Choices>,
+    of_collections: Mutex<BTreeMap<CollectionId, Weak<Choices>>>,
+    /// The nodes with replicas of shards, and the catalog that says so.
+    data_nodes: Mutex<(Weak<Catalog>, BTreeSet<NodeId>)>,
     /// Recent times, which clients may name again, and when the other nodes were last told of each.
     recent: Mutex<BTreeMap<Timestamp, (base::MonoTime, Arc<ReadTime>)>>,
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
     first_lead: FirstLead,
+}
+
+/// Choices that follow each other. Reads that arrive during one share the next.
+#[derive(Default)]
+struct Choices {
+    /// The number of reads that have asked for a time.
+    asked: AtomicU64,
+    /// The last chosen time, and the number of reads that had asked when its choice began. Locked during a choice.
+    last: tokio::sync::Mutex<Option<(u64, Arc<ReadTime>)>>,
 }
 
 /// The lead of first proposals in microseconds, less the minimum. It follows the delay of requests: each refusal doubles the lead, and
@@ -76,33 +87,78 @@ impl FirstLead {
 
 impl ReadTimes {
     pub(crate) fn new(cluster: Arc<Cluster>) -> ReadTimes {
-        let (asked, last, recent, silent, first_lead) = Default::default();
-        ReadTimes { cluster, asked, last, recent, silent, first_lead }
+        let (whole, of_collections, data_nodes, recent, silent, first_lead) = Default::default();
+        ReadTimes { cluster, whole, of_collections, data_nodes, recent, silent, first_lead }
     }
 
-    /// A time that is later than every write acknowledged before the call. Reads that arrive while a time is being chosen
-    /// share the next one.
+    /// A time that is later than every write acknowledged before the call, with the catalog at that time.
     pub(crate) async fn choose(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
-        let number = self.asked.fetch_add(1, Ordering::SeqCst);
-        let mut last = self.last.lock().await;
-        if let Some((asked, time)) = last.as_ref()
-            && number < *asked
-        {
-            return Ok(Arc::clone(time));
-        }
-        let asked = self.asked.load(Ordering::SeqCst);
-        let chosen = Arc::new(self.propose_times(cx).await?);
-        *last = Some((asked, Arc::clone(&chosen)));
+        let chosen = self.share(cx, &self.whole, None).await?;
         let mut recent = self.recent.lock();
-        recent.insert(chosen.time, (self.cluster.clock.monotonic(), Arc::clone(&chosen)));
+        recent.entry(chosen.time).or_insert_with(|| (self.cluster.clock.monotonic(), Arc::clone(&chosen)));
         if recent.len() > REMEMBERED_MAX {
             recent.pop_first();
         }
         Ok(chosen)
     }
 
-    async fn propose_times(&self, cx: &OperationContext) -> Result<ReadTime> {
-        let (mut lead_ms, mut next_lead_ms) = (self.first_lead.ms(), LEAD_MS_MIN);
+    /// The same for the shards of one collection. It needs only their nodes, and no catalog.
+    pub(crate) async fn choose_for(
+        &self,
+        cx: &OperationContext,
+        record: &CollectionRecord,
+    ) -> Result<Arc<ReadTime>> {
+        if !self.cluster.has(Feature::CollectionSnapshots) {
+            return self.choose(cx).await;
+        }
+        let choices = {
+            let mut all = self.of_collections.lock();
+            all.retain(|_, choices| choices.strong_count() > 0);
+            let choices = all.get(&record.id).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(record.id, Arc::downgrade(&choices));
+            choices
+        };
+        self.share(cx, &choices, Some(record)).await
+    }
+
+    async fn share(
+        &self,
+        cx: &OperationContext,
+        choices: &Choices,
+        record: Option<&CollectionRecord>,
+    ) -> Result<Arc<ReadTime>> {
+        let number = choices.asked.fetch_add(1, Ordering::SeqCst);
+        let mut last = choices.last.lock().await;
+        if let Some((asked, time)) = last.as_ref()
+            && number < *asked
+        {
+            return Ok(Arc::clone(time));
+        }
+        let asked = choices.asked.load(Ordering::SeqCst);
+        let chosen = Arc::new(self.propose_times(cx, record).await?);
+        *last = Some((asked, Arc::clone(&chosen)));
+        Ok(chosen)
+    }
+
+    /// The members that have replicas of shards or vote in the catalog. No other node can know of a write that these have not heard of.
+    fn nodes_with_data(&self, catalog: &Arc<Catalog>) -> BTreeSet<NodeId> {
+        let mut known = self.data_nodes.lock();
+        if !std::ptr::eq(known.0.as_ptr(), Arc::as_ptr(catalog)) {
+            *known = (
+                Arc::downgrade(catalog),
+                catalog.collections().flat_map(|record| nodes_of(record)).collect(),
+            );
+        }
+        let nodes = known.1.iter().copied().chain(self.cluster.catalog_voters());
+        nodes.filter(|node| catalog.node(*node).is_some_and(|node| node.is_member())).collect()
+    }
+
+    async fn propose_times(
+        &self,
+        cx: &OperationContext,
+        record: Option<&CollectionRecord>,
+    ) -> Result<ReadTime> {
+        let (mut lead_ms, mut next_lead_ms, mut nodes) = (self.first_lead.ms(), LEAD_MS_MIN, BTreeSet::new());
         for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
             let catalog = self.cluster.catalog_copy();
@@ -110,13 +166,16 @@ impl ReadTimes {
                 let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
             }
-            let nodes: Vec<NodeId> =
-                catalog.nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
-            let has_others = nodes.iter().any(|node| *node != self.cluster.node);
+            nodes.insert(self.cluster.node);
+            match record {
+                Some(record) => nodes.extend(nodes_of(record)),
+                None => nodes.append(&mut self.nodes_with_data(&catalog)),
+            }
             // The time must still be ahead when it reaches a far node. The first lead covers near ones.
-            let way_ms =
-                (self.cluster.peers.longest_round_trip().as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0);
-            let time = self.cluster.clock.ahead_by(if has_others { lead_ms + way_ms } else { 0 });
+            let farthest =
+                nodes.iter().map(|node| self.cluster.peers.round_trip(*node)).max().unwrap_or_default();
+            let way_ms = (farthest.as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0);
+            let time = self.cluster.clock.ahead_by(if nodes.len() > 1 { lead_ms + way_ms } else { 0 });
             let opened = self.open_time(time, &nodes).await;
             if proposal == 0 {
                 self.first_lead.note(opened.is_some());
@@ -124,13 +183,18 @@ impl ReadTimes {
             // Each answer has advanced this node's clock to that of the other node.
             lead_ms = self.cluster.clock.lead_ms().max(0) + next_lead_ms;
             next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
-            if let Some(chosen) = opened {
-                // Nothing that this node does from now on happens before this time.
-                let heard = self.cluster.clock.hear(time).await;
-                heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
-                if self.cluster.has_only(cx, &chosen, &nodes).await? {
-                    return Ok(chosen);
-                }
+            let Some(mut chosen) = opened else { continue };
+            // Nothing that this node does from now on happens before this time.
+            let heard = self.cluster.clock.hear(time).await;
+            heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
+            if let Some(record) = record {
+                nodes.retain(|node| !chosen.silent.contains(node));
+                (chosen.confirmed, chosen.collection) = (Some(Vec::from_iter(nodes)), Some(record.id));
+                return Ok(chosen);
+            }
+            // This node's copy of the catalog may have lacked a replica.
+            if self.nodes_with_data(self.cluster.catalog_at(cx, &chosen).await?).is_subset(&nodes) {
+                return Ok(chosen);
             }
         }
         let message =
@@ -139,7 +203,7 @@ impl ReadTimes {
     }
 
     /// Opens a time on these nodes. `None` if one has refused the time.
-    async fn open_time(&self, time: Timestamp, nodes: &[NodeId]) -> Option<ReadTime> {
+    async fn open_time(&self, time: Timestamp, nodes: &BTreeSet<NodeId>) -> Option<ReadTime> {
         let ignores_refusals = self.cluster.host.has_bug(Bug::ReadTimeOfOneClock);
         let mut chosen = ReadTime::new(time, Vec::new());
         match self.cluster.open_read_time(time) {
@@ -170,7 +234,7 @@ impl ReadTimes {
 
     /// The nodes that get little time to answer, because they have not answered lately. None if they are a majority: a snapshot is
     /// of little use without them, and it was probably this node that stalled.
-    fn suspect_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+    fn suspect_nodes(&self, nodes: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let (now, silent) = (self.cluster.clock.monotonic(), self.silent.lock());
         let is_silent =
             |node: &NodeId| silent.get(node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
@@ -244,6 +308,11 @@ impl ReadTimes {
             }));
         }
     }
+}
+
+/// The nodes with replicas of a collection, with repetitions.
+fn nodes_of(record: &CollectionRecord) -> impl Iterator<Item = NodeId> {
+    record.all_shards().flat_map(|shard| shard.members()).map(|replica| replica.node)
 }
 
 #[cfg(test)]

@@ -145,6 +145,8 @@ pub enum Bug {
     FirstBallotForRetry,
     /// A key that is not in the shards which the directory has named counts as absent.
     MissNotConfirmed,
+    /// An operation by a unique key is not repeated in a snapshot, although the key may have changed its shard.
+    MovingKeyNotRepeated,
     /// A shard stops registering the keys of a dropped index while the directory still answers for it.
     DroppedIndexNotRevoked,
     /// Nodes accept one that runs on an old disk. Done by the simulator.
@@ -221,7 +223,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 99] = [
+    pub const ALL: [(&'static str, Bug); 100] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -285,6 +287,7 @@ impl Bug {
         ("build-without-sessions", Bug::BuildWithoutSessions),
         ("first-ballot-for-retry", Bug::FirstBallotForRetry),
         ("miss-not-confirmed", Bug::MissNotConfirmed),
+        ("moving-key-not-repeated", Bug::MovingKeyNotRepeated),
         ("dropped-index-not-revoked", Bug::DroppedIndexNotRevoked),
         ("old-directory-admitted", Bug::OldDirectoryAdmitted),
         ("fork-judged-by-count", Bug::ForkJudgedByCount),
@@ -354,6 +357,7 @@ impl Bug {
                 | Bug::BuildWithoutSessions
                 | Bug::FirstBallotForRetry
                 | Bug::MissNotConfirmed
+                | Bug::MovingKeyNotRepeated
                 | Bug::DroppedIndexNotRevoked
                 | Bug::OldDirectoryAdmitted
                 | Bug::ForkJudgedByCount

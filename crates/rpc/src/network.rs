@@ -232,6 +232,10 @@ impl Peers for Network {
         })
     }
 
+    fn round_trip(&self, to: NodeId) -> Duration {
+        Transport::round_trip(self, to)
+    }
+
     fn longest_round_trip(&self) -> Duration {
         self.inner.links.read().by_node.values().map(|link| link.round_trip.get()).max().unwrap_or_default()
     }

@@ -7,7 +7,7 @@ use cluster::resolve::ShardRef;
 use futures::future::BoxFuture;
 
 /// Sends operations to the primaries of other shards. The shard client implements it, which itself uses the shard service.
-pub trait OtherShards: Send + Sync {
+pub(crate) trait OtherShards: Send + Sync {
     /// Executes each operation once, concurrently. If several fail, returns the gravest error.
     fn execute<'a>(
         &'a self,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use base::{Code, Error, Interrupt, LogIndex, NodeId, Result};
 use catalog::CollectionState;
 use cluster::command::{
-    JointCommand, JointOutcome, JointReply, JointWork, ReadPreference, ReadSource, ReadSpec,
+    FindAndModifyCommand, FindAndModifyReply, Found, JointCommand, JointOutcome, JointReply, JointWork,
+    ReadPreference, ReadSource, ReadSpec, ScanCommand, ScanReply, WriteCommand, WriteReply,
 };
 use cluster::context::connection;
 use cluster::context::offload::{self, Offload};
@@ -82,11 +83,12 @@ impl ShardService {
         &'a self,
         cx: &'a OperationContext,
         shard_ref: Option<&'a ShardRef>,
+        found: Option<&'a Found>,
         operation: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         // Boxed, like other large futures with many callers: the compiler would check all of it again for each of them.
         Box::pin(async move {
-            match (self.dispatch(cx, shard_ref, operation).await, shard_ref) {
+            match (self.dispatch(cx, shard_ref, found, operation).await, shard_ref) {
                 (Err(error), Some(shard_ref)) if error.code == Code::INDEX_NOT_FOUND => {
                     Err(self.cluster.confirm_missing_index(&shard_ref.record, error).boxed().await)
                 }
@@ -95,19 +97,50 @@ impl ShardService {
         })
     }
 
+    /// Like [`ShardService::execute`] for a scan that the caller keeps for another attempt.
+    pub fn scan<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        shard: &'a ShardRef,
+        command: &'a ScanCommand,
+    ) -> BoxFuture<'a, Result<ScanReply>> {
+        Box::pin(self.reader.scan_here(cx, Some(shard), command))
+    }
+
+    /// The same for a write.
+    pub fn write<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        shard: &'a ShardRef,
+        command: &'a WriteCommand,
+    ) -> BoxFuture<'a, Result<WriteReply>> {
+        Box::pin(self.writer.write_here(cx, Some(shard), None, command))
+    }
+
+    /// The same for `findAndModify`.
+    pub fn find_and_modify<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        shard: &'a ShardRef,
+        command: &'a FindAndModifyCommand,
+    ) -> BoxFuture<'a, Result<FindAndModifyReply>> {
+        Box::pin(self.writer.find_and_modify_here(cx, Some(shard), None, command))
+    }
+
     async fn dispatch(
         &self,
         cx: &OperationContext,
         shard_ref: Option<&ShardRef>,
+        found: Option<&Found>,
         operation: Operation,
     ) -> Result<OperationReply> {
         let existing = || shard_ref.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
         Ok(match operation {
             Operation::Write(command) => {
-                OperationReply::Write(self.writer.write_here(cx, shard_ref, &command).await?)
+                OperationReply::Write(self.writer.write_here(cx, shard_ref, found, &command).await?)
             }
             Operation::FindAndModify(command) => OperationReply::FindAndModify(
-                self.writer.find_and_modify_here(cx, shard_ref, &command).await?,
+                self.writer.find_and_modify_here(cx, shard_ref, found, &command).await?,
             ),
             Operation::Scan(command) => {
                 OperationReply::Scan(self.reader.scan_here(cx, shard_ref, &command).await?)
@@ -262,9 +295,7 @@ impl ShardService {
             session: request.session,
             txn_number: request.txn_number,
             identity: Some(request.identity),
-            found: request.found.map(Box::new),
             bypasses_validator: request.bypasses_validator,
-            source,
             reads: ReadPreference {
                 cutoff: request.cutoff.map_or(Cutoff::None, Cutoff::At),
                 ..ReadPreference::default()
@@ -276,7 +307,8 @@ impl ShardService {
         if request.operation.has_regex() {
             self.cluster.offload(&cx).await;
         }
-        let executed = self.execute(&cx, shard_ref.as_ref(), request.operation).await;
+        let shard_ref = shard_ref.map(|shard_ref| ShardRef { source, ..shard_ref });
+        let executed = self.execute(&cx, shard_ref.as_ref(), request.found.as_ref(), request.operation).await;
         match executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply)) {
             Ok(reply) => {
                 let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());

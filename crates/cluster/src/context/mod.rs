@@ -88,16 +88,12 @@ pub struct OperationContext {
     pub identity: Option<RequestId>,
     /// Whether no shard has got a request with this identity yet.
     pub is_first_attempt: bool,
-    /// For a single-document write without the shard key: the result of the search in all shards.
-    pub found: Option<Box<Found>>,
     /// Whether it writes documents without validating them (`bypassDocumentValidation`).
     pub bypasses_validator: bool,
     /// Whether the measurements that it inserts are copies of stored ones, whose sources keep the order of their fields.
     pub keeps_sources: bool,
     /// Which replicas may execute it, if it is a read.
     pub reads: ReadPreference,
-    /// Where this node executes it, if it is a read.
-    pub source: ReadSource,
     /// At which time it sees the data, if it is a read.
     pub at: ReadAt,
     /// The client's connection. Its number of open cursors is limited.

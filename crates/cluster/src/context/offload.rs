@@ -35,7 +35,7 @@ pub struct Offload {
 #[derive(Debug, Default)]
 struct Shared {
     /// Zero, [`LEAVING`] or [`OFFLOADED`].
-    shard_ref: AtomicU8,
+    place: AtomicU8,
     /// Milliseconds until the operation's deadline, at the time of the request. The maximum means no deadline.
     time_left_ms: AtomicU64,
     plans: PlanRecorder,
@@ -160,18 +160,18 @@ impl Offload {
 
     /// Whether the operation runs on a serving thread and can be moved.
     pub fn is_serving(&self) -> bool {
-        self.shared.as_ref().is_some_and(|shared| shared.shard_ref.load(Ordering::Relaxed) != OFFLOADED)
+        self.shared.as_ref().is_some_and(|shared| shared.place.load(Ordering::Relaxed) != OFFLOADED)
     }
 
     /// Requests the move, and resolves on a query thread. Resolves at once if the operation cannot be moved.
     pub async fn leave(&self, time_left_ms: u64) {
         let Some(shared) = &self.shared else { return };
         poll_fn(|context| {
-            if shared.shard_ref.load(Ordering::Relaxed) == OFFLOADED {
+            if shared.place.load(Ordering::Relaxed) == OFFLOADED {
                 return Poll::Ready(());
             }
             shared.time_left_ms.store(time_left_ms, Ordering::Relaxed);
-            shared.shard_ref.store(LEAVING, Ordering::Relaxed);
+            shared.place.store(LEAVING, Ordering::Relaxed);
             // Combinators such as `join_all` poll only the parts that were woken. The next poll must reach this one.
             context.waker().wake_by_ref();
             Poll::Pending
@@ -211,13 +211,13 @@ where
         Box::pin(operation(Offload { shared: Some(Arc::clone(&shared)) }));
     let served = poll_fn(|context| match operation.as_mut().poll(context) {
         Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
-        Poll::Pending if shared.shard_ref.load(Ordering::Relaxed) == LEAVING => Poll::Ready(None),
+        Poll::Pending if shared.place.load(Ordering::Relaxed) == LEAVING => Poll::Ready(None),
         Poll::Pending => Poll::Pending,
     });
     if let Some(outcome) = served.await {
         return Some(outcome);
     }
-    shared.shard_ref.store(OFFLOADED, Ordering::Relaxed);
+    shared.place.store(OFFLOADED, Ordering::Relaxed);
     let (tell, mut told) = oneshot::channel();
     let mut watched = InterruptOnDrop { interrupt, has_outcome: false };
     spawn(Box::pin(async move {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{NodeId, Timestamp};
+use base::{CollectionId, NodeId, Timestamp};
 use catalog::Catalog;
 use minicbor::{Decode, Encode};
 use tokio::sync::OnceCell;
@@ -100,6 +100,13 @@ pub struct ReadTime {
     /// The nodes that have promised the time. `None` if there is none, as before cluster version 10.
     #[n(2)]
     pub promised: Option<Vec<NodeId>>,
+    /// In a snapshot of one collection: the nodes that have confirmed the time. All others count as silent, because the router has
+    /// not asked the catalog who they are. From cluster version 16 on.
+    #[n(3)]
+    pub confirmed: Option<Vec<NodeId>>,
+    /// The collection of such a snapshot.
+    #[cbor(skip)]
+    pub collection: Option<CollectionId>,
     /// The catalog at this time, once it was read.
     #[cbor(skip)]
     pub catalog: OnceCell<Arc<Catalog>>,
@@ -111,7 +118,29 @@ pub struct ReadTime {
 impl ReadTime {
     /// A time that these nodes have not confirmed.
     pub fn new(time: Timestamp, silent: Vec<NodeId>) -> ReadTime {
-        ReadTime { time, silent, promised: None, catalog: OnceCell::new(), writes: None }
+        ReadTime {
+            time,
+            silent,
+            promised: None,
+            confirmed: None,
+            collection: None,
+            catalog: OnceCell::new(),
+            writes: None,
+        }
+    }
+
+    /// Whether every node that may have had a replica at this time has confirmed it.
+    pub(crate) fn is_confirmed_by_all(&self) -> bool {
+        self.silent.is_empty() && self.confirmed.is_none()
+    }
+
+    /// Those of these nodes that have not confirmed the time.
+    pub(crate) fn unconfirmed<'n>(&self, nodes: impl Iterator<Item = &'n NodeId>) -> Vec<NodeId> {
+        let is_unconfirmed = |node: &NodeId| {
+            self.silent.contains(node)
+                || self.confirmed.as_ref().is_some_and(|confirmed| !confirmed.contains(node))
+        };
+        nodes.copied().filter(is_unconfirmed).collect()
     }
 
     /// The same time for a transaction that has written this.

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use base::{Code, Error, LogIndex, NodeId, Result};
 use catalog::{Catalog, Command, Reply, SettingChange};
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use replica::CatalogHandle;
 
 use super::Cluster;
-use super::retry::{Attempts, unavailable};
+use super::resolve::name_of;
+use super::retry::{ADVICE, Attempt, Retries, unavailable};
 use crate::OperationContext;
 use crate::command::ReadMode;
 use crate::context::read_time::Cutoff;
@@ -21,7 +23,9 @@ use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 /// Timeout of a single request to another node.
 const ATTEMPT_MS_MAX: u64 = 5_000;
 /// How long a read that may be stale waits for the catalog's leader.
-pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+/// For how long requests wait for voters of the catalog that are unreachable.
+const QUORUM_WAIT: Duration = Duration::from_secs(10);
 /// How often a wait for the catalog checks whether the operation was cancelled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -95,31 +99,60 @@ impl Cluster {
 
     /// The current catalog: a linearizable read.
     pub fn catalog_now(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
-        Box::pin(async move {
-            let mut attempts = Attempts::new();
-            let cx = OperationContext::default();
-            loop {
-                let replica = self.catalog_replica();
-                let error = if self.is_here(&replica) {
-                    match replica.read().await {
-                        Ok((_, catalog)) => return Ok(catalog),
-                        Err(error) => error,
-                    }
-                } else {
-                    match self.catalog_index(&replica).await {
-                        Ok(index) => {
-                            replica.applied(index).await;
-                            if !replica.is_stopped() {
-                                return Ok(replica.state());
-                            }
-                            Error::new(Code::STALE_CONFIG, "the catalog's replica was replaced")
-                        }
-                        Err(failure) => unanswered(failure),
-                    }
-                };
-                attempts.again(self, &cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
+        let attempt = move || async move {
+            let replica = self.catalog_replica();
+            if self.is_here(&replica) {
+                return replica.read().await.map(|(_, catalog)| catalog);
             }
+            replica.applied(self.catalog_index(&replica).await.map_err(unanswered)?).await;
+            match replica.is_stopped() {
+                true => Err(Error::new(Code::STALE_CONFIG, "the catalog's replica was replaced")),
+                false => Ok(replica.state()),
+            }
+        };
+        Box::pin(async move { self.retry_catalog(&OperationContext::default(), attempt).await })
+    }
+
+    /// The current catalog, for work that can go on without it. `None` if its leader does not answer soon.
+    pub async fn catalog_if_reachable(&self) -> Option<Arc<Catalog>> {
+        if self.lacks_majority(&self.catalog_replica()) {
+            return None;
+        }
+        tokio::time::timeout(LEADER_WAIT, self.catalog_now()).await.ok()?.ok()
+    }
+
+    /// Repeats an attempt that needs the catalog's leader.
+    pub(super) fn retry_catalog<'a, A: Attempt + 'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        attempt: A,
+    ) -> impl Future<Output = Result<A::Output>> + Send + 'a {
+        self.retry(cx, Retries::of_catalog(), attempt).map_err(|error| unavailable(&"the catalog", error))
+    }
+
+    /// The error if most voters of the catalog have been unreachable for longer than a restart takes.
+    pub(super) fn missing_quorum(&self) -> Option<Error> {
+        let voters = self.catalog_voters();
+        let is_lost = |node: &&NodeId| {
+            **node != self.node
+                && self.peers.outage(**node).is_some_and(|outage| outage.duration >= QUORUM_WAIT)
+        };
+        let lost =
+            Vec::from_iter(voters.iter().filter(is_lost).map(|node| name_of(&self.catalog_copy(), *node)));
+        (!lost.is_empty() && 2 * lost.len() >= voters.len()).then(|| {
+            let message = format!(
+                "it has no quorum: of its {} voters, {} cannot be reached. {ADVICE}",
+                voters.len(),
+                lost.join(" and ")
+            );
+            Error::new(Code::HOST_UNREACHABLE, message)
         })
+    }
+
+    /// The nodes of the catalog's voters, as this node's replica knows them.
+    pub fn catalog_voters(&self) -> Vec<NodeId> {
+        let membership = self.catalog_replica().membership();
+        membership.voters.iter().filter_map(|voter| membership.nodes.get(voter)).copied().collect()
     }
 
     /// The catalog for a client's read: the current one, or this node's copy if the read may go to secondaries and the catalog's
@@ -131,12 +164,7 @@ impl Cluster {
         if cx.reads.mode == ReadMode::Primary || cx.reads.causal {
             return self.catalog_now().await;
         }
-        if self.lacks_majority(&self.catalog_replica()) {
-            return Ok(self.catalog_copy());
-        }
-        tokio::time::timeout(LEADER_WAIT, self.catalog_now())
-            .await
-            .unwrap_or_else(|_| Ok(self.catalog_copy()))
+        Ok(self.catalog_if_reachable().await.unwrap_or_else(|| self.catalog_copy()))
     }
 
     /// Whether this node has lost its connections to so many voters of a group that the others are no majority.
@@ -163,25 +191,19 @@ impl Cluster {
         Box::pin(async move {
             self.check_use(&command).await?;
             self.check_writable()?;
-            let mut attempts = Attempts::new();
-            let cx = OperationContext::default();
-            loop {
+            let command = &command;
+            let attempt = || async move {
                 let replica = self.catalog_replica();
-                let error = if self.is_here(&replica) {
-                    match replica.write(command.clone()).await {
-                        Ok(reply) => return Ok(reply),
-                        Err(error) => error,
-                    }
-                } else {
-                    let request = PeerRequest::CatalogWrite(Box::new(command.clone()));
-                    match self.ask_catalog_leader(&replica, request).await {
-                        Ok(PeerReply::CatalogWrite(reply)) => return Ok(*reply),
-                        Ok(other) => return Err(unexpected(&other)),
-                        Err(failure) => unanswered(failure),
-                    }
-                };
-                attempts.again(self, &cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
-            }
+                if self.is_here(&replica) {
+                    return replica.write(command.clone()).await;
+                }
+                let request = PeerRequest::CatalogWrite(Box::new(command.clone()));
+                match self.ask_catalog_leader(&replica, request).await.map_err(unanswered)? {
+                    PeerReply::CatalogWrite(reply) => Ok(*reply),
+                    other => Err(unexpected(&other)),
+                }
+            };
+            self.retry_catalog(&OperationContext::default(), attempt).await
         })
     }
 
@@ -202,7 +224,7 @@ impl Cluster {
         replica: &CatalogHandle,
         request: PeerRequest,
     ) -> Result<PeerReply, PeerFailure> {
-        let Some(leader) = replica.leader_node().or_else(|| self.other_voter(replica)) else {
+        let Some(leader) = replica.leader_node().or_else(|| self.other_voter()) else {
             let error =
                 Error::new(Code::NOT_WRITABLE_PRIMARY, "this node does not know the catalog's leader");
             return Err(PeerFailure::Refused { error, primary: None });
@@ -220,10 +242,8 @@ impl Cluster {
     }
 
     /// A random voter on another node. It may know the leader.
-    fn other_voter(&self, replica: &CatalogHandle) -> Option<NodeId> {
-        let membership = replica.membership();
-        let voters = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter));
-        let others: Vec<NodeId> = voters.copied().filter(|node| *node != self.node).collect();
+    fn other_voter(&self) -> Option<NodeId> {
+        let others = Vec::from_iter(self.catalog_voters().into_iter().filter(|node| *node != self.node));
         let chosen = usize::try_from(self.entropy.below(others.len().max(1) as u64)).unwrap_or(0);
         others.get(chosen).copied()
     }

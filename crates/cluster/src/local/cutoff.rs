@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 
 use super::Cluster;
 use super::catalog::unanswered;
-use super::retry::{Attempts, is_stale, unavailable};
+use super::retry::is_stale;
 use crate::context::read_time::{Cutoff, ReadTime};
 use crate::context::{OperationContext, ReadMode};
 use crate::peer::{PeerReply, PeerRequest};
@@ -31,12 +31,14 @@ impl Cluster {
         Box::pin(async move {
             self.reach_wanted_time(cx).await?;
             let (time, begun) = (self.clock.now(), self.clock.monotonic());
-            let mut closing = std::pin::pin!(self.close_catalog(cx, time));
+            let mut closing = std::pin::pin!(self.retry_catalog(cx, || self.try_close_catalog(cx, time)));
             let cutoff = loop {
                 let now = self.clock.monotonic();
                 cx.check(now)?;
                 let is_late = cx.reads.mode != ReadMode::Primary && now.since(begun) >= ANSWER_TIMEOUT;
-                if !cx.reads.causal && (is_late || self.lacks_majority(&self.catalog_replica())) {
+                // What a primary returns is linearizable, so it has all that a causal session has seen.
+                let needs_cutoff = cx.reads.causal && cx.reads.mode != ReadMode::Primary;
+                if !needs_cutoff && (is_late || self.lacks_majority(&self.catalog_replica())) {
                     break Cutoff::None;
                 }
                 if let Ok(closed) = tokio::time::timeout(CHECK_INTERVAL, &mut closing).await {
@@ -76,14 +78,6 @@ impl Cluster {
     pub fn other_members(&self) -> Vec<NodeId> {
         let catalog = self.catalog_copy();
         catalog.nodes().filter(|node| node.is_member() && node.id != self.node).map(|node| node.id).collect()
-    }
-
-    async fn close_catalog(&self, cx: &OperationContext, time: Timestamp) -> Result<()> {
-        let mut attempts = Attempts::new();
-        while let Err(error) = self.try_close_catalog(cx, time).await {
-            attempts.again(self, cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
-        }
-        Ok(())
     }
 
     /// Reads that arrive during one request to the leader share the next one.

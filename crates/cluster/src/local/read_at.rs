@@ -23,7 +23,6 @@ use crate::context::transaction::WriteBuffer;
 use crate::local::catalog::unanswered;
 use crate::local::leadership::{not_here, refused};
 use crate::local::resolve::ShardRef;
-use crate::local::retry::{Attempts, unavailable};
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// How long a read waits until a replica has applied the entries up to its time. After that, another one is tried.
@@ -46,7 +45,7 @@ impl Cluster {
         replica: &ReplicaHandle<M>,
         at: &ReadTime,
     ) -> Result<ReadView<M::State>> {
-        if at.silent.is_empty()
+        if at.is_confirmed_by_all()
             && let Some(kept) = replica.kept_at(at.time)
         {
             return Ok(kept);
@@ -135,32 +134,9 @@ impl Cluster {
     }
 
     /// The catalog at a time.
-    async fn catalog_at<'t>(&self, cx: &OperationContext, at: &'t ReadTime) -> Result<&'t Arc<Catalog>> {
-        at.catalog.get_or_try_init(|| self.read_catalog_at(cx, at)).await
-    }
-
-    async fn read_catalog_at(&self, cx: &OperationContext, at: &ReadTime) -> Result<Arc<Catalog>> {
-        let mut attempts = Attempts::new();
-        loop {
-            match self.read_at(cx, &self.catalog_replica(), at).await {
-                Ok((_, catalog)) => return Ok(catalog),
-                Err(error) => attempts
-                    .again(self, cx, error)
-                    .await
-                    .map_err(|error| unavailable(&"the catalog", error))?,
-            }
-        }
-    }
-
-    /// Whether every node that may have had a replica at this time is one of these.
-    pub async fn has_only(
-        &self,
-        cx: &OperationContext,
-        at: &ReadTime,
-        asked: &[base::NodeId],
-    ) -> Result<bool> {
-        let catalog = self.catalog_at(cx, at).await?;
-        Ok(catalog.nodes().filter(|node| node.is_member()).all(|node| asked.contains(&node.id)))
+    pub async fn catalog_at<'t>(&self, cx: &OperationContext, at: &'t ReadTime) -> Result<&'t Arc<Catalog>> {
+        let attempt = || async move { Ok(self.read_at(cx, &self.catalog_replica(), at).await?.1) };
+        at.catalog.get_or_try_init(|| self.retry_catalog(cx, attempt).boxed()).await
     }
 
     /// The collection that a read is about. For a read at a time, it is the one that had the name then, with its current
@@ -187,6 +163,12 @@ impl Cluster {
         at: &ReadTime,
     ) -> Result<Option<Arc<CollectionRecord>>> {
         let catalog = self.catalog_copy();
+        if let Some(collection) = at.collection {
+            let record = catalog.find(namespace).filter(|record| record.id == collection).cloned();
+            return record
+                .map(Some)
+                .ok_or_else(|| self.not_kept(at.time, &format!("{namespace} was dropped since")));
+        }
         let Some(then) = self.catalog_at(cx, at).await?.find(namespace) else {
             let is_new = |record: &&Arc<CollectionRecord>| {
                 at.writes.as_ref().is_some_and(|writes| writes.is_new(record.id))
@@ -267,7 +249,9 @@ impl Cluster {
 /// Closes a shard at a time. Fails with `SnapshotUnavailable` (246) if acknowledged writes may be missing at that time.
 async fn close<M: StateMachine>(replica: &ReplicaHandle<M>, at: &ReadTime) -> Result<LogIndex> {
     let index = replica.close_at(at.time, at.promised.as_deref().unwrap_or_default()).await?;
-    if replica.covers(at.time, &at.silent) {
+    if at.is_confirmed_by_all()
+        || replica.covers(at.time, &at.unconfirmed(replica.membership().nodes.values()))
+    {
         return Ok(index);
     }
     let message = format!(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Epoch, Error, IndexId, Namespace, Result, ShardId};
-use catalog::{CollectionRecord, IndexState, ShardPlacement};
+use catalog::{Catalog, CollectionRecord, IndexSpec, IndexState, ShardPlacement};
 use document::ShardKey;
 use document::filter::Filter;
 use document::geo::Grid;
@@ -13,10 +13,9 @@ use futures::FutureExt;
 use query::read::ReadSpec;
 
 use super::Cluster;
-use super::catalog::LEADER_WAIT;
+use crate::command::ReadSource;
 use crate::command::buckets::check_not_buckets;
 use crate::{OperationContext, ShardHandle};
-use catalog::{Catalog, IndexSpec};
 
 /// How long a write concern waits for a node of the configuration file to join.
 const JOIN_WAIT: Duration = Duration::from_secs(30);
@@ -44,9 +43,7 @@ impl Cluster {
     /// Checks the error of an operation that has not found an index in `record`, which is from this node's copy of the catalog. If
     /// that copy was behind, it has caught up on return, and the error asks for another attempt.
     pub async fn confirm_missing_index(&self, record: &CollectionRecord, error: Error) -> Error {
-        let Ok(Ok(catalog)) = tokio::time::timeout(LEADER_WAIT, self.catalog_now()).await else {
-            return error;
-        };
+        let Some(catalog) = self.catalog_if_reachable().await else { return error };
         match catalog.collection(record.id) {
             Some(current) if current.indexes != record.indexes => {
                 Error::new(Code::STALE_CONFIG, format!("the indexes of {} have changed", record.namespace))
@@ -108,8 +105,10 @@ pub struct ShardRef {
     pub shard: ShardId,
     /// The version of the shard map by which requests are routed to the shard: `CollectionRecord::served_since`.
     pub since: Epoch,
-    /// The shard's position in the shard map, if it is there.
-    position: usize,
+    /// Which replica may execute a read.
+    pub source: ReadSource,
+    /// The shard's position in the shard map, or its length if the shard is not there.
+    pub position: usize,
 }
 
 impl ShardRef {
@@ -120,6 +119,7 @@ impl ShardRef {
             record: Arc::clone(record),
             shard: placement.shard,
             since: record.served_since(placement),
+            source: ReadSource::Primary,
             position,
         }
     }
@@ -132,6 +132,7 @@ impl ShardRef {
             record: Arc::clone(record),
             shard: placement.shard,
             since: record.served_since(placement),
+            source: ReadSource::Primary,
             position,
         }
     }
@@ -155,7 +156,7 @@ impl ShardRef {
     /// The shards after this one in the shard map.
     pub fn later(&self) -> impl Iterator<Item = ShardRef> {
         (self.position + 1..self.record.shard_map.shards.len())
-            .map(|position| ShardRef::at(&self.record, position))
+            .map(|position| ShardRef { source: self.source, ..ShardRef::at(&self.record, position) })
     }
 
     /// The fields of the collection's text index, for `$text`.
@@ -197,12 +198,13 @@ pub fn shard_key(record: &CollectionRecord) -> ShardKey {
     ShardKey::new(record.shard_key.iter().map(String::as_str))
 }
 
-/// The shards that may have documents of a read. At least one.
-pub fn shards_of_read(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Result<Vec<ShardRef>> {
-    if let Some(hashes) = hashes_of_plain_filter(record, read) {
-        return Ok(owners(record, hashes));
+/// The shards that may have documents of a read, if that is known without parsing its filter. At least one.
+pub fn shards_of_plain_filter(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Option<Vec<ShardRef>> {
+    if let Some(sole) = sole_shard(record) {
+        return Some(vec![sole]);
     }
-    Ok(shards_matching(record, &read.parse_filter(&read.parse_variables())?))
+    let ([field], None) = (&record.shard_key[..], &read.collation) else { return None };
+    Some(owners(record, ShardKey::plain_hashes(field, read.filter.as_ref()?.as_doc())?))
 }
 
 /// The shards that may have documents that match the filter. At least one.
@@ -211,12 +213,6 @@ pub fn shards_matching(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<S
         return vec![sole];
     }
     shard_key(record).hashes(filter).map_or_else(|| mapped_shards(record), |hashes| owners(record, hashes))
-}
-
-/// The commonest filters need no parsing.
-fn hashes_of_plain_filter(record: &CollectionRecord, read: &ReadSpec) -> Option<Vec<u64>> {
-    let ([field], None) = (&record.shard_key[..], &read.collation) else { return None };
-    ShardKey::plain_hashes(field, read.filter.as_ref()?.as_doc())
 }
 
 fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<ShardRef> {

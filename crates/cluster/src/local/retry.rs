@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use base::{Code, Error, MonoTime, Result};
+use futures::FutureExt;
 
 use super::Cluster;
 use crate::OperationContext;
@@ -19,6 +20,11 @@ const PAUSE_MS_MIN: u64 = 2;
 const PAUSE_MS_MAX: u64 = 50;
 /// How often a read is repeated after the connection to the node that executes it was lost.
 const REPEATS_AFTER_LOSS: u32 = 1;
+/// How long a request to the catalog is retried if that has long been without a quorum. Its nodes may be just coming back.
+const TRIAL_WITHOUT_QUORUM: Duration = Duration::from_secs(1);
+
+/// What an error says if a group has no primary.
+pub(super) const ADVICE: &str = "Run `psdb status` to see which nodes are down";
 
 /// Whether another attempt may succeed: the shard was moved, replaced or dropped, has another primary, or its node
 /// did not answer.
@@ -32,6 +38,11 @@ pub fn is_stale(error: &Error) -> bool {
             | Code::HOST_UNREACHABLE
             | Code::SOCKET_EXCEPTION
     )
+}
+
+/// Whether an attempt has failed because the shard's primary is elsewhere or is about to change.
+pub fn has_moved<T>(outcome: &Result<T>) -> bool {
+    outcome.as_ref().is_err_and(is_stale)
 }
 
 /// Whether the error proves that no part of the operation was executed. [`is_stale`] does not.
@@ -82,44 +93,65 @@ pub fn ends_command(error: &Error) -> bool {
         )
 }
 
+/// Something that [`Cluster::retry`] can repeat. A closure will do, unless an attempt leaves state for the next one.
+pub trait Attempt: Send {
+    /// The result.
+    type Output: Send;
+
+    /// Tries once. Fails as stale ([`is_stale`]) if another attempt may succeed.
+    fn attempt(&mut self) -> impl Future<Output = Result<Self::Output>> + Send;
+}
+
+impl<T: Send, F: Future<Output = Result<T>> + Send, A: FnMut() -> F + Send> Attempt for A {
+    type Output = T;
+
+    fn attempt(&mut self) -> impl Future<Output = Result<T>> + Send {
+        self()
+    }
+}
+
 /// Limits the retries of one operation.
-pub struct Attempts {
-    /// The end of the retries. It is set at the first failure.
-    until: Option<MonoTime>,
+pub struct Retries {
+    /// The time of the first failure.
+    since: Option<MonoTime>,
     pause_ms: u64,
     /// The number of lost connections that are still tolerated.
     losses_left: u32,
+    needs_catalog: bool,
 }
 
-impl Attempts {
+impl Retries {
     /// For writes, and for internal requests that cannot crash a node.
-    pub fn new() -> Attempts {
-        Attempts { until: None, pause_ms: PAUSE_MS_MIN, losses_left: u32::MAX }
+    pub fn of_write() -> Retries {
+        Retries { since: None, pause_ms: PAUSE_MS_MIN, losses_left: u32::MAX, needs_catalog: false }
     }
 
     /// For a client's read.
-    pub fn of_read() -> Attempts {
-        Attempts::of_read_after(0)
+    pub fn of_read() -> Retries {
+        Retries::of_read_after(0)
     }
 
     /// For another part of a client's read that has already lost this many connections.
-    pub fn of_read_after(losses: u32) -> Attempts {
-        Attempts { losses_left: REPEATS_AFTER_LOSS.saturating_sub(losses), ..Attempts::new() }
+    pub fn of_read_after(losses: u32) -> Retries {
+        Retries { losses_left: REPEATS_AFTER_LOSS.saturating_sub(losses), ..Retries::of_write() }
     }
 
-    /// The number of connections that were lost, for [`Attempts::of_read_after`].
-    pub fn losses(&self) -> u32 {
-        REPEATS_AFTER_LOSS.saturating_sub(self.losses_left)
+    /// For a request to the catalog's leader.
+    pub(super) fn of_catalog() -> Retries {
+        Retries { needs_catalog: true, ..Retries::of_write() }
     }
 
-    /// Called after a failed attempt. Returns after a pause if there should be another attempt. Otherwise it fails
-    /// with the error that ends the operation.
-    pub async fn again(&mut self, cluster: &Cluster, cx: &OperationContext, error: Error) -> Result<()> {
-        if !is_stale(&error) {
-            return Err(error);
-        }
+    /// Returns after a pause if there should be another attempt. Otherwise it fails with the error that ends the operation.
+    async fn pause(&mut self, cluster: &Cluster, cx: &OperationContext, error: Error) -> Result<()> {
         let now = cluster.clock.monotonic();
         cx.check(now)?;
+        if self.needs_catalog {
+            let has_tried = self.since.is_some_and(|since| now.since(since) >= TRIAL_WITHOUT_QUORUM);
+            cluster.missing_quorum().filter(|_| has_tried).map_or(Ok(()), Err)?;
+        } else if error.code == Code::STALE_CONFIG {
+            // The shard may have been dropped or replaced, which this node's copy of the catalog must learn.
+            cluster.catalog_if_reachable().await;
+        }
         self.count(now, error)?;
         tokio::time::sleep(Duration::from_millis(self.pause_ms)).await;
         self.pause_ms = (self.pause_ms * 2).min(PAUSE_MS_MAX);
@@ -131,7 +163,7 @@ impl Attempts {
         if error.code == Code::SOCKET_EXCEPTION {
             self.losses_left = self.losses_left.checked_sub(1).ok_or_else(|| given_up(&error))?;
         }
-        match now >= *self.until.get_or_insert(now + Duration::from_millis(RETRY_MS_MAX)) {
+        match now.since(*self.since.get_or_insert(now)) >= Duration::from_millis(RETRY_MS_MAX) {
             true => Err(error),
             false => Ok(()),
         }
@@ -152,7 +184,6 @@ fn given_up(error: &Error) -> Error {
 /// drivers decide about their own retries. Returns errors with other causes unchanged.
 #[cold]
 pub fn unavailable(what: &dyn Display, error: Error) -> Error {
-    const ADVICE: &str = "Run `psdb status` to see which nodes are down";
     if !is_stale(&error) || error.code == Code::STALE_CONFIG {
         return error;
     }
@@ -168,13 +199,25 @@ pub fn unavailable(what: &dyn Display, error: Error) -> Error {
 }
 
 impl Cluster {
-    /// If no node serves a shard, the shard may have been dropped. Then this node's copy of the catalog is behind,
-    /// and must catch up.
-    pub async fn note_unserved(&self, error: &Error) -> Result<()> {
-        if error.code == Code::STALE_CONFIG {
-            self.catalog_now().await?;
+    /// Repeats an attempt while it fails as stale. This is the only loop that waits for failovers, moves and reshards.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "callers cannot prove that the future is Send if they see its content"
+    )]
+    pub fn retry<'a, A: Attempt + 'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        mut retries: Retries,
+        mut attempt: A,
+    ) -> impl Future<Output = Result<A::Output>> + Send + 'a {
+        async move {
+            loop {
+                match attempt.attempt().await {
+                    Err(error) if is_stale(&error) => retries.pause(self, cx, error).boxed().await?,
+                    done => return done,
+                }
+            }
         }
-        Ok(())
     }
 }
 
@@ -187,7 +230,7 @@ mod tests {
         let lost = || Error::new(Code::SOCKET_EXCEPTION, "the connection has ended");
         let refused = || Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
         let now = MonoTime::default();
-        let (mut read, mut write) = (Attempts::of_read(), Attempts::new());
+        let (mut read, mut write) = (Retries::of_read(), Retries::of_write());
         for failure in [refused(), lost(), refused()] {
             assert_eq!(read.count(now, failure.clone()), Ok(()));
             assert_eq!(write.count(now, failure), Ok(()));
@@ -205,9 +248,7 @@ mod tests {
         assert_eq!(graver(Some(lost()), refused()), lost());
         assert_eq!(graver(Some(lost()), wrong()), wrong());
 
-        let mut first = Attempts::of_read();
-        assert_eq!(first.count(MonoTime::default(), lost()), Ok(()));
-        let mut second = Attempts::of_read_after(first.losses());
+        let mut second = Retries::of_read_after(1);
         assert_eq!(second.count(MonoTime::default(), refused()), Ok(()));
         let ended = second.count(MonoTime::default(), lost());
         assert_eq!(ended.map_err(|error| error.code), Err(Code::OPERATION_FAILED));
@@ -233,7 +274,7 @@ mod tests {
     fn the_time_limit_for_retries_starts_at_the_first_failure() {
         let refused = || Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
         let at = |seconds| MonoTime(Duration::from_secs(seconds));
-        let mut attempts = Attempts::of_read();
+        let mut attempts = Retries::of_read();
         assert_eq!(attempts.count(at(3_600), refused()), Ok(()), "the first attempt took an hour");
         assert_eq!(attempts.count(at(3_629), refused()), Ok(()));
         assert_eq!(attempts.count(at(3_630), refused()), Err(refused()));

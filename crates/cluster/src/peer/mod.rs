@@ -340,6 +340,15 @@ impl Operation {
         }
     }
 
+    /// The statements of a write.
+    pub fn statements(&self) -> &[WriteStatement] {
+        match self {
+            Operation::Write(command) => &command.statements,
+            Operation::FindAndModify(command) => std::slice::from_ref(&command.statement),
+            _ => &[],
+        }
+    }
+
     /// Whether the shards of a dropped collection still execute it, until their logs are archived.
     pub fn outlives_drop(&self) -> bool {
         use TransactionStep::{Decide, Resolve};
@@ -533,7 +542,12 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>>;
 
-    /// The usual round trip to the farthest node. [`Peers::call`] allows for distance itself.
+    /// The usual round trip to a node. [`Peers::call`] allows for distance itself.
+    fn round_trip(&self, _to: NodeId) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The same for the farthest node.
     fn longest_round_trip(&self) -> Duration {
         Duration::ZERO
     }

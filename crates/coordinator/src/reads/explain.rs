@@ -1,5 +1,6 @@
 //! `explain`: each shard explains its part, and the router adds which shards it asked and what that cost.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::{Code, Result};
@@ -9,20 +10,19 @@ use catalog::{CollectionRecord, ResolvedView};
 use cluster::OperationContext;
 use cluster::command::{AggregateCommand, CountCommand, ExplainCommand, Verbosity};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{ShardRef, mapped_shards, shards_matching, shards_of_read};
+use cluster::resolve::{name_of, sole_shard};
 use document::Collation;
 use document::pipeline::{Pipeline, RouterStage, Stage};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::tree::LogicalPlan;
-use shard::client::{ShardCall, unexpected};
+use shard::client::unexpected;
 
 use super::explain_search::Searches;
 use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use super::{Reads, legacy};
-use crate::locate;
-use crate::route::{Scatter, route};
+use crate::dispatch::{Located, Reply, Routed};
+use crate::route::{Guarantee, Kind, Request};
 
 /// A read of a view is explained as the aggregation that it stands for.
 pub(super) fn explain<'a>(
@@ -42,7 +42,11 @@ pub(super) fn explain<'a>(
         }
         let command = legacy::explainable(reads.cluster.version(), command);
         let operation = Operation::Explain(command.clone(), verbosity);
-        let explained = route(&reads.client, cx, command.namespace(), operation, &Explanations(reads)).await;
+        let attempt = |record| explain_on_shards(reads, cx, record, operation.clone());
+        let explained = match reads.dispatcher.on_collection(cx, command.namespace(), attempt).await? {
+            Some(explanation) => Ok(explanation),
+            None => reads.dispatcher.without_collection(cx, command.namespace(), operation.clone()).await,
+        };
         match explained {
             Ok(OperationReply::Document(mut explanation)) => {
                 if let Some(index) = reads.advisor.suggest_index(cx, &command, &explanation).await {
@@ -105,75 +109,61 @@ fn without_view(reads: &Reads, cx: &OperationContext, command: ExplainCommand) -
     Ok(command)
 }
 
-struct Explanations<'r>(&'r Reads);
-
-impl Scatter for Explanations<'_> {
-    fn scatter<'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        record: &'a Arc<CollectionRecord>,
-        operation: Operation,
-    ) -> BoxFuture<'a, Result<OperationReply>> {
-        let Operation::Explain(command, verbosity) = operation else {
-            unreachable!("{operation:?} explains nothing")
-        };
-        explain_on_shards(self.0, cx, record, command, verbosity).boxed()
-    }
+/// The request of a command that is explained.
+fn request_of(record: &Arc<CollectionRecord>, command: &ExplainCommand) -> Result<Request> {
+    let kind = match command {
+        ExplainCommand::Aggregate(AggregateCommand { pipeline, read, .. }) => {
+            let variables = read.parse_variables();
+            let plan = LogicalPlan::new(
+                Some(Box::new(read.clone())),
+                pipeline,
+                Pipeline::parse(pipeline, &variables)?,
+                None,
+            );
+            let exchange = plan.optimized(&variables)?.exchange.expect("the plan has a read");
+            return Request::of_read(Kind::Aggregate, record, &exchange.read, exchange.filter.as_deref());
+        }
+        ExplainCommand::Read { .. } => Kind::Find,
+        ExplainCommand::Count(_) => Kind::Summary,
+        ExplainCommand::Write { statement, .. } if statement.is_multi() => Kind::WriteMany,
+        ExplainCommand::Write { .. } => Kind::Probe,
+    };
+    command
+        .read()
+        .map_or_else(|| Ok(Request::of_all(kind, record)), |read| Request::of_read(kind, record, read, None))
 }
 
-/// Asks every affected shard for its plan, and combines the plans.
+/// Asks every shard of the command's route for its plan, and combines the plans.
 async fn explain_on_shards(
     reads: &Reads,
     cx: &OperationContext,
-    record: &Arc<CollectionRecord>,
-    command: ExplainCommand,
-    verbosity: Verbosity,
+    record: Arc<CollectionRecord>,
+    mut operation: Operation,
 ) -> Result<OperationReply> {
-    let mut located = None;
-    let shard_refs = match (&command, command.read()) {
-        (ExplainCommand::Aggregate(command), _) => {
-            let (given, variables) = (&command.pipeline, command.read.parse_variables());
-            let plan = LogicalPlan::new(
-                Some(Box::new(command.read.clone())),
-                given,
-                Pipeline::parse(given, &variables)?,
-                None,
-            );
-            let exchange = plan.optimized(&variables)?.exchange;
-            let filter = exchange.as_ref().and_then(|exchange| exchange.filter.as_deref());
-            let mut shard_refs =
-                filter.map_or_else(|| mapped_shards(record), |filter| shards_matching(record, filter));
-            if let Some(exchange) = &exchange {
-                located = locate::narrow(&reads.client, cx, &mut shard_refs, &exchange.read, filter).await;
-            }
-            shard_refs
-        }
-        (_, Some(read)) => {
-            let mut shard_refs = shards_of_read(record, read)?;
-            located = locate::narrow(&reads.client, cx, &mut shard_refs, read, None).await;
-            shard_refs
-        }
-        (_, None) => Vec::new(),
+    let dispatcher = &reads.dispatcher;
+    operation.use_default_collation(&record);
+    if let Some(shard) = sole_shard(&record) {
+        return dispatcher.client.attempt(cx, &shard, operation).await;
+    }
+    let Operation::Explain(command, verbosity) = operation else {
+        unreachable!("{operation:?} explains nothing")
     };
+    let Routed { route, located, .. } = dispatcher.route(cx, request_of(&record, &command)?).await;
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
     let operation = Operation::Explain(part_of(command), verbosity);
-    let ask = |shard_ref: &ShardRef| ShardCall {
-        shard_ref: shard_ref.clone(),
-        node: None,
-        operation: operation.clone(),
+    let replies = dispatcher
+        .scatter(cx, Request::of_shards(Kind::Each, route.shards()), &|_| operation.clone())
+        .await?;
+    let (catalog, mut shards) = (reads.cluster.catalog_copy(), Vec::new());
+    // Requests to the primaries of one node share a call.
+    let calls = match route.guarantee {
+        Guarantee::ReadPreference => replies.len(),
+        _ => BTreeSet::from_iter(replies.iter().map(|reply| reply.node)).len(),
     };
-    let mut calls = 0;
-    let answers = reads.client.attempt_all(cx, shard_refs.iter().map(ask).collect(), &mut calls).await;
-    let mut shards = Vec::new();
-    for (shard_ref, answer) in shard_refs.iter().zip(answers) {
-        match answer? {
-            (node, OperationReply::Document(document)) => {
-                let node = reads.cluster.node_name(node).unwrap_or_else(|| node.to_string());
-                shards.push((shard_ref.shard.to_string(), node, document));
-            }
-            (_, other) => return Err(unexpected(&other)),
-        }
+    for Reply { target, node, reply } in replies {
+        let OperationReply::Document(document) = reply else { return Err(unexpected(&reply)) };
+        shards.push((target.first.shard.to_string(), name_of(&catalog, node), document));
     }
     let stage = match (shards.len(), is_sorted) {
         _ if is_write => "SHARD_WRITE",
@@ -182,11 +172,15 @@ async fn explain_on_shards(
         (_, false) => "SHARD_MERGE",
     };
     let mut explanation = combine(stage, &shards, calls);
+    let own = explanation.get_document_mut("psdb").expect("it was just added");
+    own.insert(
+        "route",
+        route.describe(located.as_deref().map(Located::listed), &|node| name_of(&catalog, node)),
+    );
     if let Some(located) = located
         && let Some((spec, _)) = record.indexes.iter().find(|(spec, _)| spec.id == located.index)
-        && let Ok(own) = explanation.get_document_mut("psdb")
     {
-        let named = Vec::from_iter(located.shard_refs.iter().map(|shard_ref| shard_ref.shard.to_string()));
+        let named = Vec::from_iter(located.shards.iter().map(|shard| shard.shard.to_string()));
         own.extend(
             doc! { "roundTrips": 2, "keyDirectory": { "keyPattern": spec.key_document(), "shards": named } },
         );
@@ -195,7 +189,7 @@ async fn explain_on_shards(
 }
 
 /// Combines the explanations of the shards. Each has the name of its shard and node.
-fn combine(stage: &str, shards: &[(String, String, Document)], calls: u64) -> Document {
+fn combine(stage: &str, shards: &[(String, String, Document)], calls: usize) -> Document {
     let plans: Vec<Bson> = shards
         .iter()
         .map(|(shard, node, document)| {

@@ -6,7 +6,9 @@
 //! replace the shard. The part is then divided among the shards that have its documents, and each continues after the
 //! same position. At first, a part may cover all shards that one node leads, or all that this node can read under its leases.
 //!
-//! Always holds: each document of a part is returned once. With a sort, nothing is returned before every part has a
+//! Without a sort, the rows are merged in the order that one scan of all shards has, so a split changes no order.
+//!
+//! Always holds: each document of a part is returned once. Except for groups, nothing is returned before every part has a
 //! document or has ended.
 
 use std::sync::Arc;
@@ -14,41 +16,41 @@ use std::sync::Arc;
 use base::limits::{BATCH_BYTES_MAX, SORT_MEMORY_BYTES_MAX};
 use base::{Code, Error, NodeId, Reservation, Result};
 use bytes::Bytes;
-use catalog::CollectionRecord;
+use catalog::{Catalog, CollectionRecord};
 use cluster::OperationContext;
 use cluster::command::{
-    CursorId, ReadPreference, ReadSource, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead,
+    CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead,
 };
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, mapped_shards, owner_of};
-use cluster::retry::{Attempts, graver, is_stale, unavailable};
+use cluster::retry::{Attempt, Retries, graver, is_stale, unavailable};
 use document::batch::Batch;
 use document::pipeline::Row;
 use document::pipeline::operator::{Flow, NextBatch, Operator};
 use document::{DocBuf, HashRange, ShardKey};
+use futures::FutureExt;
 use query::execute::HashScope;
 use query::tree::Merge;
-use shard::client::{ShardCall, ShardClient, unexpected};
+use shard::client::{ShardCall, unexpected};
 
 use super::buffer::Buffer;
 use super::context::RouterContext;
-use crate::locate::Located;
-use crate::together;
+use crate::dispatch::{Dispatcher, Routed, without_snapshot};
+use crate::route::{Kind, Next, Target};
 
 /// Minimum bytes of a part's batch, however many parts there are.
 const PART_BYTES_MIN: usize = 256 * 1024;
 
 /// The rest of a read of one or several shards.
 pub(crate) struct Gather {
-    client: Arc<ShardClient>,
+    dispatcher: Arc<Dispatcher>,
+    kind: Kind,
     /// The collection as of the last lookup.
     record: Arc<CollectionRecord>,
     /// The command for each part, except for its scope and position.
     scan: ScanCommand,
     parts: Vec<Part>,
-    /// Whether the documents are merged by their sort keys.
-    sorted: bool,
     /// Whether the shards return partial groups. A part then counts only as a whole.
     grouped: bool,
     /// Documents still to be skipped, and still to be returned.
@@ -64,8 +66,8 @@ pub(crate) struct Gather {
     is_detached: bool,
     /// The connections that were lost during the client's current request.
     losses: u32,
-    /// The lookup that has chosen the shards, until their first replies have confirmed it.
-    located: Option<Box<Located>>,
+    /// The route of a read by unique keys, until its first replies count.
+    by_keys: Option<Box<Routed>>,
     /// The memory of the buffers.
     memory: Reservation,
 }
@@ -74,16 +76,14 @@ pub(crate) struct Gather {
 struct Part {
     shard_key: Vec<String>,
     range: HashRange,
-    /// Further shards that are read as one with its own.
-    others: Vec<ShardRef>,
     /// The ranges that contained these documents under earlier shard keys of the collection, since the read began.
     earlier: Vec<HashScope>,
-    /// The shard that has the documents. `None` if it must be looked up again.
-    shard_ref: Option<ShardRef>,
+    /// The shard that has the documents of the range, and further ones that are read as one with it.
+    target: Target,
+    /// Whether these must be looked up again.
+    is_lost: bool,
     /// Whether the shard also has documents outside of the range.
     is_scoped: bool,
-    /// Whether it is read on this node's replicas, although they may not lead.
-    is_leased: bool,
     /// The cursor for the next batch, and its node.
     cursor: Option<(NodeId, CursorId)>,
     /// The position after which to continue without a cursor. `None` at the start.
@@ -93,17 +93,14 @@ struct Part {
 }
 
 impl Part {
-    fn whole((shard_ref, others): (ShardRef, Vec<ShardRef>)) -> Part {
-        let placement = shard_ref.placement();
-        let range = placement.hashes;
+    fn whole(target: Target) -> Part {
         Part {
-            shard_key: shard_ref.record.shard_key.clone(),
-            range,
-            others,
+            shard_key: target.first.record.shard_key.clone(),
+            range: target.first.placement().hashes,
             earlier: Vec::new(),
-            shard_ref: Some(shard_ref),
+            target,
+            is_lost: false,
             is_scoped: false,
-            is_leased: false,
             cursor: None,
             position: None,
             buffer: Buffer::default(),
@@ -115,8 +112,8 @@ impl Part {
         HashScope { key: ShardKey::from(self.shard_key.clone()), range: self.range }
     }
 
-    fn begins_leased(&self) -> bool {
-        self.is_leased && self.cursor.is_none() && self.position.is_none() && self.buffer.is_empty()
+    fn is_at_start(&self) -> bool {
+        self.cursor.is_none() && self.position.is_none() && self.buffer.is_empty()
     }
 
     fn needs_more(&self, grouped: bool) -> bool {
@@ -125,7 +122,7 @@ impl Part {
 
     /// Divides the part among the shards that have its documents according to `record`.
     fn relocated(&self, record: &Arc<CollectionRecord>) -> Vec<Part> {
-        let others = self.others.iter().map(|shard_ref| shard_ref.placement().hashes);
+        let others = self.target.others.iter().map(|shard_ref| shard_ref.placement().hashes);
         std::iter::once(self.range)
             .chain(others)
             .flat_map(|range| self.relocated_range(range, record))
@@ -142,17 +139,11 @@ impl Part {
             let hashes = shard_ref.placement().hashes;
             let range = if same_key { range } else { HashRange::WHOLE };
             hashes.intersection(range).map(|owned| Part {
-                shard_key: record.shard_key.clone(),
                 range: owned,
-                others: Vec::new(),
                 earlier: earlier.clone(),
                 is_scoped: owned != hashes,
-                is_leased: false,
-                shard_ref: Some(shard_ref),
-                cursor: None,
                 position: self.position.clone(),
-                buffer: Buffer::default(),
-                is_done: false,
+                ..Part::whole(Target::of_primary(shard_ref))
             })
         };
         mapped_shards(record).into_iter().filter_map(cut).collect()
@@ -171,31 +162,19 @@ impl Part {
 }
 
 impl Gather {
-    /// Prepares a read of these shards of a collection. Sends no request.
-    pub(super) fn new(
-        client: &Arc<ShardClient>,
+    /// Prepares a read along a route. Sends no request.
+    pub(crate) fn new(
+        dispatcher: &Arc<Dispatcher>,
         cx: &OperationContext,
-        record: &Arc<CollectionRecord>,
-        mut shard_refs: Vec<ShardRef>,
+        mut routed: Routed,
         scan: ScanCommand,
         merge: Merge,
     ) -> Gather {
-        // A find in one shard takes one call at most, and keeps the shard in the cache of one node.
-        let wants_leases = shard_refs.len() > 1 || scan.stages.is_some();
-        let leased = together::take_leased(client, cx, &mut shard_refs, wants_leases).into_iter();
-        let mut parts = Vec::from_iter(leased.map(|group| Part { is_leased: true, ..Part::whole(group) }));
-        if !shard_refs.is_empty() {
-            parts.extend(together::group(client, cx, shard_refs).into_iter().map(Part::whole));
-        }
-        // Pages without a sort are merged in the order of their scans, so that they fit together however the shards are grouped.
-        let is_page = merge == Merge::Any
-            && record.shard_map.shards.len() > 1
-            && (scan.read.skip > 0 || scan.read.limit.is_some());
         Gather {
-            client: Arc::clone(client),
-            record: Arc::clone(record),
-            parts,
-            sorted: merge == Merge::Sorted || is_page,
+            dispatcher: Arc::clone(dispatcher),
+            kind: routed.route.kind,
+            record: Arc::clone(&routed.route.record),
+            parts: routed.route.targets.drain(..).map(Part::whole).collect(),
             grouped: merge == Merge::Complete,
             skip: scan.read.skip,
             limit: scan.read.limit,
@@ -206,21 +185,15 @@ impl Gather {
             is_chunk: false,
             is_detached: false,
             losses: 0,
-            located: None,
-            memory: client.cluster().memory_of(cx).reservation(),
+            by_keys: routed.route.keys.is_some().then(|| Box::new(routed)),
+            memory: dispatcher.cluster().memory_of(cx).reservation(),
         }
-    }
-
-    /// The read of the shards that the key directory has named.
-    pub(super) fn located_by(mut self, located: Option<Box<Located>>) -> Gather {
-        self.located = located;
-        self
     }
 
     /// The read of only the documents in a range of hashes.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
         self.is_chunk = true;
-        self.parts = Part::whole((owner_of(&self.record, hashes.first), Vec::new()))
+        self.parts = Part::whole(Target::of_primary(owner_of(&self.record, hashes.first)))
             .relocated_range(hashes, &self.record);
         self
     }
@@ -231,8 +204,8 @@ impl Gather {
         cx: &OperationContext,
         wanted: usize,
     ) -> Result<(Vec<DocBuf>, Flow)> {
-        if let Some(located) = self.located.take() {
-            Box::pin(self.ask_located(cx, &located, wanted)).await?;
+        if let Some(routed) = self.by_keys.take() {
+            self.ask_by_keys(cx, &routed, wanted).boxed().await?;
         }
         // A client that wants an empty first batch still learns whether its read is valid.
         if wanted == 0 && self.parts.len() == 1 {
@@ -244,22 +217,38 @@ impl Gather {
         Ok((documents, Flow::done_if(!more?)))
     }
 
-    /// Gets the first documents of the named shards. Begins again in all shards if a key may have left them.
-    async fn ask_located(&mut self, cx: &OperationContext, located: &Located, wanted: usize) -> Result<()> {
+    /// Gets the first documents of a read by unique keys. Begins again if a key may have changed its shard meanwhile.
+    async fn ask_by_keys(&mut self, cx: &OperationContext, routed: &Routed, wanted: usize) -> Result<()> {
+        // The second row shows that the first is not the only one.
+        let wanted = wanted.max(2);
         self.ask_parts(cx, wanted).await?;
-        let found = if self.grouped { 0 } else { self.parts.iter().map(|part| part.buffer.len()).sum() };
-        let cx = &OperationContext { reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() };
-        if !located.confirm(&self.client, cx, found).await {
-            (self.has_begun, self.skip) = (false, self.scan.read.skip);
-            self.restart(Some(&Arc::clone(&self.record)))?;
-            self.ask_parts(cx, wanted).await?;
+        let rows = self.parts.iter().map(|part| part.buffer.len()).sum();
+        // Groups and a skip hide their documents, and other stages may make several rows of one.
+        let is_count = !self.grouped && self.scan.read.skip == 0 && (rows < 2 || self.scan.stages.is_none());
+        let (cx, dispatcher) = (&self.own_context(cx), Arc::clone(&self.dispatcher));
+        match dispatcher.next(cx, routed, is_count.then_some(rows)).await {
+            Next::Done | Next::LookUp => {}
+            next => {
+                let again = Again { gather: self, cx, wanted, in_snapshot: next == Next::Snapshot };
+                let asked = dispatcher.cluster().retry(cx, Retries::of_read(), again).await;
+                asked.map_err(|error| unavailable(&self.record.namespace, error))?;
+            }
         }
-        if let Some(Part { shard_ref: Some(shard_ref), .. }) =
-            self.parts.iter().find(|part| !part.buffer.is_empty())
-        {
-            located.note_found(&self.client, shard_ref);
-        }
+        let found = self.parts.iter().find(|part| !part.buffer.is_empty());
+        found
+            .zip(routed.located.as_deref())
+            .inspect(|(part, located)| dispatcher.note_found(located, &part.target.first));
         Ok(())
+    }
+
+    /// The context of the client's current request, with the guarantees of its first.
+    fn own_context(&self, cx: &OperationContext) -> OperationContext {
+        OperationContext { reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() }
+    }
+
+    /// Whether the rows of several parts are merged by their ranks.
+    fn is_ranked(&self) -> bool {
+        !self.grouped && self.parts.len() > 1
     }
 
     /// Returns whether there may be more.
@@ -283,7 +272,7 @@ impl Gather {
                     return Ok(false);
                 }
                 // Each part is asked for a whole batch. Most of it would have to wait if this batch is nearly full.
-                if documents > 0 && !self.sorted && bytes >= bytes_max / 2 {
+                if documents > 0 && !self.is_ranked() && bytes >= bytes_max / 2 {
                     return Ok(true);
                 }
                 self.ask_parts(cx, wanted - documents).await?;
@@ -308,78 +297,84 @@ impl Gather {
 
     /// Asks every part without documents for more, concurrently, until each has some or has ended.
     async fn ask_parts(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
-        let mut attempts = Attempts::of_read_after(self.losses);
+        let (dispatcher, cx) = (Arc::clone(&self.dispatcher), &self.own_context(cx));
+        let (retries, refill) = (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
+        let asked = dispatcher.cluster().retry(cx, retries, refill).await;
+        asked.map_err(|error| unavailable(&self.record.namespace, error))
+    }
+
+    /// One attempt at that. Parts that have failed are lost.
+    async fn refill(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
         while self.needs_more() {
-            self.locate_parts().await.map_err(|error| unavailable(&self.record.namespace, error))?;
+            self.locate_parts().await?;
             let size = self.part_size(documents);
             let asked = self.parts_to_request();
-            let operations = asked.iter().filter_map(|at| self.operation(*at, size)).collect();
-            let source =
-                if self.parts.iter().any(|part| part.is_leased) { ReadSource::Leased } else { cx.source };
-            let cx =
-                &OperationContext { source, reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() };
-            let answers = self.client.attempt_all(cx, operations, &mut 0).await;
-            let (mut failed, mut refused) = (None, Vec::new());
+            let calls = asked.iter().filter_map(|at| self.call(*at, size)).collect();
+            let answers = self.dispatcher.client.attempt_all(cx, calls).await;
+            let (mut failed, mut detours) = (None, Vec::new());
             for (at, answer) in asked.into_iter().zip(answers) {
+                let detour = |error| {
+                    self.parts.get(at).filter(|part| part.is_at_start())?.target.detour(self.kind, error)
+                };
                 match answer {
                     Ok((node, OperationReply::Scan(reply))) => self.take(at, node, reply)?,
                     Ok((_, other)) => return Err(unexpected(&other)),
-                    Err(error) if is_stale(&error) && self.parts.get(at).is_some_and(Part::begins_leased) => {
-                        refused.push(at)
-                    }
-                    Err(error) if is_lost(&error) => {
-                        self.forget_cursor(at);
-                        failed = Some(graver(failed, as_stale(error)));
-                    }
-                    Err(error) => return Err(error),
+                    Err(error) if !is_lost(&error) => return Err(error),
+                    Err(error) => match detour(&error) {
+                        Some(request) => detours.push((at, request)),
+                        None => {
+                            self.forget_cursor(at);
+                            failed = Some(graver(failed, as_stale(error)));
+                        }
+                    },
                 }
             }
-            self.send_to_primaries(cx, &refused);
+            let has_detours = !detours.is_empty();
+            for (at, request) in detours.into_iter().rev() {
+                self.parts.remove(at);
+                self.parts.extend(self.dispatcher.plan(cx, request).targets.into_iter().map(Part::whole));
+            }
             if self.must_spill()? {
-                self.client.cluster().offload(cx).await;
+                self.dispatcher.cluster().offload(cx).await;
                 self.spill()?;
             }
             self.count_memory()?;
             if let Some(error) = failed {
-                attempts
-                    .again(self.client.cluster(), cx, error)
-                    .await
-                    .map_err(|error| unavailable(&self.record.namespace, error))?;
-                self.losses = attempts.losses();
-            } else if documents == 0 && refused.is_empty() {
+                self.losses += u32::from(error.code == Code::SOCKET_EXCEPTION);
+                return Err(error);
+            }
+            if documents == 0 && !has_detours {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Replaces parts that could not begin under a lease.
-    fn send_to_primaries(&mut self, cx: &OperationContext, refused: &[usize]) {
-        for at in refused.iter().rev() {
-            let Part { shard_ref, others, .. } = self.parts.remove(*at);
-            let groups = together::group(&self.client, cx, shard_ref.into_iter().chain(others).collect());
-            self.parts.extend(groups.into_iter().map(Part::whole));
-        }
-    }
-
     /// Looks up the shards of parts that have lost theirs.
     async fn locate_parts(&mut self) -> Result<()> {
-        if self.parts.iter().all(|part| part.is_done || part.shard_ref.is_some()) {
+        if self.parts.iter().all(|part| part.is_done || !part.is_lost) {
             return Ok(());
         }
-        let catalog = self.client.cluster().catalog_now().await?;
-        let record = catalog.find(&self.record.namespace).filter(|found| found.id == self.record.id);
+        let find = |catalog: &Catalog| {
+            catalog.find(&self.record.namespace).filter(|found| found.id == self.record.id).cloned()
+        };
+        let mut catalog = self.dispatcher.cluster().catalog_copy();
+        if find(&catalog).is_none() {
+            // Another collection may have the name by now.
+            catalog = self.dispatcher.cluster().catalog_now().await?;
+        }
+        let record = &find(&catalog);
         let Some(record) = record else {
             if let Some(time) = self.at.time() {
                 let reason = format!("{} was dropped or renamed since", self.record.namespace);
-                return Err(self.client.cluster().not_kept(time, &reason));
+                return Err(self.dispatcher.cluster().not_kept(time, &reason));
             }
             return self.restart(catalog.find(&self.record.namespace));
         };
         self.record = Arc::clone(record);
         let mut parts = Vec::with_capacity(self.parts.len());
         for part in self.parts.drain(..) {
-            if part.is_done || part.shard_ref.is_some() {
+            if part.is_done || !part.is_lost {
                 parts.push(part);
             } else {
                 // Its buffer is empty: a part is asked for more only after its documents were returned.
@@ -399,17 +394,14 @@ impl Gather {
         self.end();
         if let Some(record) = record {
             self.record = Arc::clone(record);
-            self.parts = mapped_shards(record)
-                .into_iter()
-                .map(|shard_ref| Part::whole((shard_ref, Vec::new())))
-                .collect();
+            self.parts = mapped_shards(record).into_iter().map(Target::of_primary).map(Part::whole).collect();
         }
         Ok(())
     }
 
     /// The most bytes that are asked for or passed on at a time.
     fn batch_bytes_max(&self) -> usize {
-        self.client.cluster().batch_bytes_max(self.scan.keep)
+        self.dispatcher.cluster().batch_bytes_max(self.scan.keep)
     }
 
     fn buffered_bytes(&self) -> usize {
@@ -430,7 +422,7 @@ impl Gather {
 
     /// Moves the groups of incomplete parts to disk, if the read may use it.
     fn spill(&mut self) -> Result<()> {
-        let Some(area) = self.client.cluster().spill_area(&self.scan.read) else { return Ok(()) };
+        let Some(area) = self.dispatcher.cluster().spill_area(&self.scan.read) else { return Ok(()) };
         self.parts.iter_mut().filter(|part| !part.is_done).try_for_each(|part| part.buffer.spill(area))
     }
 
@@ -452,7 +444,7 @@ impl Gather {
     /// The part with the next document. `None` if some part must be asked first.
     fn next_part(&self) -> Option<usize> {
         let parts = self.parts.iter().enumerate();
-        if !self.sorted {
+        if !self.is_ranked() {
             let has_some = |part: &Part| !part.buffer.is_empty() && (part.is_done || !self.grouped);
             return parts.filter(|(_, part)| has_some(part)).map(|(at, _)| at).next();
         }
@@ -477,15 +469,13 @@ impl Gather {
     }
 
     /// The next request for a part.
-    fn operation(&self, at: usize, size: ScanSize) -> Option<ShardCall> {
+    fn call(&self, at: usize, size: ScanSize) -> Option<ShardCall> {
         let part = self.parts.get(at)?;
-        let shard_ref = part.shard_ref.clone()?;
         if let Some((node, cursor)) = part.cursor {
-            let namespace = self.scan.namespace.to_string();
+            let operation = Operation::Continue { namespace: self.scan.namespace.to_string(), cursor, size };
             return Some(ShardCall {
-                shard_ref,
                 node: Some(node),
-                operation: Operation::Continue { namespace, cursor, size },
+                ..ShardCall::new(part.target.first.clone(), operation)
             });
         }
         let own = part.is_scoped.then(|| part.scope());
@@ -494,19 +484,13 @@ impl Gather {
         let limit = self.limit.map(|limit| limit.saturating_add(self.skip - skip));
         let scan = ScanCommand {
             read: Box::new(ReadSpec { skip, limit, ..ReadSpec::clone(&self.scan.read) }),
-            ranked: self.sorted && self.parts.len() > 1,
+            ranked: self.is_ranked(),
             after: part.position.clone(),
             scopes,
             size,
-            others: (!part.others.is_empty())
-                .then(|| part.others.iter().map(|shard_ref| (shard_ref.shard, shard_ref.since)).collect()),
             ..self.scan.clone()
         };
-        Some(ShardCall {
-            shard_ref,
-            node: part.is_leased.then_some(self.client.cluster().node),
-            operation: Operation::Scan(scan),
-        })
+        Some(part.target.call(Operation::Scan(scan)))
     }
 
     fn take(&mut self, at: usize, node: NodeId, mut reply: ScanReply) -> Result<()> {
@@ -528,8 +512,7 @@ impl Gather {
     /// Lets a part continue elsewhere, because its cursor or its shard is lost.
     fn forget_cursor(&mut self, at: usize) {
         if let Some(part) = self.parts.get_mut(at) {
-            part.cursor = None;
-            part.shard_ref = None;
+            (part.cursor, part.is_lost) = (None, true);
             if self.grouped {
                 // None of its results were used, so it starts again.
                 (part.position, part.buffer) = (None, Buffer::default());
@@ -546,10 +529,53 @@ impl Gather {
     /// Closes the cursors on the shards' nodes, which would otherwise keep them until they expire.
     fn close_cursors(&mut self) {
         for part in &mut self.parts {
-            if let (Some((node, cursor)), Some(shard_ref)) = (part.cursor.take(), &part.shard_ref) {
-                self.client.close_cursor(node, shard_ref.shard, self.scan.namespace.to_string(), cursor);
+            if let Some((node, cursor)) = part.cursor.take() {
+                self.dispatcher.client.close_cursor(
+                    node,
+                    part.target.first.shard,
+                    self.scan.namespace.to_string(),
+                    cursor,
+                );
             }
         }
+    }
+}
+
+/// The attempts of [`Gather::ask_parts`].
+struct Refill<'a> {
+    gather: &'a mut Gather,
+    cx: &'a OperationContext,
+    documents: usize,
+}
+
+impl Attempt for Refill<'_> {
+    type Output = ();
+
+    async fn attempt(&mut self) -> Result<()> {
+        self.gather.refill(self.cx, self.documents).await
+    }
+}
+
+/// The attempts at a read by unique keys whose first replies do not count.
+struct Again<'a> {
+    gather: &'a mut Gather,
+    cx: &'a OperationContext,
+    wanted: usize,
+    in_snapshot: bool,
+}
+
+impl Attempt for Again<'_> {
+    type Output = ();
+
+    async fn attempt(&mut self) -> Result<()> {
+        let Again { gather, cx, wanted, in_snapshot } = self;
+        (gather.has_begun, gather.skip, gather.at) = (false, gather.scan.read.skip, cx.at.clone());
+        let record = gather.dispatcher.cluster().collection_for(cx, &gather.record.namespace).await?;
+        gather.restart(record.as_ref())?;
+        if *in_snapshot {
+            gather.at = gather.dispatcher.snapshot(cx, &gather.record).await?;
+        }
+        gather.refill(&gather.own_context(cx), *wanted).boxed().await.map_err(without_snapshot)
     }
 }
 

@@ -15,7 +15,6 @@ use cluster::peer::{
     Operation, OperationReply, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
 use cluster::resolve::{mapped_shards, shard_key, shards_matching};
-use cluster::retry::{Attempts, unavailable};
 use document::batch::Batch;
 use document::filter::Filter;
 use document::metadata::{Metadata, MetadataField};
@@ -25,12 +24,12 @@ use document::{EvalContext, ShardKey, Value, key};
 use fulltext::{Statistics, Totals};
 use futures::future::BoxFuture;
 use replica::bugs::Bug;
-use shard::client::{ShardCall, unexpected};
+use shard::client::unexpected;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::Reads;
 use super::context::RouterContext;
-use crate::together;
+use crate::route::{Kind, Request};
 
 /// Each page searches again, so each is this many times as large as the last.
 const GROWTH: u64 = 4;
@@ -57,48 +56,40 @@ impl IndexShards {
 
     /// The replies of all shards of one shard map. Those that a node leads reply as one, if they can. `work` gets the number of replies.
     pub(super) fn ask<'a>(
-        &'a mut self,
+        &'a self,
         reads: &'a Reads,
         cx: &'a OperationContext,
+        kind: Kind,
         work: &'a (dyn Fn(u64) -> SearchWork + Sync),
     ) -> BoxFuture<'a, Result<Vec<SearchReply>>> {
+        let namespace = &self.record.namespace;
+        let dropped = move || {
+            Error::new(
+                Code::QUERY_PLAN_KILLED,
+                format!("{namespace} was dropped or renamed during the search"),
+            )
+        };
+        let attempt = move |record: Arc<CollectionRecord>| async move {
+            (record.id == self.record.id).then_some(()).ok_or_else(dropped)?;
+            let shards = self
+                .filter
+                .as_ref()
+                .map_or_else(|| mapped_shards(&record), |filter| shards_matching(&record, filter));
+            let search = |targets: usize| {
+                let (index, work) = (self.id.clone(), work(targets as u64));
+                Operation::Search(Box::new(SearchCommand {
+                    index,
+                    version: self.version,
+                    work,
+                    others: Vec::new(),
+                }))
+            };
+            reads.dispatcher.scatter(cx, Request::of_shards(kind, shards), &search).await
+        };
         Box::pin(async move {
-            let (cluster, mut attempts, mut is_first) = (&reads.cluster, Attempts::of_read(), true);
-            loop {
-                let shard_refs = self.filter.as_ref().map_or_else(
-                    || mapped_shards(&self.record),
-                    |filter| shards_matching(&self.record, filter),
-                );
-                // On its own, each shard finds its primary or reports its fault.
-                let groups = match std::mem::take(&mut is_first) {
-                    true => together::group(&reads.client, cx, shard_refs),
-                    false => shard_refs.into_iter().map(|shard_ref| (shard_ref, Vec::new())).collect(),
-                };
-                let works = std::iter::repeat_n(work(groups.len() as u64), groups.len());
-                let asked =
-                    Vec::from_iter(groups.into_iter().zip(works).map(|((shard_ref, others), work)| {
-                        let others =
-                            others.iter().map(|shard_ref| (shard_ref.shard, shard_ref.since)).collect();
-                        let command =
-                            SearchCommand { index: self.id.clone(), version: self.version, work, others };
-                        ShardCall { shard_ref, node: None, operation: Operation::Search(Box::new(command)) }
-                    }));
-                let error = match reads.client.ask_each(cx, asked).await {
-                    Ok(replies) => return replies.into_iter().map(search_reply).collect(),
-                    Err(error) => error,
-                };
-                let namespace = &self.record.namespace;
-                cluster.note_unserved(&error).await.map_err(|error| unavailable(namespace, error))?;
-                attempts.again(cluster, cx, error).await.map_err(|error| unavailable(namespace, error))?;
-                let record =
-                    cluster.collection_for(cx, namespace).await?.filter(|record| record.id == self.record.id);
-                self.record = record.ok_or_else(|| {
-                    Error::new(
-                        Code::QUERY_PLAN_KILLED,
-                        format!("{namespace} was dropped or renamed during the search"),
-                    )
-                })?;
-            }
+            let replies =
+                reads.dispatcher.on_collection(cx, namespace, attempt).await?.ok_or_else(dropped)?;
+            replies.into_iter().map(|reply| search_reply(reply.reply)).collect()
         })
     }
 }
@@ -175,7 +166,7 @@ impl Hits {
                 };
                 SearchWork::Page(query.clone(), PageRequest { after: after.clone(), size, wants_totals })
             };
-            for reply in shards.ask(&cx.reads, &cx.operation, &work).await? {
+            for reply in shards.ask(&cx.reads, &cx.operation, Kind::Search, &work).await? {
                 match reply {
                     SearchReply::Statistics(part) => query.statistics.get_or_insert_default().merge(part),
                     SearchReply::Page(page) => pages.push(page),

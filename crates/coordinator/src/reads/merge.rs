@@ -11,9 +11,7 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::{CollectionRecord, IndexSpec};
 use cluster::OperationContext;
-use cluster::command::{
-    ReadPreference, ReadSource, ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement,
-};
+use cluster::command::{ReadPreference, ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement};
 use cluster::context::read_time::ReadAt;
 use cluster::resolve::live_indexes;
 use document::batch::Batch;
@@ -319,9 +317,7 @@ pub(super) fn writing_context(cx: &OperationContext) -> OperationContext {
     OperationContext {
         txn_number: None,
         identity: None,
-        found: None,
         reads: ReadPreference::default(),
-        source: ReadSource::Primary,
         at: ReadAt::Now,
         ..cx.clone()
     }

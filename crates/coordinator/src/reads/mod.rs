@@ -59,6 +59,7 @@ use futures::future::BoxFuture;
 use query::tree::Summary;
 
 use self::context::{RouterContext, Rows};
+use crate::dispatch::Dispatcher;
 
 pub(crate) use self::cursor::QueryCursor;
 use self::cursor::{Delivery, first_reply};
@@ -82,13 +83,12 @@ use cluster::command::{
 };
 use controller::Definitions;
 use shard::ShardService;
-use shard::client::ShardClient;
 
 /// Executes the reads and aggregations of this node's clients.
 pub struct Reads {
     pub cluster: Arc<Cluster>,
     pub shards: Arc<ShardService>,
-    pub client: Arc<ShardClient>,
+    pub dispatcher: Arc<Dispatcher>,
     pub definitions: Arc<Definitions>,
     pub writes: Arc<Writes>,
     pub statistics: Arc<Statistics>,

@@ -12,7 +12,6 @@ use cluster::command::buckets::is_buckets;
 use cluster::command::{ReadSpec, ScanCommand};
 use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::Operation;
-use cluster::resolve::{shards_matching, shards_of_read, sole_shard};
 use document::memory::decoded_bytes;
 use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
 use document::pipeline::{
@@ -36,7 +35,7 @@ use super::scope::Scope;
 use super::summary::{self, ShardSummary};
 use super::union::Union;
 use super::{chunk_read, legacy, search, sources};
-use crate::locate;
+use crate::route::{Kind, Request};
 
 /// The collection of a pipeline that has none.
 const NO_COLLECTION: &str = "$cmd.aggregate";
@@ -201,18 +200,11 @@ impl Opening<'_> {
             return Ok(ShardSummary::tree(record, namespace, *exchange.read, summary));
         }
         let chunk = chunk_read::take_hashes(record, &mut exchange.read)?;
-        let mut shard_refs = match (sole_shard(record), &exchange.filter) {
-            (Some(shard_ref), _) => vec![shard_ref],
-            (None, Some(filter)) => shards_matching(record, filter),
-            (None, None) => shards_of_read(record, &exchange.read)?,
-        };
-        let located = match chunk {
-            None => {
-                locate::narrow(&reads.client, cx, &mut shard_refs, &exchange.read, exchange.filter.as_deref())
-                    .await
-            }
-            Some(_) => None,
-        };
+        let kind = if pipeline.is_some() { Kind::Aggregate } else { Kind::Find };
+        let mut request = Request::of_read(kind, record, &exchange.read, exchange.filter.as_deref())?;
+        // A chunk has only some of the documents with a key.
+        request.keys.take_if(|_| chunk.is_some());
+        let routed = reads.dispatcher.route(cx, request).await;
         let keep = !single_batch || pipeline.is_some();
         let mut scan = ScanCommand {
             keep,
@@ -226,8 +218,7 @@ impl Opening<'_> {
         if plan.stages().any(|stage| matches!(stage, Stage::Sort { .. })) {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }
-        let gather =
-            Gather::new(&reads.client, cx, record, shard_refs, scan, exchange.merge).located_by(located);
+        let gather = Gather::new(&reads.dispatcher, cx, routed, scan, exchange.merge);
         compile(self.scope, Box::new(chunk.into_iter().fold(gather, Gather::of_hashes)), plan)
     }
 
@@ -386,7 +377,7 @@ impl Opening<'_> {
             Some(Stage::VectorSearch(_)) => drop(self.parsed.remove_first()),
             None if pipeline.is_none() => {
                 let scan = Operation::Scan(ScanCommand::new(namespace.clone(), read.clone()));
-                self.cx.reads.shards.execute(&self.cx.operation, None, scan).await?;
+                self.cx.reads.shards.execute(&self.cx.operation, None, None, scan).await?;
             }
             _ => {}
         }

@@ -9,9 +9,6 @@ use std::time::Duration;
 use base::limits::{READ_VIEW_AGE_MS_MAX, SORT_MEMORY_BYTES_MAX};
 use base::{Code, Error, MonoTime, Namespace, Reservation, Result};
 use bson::{Bson, Document, doc};
-use cluster::OperationContext;
-use cluster::command::ReadSource;
-use cluster::resolve::mapped_shards;
 use cluster::retry::is_stale;
 use document::DocBuf;
 use document::batch::Batch;
@@ -28,7 +25,7 @@ use super::context::{RouterContext, Rows};
 use super::open::{Query, open};
 use super::relation::Relation;
 use super::scope::Scope;
-use crate::{locate, together};
+use crate::route::{Kind, Request};
 
 /// The code of [`too_many_documents`].
 const TOO_MANY_DOCUMENTS: Code = Code(4_568);
@@ -211,26 +208,21 @@ async fn access_of(
     RouterContext { reads, operation, .. }: &RouterContext,
     namespace: &Namespace,
 ) -> Result<Access> {
-    let mut shard_refs = match Relation::named(&reads.cluster, operation, namespace).await? {
-        Relation::Collection(record) => mapped_shards(&record),
+    let route = match Relation::named(&reads.cluster, operation, namespace).await? {
+        Relation::Collection(record) => {
+            reads.dispatcher.plan(operation, Request::of_all(Kind::Join, &record))
+        }
         Relation::View | Relation::Catalog => return Ok(Access::Elsewhere),
         Relation::Missing => return Ok(Access::Absent),
     };
-    if locate::would_narrow(&reads.client, operation, &shard_refs) {
-        return Ok(Access::Elsewhere);
-    }
-    let mut groups = together::take_leased(&reads.client, operation, &mut shard_refs, true);
-    if !shard_refs.iter().all(|shard_ref| reads.cluster.leads(shard_ref)) {
-        return Ok(Access::Elsewhere);
-    }
-    let source = if groups.is_empty() { operation.source } else { ReadSource::Leased };
-    groups.extend(together::group(&reads.client, operation, shard_refs));
-    let [(first, others)] = &groups[..] else { return Ok(Access::Elsewhere) };
-    let others = Vec::from_iter(others.iter().map(|shard_ref| (shard_ref.shard, shard_ref.since)));
-    let (mut members, here) =
-        (Members::new(first, Some(&others)), OperationContext { source, ..operation.clone() });
+    let mut members = match &route.targets[..] {
+        [only] if !route.looks_up && only.node == Some(reads.cluster.node) => {
+            Members::new(&only.source(), Some(&only.other_versions()))
+        }
+        _ => return Ok(Access::Elsewhere),
+    };
     // A pipeline waits only for the prepared transactions that it can meet.
-    let view = reads.shards.views.view_of(&here, &mut members, Footprint::Everything);
+    let view = reads.shards.views.view_of(operation, &mut members, Footprint::Everything);
     let Ok(view) = tokio::time::timeout(DECISIONS_WAIT, view).await else { return Ok(Access::Elsewhere) };
     match view {
         Ok(Some(view)) => Ok(Access::Here(members, view)),

@@ -7,7 +7,8 @@ use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::collation::use_default;
 use cluster::command::{ReadMode, ReadSpec, ScanCommand};
-use cluster::resolve::{shards_of_read, sole_shard};
+use cluster::resolve::sole_shard;
+use cluster::retry::has_moved;
 use document::pipeline::operator::Flow;
 use document::{DocBuf, Value};
 use futures::FutureExt;
@@ -15,7 +16,7 @@ use query::tree::Merge;
 
 use super::Reads;
 use super::gather::Gather;
-use crate::route::has_moved;
+use crate::route::{Kind, Request};
 
 /// Room for a second document shows that there is none. In a time series, or under a collation, there may be one.
 const DOCUMENTS_ASKED: usize = 2;
@@ -35,7 +36,7 @@ pub(super) async fn find(
     use_default(&mut scan.read, record);
     let shard_ref = match sole_shard(record) {
         Some(shard_ref) => shard_ref,
-        None => match <[_; 1]>::try_from(shards_of_read(record, &scan.read)?) {
+        None => match <[_; 1]>::try_from(Request::of_read(Kind::Find, record, &scan.read, None)?.shards) {
             Ok([shard_ref]) => shard_ref,
             Err(_) => return Ok(None),
         },
@@ -43,13 +44,14 @@ pub(super) async fn find(
     reads.cluster.work.count(record, None, 1);
     if cx.reads.mode == ReadMode::Primary && reads.cluster.leads(&shard_ref) {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
-        let outcome = reads.shards.reader.scan_here(cx, Some(&shard_ref), scan).await;
+        let outcome = reads.shards.scan(cx, &shard_ref, scan).await;
         if !has_moved(&outcome) {
             return outcome.map(|reply| reply.is_done.then_some(reply.documents));
         }
     }
     let elsewhere = async {
-        Gather::new(&reads.client, cx, record, vec![shard_ref], scan.clone(), Merge::Any)
+        let routed = reads.dispatcher.without_keys(cx, Kind::Find, vec![shard_ref]);
+        Gather::new(&reads.dispatcher, cx, routed, scan.clone(), Merge::Any)
             .documents(cx, DOCUMENTS_ASKED)
             .await
     };

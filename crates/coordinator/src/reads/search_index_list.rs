@@ -19,6 +19,7 @@ use shard::client::unexpected;
 
 use super::Reads;
 use super::hits::IndexShards;
+use crate::route::Kind;
 
 const PROGRESS_WAIT: Duration = Duration::from_secs(5);
 
@@ -84,7 +85,8 @@ async fn progress(
     record: &Arc<CollectionRecord>,
     index: &SearchIndexRecord,
 ) -> Result<Vec<BuildProgress>> {
-    let replies = IndexShards::new(record, index).ask(reads, cx, &|_| SearchWork::Progress).await?;
+    let replies =
+        IndexShards::new(record, index).ask(reads, cx, Kind::SearchStatus, &|_| SearchWork::Progress).await?;
     let of_shard = |reply| match reply {
         SearchReply::Progress(progress) => Ok(progress),
         other => Err(unexpected(&other)),

@@ -17,15 +17,15 @@ use cluster::command::{
     CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize,
 };
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::sole_shard;
-use cluster::retry::{Attempts, unavailable};
 use document::DocBuf;
-use shard::client::{ShardClient, unexpected};
+use shard::client::unexpected;
 
 use super::Reads;
 use super::gather::{dropped, exceed_batch};
 use crate::batch_size::{BatchSize, first_batch};
+use crate::dispatch::Dispatcher;
 use crate::reads::cursors::Cursor;
+use crate::route::{Kind, Request};
 
 /// How long a request for more waits for new documents if the client does not say.
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub(crate) async fn find_tailable(
             return Err(not_in_pipelines());
         }
         let scan = ScanCommand::new(command.namespace, command.read);
-        reads.shards.execute(cx, None, Operation::Scan(scan)).await?;
+        reads.shards.execute(cx, None, None, Operation::Scan(scan)).await?;
         return reads.cursors.reply(cx, namespace, None, Vec::new());
     };
     if record.options.time_series.is_some() {
@@ -76,7 +76,7 @@ pub(crate) async fn find_tailable(
 
     let mut tail = Tail { record, scan, waits, skip, limit, reads: cx.reads.clone() };
     let mut batch = Vec::new();
-    tail.fill(&reads.client, cx, &size, Duration::ZERO, &mut batch).await?;
+    tail.fill(&reads.dispatcher, cx, &size, Duration::ZERO, &mut batch).await?;
     tail.detach();
     let is_open = tail.scan.after.is_some() || size.documents_max == 0;
     reads.cursors.reply(cx, namespace, is_open.then(|| Cursor::Tail(Box::new(tail))), batch)
@@ -92,7 +92,7 @@ impl Tail {
     /// wait.
     pub(crate) async fn resume(
         &mut self,
-        client: &ShardClient,
+        dispatcher: &Dispatcher,
         cx: &OperationContext,
         size: &BatchSize,
         batch: &mut Vec<DocBuf>,
@@ -104,18 +104,18 @@ impl Tail {
                 return Err(Error::bad_value(message));
             }
             (true, None) => WAIT_DEFAULT,
-            (true, Some(deadline)) => deadline.since(client.cluster().clock.monotonic()),
+            (true, Some(deadline)) => deadline.since(dispatcher.cluster().clock.monotonic()),
         };
         // The client's limit ends the wait, and not the operation.
         let cx = &OperationContext { deadline: None, reads: self.reads.clone(), ..cx.clone() };
-        let filled = self.fill(client, cx, size, wait, batch);
+        let filled = self.fill(dispatcher, cx, size, wait, batch);
         // The shard waits, and does not say for how long.
         if wait.is_zero() { filled.await } else { cx.offload.await_data(filled).await }
     }
 
     async fn fill(
         &mut self,
-        client: &ShardClient,
+        dispatcher: &Dispatcher,
         cx: &OperationContext,
         size: &BatchSize,
         wait: Duration,
@@ -131,33 +131,30 @@ impl Tail {
             }
             return Ok(());
         }
-        let (mut attempts, mut size) = (Attempts::of_read(), *size);
+        let mut size = *size;
         loop {
-            let shard_ref = sole_shard(&self.record).ok_or_else(|| dropped(&self.record))?;
-            let asked = client.attempt(cx, &shard_ref, self.operation(&size, wait)).await;
-            match asked {
-                Ok(OperationReply::Scan(reply)) => {
-                    let wanted = reply.documents.get(self.skip as usize..).unwrap_or_default();
-                    // The position is after all documents of the reply, so a smaller batch needs another read.
-                    if exceed_batch(wanted) {
-                        size.documents_max = wanted.len() / 2;
-                        continue;
-                    }
-                    self.take(reply, batch);
-                    return Ok(());
-                }
-                Ok(other) => return Err(unexpected(&other)),
-                Err(error) => {
-                    client.cluster().note_unserved(&error).await?;
-                    attempts
-                        .again(client.cluster(), cx, error)
-                        .await
-                        .map_err(|error| unavailable(&self.record.namespace, error))?;
-                }
+            let (this, operation) = (&*self, &self.operation(&size, wait));
+            let attempt = |record: Arc<CollectionRecord>| async move {
+                (record.id == this.record.id).then_some(()).ok_or_else(|| dropped(&this.record))?;
+                dispatcher.scatter(cx, Request::of_all(Kind::Each, &record), &|_| operation.clone()).await
+            };
+            let replies = dispatcher.on_collection(cx, &self.record.namespace, attempt).await?;
+            // A capped collection has one shard.
+            let reply = match replies
+                .and_then(|mut replies| replies.pop())
+                .ok_or_else(|| dropped(&self.record))?
+                .reply
+            {
+                OperationReply::Scan(reply) => reply,
+                other => return Err(unexpected(&other)),
+            };
+            let wanted = reply.documents.get(self.skip as usize..).unwrap_or_default();
+            if !exceed_batch(wanted) {
+                self.take(reply, batch);
+                return Ok(());
             }
-            let catalog = client.cluster().catalog_now().await?;
-            let now = catalog.find(&self.record.namespace).filter(|now| now.id == self.record.id);
-            self.record = Arc::clone(now.ok_or_else(|| dropped(&self.record))?);
+            // The position is after all documents of the reply, so a smaller batch needs another read.
+            size.documents_max = wanted.len() / 2;
         }
     }
 

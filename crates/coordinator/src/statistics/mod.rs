@@ -13,22 +13,31 @@ use base::{Namespace, NodeId, Result, ShardId};
 use bson::{Bson, Document, doc};
 use cluster::command::CollectionStats;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{mapped_shards, name_of};
-use cluster::retry::{Attempts, unavailable};
+use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
-use shard::client::{ShardCall, ShardClient, unexpected};
+use shard::client::{ShardClient, unexpected};
 
-use crate::route::broadcast;
+use crate::dispatch::{Dispatcher, Reply};
+use crate::route::{Kind, Request};
 
 /// Asks the shards of a collection about themselves.
 pub struct Statistics {
     cluster: Arc<Cluster>,
     client: Arc<ShardClient>,
+    dispatcher: Arc<Dispatcher>,
 }
 
 impl Statistics {
-    pub fn new(cluster: &Arc<Cluster>, client: &Arc<ShardClient>) -> Statistics {
-        Statistics { cluster: Arc::clone(cluster), client: Arc::clone(client) }
+    pub(crate) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        dispatcher: &Arc<Dispatcher>,
+    ) -> Statistics {
+        Statistics {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            dispatcher: Arc::clone(dispatcher),
+        }
     }
 
     /// `collStats`. All values are zero if the collection does not exist.
@@ -38,7 +47,7 @@ impl Statistics {
         namespace: Namespace,
     ) -> Result<CollectionStats> {
         let operation = Operation::CollectionStats(namespace.clone());
-        match broadcast(&self.client, cx, &namespace, operation, add_reply).await? {
+        match self.total(cx, &namespace, operation).await? {
             OperationReply::CollectionStats(stats) => Ok(stats),
             other => Err(unexpected(&other)),
         }
@@ -47,10 +56,24 @@ impl Statistics {
     /// `validate`: reads every document and every index entry. Fails with `NamespaceNotFound` (26).
     pub async fn validate(&self, cx: &OperationContext, namespace: Namespace) -> Result<Document> {
         let operation = Operation::Validate(namespace.clone());
-        match broadcast(&self.client, cx, &namespace, operation, add_reply).await? {
+        match self.total(cx, &namespace, operation).await? {
             OperationReply::Document(document) => Ok(document),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// The sum of the replies of all shards.
+    async fn total(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        operation: Operation,
+    ) -> Result<OperationReply> {
+        let (mut total, others) = self.dispatcher.broadcast(cx, namespace, operation).await?;
+        others
+            .into_iter()
+            .try_for_each(|other| add_reply(&mut total, other.target.first.shard, other.reply))?;
+        Ok(total)
     }
 
     /// The statistics of a sharded collection by the names of the nodes that have its primaries. `None` if the
@@ -100,28 +123,15 @@ impl Statistics {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Vec<(NodeId, CollectionStats)>> {
-        let mut cx = cx.clone();
-        cx.identity.get_or_insert_with(|| self.cluster.next_request());
-        let mut attempts = Attempts::new();
-        loop {
-            let Some(record) = self.cluster.collection(namespace).await? else { return Ok(Vec::new()) };
-            let ask = |shard_ref| {
-                let operation = Operation::CollectionStats(namespace.clone());
-                ShardCall { shard_ref, node: None, operation }
-            };
-            let asked = mapped_shards(&record).into_iter().map(ask).collect();
-            let answers = self.client.attempt_all(&cx, asked, &mut 0).await;
-            match answers.into_iter().map(|answer| answer.and_then(stats_of)).collect() {
-                Ok(stats) => return Ok(stats),
-                Err(error) => {
-                    self.cluster.note_unserved(&error).await?;
-                    attempts
-                        .again(&self.cluster, &cx, error)
-                        .await
-                        .map_err(|error| unavailable(namespace, error))?;
-                }
-            }
-        }
+        let each = &|_| Operation::CollectionStats(namespace.clone());
+        let attempt = |record| self.dispatcher.scatter(cx, Request::of_all(Kind::Each, &record), each);
+        self.dispatcher
+            .on_collection(cx, namespace, attempt)
+            .await?
+            .into_iter()
+            .flatten()
+            .map(stats_of)
+            .collect()
     }
 }
 
@@ -151,7 +161,7 @@ fn add_validation(total: &mut Document, part: &Document, shard: ShardId) {
     }
 }
 
-fn stats_of((node, reply): (NodeId, OperationReply)) -> Result<(NodeId, CollectionStats)> {
+fn stats_of(Reply { node, reply, .. }: Reply) -> Result<(NodeId, CollectionStats)> {
     match reply {
         OperationReply::CollectionStats(stats) => Ok((node, stats)),
         other => Err(unexpected(&other)),

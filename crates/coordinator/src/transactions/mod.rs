@@ -8,13 +8,14 @@
 //! Always holds: a transaction runs one statement at a time. One whose statement fails or is cancelled is aborted. After its
 //! commit was sent, only the shard knows the outcome.
 
+mod internal;
 mod large;
-mod own;
 mod registry;
 mod repeats;
 mod settled;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
@@ -24,7 +25,7 @@ use cluster::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement
 use cluster::context::transaction::{Claims, WriteBuffer};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
-use cluster::retry::{Attempts, aborts_transaction, ends_command, is_refusal, is_stale};
+use cluster::retry::{Retries, aborts_transaction, ends_command, is_refusal, is_stale};
 use cluster::{Cluster, OperationContext};
 use document::HashRange;
 use futures::future::join_all;
@@ -38,12 +39,12 @@ use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
 use self::settled::Settled;
 use crate::read_times::ReadTimes;
 
-pub(crate) use own::own_context;
+pub(crate) use internal::{InternalTransaction, Outcome};
 pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
 pub(crate) use repeats::Repeats;
 
 /// Why a transaction is not known to be committed.
-pub(crate) enum NotCommitted {
+enum NotCommitted {
     /// It has written nothing, and never will.
     Aborted(Error),
     /// Only its anchor knows whether it is committed.
@@ -66,7 +67,7 @@ impl std::ops::Deref for Chosen {
 
 impl Chosen {
     /// Lets a write wait for a lock, if it begins its transaction and has one document. It then holds no lock that could close a cycle.
-    pub(crate) fn allow_lock_wait(&self, write: &Operation) {
+    fn allow_lock_wait(&self, write: &Operation) {
         let is_for_one = match write {
             Operation::Write(command) => matches!(&command.statements[..], [only] if !only.is_multi()),
             _ => true,
@@ -77,7 +78,7 @@ impl Chosen {
     }
 
     /// The statement has failed, and keeps its locks for its next attempt, which follows at once.
-    pub(crate) fn repeat(mut self) {
+    fn repeat(mut self) {
         self.running.iter_mut().for_each(|running| running.is_repeated = true);
     }
 
@@ -93,7 +94,7 @@ impl Chosen {
 pub struct Transactions {
     cluster: Arc<Cluster>,
     client: Arc<ShardClient>,
-    read_times: ReadTimes,
+    read_times: Arc<ReadTimes>,
     registry: Arc<TransactionRegistry>,
     claims: Arc<Claims>,
     settled: Arc<Settled>,
@@ -101,8 +102,12 @@ pub struct Transactions {
 
 impl Transactions {
     /// No transactions. Those to come close their cursors with `close_cursor` when they end.
-    pub fn new(cluster: Arc<Cluster>, client: Arc<ShardClient>, close_cursor: CloseCursor) -> Transactions {
-        let read_times = ReadTimes::new(Arc::clone(&cluster));
+    pub fn new(
+        cluster: Arc<Cluster>,
+        client: Arc<ShardClient>,
+        read_times: Arc<ReadTimes>,
+        close_cursor: CloseCursor,
+    ) -> Transactions {
         let registry = Arc::new(TransactionRegistry::new(close_cursor, cluster.memory.reservation()));
         let running = Arc::downgrade(&registry);
         assert!(cluster.large_transactions.running.set(running).is_ok(), "a node has one coordinator");
@@ -168,6 +173,28 @@ impl Transactions {
         };
         at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
         Ok(Chosen { cx: OperationContext { at, ..cx.with_cutoff(Cutoff::None) }, running: None })
+    }
+
+    /// Runs a read, or a `write` of a transaction, at its time. It is repeated with a newer one as far as `repeats` allows.
+    pub(crate) async fn run_at_time<T, F: Future<Output = Result<T>>>(
+        &self,
+        cx: &OperationContext,
+        (mut repeats, write): (Repeats, Option<&Operation>),
+        run: impl Fn(OperationContext) -> F,
+    ) -> Result<(Chosen, T)> {
+        loop {
+            let chosen = self.at_read_time(cx).await?;
+            write.inspect(|write| chosen.allow_lock_wait(write));
+            match run(chosen.cx.clone()).await {
+                Ok(reply) => return Ok((chosen, reply)),
+                Err(error) if !repeats.allow(cx, &error) => return Err(error),
+                Err(error) if write.is_some() => {
+                    repeats.pause(&error).await;
+                    chosen.repeat();
+                }
+                Err(_) => {}
+            }
+        }
     }
 
     /// The context of a statement in a transaction. Waits for the statement before it.
@@ -366,14 +393,16 @@ impl Transactions {
         join_all(shards.iter().map(send)).await.into_iter().collect()
     }
 
-    /// Finds a shard that the transaction has written to. One that cannot take these writes any more counts as gone.
-    async fn find_written(&self, shard: &ShardAddress, at: &ReadTime) -> Result<ShardFate> {
-        let is_outdated =
-            |shard_ref: &ShardRef| at.writes.iter().any(|writes| writes.is_outdated_by(&shard_ref.record));
-        Ok(match self.client.find_shard(shard).await? {
-            ShardFate::Same(shard_ref) if is_outdated(&shard_ref) => ShardFate::Gone,
-            found => found,
-        })
+    /// Finds a shard that the transaction has written to. Fails with `NoSuchTransaction` (251) if it cannot take these writes any more.
+    async fn find_written(&self, id: TransactionId, shard: &ShardAddress, at: &ReadTime) -> Result<ShardRef> {
+        match self.client.find_shard(shard).await? {
+            ShardFate::Same(shard)
+                if !at.writes.iter().any(|writes| writes.is_outdated_by(&shard.record)) =>
+            {
+                Ok(shard)
+            }
+            _ => Err(aborted(id.number)),
+        }
     }
 
     /// Sends such a step to one shard. Fails with `NoSuchTransaction` (251) if another shard has replaced it.
@@ -385,27 +414,11 @@ impl Transactions {
         step: &TransactionStep,
         at: &Arc<ReadTime>,
     ) -> Result<()> {
-        let mut attempts = Attempts::new();
-        loop {
-            let sent = match self.find_written(shard, at).await {
-                Ok(ShardFate::Same(shard_ref)) => {
-                    self.client.step_transaction(cx, id, &shard_ref, step.clone(), Some(at)).await
-                }
-                Ok(
-                    ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Archiving(_) | ShardFate::Gone,
-                ) => {
-                    return Err(aborted(id.number));
-                }
-                Err(error) => Err(error),
-            };
-            match sent {
-                Ok(_) => return Ok(()),
-                Err(error) => {
-                    self.cluster.note_unserved(&error).await?;
-                    attempts.again(&self.cluster, cx, error).await?;
-                }
-            }
-        }
+        let attempt = || async move {
+            let shard = self.find_written(id, shard, at).await?;
+            self.client.step_transaction(cx, id, &shard, step.clone(), Some(at)).await.map(drop)
+        };
+        self.cluster.retry(cx, Retries::of_write(), attempt).await
     }
 
     /// Lets the anchor commit the transaction. After an attempt that may have been executed, only the anchor's answer counts.
@@ -419,46 +432,30 @@ impl Transactions {
     ) -> std::result::Result<Decision, NotCommitted> {
         let settled = if others.is_empty() { Vec::new() } else { self.settled.of(anchor.shard) };
         at.writes.iter().for_each(|writes| writes.set_settled(settled.clone()));
-        let (mut attempts, mut may_be_executed) = (Attempts::new(), false);
-        let error = loop {
-            let error = match self.find_written(anchor, at).await {
-                Ok(ShardFate::Same(shard_ref)) => {
-                    let step = TransactionStep::Commit(others.to_vec());
-                    match self.client.step_transaction(cx, id, &shard_ref, step, Some(at)).await {
-                        Ok(Some(decision)) => {
-                            if matches!(decision, Decision::Committed(_)) && !may_be_executed {
-                                self.settled.note_forgotten(anchor.shard, &settled);
-                            }
-                            return Ok(decision);
-                        }
-                        Ok(None) => {
-                            return Err(NotCommitted::Unknown(unexpected(&OperationReply::Reconciled)));
-                        }
-                        Err(error)
-                            if is_lost(&error) && self.cluster.has_bug(Bug::AnswerBeforeCommitRecord) =>
-                        {
-                            return Ok(Decision::Settled);
-                        }
-                        Err(error) => {
-                            may_be_executed |= is_lost(&error);
-                            error
-                        }
-                    }
+        let may_be_executed = &AtomicBool::new(false);
+        let attempt = || async move {
+            let (shard, step) =
+                (self.find_written(id, anchor, at).await?, TransactionStep::Commit(others.to_vec()));
+            match self.client.step_transaction(cx, id, &shard, step, Some(at)).await {
+                Err(error) if is_lost(&error) && self.cluster.has_bug(Bug::AnswerBeforeCommitRecord) => {
+                    Ok(Some(Decision::Settled))
                 }
-                Ok(
-                    ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Archiving(_) | ShardFate::Gone,
-                ) => {
-                    break aborted(id.number);
+                sent => {
+                    sent.inspect_err(|error| _ = may_be_executed.fetch_or(is_lost(error), Ordering::Relaxed))
                 }
-                Err(error) => error,
-            };
-            let again = async {
-                self.cluster.note_unserved(&error).await?;
-                attempts.again(&self.cluster, cx, error).await
-            };
-            if let Err(error) = again.await {
-                break error;
             }
+        };
+        let sent = self.cluster.retry(cx, Retries::of_write(), attempt).await;
+        let may_be_executed = may_be_executed.load(Ordering::Relaxed);
+        let error = match sent {
+            Ok(Some(decision)) => {
+                if matches!(decision, Decision::Committed(_)) && !may_be_executed {
+                    self.settled.note_forgotten(anchor.shard, &settled);
+                }
+                return Ok(decision);
+            }
+            Ok(None) => return Err(NotCommitted::Unknown(unexpected(&OperationReply::Reconciled))),
+            Err(error) => error,
         };
         if !may_be_executed {
             return Err(NotCommitted::Aborted(error));

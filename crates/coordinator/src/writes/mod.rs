@@ -1,8 +1,8 @@
 //! `insert`, `update`, `delete` and `findAndModify`.
 //!
-//! 1. Each attempt looks up the collection, and chooses a [`WriteRoute`] (`route`).
-//! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered_insert`, `ordered_run`). A single-document
-//!    write without the shard key needs a search in all shards (`seek`). Writes that want the same documents are serialized (`queued`).
+//! 1. Each attempt looks up the collection, and gets a schedule (`route::writes`).
+//! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered`). A single-document write without the shard key
+//!    needs a search in all shards (`seek`). Writes that want the same documents are serialized (`queued`).
 //! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline.
 //! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
 //!
@@ -11,11 +11,10 @@
 //! Always holds: all attempts at a write have the same identity. In a transaction, only the last attempt has an effect.
 
 mod reply;
-mod route;
 mod seek;
+mod duplicates;
 mod statements;
-mod ordered_insert;
-mod ordered_run;
+mod ordered;
 mod moves;
 mod queued;
 
@@ -26,31 +25,32 @@ use catalog::CollectionRecord;
 use cluster::collation::use_default;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
-use cluster::retry::{Attempts, is_refusal, unavailable};
+use cluster::retry::{Attempt, Retries, has_moved, is_refusal, unavailable};
 use cluster::{Cluster, OperationContext};
 use controller::Definitions;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use query::series::with_sorted_source;
 use replica::bugs::Bug;
 use shard::ShardService;
-use shard::client::{ShardClient, unexpected};
+use shard::client::unexpected;
 
 use self::moves::moves_document;
-use self::ordered_insert::OrderedInsert;
-use self::ordered_run::OrderedRuns;
+use self::ordered::OrderedWrite;
 use self::reply::{not_as_refused, sort_results};
-use self::route::{Destinations, Schedule, WriteRoute};
 use self::seek::Seeker;
 use self::statements::Sender;
-use crate::route::{broadcast, has_moved, without_collection};
+use crate::dispatch::Dispatcher;
+use crate::route::writes::{
+    Destination, Destinations, Schedule, WriteRoute, destination, may_move, schedule,
+};
 use crate::transactions::{Chosen, Repeats, Transactions};
 
 /// Executes the writes of this node's clients, and those of `$merge` and `$out`.
 pub struct Writes {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
-    client: Arc<ShardClient>,
+    dispatcher: Arc<Dispatcher>,
     definitions: Arc<Definitions>,
     transactions: Arc<Transactions>,
     seeker: Seeker,
@@ -60,17 +60,17 @@ impl Writes {
     pub fn new(
         cluster: &Arc<Cluster>,
         shards: &Arc<ShardService>,
-        client: &Arc<ShardClient>,
+        dispatcher: &Arc<Dispatcher>,
         definitions: &Arc<Definitions>,
         transactions: &Arc<Transactions>,
     ) -> Writes {
         Writes {
             cluster: Arc::clone(cluster),
             shards: Arc::clone(shards),
-            client: Arc::clone(client),
+            dispatcher: Arc::clone(dispatcher),
             definitions: Arc::clone(definitions),
             transactions: Arc::clone(transactions),
-            seeker: Seeker::new(cluster, client, transactions),
+            seeker: Seeker::new(cluster, dispatcher, transactions),
         }
     }
 
@@ -82,7 +82,7 @@ impl Writes {
         if let Some(shard_ref) = self.cluster.led(&command.namespace) {
             command.use_default_collation(&shard_ref.record);
             sort_sources(cx, &mut command, &shard_ref.record);
-            let outcome = self.shards.writer.write_here(cx, Some(&shard_ref), &command).await;
+            let outcome = self.shards.write(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
                 return outcome;
             }
@@ -116,7 +116,7 @@ impl Writes {
         if let Some(shard_ref) = self.cluster.led(&command.namespace) {
             let target = command.statement.target_mut();
             target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
-            let outcome = self.shards.writer.find_and_modify_here(cx, Some(&shard_ref), &command).await;
+            let outcome = self.shards.find_and_modify(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
                 return outcome;
             }
@@ -180,9 +180,7 @@ impl Writes {
         namespace: &Namespace,
         copies: usize,
     ) -> Result<()> {
-        broadcast(&self.client, cx, namespace, Operation::AwaitCopies(copies), |_, _, _| Ok(()))
-            .await
-            .map(drop)
+        self.dispatcher.broadcast(cx, namespace, Operation::AwaitCopies(copies)).await.map(drop)
     }
 
     async fn execute_in_transaction(
@@ -192,28 +190,16 @@ impl Writes {
         create: bool,
         operation: Operation,
     ) -> Result<(Chosen, OperationReply)> {
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.transactions.at_read_time(cx).await?;
-            chosen.allow_lock_wait(&operation);
-            let count_conflict = |error: &Error| self.transactions.count_conflict(error);
-            match self
-                .execute(&chosen, namespace, create, None, operation.clone())
-                .await
-                .inspect_err(count_conflict)
-            {
-                Ok(reply) => {
-                    self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
-                    self.transactions.between_statements(&chosen).await?;
-                    return Ok((chosen, reply));
-                }
-                Err(error) if repeats.allow(cx, &error) => {
-                    repeats.pause(&error).await;
-                    chosen.repeat();
-                }
-                Err(error) => return Err(error),
-            }
-        }
+        let (operation, count_conflict) =
+            (&operation, |error: &Error| self.transactions.count_conflict(error));
+        let execute = |cx| async move {
+            self.execute(&cx, namespace, create, None, operation.clone()).await.inspect_err(count_conflict)
+        };
+        let (chosen, reply) =
+            self.transactions.run_at_time(cx, (Repeats::default(), Some(operation)), execute).await?;
+        self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
+        self.transactions.between_statements(&chosen).await?;
+        Ok((chosen, reply))
     }
 
     /// The context with an identity for a write, unless the client has identified it. Then the write ends an older
@@ -235,73 +221,18 @@ impl Writes {
         cx: &'a OperationContext,
         namespace: &'a Namespace,
         create: bool,
-        mut tried: Option<CollectionId>,
+        tried: Option<CollectionId>,
         write: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
-        Box::pin(async move {
-            let mut cx = cx.clone();
-            cx.identity.get_or_insert_with(|| self.cluster.next_request());
-            let (mut attempts, mut is_first) = (Attempts::new(), tried.is_none());
-            let in_transaction = cx.at.writes().is_some();
-            let unavailable = |error| unavailable(namespace, error);
-            loop {
-                cx.is_first_attempt &= std::mem::take(&mut is_first);
-                let cx = &cx;
-                if create && in_transaction {
-                    self.cluster.check_not_gone(cx, namespace).boxed().await?;
-                }
-                let record = match create && tried.is_none() {
-                    true => {
-                        Some(self.definitions.collection_or_create(namespace).await.map_err(unavailable)?)
-                    }
-                    false => self.cluster.collection_for(cx, namespace).await.map_err(unavailable)?,
-                };
-                if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried)) {
-                    return Err(dropped_meanwhile(namespace));
-                }
-                let Some(record) = record else {
-                    return without_collection(&self.client, cx, namespace, write).await;
-                };
-                if create && in_transaction {
-                    self.cluster.note_new_collection(cx, &record).boxed().await?;
-                }
-                let mut write = write.clone();
-                write.use_default_collation(&record);
-                if let Operation::Write(command) = &mut write {
-                    sort_sources(cx, command, &record);
-                }
-                let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
-                self.count_work(&record, &write);
-                let name = || self.queue_key(&record, &write).filter(|_| !in_transaction);
-                let executed = match self.shards.writer.contention.join(&self.cluster.clock, name) {
-                    Some(queue) => self.attempt_queued(cx, &record, write, queue).await,
-                    None => self.attempt(cx, &record, write).await,
-                };
-                let Err(error) = executed else { return executed };
-                match savepoint {
-                    Some(_) if self.cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
-                    // The shards keep nothing of a statement in a transaction.
-                    Some((writes, savepoint)) => writes.roll_back(savepoint),
-                    None if is_refusal(&error) => {}
-                    None => tried = Some(record.id),
-                }
-                self.cluster.note_unserved(&error).await.map_err(unavailable)?;
-                attempts.again(&self.cluster, cx, error).await.map_err(unavailable)?;
-            }
-        })
-    }
-
-    fn count_work(&self, record: &Arc<CollectionRecord>, write: &Operation) {
-        let statements = match write {
-            Operation::Write(command) => &command.statements[..],
-            Operation::FindAndModify(command) => std::slice::from_ref(&command.statement),
-            _ => return,
-        };
-        self.cluster.work.count(
-            record,
-            statements.first().and_then(WriteStatement::target),
-            statements.len(),
-        );
+        let mut own = cx.clone();
+        own.identity.get_or_insert_with(|| self.cluster.next_request());
+        own.is_first_attempt &= tried.is_none();
+        let attempts = WriteAttempts { writes: self, cx: own, namespace, create, tried, write };
+        Box::pin(
+            self.cluster
+                .retry(cx, Retries::of_write(), attempts)
+                .map_err(move |error| unavailable(namespace, error)),
+        )
     }
 
     /// One attempt at a write whose collation is filled in.
@@ -311,11 +242,12 @@ impl Writes {
         record: &Arc<CollectionRecord>,
         write: Operation,
     ) -> Result<OperationReply> {
-        let has = |feature| self.cluster.has(feature);
-        match WriteRoute::choose(record, &write, cx.at.writes().is_some(), has)? {
-            WriteRoute::Whole(shard_ref) => self.client.attempt(cx, &shard_ref, write).await,
-            WriteRoute::Seek(statement, shard_refs) => {
-                self.seeker.seek(cx, shard_refs, (0, statement), &write).boxed().await
+        match schedule(record, &write, cx.at.writes().is_some(), &self.dispatcher.topology(cx))? {
+            WriteRoute::Whole(Destination::One(shard)) => {
+                self.dispatcher.client.attempt(cx, &shard, write).await
+            }
+            WriteRoute::Whole(Destination::Several(request)) => {
+                self.seeker.seek(cx, request, &write).boxed().await
             }
             WriteRoute::Divided(schedule, destinations) => self.divide(cx, schedule, destinations).await,
         }
@@ -328,28 +260,98 @@ impl Writes {
         schedule: Schedule,
         destinations: Destinations<'_>,
     ) -> Result<OperationReply> {
-        let Writes { cluster, shards, client, transactions, seeker, .. } = self;
-        let sender = Sender { client, seeker, cx, command: destinations.command };
-        let mut reply = WriteReply::default();
-        super::locate::note_inserts(client, destinations.record, &destinations.command.statements);
+        let Writes { dispatcher, transactions, seeker, .. } = self;
+        let Destinations { record, command, .. } = destinations;
+        let (sender, mut reply) = (Sender { dispatcher, seeker, cx, command }, WriteReply::default());
+        dispatcher.note_inserts(record, &command.statements);
         let done = match schedule {
+            Schedule::InOrder if cx.at.writes().is_some() && may_move(record, &command.statements) => {
+                self.run_with_moves(sender, destinations, &mut reply).boxed().await
+            }
             Schedule::InOrder => sender.run_in_order(destinations, &mut reply).await,
-            Schedule::Concurrent | Schedule::SharedSearches => {
-                sender.run_at_once(destinations, schedule == Schedule::SharedSearches, &mut reply).await
+            Schedule::AtOnce => sender.run_at_once(destinations, &mut reply).boxed().await,
+            Schedule::Batches => {
+                OrderedWrite { transactions, sender, routed: record }.execute(&mut reply).boxed().await
             }
-            Schedule::InsertRuns => {
-                let insert = OrderedInsert { cluster, shards, transactions, sender };
-                insert.run(destinations.record, &mut reply).boxed().await
-            }
-            Schedule::Runs => {
-                OrderedRuns { transactions, sender, record: destinations.record }.execute(&mut reply).await
-            }
-            Schedule::Speculative => sender.run_speculatively(destinations, &mut reply).boxed().await,
-            Schedule::WithMoves => self.run_with_moves(sender, destinations, &mut reply).boxed().await,
         };
         done.map_err(|error| not_as_refused(error, &reply))?;
         sort_results(&mut reply);
         Ok(OperationReply::Write(reply))
+    }
+}
+
+/// What the attempts at a write share. See [`Writes::execute`].
+struct WriteAttempts<'a> {
+    writes: &'a Writes,
+    cx: OperationContext,
+    namespace: &'a Namespace,
+    create: bool,
+    tried: Option<CollectionId>,
+    write: Operation,
+}
+
+impl Attempt for WriteAttempts<'_> {
+    type Output = OperationReply;
+
+    async fn attempt(&mut self) -> Result<OperationReply> {
+        let WriteAttempts { writes, ref cx, namespace, create, tried, .. } = *self;
+        let (cluster, in_transaction) = (&writes.cluster, cx.at.writes().is_some());
+        if create && in_transaction {
+            cluster.check_not_gone(cx, namespace).boxed().await?;
+        }
+        let record = match create && tried.is_none() {
+            true => Some(writes.definitions.collection_or_create(namespace).await?),
+            false => cluster.collection_for(cx, namespace).await?,
+        };
+        if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried)) {
+            return Err(dropped_meanwhile(namespace));
+        }
+        let mut write = self.write.clone();
+        let Some(record) = record else {
+            return writes.dispatcher.without_collection(cx, namespace, write).await;
+        };
+        if create && in_transaction {
+            cluster.note_new_collection(cx, &record).boxed().await?;
+        }
+        write.use_default_collation(&record);
+        if let Operation::Write(command) = &mut write {
+            sort_sources(cx, command, &record);
+            limit_by_unique_keys(command, &record);
+        }
+        let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
+        let statements = write.statements();
+        cluster.work.count(&record, statements.first().and_then(WriteStatement::target), statements.len());
+        let key = || writes.queue_key(&record, &write).filter(|_| !in_transaction);
+        let executed = match writes.shards.writer.contention.join(&cluster.clock, key) {
+            Some(queue) => writes.attempt_queued(cx, &record, write, queue).await,
+            None => writes.attempt(cx, &record, write).await,
+        };
+        let Err(error) = executed else { return executed };
+        match savepoint {
+            Some(_) if cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
+            // The shards keep nothing of a statement in a transaction.
+            Some((writes, savepoint)) => writes.roll_back(savepoint),
+            None if is_refusal(&error) => {}
+            None => self.tried = Some(record.id),
+        }
+        self.cx.is_first_attempt = false;
+        Err(error)
+    }
+}
+
+/// Makes a statement for all matches of one unique key a statement for one document, which cannot miss the key or meet it twice.
+/// Under another shard key the two differ: only the second may move its document.
+fn limit_by_unique_keys(command: &mut WriteCommand, record: &Arc<CollectionRecord>) {
+    if record.shard_key != ["_id"] || query::directory::indexes(record).next().is_none() {
+        return;
+    }
+    for statement in command.statements.iter_mut().filter(|statement| statement.is_multi()) {
+        if let Ok(Destination::Several(request)) = destination(record, statement)
+            && request.keys.is_some_and(|keys| keys.keys.len() == 1)
+            && let Some(target) = statement.target_mut()
+        {
+            target.limit = Some(1);
+        }
     }
 }
 

@@ -9,7 +9,6 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, doc};
 use cluster::OperationContext;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
-use cluster::context::read_time::ReadTime;
 use cluster::peer::{Operation, OperationReply};
 use cluster::retry::{aborts_transaction, ends_command, is_stale};
 use document::DocBuf;
@@ -19,18 +18,13 @@ use shard::client::unexpected;
 
 use super::Writes;
 use super::reply::{error_of, merge};
-use super::route::Destinations;
 use super::statements::Sender;
-use crate::transactions::NotCommitted;
+use crate::route::writes::Destinations;
+use crate::transactions::{InternalTransaction, Outcome};
 
 /// Whether a statement has failed because it moves a document to another shard.
 pub(super) fn moves_document(error: &Error) -> bool {
     error.code == Code::WOULD_CHANGE_OWNING_SHARD
-}
-
-/// Whether another attempt at a transaction may succeed.
-fn is_transient(error: &Error) -> bool {
-    aborts_transaction(error) || is_stale(error)
 }
 
 impl Writes {
@@ -87,16 +81,19 @@ impl Writes {
         let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
         loop {
             cx.check(self.cluster.clock.monotonic())?;
-            let snapshot = self.transactions.snapshot_for_write(cx).await?;
+            let transaction = match self.cluster.collection(namespace).await? {
+                Some(record) => self.transactions.begin_internal(cx, &record).await?,
+                None => None,
+            };
             // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
             // document may have changed, so that it stays.
             let plain = self.execute(cx, namespace, false, None, operation.clone()).await;
             if !error_of(&plain).is_some_and(moves_document) {
                 return plain;
             }
-            if let Some(snapshot) = snapshot
+            if let Some(transaction) = transaction
                 && let Some(reply) = self
-                    .execute_as_transaction(cx, &snapshot, namespace, operation.clone(), statement_id)
+                    .execute_as_transaction(transaction, namespace, operation.clone(), statement_id)
                     .await?
             {
                 return Ok(reply);
@@ -123,22 +120,20 @@ impl Writes {
     /// written because of a conflict or a failover.
     async fn execute_as_transaction(
         &self,
-        cx: &OperationContext,
-        snapshot: &ReadTime,
+        transaction: InternalTransaction<'_>,
         namespace: &Namespace,
         operation: Operation,
         statement_id: i32,
     ) -> Result<Option<OperationReply>> {
-        let own = self.transactions.own_transaction(cx, snapshot);
-        let writes = own.at.writes().expect("a transaction has writes");
+        let (own, writes) = (&transaction.cx, transaction.writes());
         let executed = async {
-            let reply = self.execute(&own, namespace, false, None, operation).await?;
-            self.insert_moved(&own, namespace).await?;
+            let reply = self.execute(own, namespace, false, None, operation).await?;
+            self.insert_moved(own, namespace).await?;
             Ok(reply)
         };
         let reply = match executed.await {
             Ok(reply) => reply,
-            Err(error) if is_transient(&error) => return Ok(None),
+            Err(error) if aborts_transaction(&error) || is_stale(&error) => return Ok(None),
             Err(error) => return Err(error),
         };
         let outcome = match &reply {
@@ -153,10 +148,10 @@ impl Writes {
             }
             other => return Err(unexpected(other)),
         };
-        match self.transactions.commit_for_command(cx, &own, vec![statement_id], outcome).await {
-            Ok(()) => Ok(Some(reply)),
-            Err(NotCommitted::Aborted(error)) if is_transient(&error) => Ok(None),
-            Err(NotCommitted::Aborted(error) | NotCommitted::Unknown(error)) => Err(error),
+        match transaction.commit(vec![statement_id], outcome).await? {
+            Outcome::Committed => Ok(Some(reply)),
+            Outcome::Aborted(error) if aborts_transaction(&error) => Ok(None),
+            Outcome::Aborted(error) => Err(error),
         }
     }
 

@@ -22,8 +22,8 @@ use futures::future::BoxFuture;
 use shard::writes::contention::{QueueKey, WriteQueue};
 
 use super::Writes;
-use super::route::{Schedule, WriteRoute};
 use super::seek::queue_of_seek;
+use crate::route::writes::{Destination, Schedule, WriteRoute, schedule};
 
 /// After this time, the next write begins although the previous one has not ended. That may wait for a lock or an election.
 const EXCLUSIVE_MAX: Duration = Duration::from_millis(500);
@@ -33,16 +33,19 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 impl Writes {
     /// The write queue that a write outside of transactions belongs to.
     pub(super) fn queue_key(&self, record: &Arc<CollectionRecord>, write: &Operation) -> Option<QueueKey> {
-        let statement =
-            match WriteRoute::choose(record, write, false, |feature| self.cluster.has(feature)).ok()? {
-                WriteRoute::Whole(_) => return None,
-                WriteRoute::Divided(Schedule::Runs, _) => return Some(QueueKey::Runs(record.id)),
-                WriteRoute::Divided(_, destinations) => match &destinations.command.statements[..] {
-                    [only] if !only.is_multi() => only,
-                    _ => return None,
-                },
-                WriteRoute::Seek(statement, _) => statement,
-            };
+        let route =
+            schedule(record, write, false, &self.dispatcher.topology(&OperationContext::default())).ok()?;
+        let statement = match (route, write.statements()) {
+            (WriteRoute::Whole(Destination::One(_)), _) => return None,
+            (WriteRoute::Divided(Schedule::Batches, _), all) => {
+                return all
+                    .iter()
+                    .any(|statement| statement.target().is_some())
+                    .then_some(QueueKey::Runs(record.id));
+            }
+            (_, [only]) if !only.is_multi() => only,
+            _ => return None,
+        };
         queue_of_seek(record, statement.target()?)
     }
 
@@ -56,9 +59,13 @@ impl Writes {
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
             let first = owner_of(record, 0);
-            match self.client.primary_node(first.placement(), self.cluster.host.shard(first.shard).as_ref()) {
+            match self
+                .dispatcher
+                .client
+                .primary_node(first.placement(), self.cluster.host.shard(first.shard).as_ref())
+            {
                 Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteQueues) => {
-                    self.client.ask_queued(cx, node, &first, write).await
+                    self.dispatcher.client.ask_queued(cx, node, &first, write).await
                 }
                 _ => self.attempt_exclusively(cx, record, write, queue).await,
             }
@@ -76,7 +83,7 @@ impl Writes {
             let lock = tokio::select! {
                 biased;
                 lock = tokio::time::timeout(WAIT_MAX, queue.lock()) => lock,
-                reason = self.client.cancelled(cx) => return Err(reason.error()),
+                reason = self.dispatcher.client.cancelled(cx) => return Err(reason.error()),
             };
             let mut attempt = self.attempt(cx, record, write).boxed();
             if let Ok(done) = tokio::time::timeout(EXCLUSIVE_MAX, &mut attempt).await {

@@ -7,17 +7,15 @@ use cluster::retry::is_refusal;
 
 /// Adds the results of a run of statements, with their indexes in the client's command.
 pub(super) fn merge(reply: &mut WriteReply, part: WriteReply, run: &[usize]) {
-    let shard_ref = |at: usize| run.get(at).copied().unwrap_or(at);
-    let upserted = part.upserted.into_iter().map(|(at, id)| (shard_ref(at), id));
-    let write_errors = part.write_errors.into_iter().map(|(at, error)| (shard_ref(at), error));
+    let index = |at: usize| run.get(at).copied().unwrap_or(at);
+    let upserted = part.upserted.into_iter().map(|(at, id)| (index(at), id));
+    let write_errors = part.write_errors.into_iter().map(|(at, error)| (index(at), error));
     reply.n += part.n;
     reply.n_modified += part.n_modified;
     reply.upserted.extend(upserted);
     reply.write_errors.extend(write_errors);
     reply.retried_statement_ids.extend(part.retried_statement_ids);
-    reply
-        .counts
-        .extend(part.counts.into_iter().map(|count| StatementCount { at: shard_ref(count.at), ..count }));
+    reply.counts.extend(part.counts.into_iter().map(|count| StatementCount { at: index(count.at), ..count }));
 }
 
 /// The error of an operation with one statement.

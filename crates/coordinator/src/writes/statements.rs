@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Result, ShardId};
 use cluster::OperationContext;
 use cluster::command::{WriteCommand, WriteReply, WriteStatement};
@@ -13,36 +14,37 @@ use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use cluster::retry::{ends_command, is_refusal};
 use futures::FutureExt;
-use shard::client::{ShardCall, ShardClient, unexpected};
+use shard::client::{ShardCall, unexpected};
 use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 
+use super::duplicates::Rivals;
 use super::reply::{merge, not_as_refused};
-use super::route::{Destination, Destinations};
 use super::seek::Seeker;
-use crate::locate;
+use crate::dispatch::Dispatcher;
+use crate::route::writes::{Destination, Destinations};
+use crate::route::{Kind, Next, Request};
 
 /// One attempt at a command on a collection with several shards.
 #[derive(Clone, Copy)]
 pub(super) struct Sender<'a> {
-    pub(super) client: &'a ShardClient,
+    pub(super) dispatcher: &'a Dispatcher,
     pub(super) seeker: &'a Seeker,
     pub(super) cx: &'a OperationContext,
     pub(super) command: &'a WriteCommand,
 }
 
 impl Sender<'_> {
-    /// Executes statements of a transaction on all shards at once. If one fails, they are repeated in order.
-    pub(super) async fn run_speculatively(
+    /// Executes the statements on all shards at once. If one fails in a transaction, they are repeated in order, which tells the first error.
+    pub(super) async fn run_at_once(
         &self,
         destinations: Destinations<'_>,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let writes = self.cx.at.writes().expect("the statements belong to a transaction");
-        let savepoint = writes.savepoint();
-        self.run_at_once(destinations.clone(), false, reply).await?;
-        if reply.write_errors.is_empty() {
+        let savepoint = self.cx.at.writes().map(|writes| (writes, writes.savepoint()));
+        self.run_unordered(destinations.clone(), reply).await?;
+        let Some((writes, savepoint)) = savepoint.filter(|_| !reply.write_errors.is_empty()) else {
             return Ok(());
-        }
+        };
         writes.roll_back(savepoint);
         *reply = WriteReply::default();
         self.run_in_order(destinations, reply).await
@@ -70,7 +72,7 @@ impl Sender<'_> {
             }
             match destination {
                 Ok(Destination::One(shard_ref)) => together = Some((shard_ref, vec![at])),
-                Ok(destination) => self.run_alone(at, destination, reply).await?,
+                Ok(Destination::Several(request)) => self.run_alone(at, request, reply).await?,
                 Err(error) => reply.write_errors.push((at, error)),
             }
             if !reply.write_errors.is_empty() {
@@ -84,84 +86,81 @@ impl Sender<'_> {
     }
 
     /// Sends each shard its statements at once. Those that may affect several shards follow.
-    pub(super) async fn run_at_once(
-        &self,
-        destinations: Destinations<'_>,
-        shares_searches: bool,
-        reply: &mut WriteReply,
-    ) -> Result<()> {
-        let mut runs: BTreeMap<ShardId, (ShardRef, Vec<usize>)> = BTreeMap::new();
-        let mut alone = Vec::new();
+    async fn run_unordered(&self, destinations: Destinations<'_>, reply: &mut WriteReply) -> Result<()> {
+        let (record, is_plain) = (destinations.record, self.cx.at.writes().is_none());
+        let (mut targeted, mut alone) = (Vec::new(), Vec::new());
         for (at, destination) in destinations {
             match destination {
-                Ok(Destination::One(shard_ref)) => {
-                    runs.entry(shard_ref.shard).or_insert_with(|| (shard_ref, Vec::new())).1.push(at);
-                }
-                Ok(destination) => alone.push((at, destination)),
+                Ok(Destination::One(shard)) => targeted.push((at, shard)),
+                Ok(Destination::Several(request)) => alone.push((at, request)),
                 Err(error) => reply.write_errors.push((at, error)),
             }
         }
-        self.send_runs(runs.into_values().collect(), reply).await?;
-        if alone.len() > 1 && shares_searches {
+        let mut rivals = match is_plain {
+            true => {
+                Rivals::among(self.dispatcher.cluster(), self.cx, record, self.command, &targeted).await?
+            }
+            false => Rivals::default(),
+        };
+        while !targeted.is_empty() {
+            let (mut parts, errors) =
+                (BTreeMap::<ShardId, (ShardRef, Vec<usize>)>::new(), reply.write_errors.len());
+            for (at, shard) in rivals.take_ready(&mut targeted) {
+                parts.entry(shard.shard).or_insert_with(|| (shard, Vec::new())).1.push(at);
+            }
+            self.send_runs(parts.into_values().collect(), reply).await?;
+            rivals.note_results(record, reply.write_errors.get(errors..).unwrap_or_default());
+        }
+        if alone.len() > 1 && is_plain && self.dispatcher.cluster().has(Feature::JointCommands) {
             return self.run_in_batches(alone, reply).boxed().await;
         }
-        for (at, destination) in alone {
-            self.run_alone(at, destination, reply).await?;
+        for (at, request) in alone {
+            self.run_alone(at, request, reply).await?;
         }
         Ok(())
     }
 
     /// Executes unordered statements that may affect several shards. Consecutive ones share their search if they can (`seek::batch`).
-    async fn run_in_batches(
-        &self,
-        statements: Vec<(usize, Destination)>,
-        reply: &mut WriteReply,
-    ) -> Result<()> {
-        self.client.cluster().offload(self.cx).await;
+    async fn run_in_batches(&self, statements: Vec<(usize, Request)>, reply: &mut WriteReply) -> Result<()> {
+        self.dispatcher.cluster().offload(self.cx).await;
         let mut statements = statements.into_iter().peekable();
-        while let Some((at, destination)) = statements.next() {
-            self.cx.check(self.client.cluster().clock.monotonic())?;
-            let Destination::Seek(shard_refs) = destination else {
-                self.run_alone(at, destination, reply).await?;
+        while let Some((at, request)) = statements.next() {
+            self.cx.check(self.dispatcher.cluster().clock.monotonic())?;
+            if request.kind != Kind::Probe {
+                self.run_alone(at, request, reply).await?;
                 continue;
-            };
+            }
             let mut batch = self.seeker.begin_batch(self.cx, self.command, at);
-            let is_alike = |others: &[ShardRef]| {
-                others
-                    .iter()
-                    .map(|shard_ref| shard_ref.shard)
-                    .eq(shard_refs.iter().map(|shard_ref| shard_ref.shard))
-            };
-            let mut joins = |(at, next): &(usize, Destination)| {
-                matches!(next, Destination::Seek(others) if is_alike(others))
+            let mut joins = |(at, next): &(usize, Request)| {
+                next.kind == Kind::Probe
+                    && next.has_shards_of(&request)
                     && self.seeker.add_to_batch(self.cx, self.command, *at, &mut batch)
             };
-            while statements.next_if(&mut joins).is_some() {}
-            for at in self.seeker.seek_batch(self.cx, self.command, batch, &shard_refs, reply).await? {
-                self.run_alone(at, Destination::Seek(shard_refs.clone()), reply).await?;
+            let mut requests = BTreeMap::from_iter(std::iter::from_fn(|| statements.next_if(&mut joins)));
+            requests.insert(at, request);
+            for at in self.seeker.seek_batch(self.cx, self.command, batch, &requests, reply).await? {
+                self.run_alone(at, requests.remove(&at).expect("the batch has the statement"), reply).await?;
             }
         }
         Ok(())
     }
 
-    /// Sends statements to their shards concurrently. In a transaction with a global unique index, the shards take turns, so that
+    /// Sends statements to their shards concurrently. In a transaction with a global unique index, they go one after the other, so that
     /// each knows the keys that the others have added.
     async fn send_runs(&self, runs: Vec<(ShardRef, Vec<usize>)>, reply: &mut WriteReply) -> Result<()> {
         let is_global = |(shard_ref, _): &(ShardRef, _)| shard_ref.record.global_indexes().next().is_some();
-        let in_turns = self.cx.at.writes().is_some() && runs.first().is_some_and(is_global);
-        for runs in runs.chunks(if in_turns { 1 } else { usize::MAX }) {
+        let is_serial = self.cx.at.writes().is_some() && runs.first().is_some_and(is_global);
+        for runs in runs.chunks(if is_serial { 1 } else { usize::MAX }) {
             self.send_concurrently(runs, reply).await?;
         }
         Ok(())
     }
 
     async fn send_concurrently(&self, runs: &[(ShardRef, Vec<usize>)], reply: &mut WriteReply) -> Result<()> {
-        let ask = |(shard_ref, run): &(ShardRef, Vec<usize>)| ShardCall {
-            shard_ref: shard_ref.clone(),
-            node: None,
-            operation: Operation::Write(self.command.part(run)),
+        let ask = |(shard_ref, run): &(ShardRef, Vec<usize>)| {
+            ShardCall::new(shard_ref.clone(), Operation::Write(self.command.part(run)))
         };
-        let answers = self.client.attempt_all(self.cx, runs.iter().map(ask).collect(), &mut 0).await;
+        let answers = self.dispatcher.client.attempt_all(self.cx, runs.iter().map(ask).collect()).await;
         let mut failed = None;
         for ((_, run), answer) in runs.iter().zip(answers) {
             match answer {
@@ -176,15 +175,12 @@ impl Sender<'_> {
     }
 
     /// Executes a statement that may affect several shards.
-    async fn run_alone(&self, at: usize, destination: Destination, reply: &mut WriteReply) -> Result<()> {
-        let done = match destination {
-            Destination::One(shard_ref) => {
-                return self.send_runs(vec![(shard_ref, vec![at])], reply).await;
+    async fn run_alone(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
+        let done = match request.kind {
+            Kind::Probe => {
+                self.seeker.seek_statement(self.cx, self.command, at, request, reply).boxed().await
             }
-            Destination::Many(shard_refs) => self.run_everywhere(at, shard_refs, reply).boxed().await,
-            Destination::Seek(shard_refs) => {
-                self.seeker.seek_statement(self.cx, self.command, at, shard_refs, reply).boxed().await
-            }
+            _ => self.run_everywhere(at, request, reply).boxed().await,
         };
         match done {
             Err(error) if !ends_command(&error) => {
@@ -197,16 +193,11 @@ impl Sender<'_> {
 
     /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert. Begins again if
     /// another client has inserted a matching document before that.
-    async fn run_everywhere(
-        &self,
-        at: usize,
-        shard_refs: Vec<ShardRef>,
-        reply: &mut WriteReply,
-    ) -> Result<()> {
+    async fn run_everywhere(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
         for _ in 0..UPSERT_ATTEMPTS_MAX {
-            match self.try_everywhere(at, shard_refs.clone(), reply).await {
+            match self.try_everywhere(at, request.clone(), reply).await {
                 Err(error) if error.code == base::Code::WRITE_CONFLICT && self.cx.at.writes().is_none() => {
-                    self.cx.check(self.client.cluster().clock.monotonic())?;
+                    self.cx.check(self.dispatcher.cluster().clock.monotonic())?;
                 }
                 done => return done,
             }
@@ -217,20 +208,14 @@ impl Sender<'_> {
 
     /// Sends the only statement of the command to those of these shards that may have its documents. A later attempt asks all of them,
     /// because a shard that has executed it may no longer have its keys.
-    async fn send_to_holders(&self, shard_refs: Vec<ShardRef>) -> Result<WriteReply> {
-        let (mut reply, mut named, mut located) = (WriteReply::default(), shard_refs.clone(), None);
-        if let Some(target) = self.command.statements.first().and_then(WriteStatement::target)
-            && (self.cx.is_first_attempt || self.cx.at.writes().is_some())
-        {
-            located = locate::narrow(self.client, self.cx, &mut named, target, None).await;
-        }
-        let runs = |shard_refs: Vec<ShardRef>| {
-            shard_refs.into_iter().map(|shard_ref| (shard_ref, vec![0])).collect()
-        };
-        self.send_runs(runs(named), &mut reply).await?;
-        if let Some(located) = located
-            && reply.write_errors.is_empty()
-            && !located.confirm(self.client, self.cx, usize::try_from(reply.n).unwrap_or(usize::MAX)).await
+    async fn send_to_listed(&self, mut request: Request) -> Result<WriteReply> {
+        request.may_look_up &= self.cx.is_first_attempt || self.cx.at.writes().is_some();
+        let (mut reply, shard_refs) = (WriteReply::default(), request.shards.clone());
+        let routed = self.dispatcher.route(self.cx, request).await;
+        let runs = |shards: Vec<ShardRef>| shards.into_iter().map(|shard| (shard, vec![0])).collect();
+        self.send_runs(runs(routed.route.shards()), &mut reply).await?;
+        if reply.write_errors.is_empty()
+            && self.dispatcher.next(self.cx, &routed, usize::try_from(reply.n).ok()).await != Next::Done
         {
             // The retry records of the named shards repeat their counts.
             let earlier = std::mem::take(&mut reply);
@@ -242,22 +227,17 @@ impl Sender<'_> {
         Ok(reply)
     }
 
-    async fn try_everywhere(
-        &self,
-        at: usize,
-        shard_refs: Vec<ShardRef>,
-        reply: &mut WriteReply,
-    ) -> Result<()> {
+    async fn try_everywhere(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
         let mut alone = self.command.part(&[at]);
         let upsert = match alone.statements.first_mut() {
             Some(WriteStatement::Update(update)) if update.upsert => {
                 let whole = update.clone();
                 update.upsert = false;
-                shard_refs.first().map(|shard_ref| (Arc::clone(&shard_ref.record), whole))
+                Some((Arc::clone(request.record()), whole))
             }
             _ => None,
         };
-        let mut all = Sender { command: &alone, ..*self }.send_to_holders(shard_refs).await?;
+        let mut all = Sender { command: &alone, ..*self }.send_to_listed(request).await?;
         all.write_errors.truncate(1);
         let nothing = all.n == 0 && all.write_errors.is_empty();
         merge(reply, all, &[at]);

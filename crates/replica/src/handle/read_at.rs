@@ -44,7 +44,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     pub fn covers(&self, time: Timestamp, silent: &[NodeId]) -> bool {
         let are_same =
             self.shared.members_since.time() <= time || self.context.has_bug(Bug::VotersChangeIgnored);
-        silent.is_empty() || are_same && need_others(&self.membership(), silent)
+        are_same && need_others(&self.membership(), silent)
     }
 
     /// The state that was kept for a read time, because later entries are applied. Keeps the time open for longer.

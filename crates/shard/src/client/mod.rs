@@ -19,7 +19,7 @@ use base::versions::Feature;
 use base::{Code, Error, InterruptReason, LogIndex, MonoTime, NodeId, Result, ShardId};
 use catalog::{Catalog, ShardPlacement};
 use cluster::catalog::unanswered;
-use cluster::command::{CursorId, ReadMode};
+use cluster::command::{CursorId, Found, ReadMode};
 use cluster::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
@@ -108,17 +108,17 @@ impl ShardClient {
         shard_ref: &ShardRef,
         operation: Operation,
     ) -> Result<OperationReply> {
-        let asked = ShardCall { shard_ref: shard_ref.clone(), node: None, operation };
+        let asked = ShardCall::new(shard_ref.clone(), operation);
         self.attempt_one(cx, asked).await.map(|(_, reply)| reply)
     }
 
     /// Like [`ShardClient::attempt`]. Also returns the node that replied.
-    pub(crate) async fn attempt_one(
+    pub async fn attempt_one(
         &self,
         cx: &OperationContext,
         asked: ShardCall,
     ) -> Result<(NodeId, OperationReply)> {
-        let ShardCall { shard_ref, node, operation } = asked;
+        let ShardCall { shard_ref, node, found, operation } = asked;
         if shard_ref.placement().replicas.is_empty() && self.cluster.catalog_copy().cluster().is_read_only {
             let message = format!(
                 "This read-only node has no copy of shard {} of {}. Read the directory of another node.",
@@ -129,7 +129,6 @@ impl ShardClient {
         if node.is_none() && cx.reads.mode != ReadMode::Primary {
             return self.read_by_preference(cx, &shard_ref, operation).await;
         }
-        let node = node.or_else(|| self.snapshot_node(cx, &shard_ref, &operation));
         let here = self.cluster.host.shard(shard_ref.shard);
         let node = match node.or_else(|| self.primary_node(shard_ref.placement(), here.as_ref())) {
             Some(node) => node,
@@ -137,10 +136,13 @@ impl ShardClient {
             None => self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(shard_ref.shard))?).await?,
         };
         if node == self.cluster.node {
-            let reply = self.shards.execute(cx, Some(&shard_ref), operation).await?;
+            let reply = self.shards.execute(cx, Some(&shard_ref), found.as_deref(), operation).await?;
             return Ok((node, reply));
         }
-        let request = self.routed_operation(cx, &shard_ref, operation);
+        let request = RemoteOperation {
+            found: found.map(|found| *found),
+            ..self.routed_operation(cx, &shard_ref, operation)
+        };
         match self.ask(cx, node, here.as_ref(), request).await {
             Ok(reply) => {
                 self.note_answer(shard_ref.shard, node, here.is_some());
@@ -154,17 +156,15 @@ impl ShardClient {
     }
 
     /// Executes operations on several shards concurrently, with one call for each node. The replies are in the order
-    /// of the operations. Adds the number of calls to `calls`.
+    /// of the operations.
     pub async fn attempt_all(
         &self,
         cx: &OperationContext,
         mut asked: Vec<ShardCall>,
-        calls: &mut u64,
     ) -> Vec<Result<(NodeId, OperationReply)>> {
         if asked.len() == 1
             && let Some(only) = asked.pop()
         {
-            *calls += 1;
             return vec![Box::pin(self.attempt_one(cx, only)).await];
         }
         let mut by_node: BTreeMap<NodeId, Vec<(usize, ShardCall)>> = BTreeMap::new();
@@ -176,10 +176,6 @@ impl ShardClient {
                 None => single.push((at, one)),
             }
         }
-        // All operations on this node count as one call.
-        let calls_for_singles =
-            if cx.reads.mode == ReadMode::Primary { single.len().min(1) } else { single.len() };
-        *calls += (by_node.len() + calls_for_singles) as u64;
         let singles =
             single.into_iter().map(|(at, one)| async move { vec![(at, self.attempt_one(cx, one).await)] });
         let together = by_node.into_iter().map(|(node, many)| self.attempt_on(cx, node, many));
@@ -191,16 +187,6 @@ impl ShardClient {
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    /// This node, if the operation is a transaction's read that its secondary can serve.
-    fn snapshot_node(
-        &self,
-        cx: &OperationContext,
-        shard_ref: &ShardRef,
-        operation: &Operation,
-    ) -> Option<NodeId> {
-        (operation.is_query() && self.cluster.has_snapshot_here(cx, shard_ref)).then_some(self.cluster.node)
-    }
-
     /// The node that an operation goes to, if that is certainly another node.
     fn other_node(&self, cx: &OperationContext, asked: &ShardCall) -> Option<NodeId> {
         let by_role = || match cx.reads.mode {
@@ -210,11 +196,7 @@ impl ShardClient {
             }
             _ => None,
         };
-        asked
-            .node
-            .or_else(|| self.snapshot_node(cx, &asked.shard_ref, &asked.operation))
-            .or_else(by_role)
-            .filter(|node| *node != self.cluster.node)
+        asked.node.or_else(by_role).filter(|node| *node != self.cluster.node)
     }
 
     /// Executes operations on another node in one call.
@@ -229,7 +211,10 @@ impl ShardClient {
         let here = shards.first().and_then(|(_, shard)| self.cluster.host.shard(*shard));
         let requests: Vec<RemoteOperation> = many
             .into_iter()
-            .map(|(_, asked)| self.routed_operation(cx, &asked.shard_ref, asked.operation))
+            .map(|(_, call)| RemoteOperation {
+                found: call.found.map(|found| *found),
+                ..self.routed_operation(cx, &call.shard_ref, call.operation)
+            })
             .collect();
         let answers = self.ask_many(cx, node, here.as_ref(), requests).await;
         let note = |((at, shard), answer): ((usize, ShardId), Result<OperationReply, PeerFailure>)| {
@@ -272,7 +257,7 @@ impl ShardClient {
             txn_number: cx.txn_number,
             identity: cx.identity.unwrap_or_else(|| self.cluster.next_request()),
             connection: cx.connection,
-            found: cx.found.as_deref().cloned(),
+            found: None,
             behind: None,
             operation,
             revision: None,
@@ -524,7 +509,7 @@ impl ShardClient {
         shard_refs: Vec<ShardRef>,
         operation: &Operation,
     ) -> Result<Vec<OperationReply>> {
-        let ask = |shard_ref| ShardCall { shard_ref, node: None, operation: operation.clone() };
+        let ask = |shard_ref| ShardCall::new(shard_ref, operation.clone());
         self.ask_each(cx, shard_refs.into_iter().map(ask).collect()).await
     }
 
@@ -534,7 +519,7 @@ impl ShardClient {
         cx: &OperationContext,
         asked: Vec<ShardCall>,
     ) -> Result<Vec<OperationReply>> {
-        let answers = self.attempt_all(cx, asked, &mut 0).await;
+        let answers = self.attempt_all(cx, asked).await;
         let (mut replies, mut failed) = (Vec::with_capacity(answers.len()), None);
         for answer in answers {
             match answer {
@@ -552,11 +537,7 @@ impl OtherShards for ShardClient {
         cx: &'a OperationContext,
         operations: Vec<(ShardRef, Operation)>,
     ) -> BoxFuture<'a, Result<Vec<OperationReply>>> {
-        let asked = operations.into_iter().map(|(shard_ref, operation)| ShardCall {
-            shard_ref,
-            node: None,
-            operation,
-        });
+        let asked = operations.into_iter().map(|(shard_ref, operation)| ShardCall::new(shard_ref, operation));
         Box::pin(self.ask_each(cx, asked.collect()))
     }
 }
@@ -567,8 +548,17 @@ pub struct ShardCall {
     pub shard_ref: ShardRef,
     /// The node that must execute it. `None` for the primary, or for what the read preference allows.
     pub node: Option<NodeId>,
+    /// For a single-document write without the shard key: the result of the search in all shards.
+    pub found: Option<Box<Found>>,
     /// The operation.
     pub operation: Operation,
+}
+
+impl ShardCall {
+    /// For the primary of the shard, or for a replica that the read preference allows.
+    pub fn new(shard_ref: ShardRef, operation: Operation) -> ShardCall {
+        ShardCall { shard_ref, node: None, found: None, operation }
+    }
 }
 
 /// The error for a reply of the wrong kind.

@@ -1,4 +1,4 @@
-//! Decides which shards a read finds on this node's own replicas, and asks for the leases that this takes
+//! Asks for the read leases with which reads run on this node's own replicas
 //! (`docs/decisions/071-reads-of-many-shards.md`).
 //!
 //! Frequent reads of a collection renew its leases in the background. Always holds: no read waits for a lease, and what is decided
@@ -8,14 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{CollectionId, MonoTime, NodeId};
 use catalog::{Catalog, CollectionRecord};
-use cluster::command::ReadMode;
-use cluster::context::read_time::ReadAt;
 use cluster::peer::{PeerReply, PeerRequest};
-use cluster::resolve::ShardRef;
-use cluster::{Cluster, OperationContext, ShardHandle};
+use cluster::{Cluster, ShardHandle};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use replica::READ_LEASE_MAX;
@@ -38,7 +34,7 @@ pub(super) struct LeaseDemand(Mutex<BTreeMap<CollectionId, RecentReads>>);
 #[derive(Default)]
 struct RecentReads {
     count: u64,
-    /// Finds, counts and distincts in one shard that are not in `count` yet.
+    /// Simple reads that are not in `count` yet.
     simple: u64,
     since: MonoTime,
     next_request: MonoTime,
@@ -78,50 +74,15 @@ impl LeaseDemand {
 }
 
 impl ShardClient {
-    /// Takes the shards that this node leads or has a lease of out of those of a read. It takes none if no lease would be used, or
-    /// if this node lacks a replica of one. The read counts towards the next request, and fully if it `wants_leases`.
-    pub fn take_leased(
-        &self,
-        cx: &OperationContext,
-        shard_refs: &mut Vec<ShardRef>,
-        wants_leases: bool,
-    ) -> Vec<ShardRef> {
-        let is_current = cx.reads.mode == ReadMode::Primary
-            && matches!(cx.at, ReadAt::Now)
-            && cx.reads.cutoff.time().is_none();
-        let Some(first) =
-            shard_refs.first().filter(|first| is_current && first.placement().replicas.len() > 1)
-        else {
-            return Vec::new();
-        };
-        let (now, mut follows, mut has_lease) = (self.cluster.clock.monotonic(), false, false);
-        let mut is_readable = |replica: &ShardHandle| {
-            let leads = self.cluster.is_here(replica);
-            let is_leased = !leads && replica.has_read_lease(now);
-            (follows, has_lease) = (follows || !leads, has_lease || is_leased);
-            leads || is_leased
-        };
-        let mut readable = Vec::with_capacity(shard_refs.len());
-        for shard_ref in &*shard_refs {
-            let Some(one) = self.cluster.host.with_shard(shard_ref.shard, &mut is_readable) else {
-                return Vec::new();
-            };
-            readable.push(one);
-        }
-        if follows
-            && let Some(reads) = self
-                .lease_demand
-                .count(first.record.id, now, !wants_leases, || self.cluster.host.has_spare_cache())
-            && self.cluster.has(Feature::ReadLeases)
+    /// Counts a read that leases of a collection's shards would have served, and asks for them if such reads are frequent.
+    pub fn want_leases(&self, record: &Arc<CollectionRecord>, is_simple: bool) {
+        let Cluster { clock, host, spawner, .. } = &*self.cluster;
+        if let Some(reads) =
+            self.lease_demand.count(record.id, clock.monotonic(), is_simple, || host.has_spare_cache())
         {
             let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
-            self.cluster.spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(&first.record), reads)));
+            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), reads)));
         }
-        if has_lease && !readable.contains(&false) {
-            return std::mem::take(shard_refs);
-        }
-        let mut readable = readable.into_iter();
-        shard_refs.extract_if(.., |_| has_lease && readable.next() == Some(true)).collect()
     }
 }
 

@@ -67,7 +67,7 @@ impl ShardClient {
     ) -> BoxFuture<'a, Result<(NodeId, OperationReply)>> {
         let reads = ReadPreference { mode: ReadMode::Primary, ..cx.reads.clone() };
         let cx = OperationContext { reads, ..cx.clone() };
-        let asked = ShardCall { shard_ref: shard_ref.clone(), node: None, operation };
+        let asked = ShardCall::new(shard_ref.clone(), operation);
         async move { self.attempt_one(&cx, asked).await }.boxed()
     }
 
@@ -136,8 +136,8 @@ impl ShardClient {
             let replica =
                 self.cluster.host.shard(placement.shard).ok_or_else(|| no_primary(placement.shard))?;
             check_fresh(&replica, &behind, node).map_err(unanswered)?;
-            let here = OperationContext { source: ReadSource::Replica(behind.at_least), ..cx.clone() };
-            let reply = self.shards.execute(&here, Some(shard_ref), operation).await?;
+            let here = ShardRef { source: ReadSource::Replica(behind.at_least), ..shard_ref.clone() };
+            let reply = self.shards.execute(cx, Some(&here), None, operation).await?;
             self.note_seen(placement.shard, replica.applied_index());
             return Ok(reply);
         }

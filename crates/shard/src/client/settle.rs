@@ -11,7 +11,7 @@ use cluster::command::ReadPreference;
 use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};
-use cluster::retry::Attempts;
+use cluster::retry::Retries;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt};
@@ -93,27 +93,20 @@ impl ShardClient {
         id: TransactionId,
         anchor: &ShardAddress,
     ) -> Result<Option<Decision>> {
-        let mut attempts = Attempts::new();
-        loop {
-            let asked = match self.find_shard(anchor).await {
-                Ok(ShardFate::Gone) => return Ok(None),
-                Ok(ShardFate::Closing) => {
+        let attempt = || async move {
+            match self.find_shard(anchor).await? {
+                ShardFate::Gone => Ok(None),
+                ShardFate::Closing => {
                     Err(Error::new(Code::STALE_CONFIG, format!("{} is being dropped", anchor.shard)))
                 }
-                Ok(
-                    ShardFate::Same(shard_ref)
-                    | ShardFate::Successor(shard_ref)
-                    | ShardFate::Archiving(shard_ref),
-                ) => self.step_transaction(cx, id, &shard_ref, TransactionStep::Decide, None).await,
-                Err(error) => Err(error),
-            };
-            match asked {
-                Ok(decision) => {
-                    return decision.map(Some).ok_or_else(|| unexpected(&OperationReply::Reconciled));
+                ShardFate::Same(shard) | ShardFate::Successor(shard) | ShardFate::Archiving(shard) => {
+                    let decision =
+                        self.step_transaction(cx, id, &shard, TransactionStep::Decide, None).await?;
+                    decision.map(Some).ok_or_else(|| unexpected(&OperationReply::Reconciled))
                 }
-                Err(error) => attempts.again(&self.cluster, cx, error).await?,
             }
-        }
+        };
+        self.cluster.retry(cx, Retries::of_write(), attempt).await
     }
 
     /// Asks every shard as if it were the anchor. If none has committed the transaction, none ever will. This costs an entry in each
@@ -185,22 +178,17 @@ impl ShardClient {
         shard: &ShardAddress,
         committed: Option<Timestamp>,
     ) -> Result<()> {
-        let mut attempts = Attempts::new();
-        loop {
-            let told = match self.find_shard(shard).await {
-                Ok(ShardFate::Same(shard_ref) | ShardFate::Archiving(shard_ref)) => {
-                    let step = TransactionStep::Resolve(committed);
-                    self.step_transaction(cx, id, &shard_ref, step, None).await.map(drop)
-                }
+        let attempt = || async move {
+            match self.find_shard(shard).await? {
+                ShardFate::Same(shard) | ShardFate::Archiving(shard) => self
+                    .step_transaction(cx, id, &shard, TransactionStep::Resolve(committed), None)
+                    .await
+                    .map(drop),
                 // It was replaced only after it had written everything.
-                Ok(ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Gone) => Ok(()),
-                Err(error) => Err(error),
-            };
-            match told {
-                Ok(()) => return Ok(()),
-                Err(error) => attempts.again(&self.cluster, cx, error).await?,
+                ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Gone => Ok(()),
             }
-        }
+        };
+        self.cluster.retry(cx, Retries::of_write(), attempt).await
     }
 
     /// Tells all other shards that the anchor has committed a transaction.

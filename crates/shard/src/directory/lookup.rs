@@ -26,7 +26,7 @@ pub struct Locations {
     /// For each key: positions in the shard map. `None` stands for all.
     pub shards: Vec<Option<Vec<usize>>>,
     /// The tables that have answered. They only grow, so if two answers are equal, they were true all the time in between.
-    builds: Vec<RequestId>,
+    pub builds: Vec<RequestId>,
 }
 
 impl Directory {
@@ -57,8 +57,7 @@ impl Directory {
             }
             let at = cx.at.chosen().map_or(ReadAt::Now, |at| ReadAt::Time(Arc::new(at.with_writes(None))));
             let reads = ReadPreference { cutoff: cx.reads.cutoff, ..ReadPreference::default() };
-            let replies =
-                self.ask(&OperationContext { at, reads, found: None, ..cx.clone() }, &lookups).await?;
+            let replies = self.ask(&OperationContext { at, reads, ..cx.clone() }, &lookups).await?;
             let mut locations = Locations { shards: vec![None; keys.len()], builds: Vec::new() };
             for (positions, reply) in by_table.values().zip(replies) {
                 let DirectoryReply::Locations(listing) = reply else { return Err(malformed()) };

@@ -68,7 +68,7 @@ impl Executor {
     ) -> Result<Plan> {
         let plan = self.views.step_of(members, plan(state, view, request))?;
         // The primaries share a long scan, and its calls do not matter.
-        if cx.source == ReadSource::Leased
+        if members.first.source == ReadSource::Leased
             && self.is_large_scan(members, &plan, request, view)?
             && !members.shard_refs()?.iter().all(|shard_ref| self.cluster.leads(shard_ref))
         {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{Error, MonoTime, Result, StepCounter, Timestamp};
 use cluster::OperationContext;
-use cluster::command::{CursorId, ReadSource, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
+use cluster::command::{CursorId, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
 use cluster::cursor::OpenCursor;
 use cluster::resolve::ShardRef;
 use document::DocBuf;
@@ -39,7 +39,6 @@ pub struct ScanCursor {
     undivided: Option<Box<Output>>,
     ranked: bool,
     pub(crate) view_since: MonoTime,
-    source: ReadSource,
     /// The time that the view shows. `None` if it may be replaced by a newer one.
     pub read_time: Option<Timestamp>,
 }
@@ -53,7 +52,7 @@ pub(crate) enum Started {
 
 impl Reader {
     /// Returns the first batch of a scan of this node's replica. It is empty if the collection does not exist.
-    pub async fn scan_here(
+    pub(crate) async fn scan_here(
         &self,
         cx: &OperationContext,
         shard_ref: Option<&ShardRef>,
@@ -202,7 +201,6 @@ impl Reader {
             pieces: VecDeque::new(),
             ranked: command.ranked,
             view_since,
-            source: cx.source,
             read_time: cx.at.time(),
         })))
     }
@@ -255,7 +253,6 @@ impl Reader {
             scan.read.release_view();
         }
         if !scan.read.is_ready() {
-            let cx = &OperationContext { source: scan.source, ..cx.clone() };
             let request = Box::new(scan.read.request().clone());
             let view = self.views.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;
             let (view, state) = view.ok_or_else(|| dropped(&scan.members.first))?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::{Code, Error, Result};
 use catalog::{Catalog, SearchIndexKind, SearchIndexRecord};
 use cluster::OperationContext;
+use cluster::command::ReadSource;
 use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
@@ -25,7 +26,7 @@ use storage::View;
 
 use super::Reader;
 use crate::views::members::Members;
-use crate::views::open::gone;
+use crate::views::open::{for_primaries, gone};
 use crate::views::undecided::Footprint;
 
 /// How long a search without a deadline waits for a build.
@@ -76,6 +77,13 @@ impl Reader {
         for (shard_ref, (view, _)) in members.shard_refs()?.iter().zip(views) {
             let index =
                 self.cluster.search.segments.index(self.cluster.shard_of(shard_ref)?.keyspace(), hash);
+            // The primary may be further with the build.
+            if shard_ref.source == ReadSource::Leased
+                && !self.cluster.leads(shard_ref)
+                && !index.status().is_ready
+            {
+                return Err(for_primaries());
+            }
             shards.push(Opened { kind: definition.kind(), index, view });
         }
         loop {

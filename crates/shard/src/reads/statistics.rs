@@ -26,8 +26,7 @@ impl Reader {
         shard_ref: Option<&ShardRef>,
     ) -> Result<CollectionStats> {
         // Statistics are never those of a snapshot, but they may be those of a secondary.
-        let now =
-            OperationContext { source: cx.source, reads: cx.reads.clone(), ..OperationContext::default() };
+        let now = OperationContext { reads: cx.reads.clone(), ..OperationContext::default() };
         let Some(shard_ref) = shard_ref else { return Ok(CollectionStats::default()) };
         let Some((view, state)) = self.views.view(&now, shard_ref, Footprint::Everything).await? else {
             return Ok(CollectionStats::default());

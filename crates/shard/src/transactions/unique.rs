@@ -120,7 +120,7 @@ impl Participant {
             empty.add_new(record.id);
             at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
         }
-        let cx = OperationContext { at, found: None, reads: Default::default(), ..cx.clone() };
+        let cx = OperationContext { at, reads: Default::default(), ..cx.clone() };
         let has_directory = self.cluster.has(Feature::KeyDirectory);
         let mut asked = match has_directory && new.is_none() {
             true => self.keys_by_location(&cx, &ShardRef::of_placement(record, placement), &keys).await?,

@@ -37,7 +37,7 @@ impl Views {
         if let Some(at) = cx.at.chosen() {
             return self.view_at(cx, shard_ref, at, footprint).boxed().await.map(Some);
         }
-        let read = match (self.cluster.shard_of(shard_ref), cx.source) {
+        let read = match (self.cluster.shard_of(shard_ref), shard_ref.source) {
             (Ok(shard), ReadSource::Primary) if cx.reads.cutoff.time().is_some() => {
                 async {
                     self.close_at_cutoff(cx, shard_ref.shard).await?;
@@ -61,7 +61,7 @@ impl Views {
             Ok((_, state)) if !self.answers_reads(&state) => {
                 self.dropped_or(shard_ref, not_serving(shard_ref)).boxed().await
             }
-            Ok((_, state)) if !is_routed(&state, shard_ref, cx.source) => Err(revised(shard_ref)),
+            Ok((_, state)) if !is_routed(&state, shard_ref) => Err(revised(shard_ref)),
             Ok(read) if read.1.is_settled() => Ok(Some(read)),
             Ok(read) => self.view_beside_transactions(cx, shard_ref, read, footprint).boxed().await.map(Some),
             Err(error) if is_stale(&error) => self.dropped_or(shard_ref, error).boxed().await,
@@ -188,7 +188,8 @@ impl Views {
 
     /// Returns `None` if the collection was dropped, and the error otherwise.
     async fn dropped_or<T>(&self, shard_ref: &ShardRef, error: Error) -> Result<Option<T>> {
-        let (current, record) = (self.cluster.catalog_now().await?, &shard_ref.record);
+        let Some(current) = self.cluster.catalog_if_reachable().await else { return Err(error) };
+        let record = &shard_ref.record;
         match current.find(&record.namespace).is_some_and(|found| found.id == record.id) {
             true => Err(error),
             false => Ok(None),
@@ -254,8 +255,8 @@ impl Views {
 
 /// Whether the read was routed by the collection's current name and options. A secondary may have adopted them later than
 /// the primary.
-fn is_routed(state: &ShardState, shard_ref: &ShardRef, source: ReadSource) -> bool {
-    match source {
+fn is_routed(state: &ShardState, shard_ref: &ShardRef) -> bool {
+    match shard_ref.source {
         ReadSource::Primary | ReadSource::Leased => state.epoch == shard_ref.since,
         ReadSource::Replica(_) => state.epoch <= shard_ref.since,
     }

@@ -143,7 +143,7 @@ impl Views {
         let replica = self.cluster.shard_of(shard_ref)?;
         self.await_decisions(cx, &replica, &met).await?;
         // Transactions that were prepared since do not matter: nobody knew that they were committed when this read began.
-        let read = match cx.source {
+        let read = match shard_ref.source {
             ReadSource::Primary | ReadSource::Leased => replica.read().await?,
             ReadSource::Replica(_) => replica.read_behind().await?,
         };
@@ -408,9 +408,7 @@ impl Views {
             while progress != Progress::Done {
                 let mut keys = Vec::new();
                 let outcome = read.pull(&Slice::DEFAULT, &mut |found| {
-                    keys.push(Bytes::copy_from_slice(query::series::shard_ref::document_key(
-                        found.document_key,
-                    )));
+                    keys.push(Bytes::copy_from_slice(query::series::place::document_key(found.document_key)));
                     Ok(())
                 });
                 let Ok(next) = self.cluster.step(shard_ref.shard, outcome) else { return Ok(true) };

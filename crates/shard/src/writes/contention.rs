@@ -151,11 +151,11 @@ impl Writer {
             self.executor.start_read(context.cx, &mut members, Box::new(request.clone()), Output::default());
         let Some(mut read) = started.await? else { return Ok(Vec::new()) };
         let (mut buffer, mut lengths) = (Vec::new(), Vec::new());
-        context.found.set(0)?;
+        context.key_memory.set(0)?;
         let mut take = |found: Found<'_>| {
             buffer.extend_from_slice(found.document_key);
             lengths.push(found.document_key.len());
-            context.found.grow(size_of::<Bytes>() + found.document_key.len())
+            context.key_memory.grow(size_of::<Bytes>() + found.document_key.len())
         };
         self.executor.drain(context.cx, &members, &mut read, &mut take).await?;
         let mut buffer = Bytes::from(buffer.into_boxed_slice());

@@ -2,7 +2,7 @@
 
 use base::{Code, Error, Result};
 use cluster::OperationContext;
-use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteStatement};
+use cluster::command::{FindAndModifyCommand, FindAndModifyReply, Found, WriteStatement};
 use cluster::resolve::ShardRef;
 use query::evaluate::{Outcome, ReturnDocument, StatementResult, WriteOp};
 
@@ -11,15 +11,19 @@ use super::statements::WriteContext;
 
 impl Writer {
     /// `findAndModify` on this node's replica.
-    pub async fn find_and_modify_here(
+    pub(crate) async fn find_and_modify_here(
         &self,
         cx: &OperationContext,
         shard_ref: Option<&ShardRef>,
+        found: Option<&Found>,
         command: &FindAndModifyCommand,
     ) -> Result<FindAndModifyReply> {
         let statement = &command.statement;
         let statements = std::slice::from_ref(statement);
-        let context = WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, statements);
+        let context = WriteContext {
+            found,
+            ..WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, statements)
+        };
         let projection = statement.target().map(|target| target.parse_projection(&context.variables));
         let projection = projection.transpose()?.flatten();
         let return_document = if command.return_new { ReturnDocument::After } else { ReturnDocument::Before };

@@ -77,9 +77,7 @@ impl Writer {
                 request.statements = request.statements.iter().take(statement).cloned().collect();
                 break;
             }
-            if let Some(statement) =
-                without_spares(&request, candidate).filter(|_| context.cx.found.is_none())
-            {
+            if let Some(statement) = without_spares(&request, candidate).filter(|_| context.found.is_none()) {
                 request.statements = Arc::new([statement]);
                 break;
             }

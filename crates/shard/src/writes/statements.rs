@@ -45,15 +45,17 @@ pub struct WriteContext<'a> {
     pub(crate) namespace: &'a Namespace,
     pub(crate) ordered: bool,
     /// Whether the reply counts the documents of each statement.
-    counts: bool,
+    pub(crate) counts: bool,
     /// The values of `let`, which all statements of a command share.
     pub variables: Variables,
     /// The shard that executes the operation. `None` if the collection does not exist, so that nothing matches.
     pub shard_ref: Option<&'a ShardRef>,
     /// Whether a part of the operation has been executed.
     pub(crate) is_begun: AtomicBool,
+    /// For a single-document write without the shard key: the result of the coordinator's search in all shards.
+    pub(crate) found: Option<&'a Found>,
     /// The memory of the keys of the documents that a statement has found.
-    pub found: Reservation,
+    pub(crate) key_memory: Reservation,
 }
 
 /// A parsed statement.
@@ -102,7 +104,8 @@ impl<'a> WriteContext<'a> {
             variables,
             shard_ref,
             is_begun: AtomicBool::new(false),
-            found: cluster.memory.reservation(),
+            found: None,
+            key_memory: cluster.memory.reservation(),
         }
     }
 
@@ -118,18 +121,19 @@ impl<'a> WriteContext<'a> {
 
 impl Writer {
     /// `insert`, `update` or `delete` on this node's replica.
-    pub async fn write_here(
+    pub(crate) async fn write_here(
         &self,
         cx: &OperationContext,
         shard_ref: Option<&ShardRef>,
+        found: Option<&Found>,
         command: &WriteCommand,
     ) -> Result<WriteReply> {
         let context =
             WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, &command.statements);
         // The first error aborts a transaction.
         let ordered = command.ordered || cx.at.writes().is_some();
-        let context = WriteContext { ordered, counts: command.counts, ..context };
-        let shares_searches = command.statements.len() > 1 && cx.found.is_none() && cx.at.writes().is_none();
+        let context = WriteContext { ordered, counts: command.counts, found, ..context };
+        let shares_searches = command.statements.len() > 1 && found.is_none() && cx.at.writes().is_none();
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
             let ids = (index, command.statement_id(index));
             let parsed = self.parse_statement(&context, ids, statement, ReturnDocument::None);
@@ -158,10 +162,14 @@ impl Writer {
                 "the statements do not fit the documents that were found",
             ));
         }
-        let cx = &OperationContext { found: found.first().cloned().map(Box::new), ..cx.clone() };
         let context =
             WriteContext::new(&self.cluster, cx, &command.namespace, Some(shard_ref), &command.statements);
-        let context = WriteContext { ordered: command.ordered, counts: command.counts, ..context };
+        let context = WriteContext {
+            ordered: command.ordered,
+            counts: command.counts,
+            found: found.first(),
+            ..context
+        };
         let prepared = command.statements.iter().zip(found).enumerate().map(|(index, (statement, found))| {
             let parsed = self.parse_statement(
                 &context,
@@ -201,7 +209,7 @@ impl Writer {
         let (candidates, search) = match is_by_filter.then(|| target::document_keys(&filter)).flatten() {
             Some(keys) => {
                 // If the coordinator has found the document here and it is gone, it may have moved to another shard.
-                let exact = context.cx.found.as_ref().is_none_or(|found| found.key.is_none());
+                let exact = context.found.is_none_or(|found| found.key.is_none());
                 (Candidates { keys, exact, more: false }, None)
             }
             None => {
@@ -210,8 +218,7 @@ impl Writer {
             }
         };
         let upserts_by_expression = statement.may_insert() && filter.has_expression();
-        let filter =
-            if search.is_some() || context.cx.found.is_some() { filter.for_recheck() } else { filter };
+        let filter = if search.is_some() || context.found.is_some() { filter.for_recheck() } else { filter };
         let multi = statement.is_multi();
         let op = match statement {
             WriteStatement::Update(statement) => {
@@ -388,7 +395,7 @@ impl Writer {
             let sent = self.send_one(context, Statement { stmt_id: statement_id, op }).await;
             return sent.inspect(|result| self.executor.counters.count_lookups(context.cx, keys, result));
         };
-        if let Some(found) = context.cx.found.as_ref().filter(|found| !found.needs_search()) {
+        if let Some(found) = context.found.filter(|found| !found.needs_search()) {
             return self.send_located(context, found, statement_id, op).await;
         }
         match search.limit {
@@ -554,7 +561,7 @@ impl Writer {
             session: context.cx.retry_identity(),
             statements,
             ordered: context.ordered,
-            fence: context.cx.found.as_ref().and_then(|found| found.fence),
+            fence: context.found.and_then(|found| found.fence),
             variables: context.variables.clone(),
             prepared,
             bypasses_validator: context.cx.bypasses_validator,
@@ -583,7 +590,7 @@ impl Writer {
         };
         match written {
             // The coordinator has searched all shards for the document, and must repeat the search.
-            Ok(ShardReply::Write(results)) if context.cx.found.is_some() && results.iter().any(is_lost) => {
+            Ok(ShardReply::Write(results)) if context.found.is_some() && results.iter().any(is_lost) => {
                 self.executor.counters.count_write_conflict();
                 let message = "the document was changed, or another attempt at this write is under way";
                 Err(Error::new(Code::WRITE_CONFLICT, message))

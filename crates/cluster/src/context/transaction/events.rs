@@ -44,13 +44,13 @@ impl EventNumbers {
     pub(super) fn next(&mut self, statement: u64, lane: Option<Lane>) -> Option<u64> {
         let slot = self.first_slot.saturating_add(statement);
         self.next_slot = self.next_slot.max(slot.saturating_add(1));
-        let (half, shard_ref) = match lane {
+        let (half, place) = match lane {
             Some(Lane { first, step }) => {
                 (0, self.count.saturating_mul(step.into()).saturating_add(first.into()))
             }
             None => (HALF, self.count),
         };
         self.count += 1;
-        (slot < SLOTS && shard_ref < HALF).then_some(slot << 32 | half | shard_ref)
+        (slot < SLOTS && place < HALF).then_some(slot << 32 | half | place)
     }
 }

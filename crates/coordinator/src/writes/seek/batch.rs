@@ -12,21 +12,25 @@ use base::{Code, Error, Result, ShardId};
 use bson::Bson;
 use bytes::Bytes;
 use cluster::OperationContext;
-use cluster::command::{Found, JointOutcome, JointWork, WriteCommand, WriteReply, WriteStatement};
+use cluster::command::{
+    Found, JointCommand, JointOutcome, JointWork, WriteCommand, WriteReply, WriteStatement,
+};
+use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};
-use cluster::retry::{aborts_transaction, ends_command, is_refusal};
+use cluster::retry::{ends_command, is_refusal};
 use futures::future::BoxFuture;
 use query::evaluate::{Ballot, Fence};
-use shard::client::unexpected;
+use shard::client::{ShardCall, unexpected};
 use shard::writes::searched::{Equalities, Independent, upserted_key};
 
 use super::Seeker;
-use crate::together;
+use crate::dispatch::Reply;
+use crate::route::{Request, Route, Target};
 use crate::writes::reply::{merge, not_as_refused};
 
 /// Statements of a command that share their search.
 #[derive(Default)]
-pub(in crate::writes) struct Batch {
+pub(in crate::writes) struct SharedSearch {
     positions: Vec<usize>,
     pub(in crate::writes) known: Independent,
 }
@@ -69,8 +73,8 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         at: usize,
-    ) -> Batch {
-        let mut batch = Batch { positions: vec![at], ..Batch::default() };
+    ) -> SharedSearch {
+        let mut batch = SharedSearch { positions: vec![at], ..SharedSearch::default() };
         if let Some((equalities, bytes)) = self.equalities(cx, command, at) {
             batch.known.add(equalities, bytes);
         }
@@ -83,7 +87,7 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         at: usize,
-        batch: &mut Batch,
+        batch: &mut SharedSearch,
     ) -> bool {
         let fitting = self
             .equalities(cx, command, at)
@@ -117,11 +121,11 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
-        batch: Batch,
-        shard_refs: &[ShardRef],
+        batch: SharedSearch,
+        requests: &BTreeMap<usize, Request>,
         reply: &mut WriteReply,
     ) -> Result<Vec<usize>> {
-        let (parts, mut rest) = self.locate_batch(cx, command, batch, shard_refs).await?;
+        let (parts, mut rest) = self.locate_batch(cx, command, batch, requests).await?;
         rest.extend(self.send_located(cx, command, parts.0.into_values().collect(), reply).await?);
         rest.sort_unstable();
         Ok(rest)
@@ -132,15 +136,18 @@ impl Seeker {
         &'a self,
         cx: &'a OperationContext,
         command: &'a WriteCommand,
-        Batch { positions, known }: Batch,
-        shard_refs: &'a [ShardRef],
+        SharedSearch { positions, known }: SharedSearch,
+        requests: &'a BTreeMap<usize, Request>,
     ) -> BoxFuture<'a, Result<(Parts, Vec<usize>)>> {
         Box::pin(async move {
             let mut parts = Parts::default();
-            let (Some(first), 2..) = (shard_refs.first(), positions.len()) else {
+            let (Some((_, request)), 2..) = (requests.first_key_value(), positions.len()) else {
                 return Ok((parts, positions));
             };
-            let sought = match self.search_all(cx, command, &positions, shard_refs).await {
+            // The statements compare the same fields, so all of them name unique keys, or none.
+            let (route, shards) = (self.dispatcher.plan(cx, request.clone()), &request.shards);
+            let first = shards.first().expect("a request has a shard");
+            let sought = match self.search_all(cx, command, (&route, requests), &positions).await {
                 Err(error) if ends_command(&error) => return Err(error),
                 Ok(Some(sought)) => sought,
                 // The statement whose search has failed reports the error.
@@ -148,7 +155,11 @@ impl Seeker {
             };
             let missing = positions.iter().zip(&sought.matches).filter(|(_, found)| found.is_none());
             let missing: Vec<usize> = missing.map(|(at, _)| *at).collect();
-            let is_confirmed = self.none_matches(cx, command, &missing, shard_refs, sought.ballot).await?;
+            let is_confirmed = missing.is_empty()
+                || sought.ballot == Ballot::FIRST
+                || self
+                    .nothing_matches(cx, &route, shards, &probes(command, &missing, sought.ballot))
+                    .await?;
             let mut located: Vec<Option<(&WriteStatement, ShardRef, Found)>> = Vec::new();
             for (at, mut matched) in positions.iter().zip(sought.matches) {
                 cx.interrupt.check()?;
@@ -200,10 +211,11 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
+        (route, requests): (&Route, &BTreeMap<usize, Request>),
         positions: &[usize],
-        shard_refs: &[ShardRef],
     ) -> Result<Option<Sought>> {
-        if let Some(sought) = Box::pin(self.search_by_keys(cx, command, positions, shard_refs)).await? {
+        let shards = &route.shards();
+        if let Some(sought) = Box::pin(self.search_by_keys(cx, command, (route, requests), shards)).await? {
             return Ok(Some(sought));
         }
         let (mut higher, mut attempts) = (None, 0);
@@ -212,13 +224,14 @@ impl Seeker {
             let ballot = self.next_ballot(higher.take());
             let mut sought = Sought { ballot, fences: BTreeMap::new(), matches: vec![None; positions.len()] };
             let began = self.fences.now();
-            let work = seek_work(command, positions, ballot);
-            for (group, outcome) in together::ask_groups(&self.client, cx, shard_refs, &work).await? {
-                match outcome {
+            for Reply { target, reply, .. } in
+                self.probe(cx, shards, &probes(command, positions, ballot)).await?
+            {
+                match joint_outcome(reply)? {
                     JointOutcome::Executed => return Ok(None),
                     JointOutcome::Outranked(other) => higher = higher.max(Some(other)),
                     JointOutcome::Matches { fences, matches } if matches.len() == positions.len() => {
-                        sought.add(&group, fences, matches.into_iter().map(|found| found.key));
+                        sought.add(&target, fences, matches.into_iter().map(|found| found.key));
                     }
                     other => return Err(unexpected(&other)),
                 }
@@ -227,32 +240,6 @@ impl Seeker {
                 return Ok(Some(sought));
             }
             tokio::task::yield_now().await;
-        }
-    }
-
-    /// Confirms that the searches of these statements have missed no moving document. False if one may have.
-    async fn none_matches(
-        &self,
-        cx: &OperationContext,
-        command: &WriteCommand,
-        positions: &[usize],
-        shard_refs: &[ShardRef],
-        ballot: Ballot,
-    ) -> Result<bool> {
-        if positions.is_empty()
-            || ballot == Ballot::FIRST
-            || shard_refs.iter().all(|shard_ref| shard_ref.record.shard_key == ["_id"])
-        {
-            return Ok(true);
-        }
-        let Some(snapshot) = self.transactions.snapshot_for_write(cx).await? else { return Ok(false) };
-        let own = self.transactions.own_transaction(cx, &snapshot);
-        match together::ask_groups(&self.client, &own, shard_refs, &seek_work(command, positions, ballot)).await {
-            Ok(outcomes) => Ok(outcomes.iter().all(|(_, outcome)| {
-                matches!(outcome, JointOutcome::Matches { matches, .. } if matches.iter().all(|found| found.key.is_none()))
-            })),
-            Err(error) if ends_command(&error) && !aborts_transaction(&error) => Err(error),
-            Err(_) => Ok(false),
         }
     }
 
@@ -266,12 +253,12 @@ impl Seeker {
     ) -> Result<Vec<usize>> {
         let ask = |run: &Part| {
             let work = JointWork::Write { command: command.part(&run.positions), found: run.found.clone() };
-            together::asked(&run.shard_ref, &[], work)
+            joint_call(&run.shard_ref, work)
         };
-        let answers = self.client.attempt_all(cx, runs.iter().map(ask).collect(), &mut 0).await;
+        let answers = self.dispatcher.client.attempt_all(cx, runs.iter().map(ask).collect()).await;
         let (mut rest, mut failed) = (Vec::new(), None::<Error>);
         for (run, answer) in runs.into_iter().zip(answers) {
-            match answer.and_then(|(_, reply)| together::outcome(reply)) {
+            match answer.and_then(|(_, reply)| joint_outcome(reply)) {
                 Ok(JointOutcome::Written(mut part)) => {
                     // Another upsert may have inserted a matching document into another shard since the search.
                     let has_lost = |(at, error): &mut (usize, Error)| {
@@ -308,7 +295,7 @@ impl Sought {
     /// Adds the reply of a group of shards. Of several matches of a statement, that with the lowest key counts.
     fn add(
         &mut self,
-        (first, others): &together::Group,
+        Target { first, others, .. }: &Target,
         fences: Vec<Fence>,
         keys: impl Iterator<Item = Option<Bytes>>,
     ) {
@@ -323,8 +310,26 @@ impl Sought {
     }
 }
 
-fn seek_work(command: &WriteCommand, positions: &[usize], ballot: Ballot) -> JointWork {
+/// The probes for the statements at these positions.
+fn probes(command: &WriteCommand, positions: &[usize], ballot: Ballot) -> Operation {
     let target =
         |at: &usize| Some((command.statement_id(*at), command.statements.get(*at)?.target()?.clone()));
-    JointWork::Seek { targets: positions.iter().filter_map(target).collect(), ballot }
+    joint(JointWork::Seek { targets: positions.iter().filter_map(target).collect(), ballot })
+}
+
+fn joint(work: JointWork) -> Operation {
+    Operation::Joint(Box::new(JointCommand { others: Vec::new(), work }))
+}
+
+/// The call for several statements in one shard.
+pub(in crate::writes) fn joint_call(shard: &ShardRef, work: JointWork) -> ShardCall {
+    ShardCall::new(shard.clone(), joint(work))
+}
+
+/// The result in the reply to such a call.
+pub(in crate::writes) fn joint_outcome(reply: OperationReply) -> Result<JointOutcome> {
+    match reply {
+        OperationReply::Joint(reply) => Ok(reply.outcome),
+        other => Err(unexpected(&other)),
+    }
 }

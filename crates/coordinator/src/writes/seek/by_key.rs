@@ -12,25 +12,20 @@ use cluster::peer::{Attempt, Intent, Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use query::evaluate::Ballot;
 
-use super::fences::Moment;
 use super::{Seeker, Wanted, is_duplicate};
-use crate::locate::{self, Located};
+use crate::dispatch::Located;
+use crate::dispatch::observed::Moment;
 
 /// The right to the first attempt at a statement, and where its document may be.
 pub(super) struct Claim {
-    pub(super) located: Located,
+    pub(super) located: Box<Located>,
     began: Moment,
 }
 
 impl Seeker {
     /// `None` if the statement names no unique key, if the directory has no answer, or if there may have been another attempt.
-    pub(super) async fn claim(
-        &self,
-        cx: &OperationContext,
-        shard_refs: &[ShardRef],
-        wanted: &Wanted<'_>,
-    ) -> Option<Claim> {
-        let record = locate::eligible(&self.client, cx, shard_refs)?;
+    pub(super) async fn claim(&self, cx: &OperationContext, wanted: &Wanted<'_>) -> Option<Claim> {
+        wanted.route.looks_up.then_some(())?;
         let intent = match cx.session.zip(cx.txn_number) {
             _ if cx.at.writes().is_some() => Intent::Read,
             Some((session, txn)) => Intent::Claim(Attempt {
@@ -42,17 +37,20 @@ impl Seeker {
             // Only this router repeats such a write.
             None => cx.is_first_attempt.then_some(Intent::Read)?,
         };
-        let target = wanted.target;
-        let filter = target.parse_filter(&target.parse_variables()).ok()?;
-        let keys = locate::keys_of(record, target, Some(&filter), shard_refs.len())?;
-        // An upsert with `$expr` must fail even if it matches. And a match is not the best one if another key has just moved.
-        if wanted.statement.may_insert() && filter.has_expression()
-            || target.sort.is_some() && keys.keys.len() > 1
-        {
-            return None;
-        }
         let began = self.fences.now();
-        Some(Claim { located: Located::look_up(&self.client, cx, record, &keys, intent).await?, began })
+        Some(Claim { located: self.dispatcher.look_up(cx, wanted.route, intent).await?, began })
+    }
+
+    /// Whether no other shard has had one of the keys, of which the listed shards have `found` this many.
+    pub(super) async fn is_still_listed(
+        &self,
+        cx: &OperationContext,
+        located: &Located,
+        found: usize,
+    ) -> bool {
+        found >= located.listed().keys
+            || cx.at.chosen().is_some()
+            || self.dispatcher.is_unchanged(cx, located).await
     }
 
     /// `None` if all shards must be searched.
@@ -64,7 +62,7 @@ impl Seeker {
     ) -> Result<Option<OperationReply>> {
         let (located, unsought) = (&claim.located, || Found { fence: None, key: None, upsert_id: None });
         let mut missed = None;
-        match &located.shard_refs[..] {
+        match &located.shards[..] {
             [] => {}
             [location] => {
                 match self
@@ -86,12 +84,12 @@ impl Seeker {
                         .send_first(cx, claim, &best.shard_ref, best.found, wanted.operation.clone())
                         .await;
                 }
-                if located.is_hint() || !self.nothing_matches(cx, locations, &search).await? {
+                if located.is_hint() || !self.nothing_matches(cx, wanted.route, locations, &search).await? {
                     return Ok(None);
                 }
             }
         }
-        if located.is_hint() || !located.confirm(&self.client, cx, 0).await {
+        if located.is_hint() || !self.is_still_listed(cx, located, 0).await {
             return Ok(None);
         }
         if wanted.statement.may_insert() {
@@ -114,7 +112,7 @@ impl Seeker {
     ) -> Result<Option<OperationReply>> {
         // The document of the upsert is evaluated here, which may take long.
         self.cluster.offload(cx).await;
-        let Some((target, id)) = self.upsert_shard(cx, wanted.record, wanted.statement)? else {
+        let Some((target, id)) = self.upsert_shard(cx, &wanted.route.record, wanted.statement)? else {
             return Ok(None);
         };
         let found = Found { fence: None, key: None, upsert_id: Some(id) };
@@ -134,14 +132,13 @@ impl Seeker {
         found: Found,
         operation: Operation,
     ) -> Result<Option<OperationReply>> {
-        let found = match (cx.at.writes(), self.fences.first(claim.began, shard_ref.shard)) {
+        let found = match (cx.at.writes(), self.first_fence(claim.began, shard_ref.shard)) {
             // A transaction needs no ballot.
             (Some(_), _) => (found.key.is_some() || found.upsert_id.is_some()).then_some(found),
             (None, None) => return Ok(None),
             (None, fence) => Some(Found { fence, ..found }),
         };
-        let here = OperationContext { found: found.map(Box::new), ..cx.clone() };
-        match self.client.attempt(&here, shard_ref, operation).await {
+        match self.send_found(cx, shard_ref, found, operation).await {
             Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => Ok(None),
             done => done.map(Some),
         }

@@ -5,15 +5,13 @@
 //! document. Always holds: of all attempts at a statement, at most one is executed, in one shard. That shard
 //! recognises later attempts and returns the recorded result.
 //!
-//! The shards answer at different times, so all of them can miss a document that is moving. If documents can move, only a
-//! snapshot tells that nothing matches.
+//! The shards answer at different times, so all of them can miss a document or a unique key that changes its shard. If that can
+//! happen, only a snapshot tells that nothing matches.
 //!
 //! The first attempt at a write by a unique key asks fewer shards (`by_key`).
 
 pub(super) mod batch;
 mod by_key;
-mod fences;
-mod joint;
 mod queue;
 
 use std::collections::BTreeMap;
@@ -21,13 +19,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::versions::Feature;
-use base::{Code, Result, ShardId};
+use base::{Code, Result, ShardId, Timestamp};
 use bson::Bson;
 use catalog::CollectionRecord;
+use cluster::command::JointOutcome;
 use futures::FutureExt;
 use query::evaluate::{Ballot, Fence};
+use replica::bugs::Bug;
+use shard::client::ShardCall;
 
-use self::fences::{KnownFences, Moment};
+use self::batch::joint_outcome;
+use crate::dispatch::observed::{Moment, Observed};
+use crate::dispatch::{Dispatcher, Reply};
+use crate::route::{Kind, Request, Route};
 
 pub(super) use self::queue::queue_of_seek;
 use super::reply::{error_of, merge};
@@ -38,7 +42,7 @@ use cluster::command::{Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, Wr
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of, shard_key};
 use cluster::retry::aborts_transaction;
-use shard::client::{ShardClient, unexpected};
+use shard::client::unexpected;
 
 /// A document that several clients want is usually won within this many attempts.
 const ATTEMPTS_WITHOUT_PAUSE: usize = 8;
@@ -54,7 +58,7 @@ struct Best {
 
 /// A statement whose document is sought.
 struct Wanted<'a> {
-    record: &'a Arc<CollectionRecord>,
+    route: &'a Route,
     id: i32,
     statement: &'a WriteStatement,
     target: &'a ReadSpec,
@@ -65,7 +69,7 @@ struct Wanted<'a> {
 impl Wanted<'_> {
     fn search(&self, ballot: Ballot) -> Operation {
         Operation::Seek(SeekCommand {
-            namespace: self.record.namespace.clone(),
+            namespace: self.route.record.namespace.clone(),
             target: self.target.clone(),
             statement_id: self.id,
             ballot,
@@ -86,9 +90,10 @@ struct Round {
 /// Finds the shard that has the document of a statement, and executes it there.
 pub(super) struct Seeker {
     cluster: Arc<Cluster>,
-    client: Arc<ShardClient>,
+    dispatcher: Arc<Dispatcher>,
     transactions: Arc<Transactions>,
-    fences: KnownFences,
+    /// Since when the leader of each shard has kept all ballots (`Fence::since`).
+    fences: Observed<ShardId, Timestamp>,
     /// The highest ballot round that this node has used.
     ballots: AtomicU64,
 }
@@ -96,14 +101,14 @@ pub(super) struct Seeker {
 impl Seeker {
     pub(super) fn new(
         cluster: &Arc<Cluster>,
-        client: &Arc<ShardClient>,
+        dispatcher: &Arc<Dispatcher>,
         transactions: &Arc<Transactions>,
     ) -> Seeker {
         Seeker {
             cluster: Arc::clone(cluster),
-            client: Arc::clone(client),
+            dispatcher: Arc::clone(dispatcher),
             transactions: Arc::clone(transactions),
-            fences: KnownFences::default(),
+            fences: Observed::default(),
             ballots: AtomicU64::new(0),
         }
     }
@@ -114,13 +119,10 @@ impl Seeker {
         cx: &OperationContext,
         command: &WriteCommand,
         at: usize,
-        shard_refs: Vec<ShardRef>,
+        request: Request,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let alone = command.part(&[at]);
-        let statement = alone.statements.first().expect("a statement of the command").clone();
-        let statement = (command.statement_id(at), &statement);
-        match self.seek(cx, shard_refs, statement, &Operation::Write(alone)).await? {
+        match self.seek(cx, request, &Operation::Write(command.part(&[at]))).await? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
                 Ok(())
@@ -133,14 +135,16 @@ impl Seeker {
     pub(super) async fn seek(
         &self,
         cx: &OperationContext,
-        shard_refs: Vec<ShardRef>,
-        (statement_id, statement): (i32, &WriteStatement),
+        request: Request,
         operation: &Operation,
     ) -> Result<OperationReply> {
-        let record = &shard_refs.first().expect("a collection has a shard").record;
+        let route = self.dispatcher.plan(cx, request.clone());
+        let (record, statement) =
+            (&route.record, operation.statements().first().expect("a write has a statement"));
         let target = statement.target().expect("the document of an insert determines its shard");
-        let wanted = Wanted { record, id: statement_id, statement, target, operation };
-        let claim = self.claim(cx, &shard_refs, &wanted).await;
+        let id = if let Operation::Write(command) = operation { command.statement_id(0) } else { 0 };
+        let wanted = Wanted { route: &route, id, statement, target, operation };
+        let claim = self.claim(cx, &wanted).await;
         if let Some(claim) = &claim
             && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
         {
@@ -154,11 +158,11 @@ impl Seeker {
             self.begin_attempt(cx, &mut attempts).await?;
             let began = self.fences.now();
             let Round { best, executed, outranked, fences } =
-                self.search(cx, &shard_refs, &seek(ballot)).await?;
+                self.search(cx, &request.shards, &seek(ballot)).await?;
             let counts = self.round_counts(cx, began, &fences);
             if let Some(shard_ref) = executed {
                 // This shard recognises the retry and returns the recorded result.
-                return self.client.attempt(cx, &shard_ref, operation.clone()).await;
+                return self.send_found(cx, &shard_ref, None, operation.clone()).await;
             }
             if let Some(higher) = outranked {
                 ballot = self.next_ballot(Some(higher));
@@ -166,7 +170,8 @@ impl Seeker {
                 continue;
             }
             if !counts
-                || best.is_none() && !self.nothing_matches(cx, &shard_refs, &seek(ballot)).boxed().await?
+                || best.is_none()
+                    && !self.nothing_matches(cx, &route, &request.shards, &seek(ballot)).boxed().await?
             {
                 ballot = self.next_ballot(Some(ballot));
                 continue;
@@ -179,7 +184,7 @@ impl Seeker {
                     let (shard_ref, upsert_id) = match self.upsert_shard(cx, record, statement)? {
                         Some((shard_ref, id)) => (shard_ref, Some(id)),
                         // Nothing matches, so any shard can reply.
-                        None => (shard_refs.first().cloned().expect("a collection has a shard"), None),
+                        None => (request.shards.first().cloned().expect("a request has a shard"), None),
                     };
                     let fence = fences.get(&shard_ref.shard).copied();
                     (shard_ref, Found { fence, key: None, upsert_id })
@@ -187,10 +192,9 @@ impl Seeker {
             };
             let inserts = found.key.is_none();
             if let Some(claim) = claim.as_ref().filter(|_| !inserts || statement.may_insert()) {
-                claim.located.note_found(&self.client, &shard_ref);
+                self.dispatcher.note_found(&claim.located, &shard_ref);
             }
-            let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
-            match self.client.attempt(&here, &shard_ref, operation.clone()).await {
+            match self.send_found(cx, &shard_ref, Some(found), operation.clone()).await {
                 Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
                     self.note_conflict(record, target);
                     ballot = self.next_ballot(Some(ballot))
@@ -202,6 +206,29 @@ impl Seeker {
         }
     }
 
+    /// Sends a write to a shard, with what the search has found.
+    async fn send_found(
+        &self,
+        cx: &OperationContext,
+        shard: &ShardRef,
+        found: Option<Found>,
+        write: Operation,
+    ) -> Result<OperationReply> {
+        let call = ShardCall { found: found.map(Box::new), ..ShardCall::new(shard.clone(), write) };
+        self.dispatcher.client.attempt_one(cx, call).await.map(|(_, reply)| reply)
+    }
+
+    /// Sends probes to shards. Those that a node leads share one plan and one scan, if they can.
+    async fn probe(
+        &self,
+        cx: &OperationContext,
+        shards: &[ShardRef],
+        probe: &Operation,
+    ) -> Result<Vec<Reply>> {
+        let targets = self.dispatcher.plan(cx, Request::of_shards(Kind::Probe, shards.to_vec())).targets;
+        self.dispatcher.send(cx, Kind::Probe, targets, &|_| probe.clone()).await
+    }
+
     /// Asks shards for their best match, and for permission.
     async fn search(
         &self,
@@ -210,19 +237,30 @@ impl Seeker {
         seek: &Operation,
     ) -> Result<Round> {
         let mut round = Round::default();
-        for (shard_ref, reply) in self.ask_shards(cx, shard_refs, seek).boxed().await? {
+        let mut replies = Vec::with_capacity(shard_refs.len());
+        for Reply { target, reply, .. } in self.probe(cx, shard_refs, seek).await? {
+            match reply {
+                OperationReply::Seek(reply) => replies.push((target.first, reply)),
+                reply => match joint_outcome(reply)? {
+                    JointOutcome::Sought(each) if each.len() == 1 + target.others.len() => {
+                        replies.extend(target.shards().cloned().zip(each))
+                    }
+                    other => return Err(unexpected(&other)),
+                },
+            }
+        }
+        for (shard_ref, reply) in replies {
             let (fence, found) = match reply {
-                OperationReply::Seek(SeekReply::Executed) => {
+                SeekReply::Executed => {
                     round.executed = Some(shard_ref);
                     continue;
                 }
-                OperationReply::Seek(SeekReply::Outranked(higher)) => {
+                SeekReply::Outranked(higher) => {
                     round.outranked = round.outranked.max(Some(higher));
                     continue;
                 }
-                OperationReply::Seek(SeekReply::Fenced { fence, found }) => (Some(fence), found),
-                OperationReply::Seek(SeekReply::Found(found)) => (None, found),
-                other => return Err(unexpected(&other)),
+                SeekReply::Fenced { fence, found } => (Some(fence), found),
+                SeekReply::Found(found) => (None, found),
             };
             round.fences.extend(fence.map(|fence| (shard_ref.shard, fence)));
             let Some((sort_key, key)) = found else { continue };
@@ -237,7 +275,13 @@ impl Seeker {
 
     /// Notes the fences of a round of probes. Returns false if a shard may have lost the ballot of another router during the round.
     fn round_counts(&self, cx: &OperationContext, began: Moment, fences: &BTreeMap<ShardId, Fence>) -> bool {
-        self.fences.learn(began, fences) || cx.txn_number.is_none()
+        self.fences.learn(began, fences.iter().map(|(shard, fence)| (*shard, fence.since)))
+            || cx.txn_number.is_none()
+    }
+
+    /// The fence of a first attempt, which has not probed the shard.
+    fn first_fence(&self, began: Moment, shard: ShardId) -> Option<Fence> {
+        self.fences.known_at(began, &shard).map(|since| Fence { ballot: Ballot::FIRST, since })
     }
 
     /// Counts an attempt, and pauses if several have failed. Two routers with the same command would otherwise outrank each other for
@@ -250,27 +294,23 @@ impl Seeker {
         cx.check(self.cluster.clock.monotonic())
     }
 
-    /// Confirms that a search has not missed a moving document. False if it has, or if there is no snapshot right now.
+    /// Confirms that probes have missed no document or key that was changing its shard. False if they have, or if there is no
+    /// snapshot right now.
     async fn nothing_matches(
         &self,
         cx: &OperationContext,
-        shard_refs: &[ShardRef],
-        seek: &Operation,
+        route: &Route,
+        shards: &[ShardRef],
+        probe: &Operation,
     ) -> Result<bool> {
-        let may_move = shard_refs.first().is_some_and(|shard_ref| shard_ref.record.shard_key != ["_id"])
-            && self.cluster.has(Feature::SnapshotReads);
-        if !may_move || cx.at.writes().is_some() {
+        let may_move = route.record.shard_key != ["_id"]
+            || route.is_by_unique_key() && !self.cluster.has_bug(Bug::MovingKeyNotRepeated);
+        if !may_move || cx.at.writes().is_some() || !self.cluster.has(Feature::SnapshotReads) {
             return Ok(true);
         }
-        if let Some(snapshot) = self.transactions.snapshot_for_write(cx).await? {
-            let is_none =
-                |reply: &OperationReply| matches!(reply, OperationReply::Seek(SeekReply::Found(None)));
-            match self
-                .client
-                .ask_all(&self.transactions.own_transaction(cx, &snapshot), shard_refs.to_vec(), seek)
-                .await
-            {
-                Ok(replies) => return Ok(replies.iter().all(is_none)),
+        if let Some(snapshot) = self.transactions.begin_internal(cx, &route.record).await? {
+            match self.probe(&snapshot.cx, shards, probe).await {
+                Ok(replies) => return Ok(replies.iter().all(|reply| is_without_match(&reply.reply))),
                 Err(error) if aborts_transaction(&error) => {}
                 Err(error) => return Err(error),
             }
@@ -293,8 +333,7 @@ impl Seeker {
         let statement = alone.statements.first().expect("the statement that upserts");
         let Some((shard_ref, id)) = self.upsert_shard(cx, record, statement)? else { return Ok(()) };
         let found = Found { fence: None, key: None, upsert_id: Some(id) };
-        let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
-        match self.client.attempt(&here, &shard_ref, Operation::Write(alone)).await? {
+        match self.send_found(cx, &shard_ref, Some(found), Operation::Write(alone)).await? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
                 Ok(())
@@ -340,4 +379,14 @@ impl Seeker {
 /// Whether the only statement of an operation has failed because of a unique index.
 fn is_duplicate(done: &Result<OperationReply>) -> bool {
     error_of(done).is_some_and(|error| error.code == Code::DUPLICATE_KEY)
+}
+
+/// Whether probes in a snapshot have found nothing.
+fn is_without_match(reply: &OperationReply) -> bool {
+    match reply {
+        OperationReply::Joint(reply) => {
+            matches!(&reply.outcome, JointOutcome::Matches { matches, .. } if matches.iter().all(|found| found.key.is_none()))
+        }
+        reply => matches!(reply, OperationReply::Seek(SeekReply::Found(None))),
+    }
 }

@@ -12,7 +12,7 @@ use router::command::{AggregateCommand, FindAndModifyCommand, FindCommand, ReadS
 use router::read_time::ReadAt;
 use router::{OperationContext, ReadBackend, Router, WriteBackend};
 
-use super::model::{Fact, Key, KeyOperation, Searcher};
+use super::model::{Fact, Key, KeyOperation};
 use super::records::{GROUP_KEYS, KeyRecords};
 use super::statements::{Change, KeyWrite, filter, value};
 use crate::cluster::client::{Client, THINGS, Write, Written, encode, namespace};
@@ -163,7 +163,7 @@ impl KeyClient<'_> {
         };
         let invoked = self.client.now();
         let (written, sent) = self.send(&command, &[write]).await;
-        let mut facts = vec![write.fact(&written.reply, 0, Searcher::Write)?];
+        let mut facts = vec![write.fact(&written.reply, 0)?];
         if let Some(document) = &written.value {
             facts.insert(usize::from(return_new), Fact::Read(write.new_key(), list_items(document)));
         }
@@ -193,7 +193,7 @@ impl KeyClient<'_> {
                 failed.push(*write);
                 continue;
             }
-            let fact = write.fact(&written.reply, at, Searcher::Write)?;
+            let fact = write.fact(&written.reply, at)?;
             failed.extend(matches!(fact, Fact::Taken(..)).then_some(*write));
             let operation = KeyOperation { invoked, answered, follows: ordered && at > 0, facts: vec![fact] };
             self.records.add(&world, write.key, operation);
@@ -280,21 +280,17 @@ impl KeyClient<'_> {
         let send = |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.write(&cx, command).await })
         };
-        Ok(write.fact(&call_router(world, *node, *timeout_ms, send).await?, 0, Searcher::Snapshot))
+        Ok(write.fact(&call_router(world, *node, *timeout_ms, send).await?, 0))
     }
 
     fn stamped(&self, key: Key, change: Change) -> KeyWrite {
         KeyWrite { key, change, stamp: self.client.now().cast_signed() }
     }
 
-    /// Records the result of a plain read. Shards answer at different times, so each document has had the key at some moment.
+    /// Records the result of a plain read. No state explains two documents.
     pub(super) fn note_found(&self, key: Key, invoked: u64, found: &[Document]) {
-        if found.is_empty() {
-            self.note(key, invoked, vec![Fact::Absent(key, Searcher::Read)]);
-        }
-        for document in found {
-            self.note(key, invoked, vec![Fact::Read(key, list_items(document))]);
-        }
+        let facts = found.iter().map(|document| Fact::Read(key, list_items(document)));
+        self.note(key, invoked, facts.chain(found.is_empty().then_some(Fact::Absent(key))).collect());
     }
 
     fn note(&self, key: Key, invoked: u64, facts: Vec<Fact>) {
@@ -311,7 +307,7 @@ impl KeyClient<'_> {
 
 fn found_in_snapshot(key: Key, found: &[Document]) -> Result<Fact, String> {
     match found {
-        [] => Ok(Fact::Absent(key, Searcher::Snapshot)),
+        [] => Ok(Fact::Absent(key)),
         [document] => Ok(Fact::Read(key, list_items(document))),
         _ => Err(format!("a snapshot has the key {key} in {found:?}")),
     }

@@ -3,9 +3,8 @@
 //! Every write appends a stamp of its own to its document, so a write that is lost or applied twice has no explanation. The search is
 //! that of Wing and Gong ("Testing and verifying concurrent objects", 1993), with a cache of visited configurations.
 //!
-//! The check allows two deviations from linearizability. Shards are asked at different times, so a search can miss a key while a
-//! transaction takes it to another shard. And a write that fails or matches nothing leaves no retry record, as in MongoDB, so an attempt
-//! that its client has abandoned may still succeed afterwards.
+//! The check allows one deviation from linearizability. A write that fails or matches nothing leaves no retry record, as in MongoDB, so an
+//! attempt that its client has abandoned may still succeed afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +23,7 @@ type State = BTreeMap<Key, Vec<Stamp>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fact {
     /// A search has found nothing.
-    Absent(Key, Searcher),
+    Absent(Key),
     Read(Key, Vec<Stamp>),
     /// The write with this stamp was refused, because another one had taken the key.
     Taken(Key, Stamp),
@@ -37,17 +36,6 @@ pub(super) enum Fact {
     /// An upsert has inserted or updated, and nobody got its answer.
     Upserted(Key, Stamp),
     Deleted(Key),
-}
-
-/// Who has searched, which determines what the search can miss.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Searcher {
-    /// Can miss a document that moves, and a key that a transaction gives to another document.
-    Read,
-    /// Can miss only the latter.
-    Write,
-    /// Misses nothing.
-    Snapshot,
 }
 
 /// Facts that hold one after the other, at one moment between the request and the answer.
@@ -65,7 +53,7 @@ impl Fact {
     /// Changes the state. `None` if the fact contradicts it.
     fn apply(&self, state: &mut State) -> Option<()> {
         match self {
-            Fact::Absent(key, _) => (!state.contains_key(key)).then_some(())?,
+            Fact::Absent(key) => (!state.contains_key(key)).then_some(())?,
             Fact::Read(key, stamps) => (state.get(key)? == stamps).then_some(())?,
             Fact::Taken(key, stamp) => (!state.get(key)?.contains(stamp)).then_some(())?,
             Fact::Inserted(key, stamp) => state.insert(*key, vec![*stamp]).is_none().then_some(())?,
@@ -102,22 +90,6 @@ impl Fact {
     }
 }
 
-impl KeyOperation {
-    /// Whether this is a search that may have missed its key because of the other operation.
-    fn may_miss_during(&self, other: &KeyOperation) -> bool {
-        let [Fact::Absent(key, searcher)] = self.facts[..] else { return false };
-        let mut later = other.facts.iter().skip_while(|fact| !fact.frees(key)).skip(1);
-        let hands_over = later.any(|fact| fact.writes(key));
-        let moves = other.facts.iter().any(|fact| matches!(fact, Fact::Moved(moved, _) if *moved == key));
-        let can_miss = match searcher {
-            Searcher::Read => hands_over || moves,
-            Searcher::Write => hands_over,
-            Searcher::Snapshot => false,
-        };
-        can_miss && self.invoked < other.answered && other.invoked < self.answered
-    }
-}
-
 /// Checks operations on keys that are absent at first. Fails with the position of the first one that no order explains.
 pub(super) fn check(operations: &[KeyOperation]) -> Result<(), usize> {
     let mut seen = BTreeMap::new();
@@ -126,8 +98,7 @@ pub(super) fn check(operations: &[KeyOperation]) -> Result<(), usize> {
             seen.extend(stamps.iter().enumerate().map(|(at, stamp)| (*stamp, &stamps[..=at])));
         }
     }
-    let is_excused = |search: &KeyOperation| operations.iter().any(|other| search.may_miss_during(other));
-    let done = operations.iter().map(is_excused).collect();
+    let done = vec![false; operations.len()];
     let mut search = Search { operations, seen, done, visited: BTreeSet::new(), furthest: (0, 0) };
     match (0..=UNSEEN_MAX).any(|unseen| search.explains(&State::new(), unseen)) {
         true => Ok(()),
@@ -230,15 +201,11 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_missed_only_while_it_changes_its_shard() {
-        let misses = |facts: &[Fact], at| {
-            [Searcher::Read, Searcher::Write, Searcher::Snapshot]
-                .map(|searcher| has_order(op(3, 6, facts), op(at, at + 1, &[Absent(0, searcher)])))
-        };
-        assert_eq!(misses(&[Updated(0, 2)], 4), [false; 3]);
-        assert_eq!(misses(&[Moved(0, 2)], 4), [true, false, false]);
-        assert_eq!(misses(&[Deleted(0), Inserted(0, 2)], 4), [true, true, false]);
-        assert_eq!(misses(&[Deleted(0), Inserted(0, 2)], 7), [false; 3]);
+    fn a_key_is_not_missed_while_it_changes_its_shard() {
+        let misses = |facts: &[Fact]| has_order(op(3, 6, facts), op(4, 5, &[Absent(0)]));
+        assert!(misses(&[Deleted(0)]));
+        assert!(!misses(&[Moved(0, 2)]));
+        assert!(!misses(&[Deleted(0), Inserted(0, 2)]));
     }
 
     #[test]
@@ -251,7 +218,7 @@ mod tests {
 
     #[test]
     fn an_abandoned_attempt_may_take_effect_or_not() {
-        for fact in [Absent(1, Searcher::Read), Read(1, vec![2]), Deleted(1)] {
+        for fact in [Absent(1), Read(1, vec![2]), Deleted(1)] {
             assert!(has_order(op(3, NEVER, &[Inserted(1, 2)]), op(5, 6, &[fact])));
         }
     }

@@ -4,7 +4,7 @@ use base::Code;
 use bson::{Bson, Document, doc};
 use router::command::{WriteReply, WriteStatement};
 
-use super::model::{Fact, Key, Searcher, Stamp};
+use super::model::{Fact, Key, Stamp};
 use crate::cluster::client::{delete_statement, encode, update_statement, upsert_statement};
 use crate::world::World;
 
@@ -97,7 +97,7 @@ impl KeyWrite {
     }
 
     /// What a reply says about this statement, which is the only one of its command or the upsert at `at`.
-    pub(super) fn fact(self, reply: &WriteReply, at: usize, searcher: Searcher) -> Result<Fact, String> {
+    pub(super) fn fact(self, reply: &WriteReply, at: usize) -> Result<Fact, String> {
         let KeyWrite { key, change, stamp } = self;
         let error = reply.write_errors.iter().find(|(failed, _)| *failed == at).map(|(_, error)| error.code);
         let has_inserted = reply.upserted.iter().any(|(upserted, _)| *upserted == at);
@@ -110,7 +110,7 @@ impl KeyWrite {
             (Change::Upsert, None, 1..) => Ok(Fact::Updated(key, stamp)),
             (_, None, 1) => Ok(self.effect()),
             (Change::Update | Change::Move | Change::Rename(_) | Change::Delete, None, 0) => {
-                Ok(Fact::Absent(key, searcher))
+                Ok(Fact::Absent(key))
             }
             _ => Err(format!("{self:?} was answered {reply:?}")),
         }

@@ -9,12 +9,13 @@ use cluster::OperationContext;
 use cluster::command::{JointOutcome, WriteCommand};
 use cluster::peer::{Attempt, Intent};
 use cluster::resolve::ShardRef;
-use query::directory::{HINTED, Keys};
+use query::directory::Keys;
 use query::evaluate::Ballot;
+use shard::client::ShardCall;
 
-use super::{Seeker, Sought, seek_work};
-use crate::locate::{self, Located};
-use crate::together;
+use super::{Seeker, Sought, joint_outcome, probes};
+use crate::dispatch::Located;
+use crate::route::{Request, Route};
 
 impl Seeker {
     /// `None` if all shards must be searched.
@@ -22,13 +23,12 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
-        positions: &[usize],
+        (route, requests): (&Route, &BTreeMap<usize, Request>),
         shard_refs: &[ShardRef],
     ) -> Result<Option<Sought>> {
-        let began = self.fences.now();
-        let fence =
-            |shard_ref: &ShardRef| Some((shard_ref.shard, self.fences.first(began, shard_ref.shard)?));
-        let Some((located, owners)) = self.claim_all(cx, command, positions, shard_refs).await else {
+        let (began, positions) = (self.fences.now(), Vec::from_iter(requests.keys().copied()));
+        let fence = |shard_ref: &ShardRef| Some((shard_ref.shard, self.first_fence(began, shard_ref.shard)?));
+        let Some((located, owners)) = self.claim_all(cx, command, route, requests).await else {
             return Ok(None);
         };
         let Some(fences) = shard_refs.iter().map(fence).collect() else { return Ok(None) };
@@ -41,16 +41,16 @@ impl Seeker {
         }
         let ask = |(location, statements): (&usize, &BTreeSet<usize>)| {
             let own = Vec::from_iter(statements.iter().map(|statement| positions[*statement]));
-            together::asked(&shard_refs[*location], &[], seek_work(command, &own, Ballot::FIRST))
+            ShardCall::new(shard_refs[*location].clone(), probes(command, &own, Ballot::FIRST))
         };
-        let replies = self.client.ask_each(cx, by_location.iter().map(ask).collect()).await?;
+        let replies = self.dispatcher.client.ask_each(cx, by_location.iter().map(ask).collect()).await?;
         let mut misses = vec![0_usize; positions.len()];
         for ((location, statements), reply) in by_location.into_iter().zip(replies) {
-            let matches = match together::outcome(reply)? {
+            let matches = match joint_outcome(reply)? {
                 JointOutcome::Matches { matches, fences } if matches.len() == statements.len() => {
                     if !self.fences.learn(
                         began,
-                        &fences.into_iter().map(|fence| (shard_refs[location].shard, fence)).collect(),
+                        fences.into_iter().map(|fence| (shard_refs[location].shard, fence.since)),
                     ) {
                         return Ok(None);
                     }
@@ -65,11 +65,11 @@ impl Seeker {
                 }
             }
         }
-        // Two shards can both miss a document that moves between them.
-        let may_have_moved = shard_refs.iter().any(|shard_ref| shard_ref.record.shard_key != ["_id"])
-            && sought.matches.iter().zip(misses).any(|(found, misses)| found.is_none() && misses > 1);
+        // Two shards can both miss a key that moves between them.
+        let may_have_moved =
+            sought.matches.iter().zip(misses).any(|(found, misses)| found.is_none() && misses > 1);
         let found = sought.matches.iter().flatten().count();
-        Ok((!may_have_moved && located.confirm(&self.client, cx, found).await).then_some(sought))
+        Ok((!may_have_moved && self.is_still_listed(cx, &located, found).await).then_some(sought))
     }
 
     /// Looks up the keys of all statements, if this is the first attempt at them. Also returns the statement of each key.
@@ -77,25 +77,28 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
-        positions: &[usize],
-        shard_refs: &[ShardRef],
-    ) -> Option<(Located, Vec<usize>)> {
-        let record = locate::eligible(&self.client, cx, shard_refs).filter(|_| cx.at.writes().is_none())?;
+        route: &Route,
+        requests: &BTreeMap<usize, Request>,
+    ) -> Option<(Box<Located>, Vec<usize>)> {
+        let index = route
+            .keys
+            .as_ref()
+            .filter(|_| route.looks_up && route.is_by_unique_key() && cx.at.writes().is_none())?
+            .index;
         let (session, txn) = cx.session.zip(cx.txn_number)?;
-        let (mut index, mut keys, mut owners) = (None, Vec::new(), Vec::new());
-        for (statement, at) in positions.iter().enumerate() {
-            let own =
-                locate::keys_of(record, command.statements.get(*at)?.target()?, None, shard_refs.len())?;
-            if own.index == HINTED || *index.get_or_insert(own.index) != own.index {
-                return None;
-            }
-            keys.extend(own.keys);
+        let (mut keys, mut owners) = (Vec::new(), Vec::new());
+        for (statement, request) in requests.values().enumerate() {
+            keys.extend(request.keys.as_ref().filter(|keys| keys.index == index)?.keys.iter().cloned());
             owners.resize(keys.len(), statement);
         }
-        let ids = || positions.iter().map(|at| command.statement_id(*at));
+        let ids = || requests.keys().map(|at| command.statement_id(*at));
         let attempt =
             Attempt { session, txn, statements: (ids().min()?, ids().max()?), router: self.cluster.boot };
-        let keys = Keys { index: index?, keys };
-        Some((Located::look_up(&self.client, cx, record, &keys, Intent::Claim(attempt)).await?, owners))
+        Some((
+            self.dispatcher
+                .look_up_keys(cx, &route.record, &Keys { index, keys }, Intent::Claim(attempt))
+                .await?,
+            owners,
+        ))
     }
 }

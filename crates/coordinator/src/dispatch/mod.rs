@@ -1,0 +1,247 @@
+//! Runs routes: looks keys up, sends the requests, takes detours after refusals, and repeats what must be repeated.
+//!
+//! An attempt at an operation is [`Dispatcher::route`], [`Dispatcher::send`] and [`Dispatcher::next`]. Attempts that fail as stale are
+//! repeated by `Cluster::retry`. Always holds: a result for one unique key is linearizable (`docs/decisions/070-checking-unique-keys.md`).
+
+mod lookup;
+pub(crate) mod observed;
+mod topology;
+
+use std::sync::Arc;
+
+use base::{Code, Error, Namespace, NodeId, Result};
+use catalog::CollectionRecord;
+use cluster::command::buckets::check_not_buckets;
+use cluster::context::read_time::ReadAt;
+use cluster::peer::{Intent, Operation, OperationReply};
+use cluster::resolve::ShardRef;
+use cluster::retry::{Retries, aborts_transaction, graver, unavailable};
+use cluster::{Cluster, OperationContext};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use replica::bugs::Bug;
+use shard::client::ShardClient;
+
+pub(crate) use self::lookup::Located;
+use self::observed::{Moment, Observed};
+pub(crate) use self::topology::Live;
+use crate::read_times::ReadTimes;
+use crate::route::{Kind, Next, Request, Route, Target, plan};
+
+/// Takes operations to their shards.
+pub struct Dispatcher {
+    pub(crate) client: Arc<ShardClient>,
+    read_times: Arc<ReadTimes>,
+    /// The complete tables of the key directory that have answered, by their directory shards and indexes.
+    tables: Observed<(base::ShardId, base::IndexId), base::RequestId>,
+}
+
+/// A route that is ready to be sent.
+pub(crate) struct Routed {
+    pub(crate) route: Route,
+    /// The lookup that has chosen its shards.
+    pub(crate) located: Option<Box<Located>>,
+    began: Moment,
+}
+
+/// What the shards of a target have replied.
+pub(crate) struct Reply {
+    pub(crate) target: Target,
+    pub(crate) node: NodeId,
+    pub(crate) reply: OperationReply,
+}
+
+/// The operation for each target, given their number.
+pub(crate) type MakeOperation<'a> = &'a (dyn Fn(usize) -> Operation + Sync);
+
+impl Dispatcher {
+    pub(crate) fn new(client: &Arc<ShardClient>, read_times: &Arc<ReadTimes>) -> Dispatcher {
+        Dispatcher {
+            client: Arc::clone(client),
+            read_times: Arc::clone(read_times),
+            tables: Observed::default(),
+        }
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        self.client.cluster()
+    }
+
+    /// What this node knows now.
+    pub(crate) fn topology<'a>(&'a self, cx: &'a OperationContext) -> Live<'a> {
+        Live { client: &self.client, cx }
+    }
+
+    /// The route of a request without the key directory. It counts towards the next request for leases.
+    pub(crate) fn plan(&self, cx: &OperationContext, request: Request) -> Route {
+        let route = plan(request, &self.topology(cx));
+        if route.wants_leases && !route.looks_up {
+            let has_one_shard = matches!(&route.targets[..], [only] if only.others.is_empty());
+            // A read of one shard takes one call at most. A search loads the segments of all shards that it reads.
+            let is_simple = route.kind == Kind::Search
+                || has_one_shard && matches!(route.kind, Kind::Find | Kind::Summary);
+            self.client.want_leases(&route.record, is_simple);
+        }
+        route
+    }
+
+    /// The route of a request, after a lookup if that pays.
+    pub(crate) async fn route(&self, cx: &OperationContext, request: Request) -> Routed {
+        let (began, route) = (self.tables.now(), self.plan(cx, request));
+        let located = match route.looks_up {
+            true => self.look_up(cx, &route, Intent::Read).await,
+            false => None,
+        };
+        let Some(located) = located else { return Routed { route, located: None, began } };
+        let shards = match &located.shards[..] {
+            [] if route.is_by_unique_key() => vec![located.any_shard()],
+            [] => return Routed { route, located: Some(located), began },
+            listed => listed.to_vec(),
+        };
+        let targets = self.plan(cx, Request::of_shards(route.kind, shards)).targets;
+        Routed { route: Route { targets, ..route }, located: Some(located), began }
+    }
+
+    /// One attempt at an operation in each target. The replies are in the order of the targets, except after detours. If several
+    /// fail, returns the gravest error.
+    pub(crate) fn send<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        kind: Kind,
+        mut targets: Vec<Target>,
+        operation: MakeOperation<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Reply>>> {
+        Box::pin(async move {
+            let mut replies = Vec::with_capacity(targets.len());
+            while !targets.is_empty() {
+                let operations = std::iter::repeat_n(operation(replies.len() + targets.len()), targets.len());
+                let calls = targets
+                    .iter()
+                    .zip(operations)
+                    .map(|(target, operation)| target.call(operation))
+                    .collect();
+                let (answers, mut failed) = (self.client.attempt_all(cx, calls).await, None);
+                for (target, answer) in std::mem::take(&mut targets).into_iter().zip(answers) {
+                    match answer {
+                        Ok((node, reply)) => {
+                            replies.push(Reply { target, node, reply: Target::unwrap_reply(reply) })
+                        }
+                        Err(error) => match target.detour(kind, &error) {
+                            Some(request) => targets.extend(self.plan(cx, request).targets),
+                            None => failed = Some(graver(failed, error)),
+                        },
+                    }
+                }
+                failed.map_or(Ok(()), Err)?;
+            }
+            Ok(replies)
+        })
+    }
+
+    /// A route that needs neither a lookup nor a second look at its result.
+    pub(crate) fn without_keys(&self, cx: &OperationContext, kind: Kind, shards: Vec<ShardRef>) -> Routed {
+        Routed {
+            route: self.plan(cx, Request::of_shards(kind, shards)),
+            located: None,
+            began: Moment::default(),
+        }
+    }
+
+    /// What follows if the targets have `found` this many documents. Never [`Next::LookUp`], which it does itself.
+    pub(crate) async fn next(&self, cx: &OperationContext, routed: &Routed, found: Option<usize>) -> Next {
+        let Routed { route, located, began } = routed;
+        let is_confirmed = match route.next(located.as_deref().map(Located::listed), found) {
+            Next::Snapshot if self.cluster().has_bug(Bug::MovingKeyNotRepeated) => true,
+            Next::LookUp => match located {
+                Some(located) => self.is_unchanged(cx, located).await,
+                None => self.has_not_moved(cx, route, *began, found).await,
+            },
+            next => return next,
+        };
+        match is_confirmed {
+            true => Next::Done,
+            false if route.is_for_one_document() => Next::Snapshot,
+            false => Next::AllShards,
+        }
+    }
+
+    /// One attempt at a read whose shards reply once, with all that must follow.
+    pub(crate) async fn scatter(
+        &self,
+        cx: &OperationContext,
+        request: Request,
+        operation: MakeOperation<'_>,
+    ) -> Result<Vec<Reply>> {
+        let mut routed = self.route(cx, request).await;
+        let (kind, record) = (routed.route.kind, Arc::clone(&routed.route.record));
+        let replies = self.send(cx, kind, std::mem::take(&mut routed.route.targets), operation).await?;
+        let count = |reply: &Reply| match reply.reply {
+            OperationReply::Count(count) => usize::try_from(count).ok(),
+            _ => None,
+        };
+        let cx = &match self.next(cx, &routed, replies.iter().map(count).sum()).await {
+            Next::Snapshot => OperationContext { at: self.snapshot(cx, &record).await?, ..cx.clone() },
+            Next::AllShards => cx.clone(),
+            Next::Done | Next::LookUp => return Ok(replies),
+        };
+        let targets = self.plan(cx, Request::of_all(kind, &record)).targets;
+        self.send(cx, kind, targets, operation).await.map_err(without_snapshot)
+    }
+
+    /// A snapshot of one collection, of which the client knows nothing. Fails as stale if there is none right now.
+    pub(crate) async fn snapshot(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<ReadAt> {
+        self.read_times.choose_for(cx, record).boxed().await.map(ReadAt::Time).map_err(without_snapshot)
+    }
+
+    /// Attempts a read of the collection with a name until it succeeds. `None` if there is no such collection.
+    pub(crate) async fn on_collection<T: Send, F: Future<Output = Result<T>> + Send>(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        attempt: impl Fn(Arc<CollectionRecord>) -> F + Sync,
+    ) -> Result<Option<T>> {
+        let (cluster, attempt) = (self.cluster(), &attempt);
+        let attempt = || async move {
+            match cluster.collection_for(cx, namespace).await? {
+                Some(record) => attempt(record).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        cluster.retry(cx, Retries::of_read(), attempt).await.map_err(|error| unavailable(namespace, error))
+    }
+
+    /// Executes an operation in each shard of a collection. Without a collection, returns this node's own reply.
+    pub(crate) fn broadcast<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        operation: Operation,
+    ) -> BoxFuture<'a, Result<(OperationReply, Vec<Reply>)>> {
+        Box::pin(async move {
+            let each = &|_| operation.clone();
+            let attempt = |record| self.scatter(cx, Request::of_all(Kind::Each, &record), each);
+            let mut replies = self.on_collection(cx, namespace, attempt).await?.unwrap_or_default();
+            match replies.is_empty() {
+                true => Ok((self.without_collection(cx, namespace, operation.clone()).await?, replies)),
+                false => Ok((replies.remove(0).reply, replies)),
+            }
+        })
+    }
+
+    /// This node's own reply for a collection that does not exist. Fails with `CommandNotSupportedOnView` (166) for a view.
+    pub(crate) async fn without_collection(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        operation: Operation,
+    ) -> Result<OperationReply> {
+        self.cluster().catalog_for(cx).check_no_view(namespace)?;
+        check_not_buckets(namespace)?;
+        self.client.service().execute(cx, None, None, operation).await
+    }
+}
+
+/// The loss of a snapshot that the client has not asked for is a reason for another attempt.
+pub(crate) fn without_snapshot(error: Error) -> Error {
+    if aborts_transaction(&error) { Error::new(Code::STALE_CONFIG, error.message) } else { error }
+}

@@ -1,0 +1,132 @@
+//! The schedule of a write: when its statements are sent, and the request of each.
+//!
+//! Always holds: a statement with an equality on the shard key goes only to the shards that own the documents.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use base::Result;
+use base::versions::Feature;
+use catalog::CollectionRecord;
+use cluster::command::{FindAndModifyCommand, WriteCommand, WriteStatement};
+use cluster::peer::Operation;
+use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
+
+use super::{Kind, Request, Topology};
+
+/// A transaction with a snapshot must save this many requests to pay for that, and for its two entries in each shard.
+pub(crate) const SAVED_REQUESTS_MIN: usize = 6;
+
+/// How a command is executed.
+pub(crate) enum WriteRoute<'a> {
+    /// The command goes to one shard as it is. A `findAndModify` may have to search for that shard.
+    Whole(Destination),
+    /// Each statement has a destination of its own.
+    Divided(Schedule, Destinations<'a>),
+}
+
+/// When the statements of a divided command are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Schedule {
+    /// In order, up to the first that fails.
+    InOrder,
+    /// To all shards at once. Statements for several shards follow. In a transaction, an error repeats them in order.
+    AtOnce,
+    /// In order, and in batches that are committed as internal transactions where that pays.
+    Batches,
+}
+
+/// The shards that a statement goes to.
+pub(crate) enum Destination {
+    One(ShardRef),
+    /// All of them, or for [`Kind::Probe`] the one that has the document.
+    Several(Request),
+}
+
+/// The positions of statements, each with its destination. It is lazy, because it parses their filters.
+#[derive(Clone)]
+pub(crate) struct Destinations<'a> {
+    pub(crate) record: &'a Arc<CollectionRecord>,
+    pub(crate) command: &'a WriteCommand,
+    pub(crate) positions: Range<usize>,
+}
+
+/// The route of a write whose collation is filled in. Fails if the filter of a `findAndModify` is invalid.
+pub(crate) fn schedule<'a>(
+    record: &'a Arc<CollectionRecord>,
+    write: &'a Operation,
+    in_transaction: bool,
+    topology: &impl Topology,
+) -> Result<WriteRoute<'a>> {
+    let command = match (sole_shard(record), write) {
+        (Some(shard), _) => return Ok(WriteRoute::Whole(Destination::One(shard))),
+        (_, Operation::FindAndModify(FindAndModifyCommand { statement, .. })) => {
+            return destination(record, statement).map(WriteRoute::Whole);
+        }
+        (_, Operation::Write(command)) => command,
+        (_, other) => unreachable!("{other:?} is not a write"),
+    };
+    let statements = &command.statements;
+    let has_batches = || match statements.iter().all(|statement| statement.target().is_none()) {
+        true => topology.has(Feature::InsertsWithoutSnapshot),
+        false => {
+            statements.len() >= SAVED_REQUESTS_MIN
+                && record.options.time_series.is_none()
+                && topology.has(Feature::OrderedRuns)
+        }
+    };
+    let schedule = match (statements.len(), in_transaction, command.ordered) {
+        (..2, _, _) => Schedule::InOrder,
+        (_, true, _) if may_move(record, statements) => Schedule::InOrder,
+        (_, true, true) if are_independent(record, statements) => Schedule::AtOnce,
+        (_, false, true) if has_batches() => Schedule::Batches,
+        (_, _, true) => Schedule::InOrder,
+        (_, _, false) => Schedule::AtOnce,
+    };
+    Ok(WriteRoute::Divided(schedule, Destinations { record, command, positions: 0..statements.len() }))
+}
+
+impl Iterator for Destinations<'_> {
+    type Item = (usize, Result<Destination>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let at = self.positions.next()?;
+        Some((at, destination(self.record, self.command.statements.get(at)?)))
+    }
+}
+
+/// Fails if the statement's filter or shard key is invalid.
+pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteStatement) -> Result<Destination> {
+    let target = match statement {
+        WriteStatement::Insert(document) => {
+            return Ok(Destination::One(owner_of(record, shard_key(record).hash(document.as_doc())?)));
+        }
+        WriteStatement::Update(update) => &update.target,
+        WriteStatement::Delete(target) => target,
+    };
+    let kind = if statement.is_multi() { Kind::WriteMany } else { Kind::Probe };
+    let mut request = Request::of_read(kind, record, target, None)?;
+    // An upsert with `$expr` must fail even if it matches, which only a probe shows.
+    if request.keys.is_some() && statement.may_insert() {
+        request.may_look_up &= !target.parse_filter(&target.parse_variables())?.has_expression();
+    }
+    Ok(match request.shards.len() {
+        1 => Destination::One(request.shards.remove(0)),
+        _ => Destination::Several(request),
+    })
+}
+
+/// Whether a statement may move a document to another shard.
+pub(crate) fn may_move(record: &CollectionRecord, statements: &[WriteStatement]) -> bool {
+    record.shard_key != ["_id"]
+        && statements.iter().any(|statement| matches!(statement, WriteStatement::Update(_)))
+}
+
+/// Whether the order of statements matters only within each shard, as long as none fails.
+fn are_independent(record: &Arc<CollectionRecord>, statements: &[WriteStatement]) -> bool {
+    let shares_keys = || record.global_indexes().next().is_some();
+    statements.iter().all(|statement| match statement {
+        WriteStatement::Insert(_) => true,
+        _ => !shares_keys() && matches!(destination(record, statement), Ok(Destination::One(_))),
+    })
+}
