@@ -31,6 +31,8 @@ use crate::state::ShardState;
 
 /// The maximum number of sessions with decoded retry records. Those of other sessions are read from the store.
 const RECORDS_MAX: usize = 4_096;
+/// Most memory that those records take for batches and returned documents, unless the latest one alone takes more.
+const RECORD_BYTES_MAX: usize = 256 * 1024;
 
 /// See the module's comment.
 pub struct Evaluator {
@@ -57,6 +59,8 @@ pub struct Evaluator {
 #[derive(Default)]
 pub(super) struct Records {
     sessions: HashMap<SessionId, Kept>,
+    /// The sum of their [`Kept::extra_bytes`].
+    extra_bytes: usize,
     pub(super) fences: Fences,
     pub(super) reservations: Reservations,
     pub(super) watches: Watches,
@@ -87,14 +91,27 @@ impl Records {
     }
 
     fn keep(&mut self, session: SessionId, record: RetryRecord, taken: Arc<[(ShardId, RetryRecord)]>) {
-        if self.sessions.len() >= RECORDS_MAX {
-            self.sessions.clear();
+        let kept = Kept { own: Some(record), taken };
+        let bytes = kept.extra_bytes();
+        self.extra_bytes -= self.sessions.remove(&session).map_or(0, |earlier| earlier.extra_bytes());
+        if self.sessions.len() >= RECORDS_MAX || self.extra_bytes + bytes > RECORD_BYTES_MAX {
+            self.forget_sessions();
         }
-        self.sessions.insert(session, Kept { own: Some(record), taken });
+        self.extra_bytes += bytes;
+        self.sessions.insert(session, kept);
+    }
+
+    fn forget_sessions(&mut self) {
+        self.sessions.clear();
+        self.extra_bytes = 0;
     }
 }
 
 impl Kept {
+    fn extra_bytes(&self) -> usize {
+        self.own.iter().chain(self.taken.iter().map(|(_, record)| record)).map(RetryRecord::extra_bytes).sum()
+    }
+
     fn read(state: &ShardState, reader: &dyn Reader, session: SessionId) -> Result<Kept> {
         let own = RetryRecord::read(reader, session)?;
         if state.origins.is_empty() {
@@ -255,7 +272,7 @@ impl Evaluator {
             self.records.keep(session, record, taken);
         }
         if matches!(command, ShardCommand::ExpireSessions { .. } | ShardCommand::Receive(_)) {
-            self.records.sessions.clear();
+            self.records.forget_sessions();
         }
         Ok((batch, reply))
     }
@@ -290,5 +307,28 @@ impl Evaluator {
         }
         self.log.iter_mut().for_each(|log| log.complete(batch));
         self.changed.complete(batch);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Outcome;
+    use super::*;
+
+    #[test]
+    fn the_records_of_batches_are_limited_by_their_memory() {
+        let sessions_kept = |statements: i32| {
+            let (mut records, mut record) = (Records::default(), RetryRecord::new(1));
+            // One of twelve shards gets no consecutive statements.
+            (0..statements).for_each(|at| record.add(12 * at, &Outcome::Inserted));
+            for session in (0..200).chain(0..200) {
+                records.keep(SessionId([session; 16]), record.clone(), Arc::new([]));
+                assert!(records.extra_bytes <= RECORD_BYTES_MAX || records.sessions.len() == 1);
+            }
+            records.sessions.len()
+        };
+        assert_eq!(sessions_kept(1), 200);
+        assert!(sessions_kept(100) < 50);
+        assert_eq!(sessions_kept(10_000), 1);
     }
 }

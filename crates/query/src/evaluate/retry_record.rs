@@ -127,6 +127,21 @@ impl RetryRecord {
         }
     }
 
+    /// The memory that it takes beyond that of a record with one outcome that has only counts.
+    pub(super) fn extra_bytes(&self) -> usize {
+        let bytes = |run: &Run| match &run.outcome {
+            Outcome::Updated { document: Some(document), .. }
+            | Outcome::Deleted { document: Some(document), .. } => size_of::<Run>() + document.bytes().len(),
+            _ => size_of::<Run>(),
+        };
+        self.pages
+            .values()
+            .flat_map(|runs| runs.iter())
+            .map(bytes)
+            .sum::<usize>()
+            .saturating_sub(size_of::<Run>())
+    }
+
     /// The outcome of the statement, if it was executed.
     pub(super) fn outcome(&self, stmt_id: i32) -> Option<&Outcome> {
         let run = self.pages.get(&page_of(stmt_id))?.iter().find(|run| {
