@@ -4,6 +4,8 @@
 mod answers;
 #[path = "router/bulk.rs"]
 mod bulk;
+#[path = "router/bystanders.rs"]
+mod bystanders;
 #[path = "router/collation.rs"]
 mod collation;
 #[path = "router/collections.rs"]
@@ -64,6 +66,8 @@ mod searches;
 mod seed;
 #[path = "router/shards.rs"]
 mod shards;
+#[path = "router/splits.rs"]
+mod splits;
 #[path = "router/support.rs"]
 mod support;
 #[path = "router/unique.rs"]

@@ -1,7 +1,7 @@
 //! Chooses the shards and nodes of an operation (`docs/decisions/067-router-types.md`).
 //!
 //! [`plan`] turns a [`Request`] and what this node knows ([`Topology`]) into a [`Route`]. It sends nothing and waits for nothing, so
-//! scripts can print its result (`scripts/`). `dispatch` runs routes. A command with several statements first gets a schedule, which
+//! scripts can print its result (`tests/routes`). `dispatch` runs routes. A command with several statements first gets a schedule, which
 //! has a request for each of them (`writes`).
 //!
 //! Always holds: a route affects only speed and availability. Each replica checks its role, its lease and the version of the shard map.

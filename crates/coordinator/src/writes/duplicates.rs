@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Code, Error, IndexId, Result, ShardId};
 use bson::RawDocument;
-use catalog::CollectionRecord;
+use catalog::{CollectionRecord, IndexSpec};
 use cluster::command::{WriteCommand, WriteStatement};
-use cluster::resolve::ShardRef;
+use cluster::resolve::{ShardRef, live_indexes};
 use cluster::{Cluster, OperationContext};
 
 /// Most documents whose keys are computed on the threads that serve connections.
@@ -18,7 +18,7 @@ const SERVING_THREAD_MAX: usize = 100;
 /// An index, and the hash of a key in it.
 type Key = (IndexId, u64);
 
-/// The inserts of a command that share keys of global unique indexes.
+/// The inserts of a command that share unique keys.
 #[derive(Default)]
 pub(super) struct Rivals {
     /// The shared keys of each, by its position in the command.
@@ -40,27 +40,50 @@ impl Rivals {
         command: &WriteCommand,
         statements: &[(usize, ShardRef)],
     ) -> Result<Rivals> {
-        let (mut rivals, mut all) = (Rivals::default(), Vec::<(Key, usize)>::new());
-        let memory = cluster.memory_of(cx).reservation();
-        for index in record.global_indexes() {
-            if statements.len() > SERVING_THREAD_MAX {
-                cluster.offload(cx).await;
-            }
-            for (at, _) in statements {
-                let Some(WriteStatement::Insert(document)) = command.statements.get(*at) else { continue };
-                // The shard reports a document that cannot be indexed.
-                let keys = query::index::keys(index, document.as_doc()).unwrap_or_default().keys;
-                cx.interrupt.check()?;
-                memory.grow(keys.len() * size_of::<(Key, usize)>())?;
-                rivals.multikey.extend((keys.len() > 1).then_some((*at, index.id)));
-                all.extend(keys.iter().map(|fields| ((index.id, document::key::hash(fields)), *at)));
-            }
+        let mut rivals = Rivals::default();
+        if statements.len() > SERVING_THREAD_MAX && record.global_indexes().next().is_some() {
+            cluster.offload(cx).await;
         }
-        all.sort_unstable();
-        for (key, at) in all.chunk_by(|one, next| one.0 == next.0).filter(|same| same.len() > 1).flatten() {
-            rivals.keys.entry(*at).or_default().push(*key);
+        for index in record.global_indexes() {
+            rivals.add_index(cluster, cx, index, command, statements)?;
+        }
+        if !rivals.keys.is_empty() {
+            // A shard keeps the order for its own keys, but only among the inserts of one wave.
+            let is_local = |index: &&IndexSpec| {
+                (index.id == IndexId(0) || index.options.unique)
+                    && record.global_indexes().all(|global| global.id != index.id)
+            };
+            for index in live_indexes(record).filter(is_local) {
+                rivals.add_index(cluster, cx, index, command, statements)?;
+            }
         }
         Ok(rivals)
+    }
+
+    fn add_index(
+        &mut self,
+        cluster: &Cluster,
+        cx: &OperationContext,
+        index: &IndexSpec,
+        command: &WriteCommand,
+        statements: &[(usize, ShardRef)],
+    ) -> Result<()> {
+        let (memory, mut hashes) = (cluster.memory_of(cx).reservation(), Vec::new());
+        for (at, _) in statements {
+            let Some(WriteStatement::Insert(document)) = command.statements.get(*at) else { continue };
+            // The shard reports a document that cannot be indexed.
+            let keys = query::index::keys(index, document.as_doc()).unwrap_or_default().keys;
+            cx.interrupt.check()?;
+            memory.grow(keys.len() * size_of::<(u64, usize)>())?;
+            self.multikey.extend((keys.len() > 1).then_some((*at, index.id)));
+            hashes.extend(keys.iter().map(|fields| (document::key::hash(fields), *at)));
+        }
+        hashes.sort_unstable();
+        for (hash, at) in hashes.chunk_by(|one, next| one.0 == next.0).filter(|same| same.len() > 1).flatten()
+        {
+            self.keys.entry(*at).or_default().push((index.id, *hash));
+        }
+        Ok(())
     }
 
     /// Takes the statements of the next wave out of those that are `waiting`. It has at least the first one.
@@ -90,7 +113,7 @@ impl Rivals {
         let errors = BTreeMap::from_iter(errors.iter().map(|(at, error)| (*at, error)));
         for at in &self.sent {
             let is_taken = |(index, _): &&Key| match errors.get(at) {
-                None => true,
+                None => record.global_indexes().any(|global| global.id == *index),
                 Some(error) => {
                     !self.multikey.contains(&(*at, *index)) && is_duplicate_in(record, *index, error)
                 }

@@ -400,6 +400,7 @@ fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
 fn read_time() -> ReadTime {
     let mut time = ReadTime::new(Timestamp { seconds: u32::MAX, counter: 1 }, vec![NodeId(u32::MAX)]);
     time.promised = Some(vec![NodeId(1), NodeId(2)]);
+    time.confirmed = Some(vec![NodeId(1), NodeId(3)]);
     time
 }
 

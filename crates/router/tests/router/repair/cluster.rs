@@ -1,6 +1,6 @@
 //! Several nodes in one thread with paused time: routers over real hosts, with stores in memory that a test can damage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use raft::eraftpb::Message;
 use replica::snapshot::{NotInstalled, SnapshotOffer};
 use replica::spawn::Work;
 use replica::{CompactionPolicy, HostOptions, Spawner, Transport, Urgency};
-use router::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
+use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest, Peers};
 use router::{Host, Router, RouterOptions, found_cluster};
 use storage::memory::{MemoryDisk, MemoryLogWriter, MemoryStore};
 use storage::{Fault, KeyspaceName, KvBatch, Result, Store, View};
@@ -42,6 +42,10 @@ pub(crate) struct Cluster {
     pub(crate) operations: Mutex<Vec<usize>>,
     /// A node that gets the messages of the catalog's group so much later.
     pub(crate) late_catalog: Mutex<Option<(NodeId, Duration)>>,
+    /// The nodes that were asked to open the time of a snapshot.
+    pub(crate) opened_times: Mutex<BTreeSet<NodeId>>,
+    /// When each node was last killed.
+    killed: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 /// A running node.
@@ -76,6 +80,8 @@ impl Cluster {
             is_instant,
             operations: Mutex::default(),
             late_catalog: Mutex::default(),
+            opened_times: Mutex::default(),
+            killed: Mutex::default(),
         });
         cluster.start_node(1).await;
         for number in 2..=nodes {
@@ -141,6 +147,7 @@ impl Cluster {
     pub(crate) fn kill(&self, number: u32) {
         let process = self.running.lock().remove(&NodeId(number)).expect("it runs");
         process.tasks.lock().iter().for_each(AbortHandle::abort);
+        self.killed.lock().insert(process.node, Instant::now());
         self.disks.lock()[&process.node].crash(&mut |_| 0);
         self.running.lock().values().for_each(|other| other.host().peer_lost(process.node));
     }
@@ -276,6 +283,12 @@ impl Transport for Process {
 }
 
 impl Peers for Process {
+    fn outage(&self, node: NodeId) -> Option<Outage> {
+        let since = *self.cluster.killed.lock().get(&node)?;
+        let outage = Outage { reason: "it was killed".to_owned(), duration: since.elapsed() };
+        (!self.cluster.running.lock().contains_key(&node)).then_some(outage)
+    }
+
     fn call(
         &self,
         to: NodeId,
@@ -286,6 +299,10 @@ impl Peers for Process {
             if matches!(request, PeerRequest::Operation(_) | PeerRequest::Operations(_)) {
                 self.cluster.operations.lock().push(base::cbor::encode(&request).expect("encodes").len());
             }
+            self.cluster
+                .opened_times
+                .lock()
+                .extend(matches!(request, PeerRequest::OpenReadTime(_)).then_some(to));
             let down = || PeerFailure::Unreachable(format!("{to} does not answer"));
             let receiver = self.cluster.reach(self.node, to).await.ok_or_else(down)?;
             let served =

@@ -113,7 +113,9 @@ impl Hall<'_> {
     }
 }
 
-pub(super) async fn a_key_is_registered_between_two_terms_of_its_home(fixture: &Fixture) -> Outcome {
+pub(super) async fn a_key_is_registered_between_two_terms_of_its_directory_shard(
+    fixture: &Fixture,
+) -> Outcome {
     let hall = Hall::empty(fixture).await?;
     hall.await_table().await?;
     fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
@@ -194,6 +196,26 @@ pub(super) async fn a_key_moves_between_its_lookup_and_its_read(fixture: &Fixtur
         hall.set(hall.right, doc! { "side": hall.left }).await
     });
     found.and(moved)
+}
+
+/// Without a lookup, the shard that answers later has not got the key yet, or has got it too.
+pub(super) async fn a_key_moves_during_a_read_of_all_shards(fixture: &Fixture) -> Outcome {
+    let [left, right] = create_halves(fixture).await?;
+    fixture.upgrade().await?;
+    let hall = &Hall { fixture, left, right, seat: 0 };
+    hall.insert(right).await?;
+    for (from, to) in [(right, left), (left, right)] {
+        let gate = fixture.gate(Effect::Hold, |node, operation| {
+            node == ANCHOR_NODE && matches!(operation, Operation::Scan(_))
+        });
+        let (found, moved) = join!(hall.expect_found(OperationContext::default()), async move {
+            gate.reached().await;
+            sleep_ms(100).await;
+            hall.set(from, doc! { "side": to }).await
+        });
+        found.and(moved)?;
+    }
+    Ok(())
 }
 
 pub(super) async fn a_key_moves_after_its_index_was_dropped(fixture: &Fixture) -> Outcome {

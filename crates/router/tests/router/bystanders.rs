@@ -1,0 +1,97 @@
+//! An operation waits for no node that has none of its data.
+
+use std::time::Duration;
+
+use base::versions::SUPPORTED;
+use base::{Code, NodeId};
+use bson::doc;
+use catalog::{CollectionOptions, IndexSpec, KeyKind};
+use router::command::{
+    CountCommand, CreateCommand, CreateIndexesCommand, FindCommand, ReadPreference, WriteCommand,
+};
+use router::read_time::{Cutoff, ReadAt};
+use router::{
+    DefinitionBackend, OperationContext, ReadBackend, Router, ShardRequest, ShardingBackend, WriteBackend,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::repair::cluster::Cluster;
+use crate::support::{insertion, matching, named, set, updating};
+
+/// Creates a collection with two shards and a unique index on `key`.
+async fn create(router: &Router, name: &str) {
+    let cx = &OperationContext::default();
+    let request =
+        ShardRequest { namespace: named(name), key: doc! { "_id": 1 }, shards: Some(2), unique_ids: None };
+    router.shard_collection(cx, request).await.expect("shards");
+    let indexes = vec![IndexSpec::new(vec![("key".to_owned(), KeyKind::Ascending)], true)];
+    router
+        .create_indexes(cx, CreateIndexesCommand { namespace: named(name), indexes })
+        .await
+        .expect("builds");
+    let documents = (0..40).map(|n| insertion(&doc! { "_id": n, "key": n })).collect();
+    router.write(cx, WriteCommand::new(named(name), documents)).await.expect("writes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_asks_no_node_without_replicas() {
+    let cluster = Cluster::start(3, SUPPORTED).await;
+    let first = cluster.node(1);
+    create(first.router(), "a").await;
+    cluster.add_node(4).await;
+    sleep(Duration::from_secs(2)).await;
+    let cx = OperationContext { at: ReadAt::Snapshot(None), ..OperationContext::default() };
+    let found =
+        first.router().find(&cx, FindCommand::new(named("a"), matching(doc! {}))).await.expect("reads");
+    assert_eq!(found.batch.len(), 40);
+    assert_eq!(*cluster.opened_times.lock(), [NodeId(2), NodeId(3)].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_quorum_of_the_catalog_collections_work_and_definitions_fail_soon() {
+    let (cluster, cx) = (Cluster::start(5, SUPPORTED).await, &OperationContext::default());
+    let (node, names) = (cluster.node(3), Vec::from_iter((0..8).map(|number| format!("c{number}"))));
+    for name in &names {
+        create(node.router(), name).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    let catalog = node.host().catalog_state().expect("it has a copy");
+    let keeps_majorities = |name: &&String| {
+        let shards = &catalog.find(&named(name)).expect("it exists").shard_map.shards;
+        shards.iter().all(|shard| shard.replicas.iter().filter(|replica| replica.node.get() <= 2).count() < 2)
+    };
+    let (router, namespace) =
+        (node.router(), named(names.iter().find(keeps_majorities).expect("one of many")));
+    cluster.kill(1);
+    cluster.kill(2);
+    sleep(Duration::from_secs(11)).await;
+
+    let started = Instant::now();
+    let updates =
+        (0..40).map(|n| updating(set(doc! { "_id": n }, doc! { "$set": { "seen": true } }))).collect();
+    assert_eq!(
+        router.write(cx, WriteCommand::new(namespace.clone(), updates)).await.map(|reply| reply.n),
+        Ok(40)
+    );
+    let absent = vec![updating(set(doc! { "key": -1 }, doc! { "$set": { "seen": true } }))];
+    assert_eq!(
+        router.write(cx, WriteCommand::new(namespace.clone(), absent)).await.map(|reply| reply.n),
+        Ok(0)
+    );
+    let count = CountCommand { namespace: namespace.clone(), read: matching(doc! { "seen": true }) };
+    assert_eq!(router.count(cx, count).await, Ok(40));
+    let cutoff = Cutoff::Wanted(node.host().clock().now());
+    let causal = OperationContext {
+        reads: ReadPreference { causal: true, cutoff, ..Default::default() },
+        ..cx.clone()
+    };
+    for (cx, key, found) in [(cx, -1, 0), (&causal, 7, 1)] {
+        let find = FindCommand::new(namespace.clone(), matching(doc! { "key": key }));
+        assert_eq!(router.find(cx, find).await.map(|reply| reply.batch.len()), Ok(found));
+    }
+    let create = CreateCommand { namespace: named("new"), options: CollectionOptions::default() };
+    let error = router.create(cx, create).await.expect_err("needs the catalog");
+    assert_eq!(error.code, Code::HOST_UNREACHABLE);
+    assert!(error.message.contains("no quorum: of its 3 voters, n1 and n2 cannot be reached"), "{error}");
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?} of simulated time", started.elapsed());
+}
