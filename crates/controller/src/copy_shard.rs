@@ -26,7 +26,7 @@ use cluster::resolve::ShardRef;
 use cluster::retry::{Attempt, Retries, ends_command};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use document::ShardKey;
-use query::copy::{Copy, Pairs, Piece, PieceSize};
+use query::copy::{Copy, Pairs, Piece, PieceSize, has_notes_after};
 use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
 use query::staged::Area;
 use query::state::{Driver, Origin, Reached, ShardState};
@@ -44,7 +44,7 @@ const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1024 * 1024 
 /// A piece with more bytes for one target is sent in several batches. One note may cover many documents, and they may
 /// have grown.
 const COPY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// A source with at most this many notes to send has caught up.
+/// A source has caught up if all its notes fit into one piece, and are at most this many.
 const TAIL_NOTES_MAX: usize = 64;
 /// How long a source that has caught up waits before it looks for new notes.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
@@ -281,16 +281,17 @@ impl<'a> Copier<'a> {
         let awaited = self.source.state();
         let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
         loop {
-            let more = self.follow().await?;
+            let Followed { notes, is_last } = self.follow().await?;
             // A sealed source would stop all its clients until such a commit is complete.
             let is_committing = self.source.state().staged.iter().any(Area::is_locking);
             let is_awaited = is_committing
                 || awaited.staged.iter().any(|area| self.source.state().area(&area.layer).is_some());
             match self.phase() {
                 None => return Ok(()),
-                Some(ReshardPhase::Sealing) if more <= TAIL_NOTES_MAX && !is_committing => break,
+                // Other sources may be sealed already, so this one does not wait for a pause of its writers.
+                Some(ReshardPhase::Sealing) if notes <= TAIL_NOTES_MAX && !is_committing => break,
                 Some(ReshardPhase::Copying) if !self.should_continue() => return Ok(()),
-                Some(_) if more > TAIL_NOTES_MAX => {}
+                Some(_) if notes > TAIL_NOTES_MAX || !is_last => {}
                 Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
                 Some(_) if tokio::time::Instant::now() < builds_end && self.are_targets_building().await => {
                     tokio::time::sleep(PENDING_INTERVAL).await
@@ -373,21 +374,23 @@ impl<'a> Copier<'a> {
         if self.copies.cluster.has_bug(Bug::TailNotSent) {
             return Ok(());
         }
-        while self.follow().await? > 0 {}
+        while self.follow().await?.notes > 0 {}
         Ok(())
     }
 
-    /// Sends one piece of the changes. Returns the number of its notes.
-    async fn follow(&mut self) -> Result<usize> {
+    /// Sends one piece of the changes.
+    async fn follow(&mut self) -> Result<Followed> {
         let view = self.source.read_internal().await?.0;
         let piece = self.copy.follow(view.as_ref(), &self.reached, PIECE);
+        let piece =
+            piece.and_then(|piece| Ok((!has_notes_after(view.as_ref(), piece.reached.followed)?, piece)));
         drop(view);
-        let piece = self.copies.cluster.step(self.source.shard(), piece)?;
-        let examined = piece.examined;
-        if examined > 0 {
+        let (is_last, piece) = self.copies.cluster.step(self.source.shard(), piece)?;
+        let notes = piece.examined;
+        if notes > 0 {
             self.send(piece.pairs, piece.reached).await?;
         }
-        Ok(examined)
+        Ok(Followed { notes, is_last })
     }
 
     async fn send_at_pace(&mut self, piece: Piece) -> Result<()> {
@@ -472,6 +475,13 @@ impl<'a> Copier<'a> {
     fn should_continue(&self) -> bool {
         self.now().is_some_and(|reshard| !reshard.paused) && self.source.term() == self.driver.term
     }
+}
+
+/// A piece of changes that was sent.
+struct Followed {
+    notes: usize,
+    /// Whether the source had no further notes. A single note of a bulk write can fill a piece.
+    is_last: bool,
 }
 
 /// Takes out the first pairs of each target if some target has more than fit into one batch.

@@ -1,8 +1,12 @@
 //! Collections with several shards: routing, and operations during reshards.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use base::versions::SUPPORTED;
 use base::{Code, NodeId, SessionId};
 use bson::{Bson, Document, doc};
-use catalog::{Command, NodeState, ReshardPlan};
+use catalog::{Command, NodeState, ReshardPhase, ReshardPlan};
 use document::{DocBuf, HashRange, ShardKey};
 use router::command::{
     CountCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand, GetMoreCommand,
@@ -13,6 +17,7 @@ use router::{
     ShardingBackend, WriteBackend,
 };
 
+use crate::repair::cluster::Cluster;
 use crate::support::{Node, encode, insertion, matching, one, set, set_all, things};
 
 impl Node {
@@ -373,7 +378,7 @@ async fn an_interrupted_reshard_continues_after_a_restart() {
         let cx = OperationContext::default();
         let _ = router.split_shard(&cx, &things(), &ShardSelector::Hash(0), 4).await;
     });
-    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    tokio::time::sleep(Duration::from_millis(20)).await;
     splitting.abort();
     let node = node.crash_and_reopen().await;
     let found = loop {
@@ -381,10 +386,47 @@ async fn an_interrupted_reshard_continues_after_a_restart() {
         if node.shards().await == 4 {
             break node.all(doc! {}).await;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert_eq!(found, numbers(0..3_000));
     node.validates().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_is_not_sealed_while_few_large_writes_wait_to_be_copied() {
+    const MIB: u64 = 1024 * 1024;
+    let cluster = Cluster::start(1, SUPPORTED).await;
+    let (node, cx) = (cluster.node(1), &OperationContext::default());
+    let insert = async |id: i32| {
+        let large = insertion(&doc! { "_id": id, "text": "x".repeat(MIB as usize) });
+        node.router().write(cx, WriteCommand::new(things(), vec![large])).await.expect("inserts");
+    };
+    let copied = || node.router().copy_counts().bytes.load(Ordering::Relaxed) / MIB;
+    for id in 0..8 {
+        insert(id).await;
+    }
+    let load = async {
+        while copied() == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        // The scan has passed these ids.
+        futures::future::join_all((-12..0).map(insert)).await;
+        let catalog = node.host().catalog().expect("there");
+        loop {
+            let changed = catalog.changed(catalog.applied_index(), catalog.leader());
+            let state = node.host().catalog_state().expect("there");
+            let reshard = state.find(&things()).and_then(|record| record.reshard.as_deref());
+            if reshard.is_none_or(|reshard| reshard.phase == ReshardPhase::Sealing) {
+                return copied();
+            }
+            let _ = changed.await;
+        }
+    };
+    let (namespace, first) = (things(), ShardSelector::Hash(0));
+    let (split, before_the_seal) = tokio::join!(node.router().split_shard(cx, &namespace, &first, 2), load);
+    split.expect("splits");
+    assert_eq!((before_the_seal, copied()), (20, 20));
+    cluster.kill(1);
 }
 
 /// Starts a reshard like the balancer, which does not wait for its end.
