@@ -415,7 +415,7 @@ impl<C> Registry<C> {
     }
 
     /// The number of open cursors.
-    pub fn len(&self) -> usize {
+    pub fn open(&self) -> usize {
         self.slots.lock().by_id.len()
     }
 }
@@ -613,7 +613,7 @@ mod tests {
         assert_eq!(refused(OTHER), Some(Code(50_738)), "only to the session that opened it");
         assert_eq!(refused(OWN), Some(Code::QUERY_PLAN_KILLED));
         assert_eq!(refused(OWN), Some(Code::CURSOR_NOT_FOUND));
-        assert_eq!(registry.len(), 0);
+        assert_eq!(registry.open(), 0);
     }
 
     #[test]
@@ -626,7 +626,7 @@ mod tests {
         assert!(registry.kill(id));
         assert_eq!(interrupt.reason(), Some(InterruptReason::CursorKilled));
         assert!(!registry.put_back(id, taken, MonoTime::default()));
-        assert_eq!(registry.len(), 0);
+        assert_eq!(registry.open(), 0);
     }
 
     #[test]
@@ -634,7 +634,7 @@ mod tests {
         let (registry, entropy) = (Registry::new(usize::MAX, PER_CONNECTION_MAX), Count(7.into()));
         registry.insert(open(), &entropy, MonoTime::default()).expect("registered");
         registry.expire(MonoTime(Duration::from_millis(CURSOR_IDLE_MS_MAX)));
-        assert_eq!(registry.len(), 1);
+        assert_eq!(registry.open(), 1);
         let used = registry.insert(open(), &entropy, MonoTime::default()).expect("registered");
         registry.take(used, "a.b", &of(OWN)).expect("idle");
         registry.expire(MonoTime(Duration::from_millis(CURSOR_IDLE_MS_MAX + 1)));
@@ -649,11 +649,11 @@ mod tests {
             registry.keep(registry.insert(open, &entropy, MonoTime::default()).expect("registered"));
         }
         registry.expire(MonoTime(Duration::from_millis(SESSION_IDLE_MS_MAX)));
-        assert_eq!(registry.len(), 2);
+        assert_eq!(registry.open(), 2);
         registry.expire(MonoTime(Duration::from_millis(100 * SESSION_IDLE_MS_MAX)));
-        assert_eq!(registry.len(), 1);
+        assert_eq!(registry.open(), 1);
         registry.kill_sessions(|session, _| Some(session) == OWN);
-        assert_eq!((registry.len(), registry.slots.lock().kept.len()), (0, 0));
+        assert_eq!((registry.open(), registry.slots.lock().kept.len()), (0, 0));
     }
 
     #[test]

@@ -55,7 +55,12 @@ impl Described {
             hashes,
             replicas: self
                 .nodes_of(ShardId(shard))
-                .map(|node| ReplicaPlacement { replica: ReplicaId(shard), node })
+                .map(|node| ReplicaPlacement {
+                    replica: ReplicaId(shard),
+                    node,
+                    founder: true,
+                    successor: None,
+                })
                 .collect(),
             leaving: Vec::new(),
             cancels: 0,
@@ -65,7 +70,9 @@ impl Described {
             (1..).zip(HashRange::WHOLE.split(self.number("shards", 6) as usize)).map(placement).collect();
         let unique = |field: &str| IndexSpec {
             id: IndexId(1),
+            name: field.to_owned(),
             key: vec![(field.to_owned(), KeyKind::Ascending)],
+            options: IndexSpec::new::<KeyKind>(Vec::new(), true).options,
             ..IndexSpec::id_index()
         };
         let indexes = std::iter::once(IndexSpec::id_index()).chain(self.0.get_str("unique").ok().map(unique));
@@ -241,7 +248,7 @@ impl goldenscript::Runner for Described {
         _: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
         let (name, argument) = command.name.split_once(' ').ok_or("a command needs an argument")?;
-        let argument = protocol::literal::parse_document(argument)?;
+        let argument = protocol::literal::parse_document(argument).map_err(|error| format!("{error:?}"))?;
         let kind = match name {
             "cluster" => {
                 self.0 = argument;

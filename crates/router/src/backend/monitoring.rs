@@ -149,7 +149,7 @@ impl MonitoringBackend for Router {
     }
 
     fn open_cursors(&self) -> usize {
-        self.coordinator.cursors.registry().len()
+        self.coordinator.cursors.registry().open()
     }
 
     fn cursor_metrics(&self) -> CursorMetrics {

@@ -111,6 +111,6 @@ impl Router {
 
     /// The number of cursors that this node holds for routers. Each is for one shard.
     pub fn open_cursor_parts(&self) -> usize {
-        self.shards.reader.cursors().len()
+        self.shards.reader.cursors().open()
     }
 }

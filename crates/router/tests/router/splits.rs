@@ -32,7 +32,7 @@ enum Step {
 fn document() -> impl Strategy<Value = Document> {
     (0..80, 0..50, prop::option::weighted(0.3, 0..10), 0..5).prop_map(|(id, key, code, group)| {
         let mut document = doc! { "_id": id, "key": key, "group": group, "tags": [group, key] };
-        document.extend(code.map(|code| ("code".to_owned(), code.into())));
+        document.extend(code.map(|code: i32| ("code".to_owned(), code.into())));
         document
     })
 }
@@ -93,6 +93,12 @@ fn step() -> impl Strategy<Value = Step> {
         vec![doc! { "$unwind": "$tags" }, doc! { "$limit": 15 }],
         vec![doc! { "$skip": 1 }, doc! { "$group": { "_id": null, "ids": { "$push": "$_id" } } }],
         vec![
+            doc! { "$group": { "_id": "$group", "least": { "$min": "$key" }, "n": { "$sum": 1 } } },
+            doc! { "$sort": { "_id": 1 } },
+        ],
+        // Without a sort, each shard would build its part of the groups.
+        vec![
+            doc! { "$sort": { "key": 1 } },
             doc! { "$group": { "_id": "$group", "first": { "$first": "$_id" }, "ids": { "$push": "$_id" } } },
             doc! { "$sort": { "_id": 1 } },
         ],
@@ -199,7 +205,12 @@ async fn compare(steps: Vec<(u32, Step)>, uses_directory: bool) -> Result<(), Te
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 40, ..crate::seed::config(8) })]
+    #![proptest_config(ProptestConfig {
+        cases: 8,
+        max_shrink_iters: 40,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(crate::seed::seed()),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn twelve_shards_answer_like_one(steps in prop::collection::vec((1..=3_u32, step()), 20..60), uses_directory: bool) {

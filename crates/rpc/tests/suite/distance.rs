@@ -47,7 +47,7 @@ async fn a_far_node_is_connected_and_gets_the_time_to_answer() {
         }
     });
     one.connected_to(two.id).await;
-    assert!(one.network.round_trip(two.id) >= ROUND_TRIP);
+    assert!(Transport::round_trip(&one.network, two.id) >= ROUND_TRIP);
     let answered =
         async { while one.network.call(two.id, PeerRequest::Status, ROUND_TRIP / 5).await.is_err() {} };
     timeout(LONG, answered).await.expect("a timeout does not include the way");

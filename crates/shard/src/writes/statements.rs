@@ -645,8 +645,10 @@ pub(crate) fn is_lost(result: &StatementResult) -> bool {
 
 /// Whether to go on with the next statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
+    /// The next statement runs.
     Continue,
+    /// The command ends here.
     Stop,
 }
 

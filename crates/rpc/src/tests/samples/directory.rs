@@ -31,7 +31,8 @@ pub(super) fn operations() -> [Operation; 7] {
 }
 
 pub(super) fn replies() -> [OperationReply; 4] {
-    let listing = Listing { build: RequestId { boot: BootId(7), sequence: 8 }, holders: vec![(1, u16::MAX)] };
+    let listing =
+        Listing { build: RequestId { boot: BootId(7), sequence: 8 }, locations: vec![(1, u16::MAX)] };
     let page = DirectoryPage { hashes: vec![u64::MAX], sessions: vec![(SESSION, 4)], rest: key() };
     let replies = [
         DirectoryReply::Locations(None),
