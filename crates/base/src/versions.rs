@@ -120,7 +120,7 @@ pub enum Feature {
     RoutedUpsertIds,
     /// Nodes send the profiler's entries with values that only readers of the collection may see.
     ProfiledStatements,
-    /// A snapshot of one collection names the nodes that have confirmed its time, and needs no catalog.
+    /// A snapshot can name the nodes that have confirmed its time, and then needs no catalog.
     CollectionSnapshots,
 }
 

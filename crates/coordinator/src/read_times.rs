@@ -14,7 +14,7 @@ use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, NodeId, Result, Timestamp};
 use catalog::{Catalog, CollectionRecord};
-use cluster::context::read_time::ReadTime;
+use cluster::context::read_time::{Names, ReadTime};
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
@@ -91,7 +91,7 @@ impl ReadTimes {
         ReadTimes { cluster, whole, of_collections, data_nodes, recent, silent, first_lead }
     }
 
-    /// A time that is later than every write acknowledged before the call, with the catalog at that time.
+    /// A time that is later than every write acknowledged before the call, with the catalog at that time if that has a quorum.
     pub(crate) async fn choose(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
         let chosen = self.share(cx, &self.whole, None).await?;
         let mut recent = self.recent.lock();
@@ -187,19 +187,35 @@ impl ReadTimes {
             // Nothing that this node does from now on happens before this time.
             let heard = self.cluster.clock.hear(time).await;
             heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
-            if let Some(record) = record {
-                nodes.retain(|node| !chosen.silent.contains(node));
-                (chosen.confirmed, chosen.collection) = (Some(Vec::from_iter(nodes)), Some(record.id));
-                return Ok(chosen);
-            }
-            // This node's copy of the catalog may have lacked a replica.
-            if self.nodes_with_data(self.cluster.catalog_at(cx, &chosen).await?).is_subset(&nodes) {
-                return Ok(chosen);
-            }
+            chosen.names = match record {
+                Some(record) => Names::Only(record.id),
+                None => match self.catalog_then(cx, &chosen).await? {
+                    Some(then) if self.nodes_with_data(then).is_subset(&nodes) => return Ok(chosen),
+                    // This node's copy of the catalog has lacked a replica.
+                    Some(_) => continue,
+                    None => Names::Copied(catalog),
+                },
+            };
+            nodes.retain(|node| !chosen.silent.contains(node));
+            chosen.confirmed = Some(Vec::from_iter(nodes));
+            return Ok(chosen);
         }
         let message =
             "No time for a snapshot was found, because the clocks of the nodes advance too fast. Try again.";
         Err(Error::new(Code::SNAPSHOT_UNAVAILABLE, message))
+    }
+
+    /// The catalog at a time. `None` if it has no quorum, and the snapshot can do without it.
+    async fn catalog_then<'t>(
+        &self,
+        cx: &OperationContext,
+        at: &'t ReadTime,
+    ) -> Result<Option<&'t Arc<Catalog>>> {
+        let read = self.cluster.catalog_at(cx, at);
+        match self.cluster.has(Feature::CollectionSnapshots) {
+            true => self.cluster.while_catalog_has_quorum(read).await.transpose(),
+            false => read.await.map(Some),
+        }
     }
 
     /// Opens a time on these nodes. `None` if one has refused the time.

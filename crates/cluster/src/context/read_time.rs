@@ -100,19 +100,32 @@ pub struct ReadTime {
     /// The nodes that have promised the time. `None` if there is none, as before cluster version 10.
     #[n(2)]
     pub promised: Option<Vec<NodeId>>,
-    /// In a snapshot of one collection: the nodes that have confirmed the time. All others count as silent, because the router has
-    /// not asked the catalog who they are. From cluster version 16 on.
+    /// If the router has not read the catalog at this time: the nodes that have confirmed it. All others count as silent, because
+    /// they may have replicas that the router does not know of. From cluster version 16 on.
     #[n(3)]
     pub confirmed: Option<Vec<NodeId>>,
-    /// The collection of such a snapshot.
+    /// Which collections it can read without the catalog's leader.
     #[cbor(skip)]
-    pub collection: Option<CollectionId>,
+    pub names: Names,
     /// The catalog at this time, once it was read.
     #[cbor(skip)]
     pub catalog: OnceCell<Arc<Catalog>>,
     /// What the transaction has written that uses this time. `None` outside of transactions.
     #[cbor(skip)]
     pub writes: Option<Arc<WriteBuffer>>,
+}
+
+/// Where a snapshot learns which collection has a name.
+#[derive(Clone, Debug, Default)]
+pub enum Names {
+    /// In the catalog at its time.
+    #[default]
+    AtTheTime,
+    /// It is a snapshot of only this collection.
+    Only(CollectionId),
+    /// In this earlier copy, because the catalog had no quorum. A drop or a rename is acknowledged only when the shards refuse
+    /// the former name, so they vouch for it. Names that the copy lacks need the catalog.
+    Copied(Arc<Catalog>),
 }
 
 impl ReadTime {
@@ -123,7 +136,7 @@ impl ReadTime {
             silent,
             promised: None,
             confirmed: None,
-            collection: None,
+            names: Names::AtTheTime,
             catalog: OnceCell::new(),
             writes: None,
         }

@@ -14,7 +14,7 @@ use replica::CatalogHandle;
 
 use super::Cluster;
 use super::resolve::name_of;
-use super::retry::{ADVICE, Attempt, Retries, unavailable};
+use super::retry::{ADVICE, Attempt, NO_QUORUM, Retries, unavailable};
 use crate::OperationContext;
 use crate::command::ReadMode;
 use crate::context::read_time::Cutoff;
@@ -121,6 +121,17 @@ impl Cluster {
         tokio::time::timeout(LEADER_WAIT, self.catalog_now()).await.ok()?.ok()
     }
 
+    /// Waits for a request to the catalog. `None` as soon as most of its voters are unreachable.
+    pub async fn while_catalog_has_quorum<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let mut request = std::pin::pin!(request);
+        while !self.lacks_majority(&self.catalog_replica()) {
+            if let Ok(outcome) = tokio::time::timeout(CHECK_INTERVAL, &mut request).await {
+                return Some(outcome);
+            }
+        }
+        None
+    }
+
     /// Repeats an attempt that needs the catalog's leader.
     pub(super) fn retry_catalog<'a, A: Attempt + 'a>(
         &'a self,
@@ -141,7 +152,7 @@ impl Cluster {
             Vec::from_iter(voters.iter().filter(is_lost).map(|node| name_of(&self.catalog_copy(), *node)));
         (!lost.is_empty() && 2 * lost.len() >= voters.len()).then(|| {
             let message = format!(
-                "it has no quorum: of its {} voters, {} cannot be reached. {ADVICE}",
+                "{NO_QUORUM}: of its {} voters, {} cannot be reached. {ADVICE}",
                 voters.len(),
                 lost.join(" and ")
             );

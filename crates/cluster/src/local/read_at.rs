@@ -18,7 +18,7 @@ use replica::{ReadView, ReplicaHandle, StateMachine};
 use super::Cluster;
 use crate::OperationContext;
 use crate::command::config_database::check_not_oplog;
-use crate::context::read_time::ReadTime;
+use crate::context::read_time::{Names, ReadTime};
 use crate::context::transaction::WriteBuffer;
 use crate::local::catalog::unanswered;
 use crate::local::leadership::{not_here, refused};
@@ -163,11 +163,14 @@ impl Cluster {
         at: &ReadTime,
     ) -> Result<Option<Arc<CollectionRecord>>> {
         let catalog = self.catalog_copy();
-        if let Some(collection) = at.collection {
+        if let Names::Only(collection) = at.names {
             let record = catalog.find(namespace).filter(|record| record.id == collection).cloned();
             return record
                 .map(Some)
                 .ok_or_else(|| self.not_kept(at.time, &format!("{namespace} was dropped since")));
+        }
+        if let Some(record) = catalog.find(namespace).filter(|record| is_as_copied(at, record)) {
+            return Ok(Some(Arc::clone(record)));
         }
         let Some(then) = self.catalog_at(cx, at).await?.find(namespace) else {
             let is_new = |record: &&Arc<CollectionRecord>| {
@@ -188,7 +191,7 @@ impl Cluster {
     /// (246) if there was another one with its name, or if it had another name.
     pub async fn note_new_collection(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
         let Some(at) = cx.at.chosen() else { return Ok(()) };
-        let Some(writes) = &at.writes else { return Ok(()) };
+        let Some(writes) = at.writes.as_ref().filter(|_| !is_as_copied(at, record)) else { return Ok(()) };
         let catalog = self.catalog_at(cx, at).await?;
         match catalog.find(&record.namespace) {
             Some(then) if then.id == record.id => Ok(()),
@@ -244,6 +247,12 @@ impl Cluster {
         );
         Error::new(if is_old { Code::SNAPSHOT_TOO_OLD } else { Code::SNAPSHOT_UNAVAILABLE }, message)
     }
+}
+
+/// Whether a snapshot without the catalog knows this collection, with the same name and options.
+fn is_as_copied(at: &ReadTime, record: &CollectionRecord) -> bool {
+    let Names::Copied(copy) = &at.names else { return false };
+    copy.find(&record.namespace).is_some_and(|then| (then.id, then.revision) == (record.id, record.revision))
 }
 
 /// Closes a shard at a time. Fails with `SnapshotUnavailable` (246) if acknowledged writes may be missing at that time.

@@ -25,6 +25,8 @@ const TRIAL_WITHOUT_QUORUM: Duration = Duration::from_secs(1);
 
 /// What an error says if a group has no primary.
 pub(super) const ADVICE: &str = "Run `psdb status` to see which nodes are down";
+/// How the error begins if the catalog has long been without a quorum.
+pub(super) const NO_QUORUM: &str = "it has no quorum";
 
 /// Whether another attempt may succeed: the shard was moved, replaced or dropped, has another primary, or its node
 /// did not answer.
@@ -38,6 +40,11 @@ pub fn is_stale(error: &Error) -> bool {
             | Code::HOST_UNREACHABLE
             | Code::SOCKET_EXCEPTION
     )
+}
+
+/// Whether this node should make another attempt. Without the catalog's quorum, that is left to the client.
+pub fn is_worth_retrying(error: &Error) -> bool {
+    is_stale(error) && !error.message.contains(NO_QUORUM)
 }
 
 /// Whether an attempt has failed because the shard's primary is elsewhere or is about to change.
@@ -213,7 +220,7 @@ impl Cluster {
         async move {
             loop {
                 match attempt.attempt().await {
-                    Err(error) if is_stale(&error) => retries.pause(self, cx, error).boxed().await?,
+                    Err(error) if is_worth_retrying(&error) => retries.pause(self, cx, error).boxed().await?,
                     done => return done,
                 }
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base::{Code, Error};
 use cluster::OperationContext;
 use cluster::context::read_time::{ReadAt, TransactionStatement};
-use cluster::retry::is_stale;
+use cluster::retry::is_worth_retrying;
 
 /// How often a read is repeated with a newer time because a shard does not have its state at the first one.
 const REPEATS_MAX: u32 = 5;
@@ -33,7 +33,7 @@ impl Repeats {
         let may_succeed = match cx.at {
             ReadAt::Snapshot(None) => is_too_old,
             ReadAt::Transaction(TransactionStatement { starts: true, .. }) => {
-                is_too_old || error.code == Code::WRITE_CONFLICT || is_stale(error)
+                is_too_old || error.code == Code::WRITE_CONFLICT || is_worth_retrying(error)
             }
             _ => false,
         };

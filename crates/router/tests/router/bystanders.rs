@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use base::versions::SUPPORTED;
-use base::{Code, NodeId};
+use base::{Code, NodeId, SessionId};
 use bson::doc;
 use catalog::{CollectionOptions, IndexSpec, KeyKind};
 use router::command::{
     CountCommand, CreateCommand, CreateIndexesCommand, FindCommand, ReadPreference, WriteCommand,
 };
-use router::read_time::{Cutoff, ReadAt};
+use router::read_time::{Cutoff, ReadAt, TransactionStatement};
 use router::{
-    DefinitionBackend, OperationContext, ReadBackend, Router, ShardRequest, ShardingBackend, WriteBackend,
+    DefinitionBackend, OperationContext, ReadBackend, Router, ShardRequest, ShardingBackend,
+    TransactionBackend, WriteBackend,
 };
 use tokio::time::{Instant, sleep};
 
@@ -89,6 +90,23 @@ async fn without_a_quorum_of_the_catalog_collections_work_and_definitions_fail_s
         let find = FindCommand::new(namespace.clone(), matching(doc! { "key": key }));
         assert_eq!(router.find(cx, find).await.map(|reply| reply.batch.len()), Ok(found));
     }
+    let statement = |number, starts| OperationContext {
+        session: Some(SessionId([1; 16])),
+        at: ReadAt::Transaction(TransactionStatement { number, starts }),
+        ..cx.clone()
+    };
+    let updates = (0..9).map(|n| updating(set(doc! { "key": n }, doc! { "$inc": { "key": 100 } }))).collect();
+    let written = router.write(&statement(1, true), WriteCommand::new(namespace.clone(), updates)).await;
+    assert_eq!(written.map(|reply| reply.n), Ok(9));
+    assert_eq!(router.commit_transaction(&statement(1, false), None).await, Ok(()));
+    let count =
+        CountCommand { namespace: namespace.clone(), read: matching(doc! { "key": { "$gte": 100 } }) };
+    assert_eq!(router.count(cx, count).await, Ok(9));
+    let unknown = router.find(&statement(2, true), FindCommand::new(named("new"), matching(doc! {}))).await;
+    let error = unknown.expect_err("only the catalog knows that it does not exist");
+    assert!(error.message.contains("no quorum"), "{error}");
+    let unknown = router.count(cx, CountCommand { namespace: named("new"), read: matching(doc! {}) }).await;
+    assert_eq!(unknown.map_err(|error| error.code), Err(Code::HOST_UNREACHABLE));
     let create = CreateCommand { namespace: named("new"), options: CollectionOptions::default() };
     let error = router.create(cx, create).await.expect_err("needs the catalog");
     assert_eq!(error.code, Code::HOST_UNREACHABLE);
