@@ -1,4 +1,4 @@
-//! Evaluates one shard's part of a run of ordered updates or deletes on the run's snapshot (`coordinator::writes::ordered_run`).
+//! Evaluates one shard's part of a run of ordered updates or deletes on the run's snapshot (`coordinator::writes::ordered`).
 //!
 //! Always holds: the transaction gets all changes of the part or none. With them it gets each document that a statement has only tested,
 //! so that the commit checks and locks it.
