@@ -222,13 +222,14 @@ impl Route {
     pub(crate) fn next(&self, listed: Option<Listed>, found: Option<usize>) -> Next {
         let Some(keys) = &self.keys else { return Next::Done };
         let has_missed = listed.is_some_and(|listed| found.unwrap_or(0) < listed.keys);
+        let is_snapshot = matches!(self.guarantee, Guarantee::Snapshot | Guarantee::Transaction);
         match (found, listed) {
+            _ if keys.index == HINTED && has_missed && is_snapshot => Next::AllShards,
+            _ if is_snapshot => Next::Done,
+            // Hints prove no absence, and the document may have moved during the read.
+            (Some(0 | 2..), _) if keys.index == HINTED => Next::Snapshot,
             _ if keys.index == HINTED && has_missed => Next::AllShards,
-            _ if keys.index == HINTED
-                || matches!(self.guarantee, Guarantee::Snapshot | Guarantee::Transaction) =>
-            {
-                Next::Done
-            }
+            _ if keys.index == HINTED => Next::Done,
             _ if !self.is_for_one_document() && has_missed => Next::LookUp,
             _ if !self.is_for_one_document() => Next::Done,
             // The document was the only one with its key when it was read. An unlisted key was absent at the lookup.

@@ -107,12 +107,15 @@ impl Request {
         let takes_any = |keys: &Keys| {
             keys.keys.len() == 1 && read.limit == Some(1) && read.skip == 0 && read.sort.is_none()
         };
-        let keys = keys.filter(|keys| keys.index != HINTED || takes_any(keys));
+        let lacks_hint = keys.as_ref().is_some_and(|keys| keys.index == HINTED && !takes_any(keys));
+        // Without a hint, a read must still notice that its document has moved.
+        let is_read_of_one = |keys: &Keys| keys.keys.len() == 1 && matches!(kind, Kind::Find | Kind::Summary);
+        let keys = keys.filter(|keys| !lacks_hint || is_read_of_one(keys));
         // A match is not the best one if another key has just moved.
         let may_be_worse = kind == Kind::Probe
             && read.sort.is_some()
             && keys.as_ref().is_some_and(|keys| keys.keys.len() > 1);
-        Ok(Request { keys, may_look_up: !may_be_worse, ..Request::of_shards(kind, shards) })
+        Ok(Request { keys, may_look_up: !lacks_hint && !may_be_worse, ..Request::of_shards(kind, shards) })
     }
 
     /// The collection.

@@ -105,7 +105,7 @@ impl KeyClient<'_> {
 
     async fn find(&self, cx: OperationContext, key: Key) -> Result<Vec<Document>, CallFailure> {
         let Client { world, node, timeout_ms, .. } = &self.client;
-        let read = ReadSpec::matching(encode(&filter(world, self.field, key)));
+        let read = ReadSpec::matching(encode(&filter(world, self.field, key, !matches!(cx.at, ReadAt::Now))));
         let command =
             FindCommand::new(namespace(THINGS), ReadSpec { limit: world.pick(&[None, Some(1)]), ..read });
         let find = |router: Arc<Router>| -> BoxFuture<'static, _> {

@@ -41,11 +41,13 @@ pub(super) fn value(world: &World, key: Key) -> Bson {
     }
 }
 
-/// One of the filters that select the document with this key.
-pub(super) fn filter(world: &World, field: &str, key: Key) -> Document {
+/// One of the filters that select the document with this key. A plain read of several keys is not linearizable, so it must not
+/// `name_others`.
+pub(super) fn filter(world: &World, field: &str, key: Key, name_others: bool) -> Document {
     let value = value(world, key);
     match world.choose(6) {
-        0 => doc! { field: { "$in": [value, -1 - key] } },
+        0 if name_others => doc! { field: { "$in": [value, -1 - key] } },
+        0 => doc! { field: { "$in": [value] } },
         1 => doc! { field: { "$eq": value }, HOME: { "$exists": true } },
         _ => doc! { field: value },
     }
@@ -56,7 +58,7 @@ impl KeyWrite {
     pub(super) fn statement(self, world: &World, field: &str) -> WriteStatement {
         let KeyWrite { key, change, stamp } = self;
         let push = doc! { "items": stamp };
-        let update = |change| update_statement(filter(world, field, key), change, false);
+        let update = |change| update_statement(filter(world, field, key, true), change, false);
         match change {
             Change::Insert => {
                 let id = if field == LOGIN { stamp.into() } else { value(world, key) };
@@ -74,7 +76,7 @@ impl KeyWrite {
             }
             Change::Move => update(doc! { "$push": push, "$set": { HOME: stamp } }),
             Change::Rename(to) => update(doc! { "$push": push, "$set": { LOGIN: value(world, to) } }),
-            Change::Delete => delete_statement(filter(world, field, key)),
+            Change::Delete => delete_statement(filter(world, field, key, true)),
         }
     }
 
