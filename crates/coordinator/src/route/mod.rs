@@ -159,6 +159,8 @@ fn is_lookup_cheaper(
 ) -> bool {
     let seeks = shards.len() / SEEKS_PER_REQUEST;
     let requests = match kind {
+        // The directory's answer also proves that the key is still unique.
+        Kind::WriteMany if keys.is_some_and(|keys| keys.keys.len() == 1) => usize::MAX,
         // A write that has the first ballot needs no probes.
         Kind::Probe => shards.len(),
         _ if topology.prefers_directory() => usize::MAX,

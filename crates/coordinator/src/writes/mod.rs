@@ -41,9 +41,7 @@ use self::reply::{not_as_refused, sort_results};
 use self::seek::Seeker;
 use self::statements::Sender;
 use crate::dispatch::Dispatcher;
-use crate::route::writes::{
-    Destination, Destinations, Schedule, WriteRoute, destination, may_move, schedule,
-};
+use crate::route::writes::{Destination, Destinations, Schedule, WriteRoute, may_move, schedule};
 use crate::transactions::{Chosen, Repeats, Transactions};
 
 /// Executes the writes of this node's clients, and those of `$merge` and `$out`.
@@ -316,7 +314,6 @@ impl Attempt for WriteAttempts<'_> {
         write.use_default_collation(&record);
         if let Operation::Write(command) = &mut write {
             sort_sources(cx, command, &record);
-            limit_by_unique_keys(command, &record);
         }
         let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
         let statements = write.statements();
@@ -336,22 +333,6 @@ impl Attempt for WriteAttempts<'_> {
         }
         self.cx.is_first_attempt = false;
         Err(error)
-    }
-}
-
-/// Makes a statement for all matches of one unique key a statement for one document, which cannot miss the key or meet it twice.
-/// Under another shard key the two differ: only the second may move its document.
-fn limit_by_unique_keys(command: &mut WriteCommand, record: &Arc<CollectionRecord>) {
-    if record.shard_key != ["_id"] || query::directory::indexes(record).next().is_none() {
-        return;
-    }
-    for statement in command.statements.iter_mut().filter(|statement| statement.is_multi()) {
-        if let Ok(Destination::Several(request)) = destination(record, statement)
-            && request.keys.is_some_and(|keys| keys.keys.len() == 1)
-            && let Some(target) = statement.target_mut()
-        {
-            target.limit = Some(1);
-        }
     }
 }
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use base::versions::Feature;
 use base::{Result, ShardId};
 use cluster::OperationContext;
-use cluster::command::{WriteCommand, WriteReply, WriteStatement};
+use cluster::command::{UpdateStatement, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::ShardRef;
+use cluster::resolve::{ShardRef, shard_key};
 use cluster::retry::{ends_command, is_refusal};
 use futures::FutureExt;
 use shard::client::{ShardCall, unexpected};
@@ -20,7 +20,7 @@ use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 use super::duplicates::Rivals;
 use super::reply::{merge, not_as_refused};
 use super::seek::Seeker;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{Dispatcher, Routed};
 use crate::route::writes::{Destination, Destinations};
 use crate::route::{Kind, Next, Request};
 
@@ -210,21 +210,73 @@ impl Sender<'_> {
     /// because a shard that has executed it may no longer have its keys.
     async fn send_to_listed(&self, mut request: Request) -> Result<WriteReply> {
         request.may_look_up &= self.cx.is_first_attempt || self.cx.at.writes().is_some();
-        let (mut reply, shard_refs) = (WriteReply::default(), request.shards.clone());
-        let routed = self.dispatcher.route(self.cx, request).await;
-        let runs = |shards: Vec<ShardRef>| shards.into_iter().map(|shard| (shard, vec![0])).collect();
-        self.send_runs(runs(routed.route.shards()), &mut reply).await?;
-        if reply.write_errors.is_empty()
-            && self.dispatcher.next(self.cx, &routed, usize::try_from(reply.n).ok()).await != Next::Done
-        {
-            // The retry records of the named shards repeat their counts.
-            let earlier = std::mem::take(&mut reply);
-            self.send_runs(runs(shard_refs), &mut reply)
-                .await
-                .map_err(|error| not_as_refused(error, &earlier))?;
-            reply.retried_statement_ids.clear();
+        let shard_refs = request.shards.clone();
+        let (earlier, is_done) = self.send_along(&self.dispatcher.route(self.cx, request).await).await?;
+        if is_done {
+            return Ok(earlier);
         }
+        // The retry records of the named shards repeat their counts.
+        let (runs, mut reply) =
+            (shard_refs.into_iter().map(|shard| (shard, vec![0])).collect(), WriteReply::default());
+        self.send_runs(runs, &mut reply).await.map_err(|error| not_as_refused(error, &earlier))?;
+        reply.retried_statement_ids.clear();
         Ok(reply)
+    }
+
+    /// Sends the only statement of the command along a route. Also returns whether it has missed no document.
+    async fn send_along(&self, routed: &Routed) -> Result<(WriteReply, bool)> {
+        let (runs, mut reply) = (
+            routed.route.shards().into_iter().map(|shard| (shard, vec![0])).collect(),
+            WriteReply::default(),
+        );
+        self.send_runs(runs, &mut reply).await?;
+        let is_done = !reply.write_errors.is_empty()
+            || self.dispatcher.next(self.cx, routed, usize::try_from(reply.n).ok()).await == Next::Done;
+        Ok((reply, is_done))
+    }
+
+    /// Executes the only statement of the command, which is for all matches of one unique key, in one shard. Several could miss the key
+    /// or meet it twice. `None` if nothing was written, because the index may have been dropped.
+    async fn send_by_unique_key(&self, request: Request) -> Result<Option<WriteReply>> {
+        let (record, routed) = (request.record(), self.dispatcher.route(self.cx, request.clone()).await);
+        match &routed.located {
+            Some(located) if located.shards.len() <= 1 && self.cx.is_first_attempt => {
+                if let (reply, true) = self.send_along(&routed).await? {
+                    return Ok(Some(reply));
+                }
+            }
+            Some(_) => {}
+            None => {
+                let catalog = self.dispatcher.cluster().catalog_if_reachable().await;
+                let current = catalog.as_ref().and_then(|catalog| catalog.collection(record.id));
+                if current.is_none_or(|current| current.indexes != record.indexes) {
+                    return Ok(None);
+                }
+            }
+        }
+        let (mut single, mut reply) = (self.command.clone(), WriteReply::default());
+        single
+            .statements
+            .iter_mut()
+            .filter_map(WriteStatement::target_mut)
+            .for_each(|target| target.limit = Some(1));
+        self.seeker
+            .seek_statement(self.cx, &single, 0, Request { kind: Kind::Probe, ..request }, &mut reply)
+            .await?;
+        Ok(Some(reply))
+    }
+
+    /// Whether the only statement of the command names one unique key, and would do the same if it were for one document. Only
+    /// such a statement may replace its document, or move it.
+    fn is_for_one_key(&self, request: &Request) -> bool {
+        let is_plain = |statement: &UpdateStatement| {
+            let (update, key) =
+                (statement.parse_update(&statement.target.parse_variables()), shard_key(request.record()));
+            update.is_ok_and(|update| key.is_id() || !key.paths().iter().any(|path| update.touches(path)))
+        };
+        self.cx.at.writes().is_none()
+            && request.keys.as_ref().is_some_and(|keys| keys.keys.len() == 1)
+            && !matches!(self.command.statements.first(), Some(WriteStatement::Update(update)) if !is_plain(update))
     }
 
     async fn try_everywhere(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
@@ -237,7 +289,14 @@ impl Sender<'_> {
             }
             _ => None,
         };
-        let mut all = Sender { command: &alone, ..*self }.send_to_listed(request).await?;
+        let (sender, mut all) = (Sender { command: &alone, ..*self }, None);
+        if sender.is_for_one_key(&request) {
+            all = sender.send_by_unique_key(request.clone()).boxed().await?;
+        }
+        let mut all = match all {
+            Some(all) => all,
+            None => sender.send_to_listed(request).await?,
+        };
         all.write_errors.truncate(1);
         let nothing = all.n == 0 && all.write_errors.is_empty();
         merge(reply, all, &[at]);

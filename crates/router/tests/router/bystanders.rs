@@ -20,7 +20,7 @@ use crate::repair::cluster::Cluster;
 use crate::support::{insertion, matching, named, set, updating};
 
 /// Creates a collection with two shards and a unique index on `key`.
-async fn create(router: &Router, name: &str) {
+pub(crate) async fn create(router: &Router, name: &str) {
     let cx = &OperationContext::default();
     let request =
         ShardRequest { namespace: named(name), key: doc! { "_id": 1 }, shards: Some(2), unique_ids: None };

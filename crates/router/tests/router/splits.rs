@@ -1,20 +1,23 @@
 //! A split changes no answer: generated programs get the same replies from one shard and from twelve on three nodes.
 
+use std::time::Duration;
+
 use base::versions::SUPPORTED;
-use base::{Code, Namespace};
+use base::{Code, Namespace, NodeId};
 use bson::{Bson, Document, doc};
-use catalog::{IndexSpec, KeyKind};
+use catalog::{IndexSpec, IndexState, KeyKind};
 use document::DocBuf;
 use proptest::prelude::*;
 use router::command::{
     AggregateCommand, CountCommand, CreateIndexesCommand, CursorReply, DistinctCommand, FindAndModifyCommand,
-    FindCommand, GetMoreCommand, ReadSpec, UpdateStatement, WriteCommand, WriteStatement,
+    FindCommand, GetMoreCommand, IndexSelector, ReadSpec, UpdateStatement, WriteCommand, WriteStatement,
 };
 use router::{
     CursorBackend, DefinitionBackend, OperationContext, ReadBackend, Router, ShardRequest, ShardingBackend,
     WriteBackend,
 };
 
+use crate::bystanders::create;
 use crate::repair::cluster::Cluster;
 use crate::support::{encode, insertion, matching, named, one, set, set_all, updating};
 
@@ -202,6 +205,38 @@ async fn compare(steps: Vec<(u32, Step)>, uses_directory: bool) -> Result<(), Te
     }
     (1..=3).for_each(|node| cluster.kill(node));
     Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_statement_for_all_matches_of_a_unique_key_stays_one() {
+    let (cluster, cx) = (Cluster::start(3, SUPPORTED).await, &OperationContext::default());
+    create(cluster.node(1).router(), "a").await;
+    cluster.add_node(4).await;
+    let write = async |node, statements| {
+        cluster
+            .node(node)
+            .router()
+            .write(cx, WriteCommand::new(named("a"), statements))
+            .await
+            .expect("is answered")
+    };
+    let replaced = write(4, vec![updating(set_all(doc! { "key": 1 }, doc! { "other": 1 }))]).await;
+    assert_eq!(
+        Vec::from_iter(replaced.write_errors.iter().map(|(_, error)| error.code)),
+        [Code::FAILED_TO_PARSE]
+    );
+
+    // The fourth node still knows the index when it gets the delete.
+    *cluster.late_catalog.lock() = Some((NodeId(4), Duration::from_millis(1_500)));
+    cluster.node(1).router().drop_indexes(cx, named("a"), IndexSelector::All).await.expect("drops");
+    assert_eq!(write(1, (100..110).map(|id| insertion(&doc! { "_id": id, "key": 1 })).collect()).await.n, 10);
+    let known = cluster.node(4).host().catalog_state().expect("it has a copy");
+    assert_eq!(
+        known.find(&named("a")).and_then(|record| record.indexes.last()).map(|(_, state)| *state),
+        Some(IndexState::Ready)
+    );
+    assert_eq!(known.find(&named("a")).map(|record| record.indexes.len()), Some(2));
+    assert_eq!(write(4, vec![WriteStatement::Delete(matching(doc! { "key": 1 }).into())]).await.n, 11);
 }
 
 proptest! {
