@@ -6,7 +6,7 @@
 //! replace the shard. The part is then divided among the shards that have its documents, and each continues after the
 //! same position. At first, a part may cover all shards that one node leads, or all that this node can read under its leases.
 //!
-//! Without a sort, the rows are merged in the order that one scan of all shards has, so a split changes no order.
+//! Without a sort, the rows are merged in the order that one scan of all shards has, if they choose the same access path.
 //!
 //! Always holds: each document of a part is returned once. Except for groups, nothing is returned before every part has a
 //! document or has ended.
@@ -275,7 +275,8 @@ impl Gather {
                 if documents > 0 && !self.is_ranked() && bytes >= bytes_max / 2 {
                     return Ok(true);
                 }
-                self.ask_parts(cx, wanted - documents).await?;
+                // Ranked parts run empty one by one, so each gets enough for later batches too.
+                self.ask_parts(cx, if self.is_ranked() { wanted } else { wanted - documents }).await?;
                 continue;
             };
             let part = self.parts.get_mut(position).expect("the position was found among the parts");

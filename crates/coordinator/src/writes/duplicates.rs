@@ -1,7 +1,7 @@
 //! Keeps the order of unordered inserts that have the same unique key, so that the first one wins as it does in one shard.
 //!
 //! Such inserts are sent in waves. Always holds: an insert is sent only after the earlier ones with one of its keys were answered, or
-//! behind them in the same request, or if it is certain to fail.
+//! behind them in the same request, or if it is certain to fail, or after [`WAVES_MAX`] waves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,8 @@ use cluster::{Cluster, OperationContext};
 
 /// Most documents whose keys are computed on the threads that serve connections.
 const SERVING_THREAD_MAX: usize = 100;
+/// The last wave has all inserts that are left. Otherwise, rivals that all fail for another reason would take a round each.
+const WAVES_MAX: usize = 32;
 
 /// An index, and the hash of a key in it.
 type Key = (IndexId, u64);
@@ -25,6 +27,7 @@ pub(super) struct Rivals {
     keys: BTreeMap<usize, Vec<Key>>,
     /// The keys that a stored document is known to have.
     taken: BTreeSet<Key>,
+    waves: usize,
     /// Those of the inserts that were sent last.
     sent: Vec<usize>,
     /// The inserts with several keys in one index, of which an error does not tell the taken one.
@@ -88,7 +91,8 @@ impl Rivals {
 
     /// Takes the statements of the next wave out of those that are `waiting`. It has at least the first one.
     pub(super) fn take_ready(&mut self, waiting: &mut Vec<(usize, ShardRef)>) -> Vec<(usize, ShardRef)> {
-        if self.keys.is_empty() {
+        self.waves += 1;
+        if self.keys.is_empty() || self.waves >= WAVES_MAX {
             return std::mem::take(waiting);
         }
         // The shard to which the inserts with a key go in this wave. `None` once one of them must wait.

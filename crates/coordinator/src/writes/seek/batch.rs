@@ -155,11 +155,16 @@ impl Seeker {
             };
             let missing = positions.iter().zip(&sought.matches).filter(|(_, found)| found.is_none());
             let missing: Vec<usize> = missing.map(|(at, _)| *at).collect();
-            let is_confirmed = missing.is_empty()
-                || sought.ballot == Ballot::FIRST
-                || self
+            let mut is_confirmed = missing.is_empty() || sought.ballot == Ballot::FIRST;
+            if !is_confirmed {
+                match self
                     .nothing_matches(cx, &route, shards, &probes(command, &missing, sought.ballot))
-                    .await?;
+                    .await
+                {
+                    Err(error) if ends_command(&error) => return Err(error),
+                    confirmed => is_confirmed = confirmed.unwrap_or(false),
+                }
+            }
             let mut located: Vec<Option<(&WriteStatement, ShardRef, Found)>> = Vec::new();
             for (at, mut matched) in positions.iter().zip(sought.matches) {
                 cx.interrupt.check()?;
