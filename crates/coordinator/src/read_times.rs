@@ -19,6 +19,7 @@ use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use replica::Lifetime;
 use replica::bugs::Bug;
 
 /// How long a node may take to open a time. After that, the snapshot does without it.
@@ -46,8 +47,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 /// The times that this coordinator has chosen.
 pub struct ReadTimes {
     cluster: Arc<Cluster>,
-    /// The choices of times for the whole cluster, and for single collections while any is under way.
-    whole: Arc<Choices>,
+    /// The choices of times for snapshot reads, for transactions, and for single collections while any is under way.
+    of_reads: Choices,
+    of_transactions: Choices,
     of_collections: Mutex<BTreeMap<CollectionId, Weak<Choices>>>,
     /// The nodes with replicas of shards, and the catalog that says so.
     data_nodes: Mutex<(Weak<Catalog>, BTreeSet<NodeId>)>,
@@ -56,6 +58,17 @@ pub struct ReadTimes {
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
     first_lead: FirstLead,
+}
+
+/// What a time is chosen for.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose<'a> {
+    /// A snapshot read, whose client may name the time to any node later.
+    Read,
+    /// A client's transaction, which stays on this node.
+    Transaction,
+    /// One operation on one collection, whose client knows nothing of it. It needs only the nodes of that collection, and no catalog.
+    Operation(&'a CollectionRecord),
 }
 
 /// Choices that follow each other. Reads that arrive during one share the next.
@@ -87,13 +100,29 @@ impl FirstLead {
 
 impl ReadTimes {
     pub(crate) fn new(cluster: Arc<Cluster>) -> ReadTimes {
-        let (whole, of_collections, data_nodes, recent, silent, first_lead) = Default::default();
-        ReadTimes { cluster, whole, of_collections, data_nodes, recent, silent, first_lead }
+        let (of_reads, of_transactions, of_collections, data_nodes, recent, silent, first_lead) =
+            Default::default();
+        ReadTimes {
+            cluster,
+            of_reads,
+            of_transactions,
+            of_collections,
+            data_nodes,
+            recent,
+            silent,
+            first_lead,
+        }
     }
 
-    /// A time that is later than every write acknowledged before the call, with the catalog at that time if that has a quorum.
-    pub(crate) async fn choose(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
-        let chosen = self.share(cx, &self.whole, None).await?;
+    /// A time that is later than every write acknowledged before the call.
+    pub(crate) async fn choose(&self, cx: &OperationContext, purpose: Purpose<'_>) -> Result<Arc<ReadTime>> {
+        let chosen = match purpose {
+            Purpose::Operation(record) if self.cluster.has(Feature::CollectionSnapshots) => {
+                return self.share(cx, &self.choices_of(record.id), purpose).await;
+            }
+            Purpose::Read => self.share(cx, &self.of_reads, purpose).await?,
+            _ => self.share(cx, &self.of_transactions, Purpose::Transaction).await?,
+        };
         let mut recent = self.recent.lock();
         recent.entry(chosen.time).or_insert_with(|| (self.cluster.clock.monotonic(), Arc::clone(&chosen)));
         if recent.len() > REMEMBERED_MAX {
@@ -102,30 +131,19 @@ impl ReadTimes {
         Ok(chosen)
     }
 
-    /// The same for the shards of one collection. It needs only their nodes, and no catalog.
-    pub(crate) async fn choose_for(
-        &self,
-        cx: &OperationContext,
-        record: &CollectionRecord,
-    ) -> Result<Arc<ReadTime>> {
-        if !self.cluster.has(Feature::CollectionSnapshots) {
-            return self.choose(cx).await;
-        }
-        let choices = {
-            let mut all = self.of_collections.lock();
-            all.retain(|_, choices| choices.strong_count() > 0);
-            let choices = all.get(&record.id).and_then(Weak::upgrade).unwrap_or_default();
-            all.insert(record.id, Arc::downgrade(&choices));
-            choices
-        };
-        self.share(cx, &choices, Some(record)).await
+    fn choices_of(&self, collection: CollectionId) -> Arc<Choices> {
+        let mut all = self.of_collections.lock();
+        all.retain(|_, choices| choices.strong_count() > 0);
+        let choices = all.get(&collection).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(collection, Arc::downgrade(&choices));
+        choices
     }
 
     async fn share(
         &self,
         cx: &OperationContext,
         choices: &Choices,
-        record: Option<&CollectionRecord>,
+        purpose: Purpose<'_>,
     ) -> Result<Arc<ReadTime>> {
         let number = choices.asked.fetch_add(1, Ordering::SeqCst);
         let mut last = choices.last.lock().await;
@@ -135,7 +153,7 @@ impl ReadTimes {
             return Ok(Arc::clone(time));
         }
         let asked = choices.asked.load(Ordering::SeqCst);
-        let chosen = Arc::new(self.propose_times(cx, record).await?);
+        let chosen = Arc::new(self.propose_times(cx, purpose).await?);
         *last = Some((asked, Arc::clone(&chosen)));
         Ok(chosen)
     }
@@ -153,11 +171,7 @@ impl ReadTimes {
         nodes.filter(|node| catalog.node(*node).is_some_and(|node| node.is_member())).collect()
     }
 
-    async fn propose_times(
-        &self,
-        cx: &OperationContext,
-        record: Option<&CollectionRecord>,
-    ) -> Result<ReadTime> {
+    async fn propose_times(&self, cx: &OperationContext, purpose: Purpose<'_>) -> Result<ReadTime> {
         let (mut lead_ms, mut next_lead_ms, mut nodes) = (self.first_lead.ms(), LEAD_MS_MIN, BTreeSet::new());
         for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
@@ -167,16 +181,23 @@ impl ReadTimes {
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
             }
             nodes.insert(self.cluster.node);
-            match record {
-                Some(record) => nodes.extend(nodes_of(record)),
-                None => nodes.append(&mut self.nodes_with_data(&catalog)),
+            match purpose {
+                Purpose::Operation(record) => nodes.extend(nodes_of(record)),
+                _ => nodes.append(&mut self.nodes_with_data(&catalog)),
             }
             // The time must still be ahead when it reaches a far node. The first lead covers near ones.
             let farthest =
                 nodes.iter().map(|node| self.cluster.peers.round_trip(*node)).max().unwrap_or_default();
             let way_ms = (farthest.as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0);
             let time = self.cluster.clock.ahead_by(if nodes.len() > 1 { lead_ms + way_ms } else { 0 });
-            let opened = self.open_time(time, &nodes).await;
+            if let Purpose::Read = purpose {
+                // As routers, the other nodes need their copies of the catalog at this time.
+                self.announce_time(
+                    time,
+                    self.cluster.other_members().into_iter().filter(|node| !nodes.contains(node)),
+                );
+            }
+            let opened = self.open_time(time, purpose, &nodes).await;
             if proposal == 0 {
                 self.first_lead.note(opened.is_some());
             }
@@ -187,9 +208,9 @@ impl ReadTimes {
             // Nothing that this node does from now on happens before this time.
             let heard = self.cluster.clock.hear(time).await;
             heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
-            chosen.names = match record {
-                Some(record) => Names::Only(record.id),
-                None => match self.catalog_then(cx, &chosen).await? {
+            chosen.names = match purpose {
+                Purpose::Operation(record) => Names::Only(record.id),
+                _ => match self.catalog_then(cx, &chosen).await? {
                     Some(then) if self.nodes_with_data(then).is_subset(&nodes) => return Ok(chosen),
                     // This node's copy of the catalog has lacked a replica.
                     Some(_) => continue,
@@ -219,10 +240,19 @@ impl ReadTimes {
     }
 
     /// Opens a time on these nodes. `None` if one has refused the time.
-    async fn open_time(&self, time: Timestamp, nodes: &BTreeSet<NodeId>) -> Option<ReadTime> {
+    async fn open_time(
+        &self,
+        time: Timestamp,
+        purpose: Purpose<'_>,
+        nodes: &BTreeSet<NodeId>,
+    ) -> Option<ReadTime> {
+        let (lifetime, request) = match purpose {
+            Purpose::Operation(_) => (Lifetime::Brief, &PeerRequest::OpenBriefTime(time)),
+            _ => (Lifetime::Client, &PeerRequest::OpenReadTime(time)),
+        };
         let ignores_refusals = self.cluster.host.has_bug(Bug::ReadTimeOfOneClock);
         let mut chosen = ReadTime::new(time, Vec::new());
-        match self.cluster.open_read_time(time) {
+        match self.cluster.open_read_time(time, lifetime) {
             PeerReply::Promised => chosen.promised = Some(vec![self.cluster.node]),
             PeerReply::Opened(true) => {}
             _ => return None,
@@ -231,8 +261,7 @@ impl ReadTimes {
         let suspects = &self.suspect_nodes(nodes);
         let ask = |node| async move {
             let limit_ms = if suspects.contains(&node) { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX };
-            let request = PeerRequest::OpenReadTime(time);
-            (node, self.cluster.peers.call(node, request, Duration::from_millis(limit_ms)).await)
+            (node, self.cluster.peers.call(node, request.clone(), Duration::from_millis(limit_ms)).await)
         };
         for (node, answer) in join_all(others.map(ask)).await {
             let is_silent = matches!(answer, Err(PeerFailure::Unreachable(_) | PeerFailure::Lost(_)));
@@ -306,16 +335,14 @@ impl ReadTimes {
         };
         if now.since(*renewed) >= RENEWAL_INTERVAL {
             *renewed = now;
-            self.renew_time(time);
+            self.announce_time(time, self.cluster.other_members().into_iter());
         }
         Ok(Arc::clone(known))
     }
 
-    /// Tells the other nodes that a time is still used. Does not wait for them.
-    fn renew_time(&self, time: Timestamp) {
-        let catalog = self.cluster.catalog_copy();
-        let others = catalog.nodes().filter(|node| node.is_member() && node.id != self.cluster.node);
-        for node in others.map(|node| node.id) {
+    /// Opens a time on these nodes, or tells them that it is still used. Does not wait for them.
+    fn announce_time(&self, time: Timestamp, nodes: impl Iterator<Item = NodeId>) {
+        for node in nodes {
             let cluster = Arc::clone(&self.cluster);
             self.cluster.spawner.spawn(Box::pin(async move {
                 let timeout = Duration::from_millis(ANSWER_MS_MAX);

@@ -35,6 +35,7 @@ use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::metrics::HostMetrics;
 use crate::open::{self, Opened};
+use crate::read_times::Lifetime;
 use crate::shared::Shared;
 
 /// The key among the node's values in the Raft log that every start writes.
@@ -356,8 +357,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     /// Opens a read time for snapshot reads of this node's replicas. Returns false if the node's clock has reached it.
-    pub fn open_read_time(&self, time: Timestamp) -> bool {
-        self.inner.context.read_times.open(time, self.clock())
+    pub fn open_read_time(&self, time: Timestamp, lifetime: Lifetime) -> bool {
+        self.inner.context.read_times.open(time, lifetime, self.clock())
     }
 
     /// Keeps a read time open for longer. Returns false if it is no longer open.

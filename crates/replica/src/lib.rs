@@ -87,6 +87,7 @@ pub use host_context::{CompactionPolicy, HostOptions};
 pub use machine::{EvaluateContext, ReadView, StateMachine};
 pub use membership::{MemberChange, Membership};
 pub use metrics::HostMetrics;
+pub use read_times::Lifetime;
 pub use shared::{READ_LEASE_MAX, ReadLease};
 pub use spawn::{Spawner, ThreadSpawner};
 pub use transport::{NoPeers, Transport, Urgency};

@@ -1,14 +1,14 @@
 //! The read times of snapshot reads, and the states of this node's replicas at these times.
 //!
 //! A snapshot read sees all shards as of one time, its read time (`docs/decisions/026-snapshot-reads.md`). The router that
-//! chooses it opens it on every node before the node's clock reaches it. When a replica is about to apply the first entry
+//! chooses it opens it on the nodes before the node's clock reaches it. When a replica is about to apply the first entry
 //! with a later time, it keeps a view of its store here. Without such an entry nothing is kept: the replica's current state
 //! is the one at the read time.
 //!
 //! Always holds: a kept view contains exactly the entries of its shard up to the read time.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -20,6 +20,18 @@ use crate::machine::ReadView;
 
 /// A read time stays until so much was applied since, however much memory is pinned: other views must be the cause.
 const KEPT_BYTES_MIN: u64 = 32 << 20;
+/// Most brief read times, and how long one stays open after its last use.
+const BRIEF_TIMES_MAX: usize = 4_096;
+const BRIEF_IDLE: Duration = Duration::from_secs(10);
+
+/// For how long a read time is needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// A client may come back to it.
+    Client,
+    /// One operation uses it. Such times have a limit of their own, so that they push out no client's.
+    Brief,
+}
 
 /// A view of a replica with its published state, whose type depends on the replica's state machine.
 type Kept = ReadView<dyn Any + Send + Sync>;
@@ -30,6 +42,8 @@ pub(crate) struct ReadTimes {
     /// At least as late as every open read time. Zero if there has been none.
     newest: AtomicU64,
     open: Mutex<BTreeMap<Timestamp, OpenTime>>,
+    /// Those of them that are brief, and some that were closed. Locked after `open`.
+    brief: Mutex<BTreeSet<Timestamp>>,
 }
 
 /// What the node has for an open read time.
@@ -48,15 +62,20 @@ impl ReadTimes {
     /// Opens a read time. Returns false if it is too late for that: the node's clock has reached the time, so a replica may
     /// have applied a later entry. That also holds for a time that is open: another router has chosen it, and what was written
     /// since is not in its snapshot. Then it only stays open for longer.
-    pub(crate) fn open(&self, time: Timestamp, clock: &HybridClock) -> bool {
+    pub(crate) fn open(&self, time: Timestamp, lifetime: Lifetime, clock: &HybridClock) -> bool {
         let mut open = self.open.lock();
         // The clock is read after this. An entry that a replica applies without having seen the read time was received
         // before, so its time is at most that reading.
         self.newest.fetch_max(time.to_u64(), Ordering::SeqCst);
         let is_early = clock.now() < time;
         match open.get_mut(&time) {
-            Some(open) => open.used = clock.monotonic(),
-            None if is_early => insert(open, time, clock.monotonic()),
+            Some(open) => {
+                open.used = clock.monotonic();
+                if lifetime == Lifetime::Client {
+                    self.brief.lock().remove(&time);
+                }
+            }
+            None if is_early => self.insert(open, time, lifetime, clock.monotonic()),
             None => {}
         }
         is_early
@@ -69,7 +88,7 @@ impl ReadTimes {
             Some(open) => open.used = now,
             None => {
                 self.newest.fetch_max(time.to_u64(), Ordering::SeqCst);
-                insert(open, time, now);
+                self.insert(open, time, Lifetime::Client, now);
             }
         }
     }
@@ -150,24 +169,40 @@ impl ReadTimes {
     pub(crate) fn expire(&self, now: MonoTime, bytes_applied: u64) {
         let idle_max = Duration::from_millis(READ_TIME_IDLE_MS_MAX);
         let mut open = self.open.lock();
-        let expired = open.extract_if(.., |_, open| {
+        let mut brief = self.brief.lock();
+        let expired = open.extract_if(.., |time, open| {
             open.bytes_applied += bytes_applied;
+            let idle_max = if brief.contains(time) { BRIEF_IDLE } else { idle_max };
             open.bytes_applied > READ_TIME_BYTES_MAX || now.since(open.used) > idle_max
         });
         let expired: Vec<_> = expired.collect();
-        drop(open);
+        brief.retain(|time| open.contains_key(time));
+        drop((brief, open));
         drop(expired);
     }
-}
 
-/// Adds a read time. If there are too many, the oldest one ends that is not held.
-fn insert(mut open: MutexGuard<'_, BTreeMap<Timestamp, OpenTime>>, time: Timestamp, now: MonoTime) {
-    open.insert(time, OpenTime { used: now, bytes_applied: 0, is_held: false, kept: BTreeMap::new() });
-    let is_full = open.len() > READ_TIMES_MAX;
-    let oldest = if is_full { open.extract_if(.., |_, open| !open.is_held).next() } else { None };
-    drop(open);
-    // Dropping views may take a moment.
-    drop(oldest);
+    /// Adds a read time. If there are too many with its lifetime, the oldest one ends that is not held.
+    fn insert(
+        &self,
+        mut open: MutexGuard<'_, BTreeMap<Timestamp, OpenTime>>,
+        time: Timestamp,
+        lifetime: Lifetime,
+        now: MonoTime,
+    ) {
+        open.insert(time, OpenTime { used: now, bytes_applied: 0, is_held: false, kept: BTreeMap::new() });
+        let mut brief = self.brief.lock();
+        brief.extend((lifetime == Lifetime::Brief).then_some(time));
+        let oldest = if brief.len() > BRIEF_TIMES_MAX {
+            brief.pop_first().and_then(|oldest| open.remove_entry(&oldest))
+        } else if open.len() > READ_TIMES_MAX + brief.len() {
+            open.extract_if(.., |time, open| !open.is_held && !brief.contains(time)).next()
+        } else {
+            None
+        };
+        drop((brief, open));
+        // Dropping views may take a moment.
+        drop(oldest);
+    }
 }
 
 #[cfg(test)]
@@ -196,6 +231,19 @@ mod tests {
         assert_eq!(open(), [true, false, true, true]);
         times.close_while(|| true);
         assert_eq!(open(), [false, false, true, true]);
+    }
+
+    #[test]
+    fn brief_read_times_push_out_only_each_other_and_end_sooner() {
+        let (times, now) = (ReadTimes::default(), MonoTime::default());
+        let time = |number: usize| Timestamp::from_u64(number as u64);
+        let last = 2 * READ_TIMES_MAX;
+        times.renew(time(1), now);
+        (2..=last).for_each(|number| times.insert(times.open.lock(), time(number), Lifetime::Brief, now));
+        let open = || [1, 2, last].map(|number| times.is_open(time(number)));
+        assert_eq!(open(), [true, false, true]);
+        times.expire(now + 2 * BRIEF_IDLE, 0);
+        assert_eq!(open(), [true, false, false]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use base::{Code, Error, LogIndex, Namespace, Result, ShardId, Timestamp};
 use catalog::{Catalog, CollectionRecord, CollectionState};
 use futures::FutureExt;
 use replica::bugs::Bug;
-use replica::{ReadView, ReplicaHandle, StateMachine};
+use replica::{Lifetime, ReadView, ReplicaHandle, StateMachine};
 
 use super::Cluster;
 use crate::OperationContext;
@@ -30,8 +30,8 @@ const CATCH_UP_MS_MAX: u64 = 1_000;
 
 impl Cluster {
     /// Opens a read time on this node, for any router.
-    pub fn open_read_time(&self, time: Timestamp) -> PeerReply {
-        let is_opened = self.host.open_read_time(time);
+    pub fn open_read_time(&self, time: Timestamp, lifetime: Lifetime) -> PeerReply {
+        let is_opened = self.host.open_read_time(time, lifetime);
         if is_opened && self.has(Feature::PromisedTimes) && self.clock.promise(time) {
             return PeerReply::Promised;
         }

@@ -165,6 +165,9 @@ pub enum PeerRequest {
     /// Whether the node's replica of a shard is still building a search index. Since the cluster's version 13.
     #[n(70)]
     IsBuilding(#[n(0)] ShardId),
+    /// Like `OpenReadTime`, for a single operation (`replica::Lifetime::Brief`). Since the cluster's version 16.
+    #[n(71)]
+    OpenBriefTime(#[n(0)] Timestamp),
 }
 
 /// An operation with its context.

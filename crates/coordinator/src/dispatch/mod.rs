@@ -25,7 +25,7 @@ use shard::client::ShardClient;
 pub(crate) use self::lookup::Located;
 use self::observed::{Moment, Observed};
 pub(crate) use self::topology::Live;
-use crate::read_times::ReadTimes;
+use crate::read_times::{Purpose, ReadTimes};
 use crate::route::{Kind, Next, Request, Route, Target, plan};
 
 /// Takes operations to their shards.
@@ -190,7 +190,12 @@ impl Dispatcher {
 
     /// A snapshot of one collection, of which the client knows nothing. Fails as stale if there is none right now.
     pub(crate) async fn snapshot(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<ReadAt> {
-        self.read_times.choose_for(cx, record).boxed().await.map(ReadAt::Time).map_err(without_snapshot)
+        self.read_times
+            .choose(cx, Purpose::Operation(record))
+            .boxed()
+            .await
+            .map(ReadAt::Time)
+            .map_err(without_snapshot)
     }
 
     /// Attempts a read of the collection with a name until it succeeds. `None` if there is no such collection.

@@ -17,6 +17,7 @@ use futures::FutureExt;
 use query::transaction::{Retried, RetriedOutcome, TransactionId};
 
 use super::{NotCommitted, Transactions};
+use crate::read_times::Purpose;
 
 /// The longest pause before another attempt after a conflict, in milliseconds.
 const CONFLICT_PAUSE_MS_MAX: u64 = 8;
@@ -44,7 +45,7 @@ impl Transactions {
         cx: &'a OperationContext,
         record: &CollectionRecord,
     ) -> Result<Option<InternalTransaction<'a>>> {
-        match self.read_times.choose_for(cx, record).boxed().await {
+        match self.read_times.choose(cx, Purpose::Operation(record)).boxed().await {
             Ok(snapshot) => Ok(Some(self.internal(
                 cx,
                 &snapshot,

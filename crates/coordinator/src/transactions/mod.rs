@@ -37,7 +37,7 @@ use shard::client::{ShardClient, unexpected};
 
 use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
 use self::settled::Settled;
-use crate::read_times::ReadTimes;
+use crate::read_times::{Purpose, ReadTimes};
 
 pub(crate) use internal::{InternalTransaction, Outcome};
 pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
@@ -164,7 +164,7 @@ impl Transactions {
                 chosen.at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
                 return Ok(chosen);
             }
-            ReadAt::Snapshot(None) => ReadAt::Time(self.read_times.choose(cx).await?),
+            ReadAt::Snapshot(None) => ReadAt::Time(self.read_times.choose(cx, Purpose::Read).await?),
             ReadAt::Snapshot(Some(time)) => {
                 self.read_times.await_clock(*time).await;
                 ReadAt::Time(self.read_times.named_time(*time)?)
@@ -221,7 +221,7 @@ impl Transactions {
         id: TransactionId,
     ) -> Result<(Running, Arc<ReadTime>)> {
         let running = self.registry.begin(cx, id, self.cluster.clock.monotonic())?;
-        let chosen = self.read_times.choose(cx).await?;
+        let chosen = self.read_times.choose(cx, Purpose::Transaction).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
         let may_stage = self.cluster.has(Feature::LargeTransactions);
         let owner = may_stage.then_some(Owner { id, since: chosen.time, router: self.cluster.node });

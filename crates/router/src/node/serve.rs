@@ -9,6 +9,7 @@ use cluster::leadership::refused;
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use controller::loads::loads_here;
 use futures::future::{BoxFuture, join_all};
+use replica::Lifetime;
 use replica::bugs::Bug;
 
 use crate::Router;
@@ -71,7 +72,8 @@ impl Router {
                 PeerRequest::OpenReadTime(time) if self.cluster.has_bug(Bug::ReadTimeOpenedLate) => {
                     Ok(PeerReply::Opened(self.cluster.clock.now() < time))
                 }
-                PeerRequest::OpenReadTime(time) => Ok(self.cluster.open_read_time(time)),
+                PeerRequest::OpenReadTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Client)),
+                PeerRequest::OpenBriefTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Brief)),
                 PeerRequest::CloseShard { shard, at } => {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }

@@ -35,17 +35,29 @@ pub(crate) async fn create(router: &Router, name: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_asks_no_node_without_replicas() {
+async fn a_transaction_asks_no_node_without_replicas_and_those_can_still_continue_a_snapshot() {
     let cluster = Cluster::start(3, SUPPORTED).await;
     let first = cluster.node(1);
     create(first.router(), "a").await;
     cluster.add_node(4).await;
     sleep(Duration::from_secs(2)).await;
-    let cx = OperationContext { at: ReadAt::Snapshot(None), ..OperationContext::default() };
-    let found =
-        first.router().find(&cx, FindCommand::new(named("a"), matching(doc! {}))).await.expect("reads");
-    assert_eq!(found.batch.len(), 40);
+    let find = async |node, at| {
+        let cx = OperationContext { session: Some(SessionId([1; 16])), at, ..OperationContext::default() };
+        let found = cluster
+            .node(node)
+            .router()
+            .find(&cx, FindCommand::new(named("a"), matching(doc! {})))
+            .await
+            .expect("reads");
+        assert_eq!(found.batch.len(), 40);
+        found.read_time
+    };
+    find(1, ReadAt::Transaction(TransactionStatement { number: 1, starts: true })).await;
     assert_eq!(*cluster.opened_times.lock(), [NodeId(2), NodeId(3)].into());
+
+    let time = find(1, ReadAt::Snapshot(None)).await;
+    create(first.router(), "b").await;
+    assert_eq!(find(4, ReadAt::Snapshot(time)).await, time);
 }
 
 #[tokio::test(start_paused = true)]

@@ -470,6 +470,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::ClientOperations(ClientRequest::ListUsage));
     requests.push(PeerRequest::HandOver { shard: ShardId(COUNTER_MAX), to: base::NodeId(u32::MAX) });
     requests.push(PeerRequest::OpenReadTime(Timestamp { seconds: 1, counter: u32::MAX }));
+    requests.push(PeerRequest::OpenBriefTime(Timestamp { seconds: 1, counter: u32::MAX }));
     requests.push(PeerRequest::CloseShard { shard: ShardId(COUNTER_MAX), at: read_time() });
     let mut operations = remote_operations().into_iter();
     let operation = operations.find(|remote| matches!(remote.operation, Operation::Reconcile));

@@ -141,6 +141,7 @@ impl Service for Recorder {
                 | PeerRequest::Copies(_)
                 | PeerRequest::Compact(_)
                 | PeerRequest::OpenReadTime(_)
+                | PeerRequest::OpenBriefTime(_)
                 | PeerRequest::HoldTransaction(_)
                 | PeerRequest::Liveness { .. }
                 | PeerRequest::CloseShard { .. } => {
