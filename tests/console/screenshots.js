@@ -5,7 +5,8 @@ import { button, ENDLESS, launch, openPage, panel, pathOf, query, sees, startClu
 
 const [cluster, browser] = await Promise.all([startCluster(6, "open"), launch()]);
 const page = await openPage(browser, cluster.urls[0]);
-const take = (name, fullPage = false) => page.screenshot({ fullPage, path: pathOf(`docs/operate/console/${name}.png`) });
+const take = (name, fullPage = false) =>
+  page.screenshot({ fullPage, path: pathOf(`docs/operate/console/${name}.png`) });
 
 await cluster.call("open_store", "items");
 await visit(page, "queries");

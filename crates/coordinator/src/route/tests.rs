@@ -73,7 +73,6 @@ impl Described {
             name: field.to_owned(),
             key: vec![(field.to_owned(), KeyKind::Ascending)],
             options: IndexSpec::new::<KeyKind>(Vec::new(), true).options,
-            ..IndexSpec::id_index()
         };
         let indexes = std::iter::once(IndexSpec::id_index()).chain(self.0.get_str("unique").ok().map(unique));
         Arc::new(CollectionRecord {

@@ -34,7 +34,7 @@ async fn start() -> Cluster {
 async fn open_time(cluster: &Cluster) -> Option<Timestamp> {
     let clock = cluster.node(NODES[0]).host.clock();
     let time = clock.ahead_by(0);
-    if !NODES.iter().all(|node| cluster.node(*node).host.open_read_time(time, Lifetime::Client)) {
+    if !NODES.iter().all(|node| cluster.node(*node).host.open_read_time(time, replica::Lifetime::Client)) {
         return None;
     }
     clock.hear(time).await.expect("not far ahead");
@@ -131,7 +131,7 @@ fn a_time_is_refused_once_the_clock_has_reached_it_and_its_state_is_lost_by_a_la
         let leader = cluster.handle(NODES[0]);
         let host = &cluster.node(NODES[0]).host;
         let past = host.clock().now();
-        assert!(!host.open_read_time(past, Lifetime::Client));
+        assert!(!host.open_read_time(past, replica::Lifetime::Client));
         let set = || KvCommand::Set("k".to_owned(), "value".to_owned());
         leader.write(set()).await.expect("written");
         let index = leader.close_at(past, &[]).await.expect("it leads");
@@ -157,7 +157,7 @@ fn a_time_that_another_router_has_chosen_is_refused_after_a_later_write() {
             .write(KvCommand::Set("k".to_owned(), "later".to_owned()))
             .await
             .expect("written");
-        assert!(!cluster.node(NODES[0]).host.open_read_time(time, Lifetime::Client));
+        assert!(!cluster.node(NODES[0]).host.open_read_time(time, replica::Lifetime::Client));
     });
 }
 
