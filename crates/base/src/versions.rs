@@ -122,6 +122,10 @@ pub enum Feature {
     ProfiledStatements,
     /// A snapshot can name the nodes that have confirmed its time, and then needs no catalog.
     CollectionSnapshots,
+    /// Retry records have the statements that changed nothing, and followers confirm such entries before their fsync.
+    FinalRefusals,
+    /// The catalog's voters tell their terms, so that a router can close the catalog in one round trip.
+    CatalogPositions,
 }
 
 impl Feature {
@@ -169,7 +173,7 @@ impl Feature {
             | Feature::ListedIndexOptions
             | Feature::RoutedUpsertIds
             | Feature::ProfiledStatements => 15,
-            Feature::CollectionSnapshots => 16,
+            Feature::CollectionSnapshots | Feature::FinalRefusals | Feature::CatalogPositions => 16,
         })
     }
 }

@@ -37,12 +37,7 @@ impl Coordinator {
         cx: &OperationContext,
         command: AggregateCommand,
     ) -> Result<CursorReply> {
-        let writes = |stage: &bson::Bson| {
-            stage
-                .as_document()
-                .is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"))
-        };
-        let writes = command.pipeline.last().is_some_and(writes);
+        let writes = command.writes();
         if writes && matches!(cx.at, ReadAt::Transaction(_)) {
             let message = "$out and $merge are not supported in a multi-document transaction";
             return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));

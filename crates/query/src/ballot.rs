@@ -31,3 +31,15 @@ pub struct Fence {
     #[n(1)]
     pub since: Timestamp,
 }
+
+/// A refusal that is not the client's answer yet, so that the shard does not record it (`evaluate::refusal`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Tentative {
+    /// Nothing matches here, but the document may be in another shard.
+    #[n(0)]
+    Miss,
+    /// An upsert meets a duplicate, which may be a matching document that was inserted since the search.
+    #[n(1)]
+    Duplicate,
+}

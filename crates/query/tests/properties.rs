@@ -300,7 +300,7 @@ fn check_counts(
             prop_assert_eq!(after.len() as u64 + deleted, before.len() as u64);
             prop_assert!(document.as_ref().is_none_or(|document| !after.contains(document)));
         }
-        Ok(Outcome::LostCandidate) => prop_assert!(after == before),
+        Ok(Outcome::LostCandidate | Outcome::Refused(_)) => prop_assert!(after == before),
         // A statement for many documents does not undo its changes if it fails.
         Err(_) => prop_assert_eq!(after.len(), before.len()),
     }
@@ -317,7 +317,7 @@ fn check_retry(
         Ok(Outcome::Inserted) => true,
         Ok(Outcome::Updated { modified, upserted, .. }) => *modified > 0 || upserted.is_some(),
         Ok(Outcome::Deleted { deleted, .. }) => *deleted > 0,
-        Ok(Outcome::LostCandidate) | Err(_) => false,
+        Ok(Outcome::LostCandidate | Outcome::Refused(_)) | Err(_) => false,
     };
     if !wrote {
         return Ok(());

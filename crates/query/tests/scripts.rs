@@ -348,6 +348,7 @@ fn show_result(result: &StatementResult) -> String {
         Ok(Outcome::Deleted { deleted, document }) => {
             format!("deleted {deleted}{}", show_returned(document.as_ref()))
         }
+        Ok(Outcome::Refused(code)) => format!("refused before with {}", code.0),
         Ok(Outcome::LostCandidate) => "lost its candidate".to_owned(),
     };
     format!("{}: {outcome}{repeated}", result.statement)

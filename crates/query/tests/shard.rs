@@ -391,6 +391,8 @@ pub(crate) fn request(ops: Vec<WriteOp>) -> WriteRequest {
         statements,
         ordered: true,
         fence: None,
+        tentative: None,
+        failed_move: None,
         variables: Variables::default(),
         prepared: None,
         bypasses_validator: false,

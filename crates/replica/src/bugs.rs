@@ -147,6 +147,10 @@ pub enum Bug {
     MissNotConfirmed,
     /// An operation by a unique key is not repeated in a snapshot, although the key may have changed its shard.
     MovingKeyNotRepeated,
+    /// A statement that changes nothing leaves no retry record.
+    RefusalNotRecorded,
+    /// A leader answers a refusal before a majority has received its record.
+    RefusalOnLeaderAlone,
     /// A shard stops registering the keys of a dropped index while the directory still answers for it.
     DroppedIndexNotRevoked,
     /// Nodes accept one that runs on an old disk. Done by the simulator.
@@ -223,7 +227,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 100] = [
+    pub const ALL: [(&'static str, Bug); 102] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -288,6 +292,8 @@ impl Bug {
         ("first-ballot-for-retry", Bug::FirstBallotForRetry),
         ("miss-not-confirmed", Bug::MissNotConfirmed),
         ("moving-key-not-repeated", Bug::MovingKeyNotRepeated),
+        ("refusal-not-recorded", Bug::RefusalNotRecorded),
+        ("refusal-on-leader-alone", Bug::RefusalOnLeaderAlone),
         ("dropped-index-not-revoked", Bug::DroppedIndexNotRevoked),
         ("old-directory-admitted", Bug::OldDirectoryAdmitted),
         ("fork-judged-by-count", Bug::ForkJudgedByCount),
@@ -358,6 +364,8 @@ impl Bug {
                 | Bug::FirstBallotForRetry
                 | Bug::MissNotConfirmed
                 | Bug::MovingKeyNotRepeated
+                | Bug::RefusalNotRecorded
+                | Bug::RefusalOnLeaderAlone
                 | Bug::DroppedIndexNotRevoked
                 | Bug::OldDirectoryAdmitted
                 | Bug::ForkJudgedByCount

@@ -50,6 +50,8 @@ pub(crate) enum Control {
     Wake,
     /// Closes the shard at a time that the node's clock has reached, and that these nodes have promised.
     Close(Timestamp, Vec<NodeId>, Answer<Closed>),
+    /// Asks for the term, and a leader for the end of its log.
+    Position(oneshot::Sender<crate::Position>),
 }
 
 /// No entry after the index has a time up to this one, or ever gets one.

@@ -58,6 +58,7 @@ pub mod history;
 
 // What all replicas of a node share.
 pub mod damage;
+mod position;
 mod read_times;
 pub mod activity;
 mod host_context;
@@ -87,6 +88,7 @@ pub use host_context::{CompactionPolicy, HostOptions};
 pub use machine::{EvaluateContext, ReadView, StateMachine};
 pub use membership::{MemberChange, Membership};
 pub use metrics::HostMetrics;
+pub use position::Position;
 pub use read_times::Lifetime;
 pub use shared::{READ_LEASE_MAX, ReadLease};
 pub use spawn::{Spawner, ThreadSpawner};

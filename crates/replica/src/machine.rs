@@ -68,6 +68,12 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
+    /// Whether a command with these changes may be answered when a majority has them in memory (`owner::receipts`). No answer that
+    /// must be durable may depend on them, because it waits for their commit.
+    fn needs_no_fsync(_command: &Self::Command, _changes: &KvBatch) -> bool {
+        false
+    }
+
     /// The oldest time that later entries may still give to changes. The group is not closed at it (`activity`).
     fn held_open(_state: &Self::State) -> Option<Timestamp> {
         None

@@ -7,8 +7,8 @@
 //! 3. On the leader, it evaluates all waiting commands into one entry, and drives the group again.
 //!
 //! What only a leader or only a follower needs is in its [`Role`], which is replaced whenever the role changes. Always
-//! holds: no command is answered before its entry is committed in the term that evaluated it. A leader evaluates only
-//! after it has applied the first entry of its own term. The proposed and unapplied bytes stay below a limit, plus one
+//! holds: no command is answered before its entry is committed in the term that evaluated it, except as `receipts` allows. A leader
+//! evaluates only after it has applied the first entry of its own term. The proposed and unapplied bytes stay below a limit, plus one
 //! turn.
 
 mod changes;
@@ -25,6 +25,7 @@ mod peers;
 mod proofs;
 mod quiesce;
 mod read_leases;
+mod receipts;
 mod role;
 mod snapshots;
 mod space;
@@ -348,6 +349,7 @@ impl<M: StateMachine> Owner<M> {
             self.shared.readers.notify_waiters();
         }
         self.answer_committed(index);
+        self.answer_received();
         self.answer_proved();
         Ok(())
     }

@@ -86,8 +86,10 @@ pub(crate) const STREAM_BUGS: [Bug; 20] = [
     Bug::CutoffNotClosed,
 ];
 
-/// The bugs that only the scenarios of prepared and staged writes find.
-pub(crate) const AREA_BUGS: [Bug; 5] = [
+/// The bugs that only the scenarios of prepared, staged and refused writes find.
+pub(crate) const AREA_BUGS: [Bug; 7] = [
+    Bug::RefusalNotRecorded,
+    Bug::RefusalOnLeaderAlone,
     Bug::OldVersionNotMet,
     Bug::CommittedAreaNotRead,
     Bug::PreparedRunIgnored,

@@ -27,6 +27,8 @@ pub(crate) fn request(client: u8, txn: i64, op: WriteOp) -> WriteRequest {
         statements: Arc::new([Statement { stmt_id: 0, op }]),
         ordered: true,
         fence: None,
+        tentative: None,
+        failed_move: None,
         variables: Variables::default(),
         prepared: None,
         bypasses_validator: false,

@@ -394,6 +394,14 @@ pub struct AggregateCommand {
     pub batch_size: Option<u64>,
 }
 
+impl AggregateCommand {
+    /// Whether it ends with `$out` or `$merge`.
+    pub fn writes(&self) -> bool {
+        let last = self.pipeline.last().and_then(Bson::as_document);
+        last.is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"))
+    }
+}
+
 /// The verbosity of `explain`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]

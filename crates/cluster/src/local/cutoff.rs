@@ -4,12 +4,15 @@
 //! stream from the read's time would lack them too. Therefore the router takes its clock as the read's cutoff, and the catalog and
 //! each shard are closed at that time before they are read. Always holds: a read has every write up to the cutoff that it reports.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, LogIndex, NodeId, Result, ShardId, Timestamp};
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
+use replica::Position;
 
 use super::Cluster;
 use super::catalog::unanswered;
@@ -26,11 +29,46 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Cluster {
+    /// Runs a read that changes nothing with a cutoff. A read of primaries does not wait until the catalog is closed. If this node's
+    /// copy then turns out to have been incomplete, the reply is given to `discard`, and the read is repeated.
+    pub async fn read_with_cutoff<T, F: Future<Output = Result<T>>>(
+        &self,
+        cx: &OperationContext,
+        read: impl Fn(OperationContext) -> F,
+        discard: impl FnOnce(T),
+    ) -> Result<T> {
+        if cx.reads.mode != ReadMode::Primary || self.lacks_majority(&self.catalog_replica()) {
+            return read(self.choose_cutoff(cx).await?).await;
+        }
+        self.reach_wanted_time(cx).await?;
+        let (time, copy) = (self.clock.now(), self.catalog_copy());
+        let close = async { (self.close_catalog(cx, time).await, self.catalog_copy()) };
+        let ((cutoff, closed), early) = futures::join!(close, read(cx.with_cutoff(Cutoff::At(time))));
+        if cutoff.as_ref().is_ok_and(|cutoff| *cutoff != Cutoff::None) && Arc::ptr_eq(&copy, &closed) {
+            return early;
+        }
+        if let Ok(reply) = early {
+            discard(reply);
+        }
+        read(cx.with_cutoff(cutoff?)).await
+    }
+
     /// The context of a read with its cutoff, up to which this node's copy of the catalog is complete.
     pub fn choose_cutoff<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<OperationContext>> {
         Box::pin(async move {
             self.reach_wanted_time(cx).await?;
-            let (time, begun) = (self.clock.now(), self.clock.monotonic());
+            Ok(cx.with_cutoff(self.close_catalog(cx, self.clock.now()).await?))
+        })
+    }
+
+    /// Waits until this node's copy of the catalog is complete up to a time, unless the read can do without a cutoff.
+    fn close_catalog<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        time: Timestamp,
+    ) -> BoxFuture<'a, Result<Cutoff>> {
+        Box::pin(async move {
+            let begun = self.clock.monotonic();
             let mut closing = std::pin::pin!(self.retry_catalog(cx, || self.try_close_catalog(cx, time)));
             let cutoff = loop {
                 let now = self.clock.monotonic();
@@ -46,7 +84,7 @@ impl Cluster {
                 }
             };
             cx.offload.note_cutoff(cutoff.time().unwrap_or(NO_CUTOFF));
-            Ok(cx.with_cutoff(cutoff))
+            Ok(cutoff)
         })
     }
 
@@ -91,7 +129,14 @@ impl Cluster {
             || Error::new(Code::NOT_WRITABLE_PRIMARY, "this node does not follow a leader of the catalog");
         let (leader, node) = (replica.leader(), replica.leader_node().ok_or_else(stale)?);
         let close = async {
-            let index = self.close_on(cx, node, replica.shard(), now).await?;
+            let at_once = node != self.node && self.has(Feature::CatalogPositions);
+            let index = match OptionFuture::from(at_once.then(|| self.close_by_positions(cx, node, now)))
+                .await
+                .flatten()
+            {
+                Some(index) => index,
+                None => self.close_on(cx, node, replica.shard(), now).await?,
+            };
             tokio::time::timeout(ANSWER_TIMEOUT, replica.applied(index)).await.map_err(|_| stale())?;
             if replica.applied_index() >= index { Ok(()) } else { Err(stale()) }
         };
@@ -100,6 +145,37 @@ impl Cluster {
             outcome = close => outcome.map(|()| *closed = now),
             () = replica.leader_changed(leader) => Err(stale()),
         }
+    }
+
+    /// Closes the catalog with one request to each voter. `None` if their answers prove nothing, as during a change of the voters.
+    async fn close_by_positions(
+        &self,
+        cx: &OperationContext,
+        leader: NodeId,
+        time: Timestamp,
+    ) -> Option<LogIndex> {
+        let ask = |node| async move {
+            if node == self.node {
+                return (node, self.catalog_replica().position_after(time).await.ok());
+            }
+            match self.peers.call(node, PeerRequest::CatalogPosition(time), self.answer_timeout(cx)).await {
+                Ok(PeerReply::Position(position)) => (node, Some(position)),
+                _ => (node, None),
+            }
+        };
+        let mut answers = FuturesUnordered::from_iter(self.catalog_voters().into_iter().map(ask));
+        let mut positions = Vec::new();
+        while let Some((node, position)) = answers.next().await {
+            if node == leader && position.as_ref().is_none_or(|position| position.voters.is_empty()) {
+                // The others could prove nothing, and one of them may hang.
+                return None;
+            }
+            positions.extend(position.map(|position| (node, position)));
+            if let Some(index) = Position::closed_index(&positions) {
+                return Some(index);
+            }
+        }
+        None
     }
 
     /// Closes a group whose leader is on `node`. A replica that has applied the returned index has all entries up to the time.

@@ -71,6 +71,18 @@ impl StateMachine for ShardMachine {
         self.evaluator.ends_entry()
     }
 
+    /// Only clients' statements: the decisions of transactions are in retry records too, and must be durable.
+    fn needs_no_fsync(command: &ShardCommand, changes: &KvBatch) -> bool {
+        match command {
+            ShardCommand::Reserved(reserved) => Self::needs_no_fsync(&reserved.command, changes),
+            ShardCommand::Write(_) | ShardCommand::Probe(_) | ShardCommand::CheckKeys(_) => {
+                changes.deleted_ranges.is_empty()
+                    && changes.ops.iter().all(|op| Self::is_retry_record(op.key()))
+            }
+            _ => false,
+        }
+    }
+
     /// The events of a prepared transaction get the time of its commit, which is later than that of its entry here. Those of
     /// a large one are written after its commit.
     fn held_open(state: &ShardState) -> Option<Timestamp> {
@@ -143,6 +155,7 @@ impl StateMachine for ShardMachine {
 pub fn evaluation_bug(is_injected: impl Fn(Bug) -> bool) -> Option<EvaluationBug> {
     let bugs = [
         (Bug::EpochNotChecked, EvaluationBug::EpochNotChecked),
+        (Bug::RefusalNotRecorded, EvaluationBug::RefusalNotRecorded),
         (Bug::ReservationLogged, EvaluationBug::ReservationLogged),
         (Bug::LeavingUpsertLogged, EvaluationBug::LeavingUpsertLogged),
         (Bug::PreparedRunIgnored, EvaluationBug::PreparedRunIgnored),

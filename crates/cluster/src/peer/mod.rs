@@ -168,6 +168,9 @@ pub enum PeerRequest {
     /// Like `OpenReadTime`, for a single operation (`replica::Lifetime::Brief`). Since the cluster's version 16.
     #[n(71)]
     OpenBriefTime(#[n(0)] Timestamp),
+    /// Asks a voter of the catalog for its position after this time. Since the cluster's version 16.
+    #[n(72)]
+    CatalogPosition(#[n(0)] Timestamp),
 }
 
 /// An operation with its context.
@@ -430,6 +433,9 @@ pub enum PeerReply {
     /// Milliseconds since 1970.
     #[n(23)]
     WallClock(#[n(0)] i64),
+    /// To `CatalogPosition`.
+    #[n(72)]
+    Position(#[n(0)] replica::Position),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

@@ -163,8 +163,15 @@ fn add_write(
     let update = |spec: UpdateSpec, upsert: bool, constants: Option<DocBuf>| -> Result<WriteStatement> {
         let target = ReadSpec { limit: Some(1), ..ReadSpec::matching(DocBuf::encode(&filter)?) };
         let array_filters = Vec::new();
-        let statement =
-            UpdateStatement { target, update: spec, upsert, array_filters, constants, new_id: None };
+        let statement = UpdateStatement {
+            target,
+            update: spec,
+            upsert,
+            array_filters,
+            constants,
+            failed_move: None,
+            new_id: None,
+        };
         Ok(WriteStatement::Update(Box::new(statement)))
     };
     let by_operator = |operator: &str, row: Document| -> Result<UpdateSpec> {

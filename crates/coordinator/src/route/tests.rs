@@ -291,6 +291,7 @@ fn statement(described: &Document) -> WriteStatement {
             upsert: false,
             array_filters: Vec::new(),
             constants: None,
+            failed_move: None,
             new_id: None,
         })),
     }

@@ -18,6 +18,7 @@ use shard::client::unexpected;
 
 use super::Writes;
 use super::reply::{error_of, merge};
+use super::seek::first_update;
 use super::statements::Sender;
 use crate::route::writes::Destinations;
 use crate::transactions::{InternalTransaction, Outcome};
@@ -91,14 +92,36 @@ impl Writes {
             if !error_of(&plain).is_some_and(moves_document) {
                 return plain;
             }
-            if let Some(transaction) = transaction
-                && let Some(reply) = self
-                    .execute_as_transaction(transaction, namespace, operation.clone(), statement_id)
-                    .await?
-            {
-                return Ok(reply);
+            if let Some(transaction) = transaction {
+                let moved =
+                    self.execute_as_transaction(transaction, namespace, operation.clone(), statement_id);
+                if let Some(moved) = moved.await.transpose() {
+                    return self.make_final(cx, namespace, operation, moved).await;
+                }
             }
             self.transactions.pause_after_conflict().await;
+        }
+    }
+
+    /// Has the document's shard record that a move has failed. Returns what another attempt has done if that came first.
+    async fn make_final(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        operation: &Operation,
+        moved: Result<OperationReply>,
+    ) -> Result<OperationReply> {
+        let is_refused = |error: &&Error| !ends_command(error) && self.cluster.has(Feature::FinalRefusals);
+        let Some(code) = error_of(&moved).filter(is_refused).map(|error| error.code) else { return moved };
+        let mut operation = operation.clone();
+        if let Some(update) = first_update(&mut operation) {
+            update.failed_move = Some(code.0);
+        }
+        let recorded = self.execute(cx, namespace, false, None, operation).await;
+        if error_of(&recorded).is_some_and(|error| error.code == code || moves_document(error)) {
+            moved
+        } else {
+            recorded
         }
     }
 

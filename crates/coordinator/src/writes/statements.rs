@@ -237,7 +237,7 @@ impl Sender<'_> {
 
     /// Executes the only statement of the command, which is for all matches of one unique key, in one shard. Several could miss the key
     /// or meet it twice. `None` if nothing was written, because the index may have been dropped.
-    async fn send_by_unique_key(&self, request: Request) -> Result<Option<WriteReply>> {
+    async fn send_by_unique_key(&self, request: Request, upserts: bool) -> Result<Option<WriteReply>> {
         let (record, routed) = (request.record(), self.dispatcher.route(self.cx, request.clone()).await);
         match &routed.located {
             Some(located) if located.shards.len() <= 1 && self.cx.is_first_attempt => {
@@ -260,6 +260,10 @@ impl Sender<'_> {
             .iter_mut()
             .filter_map(WriteStatement::target_mut)
             .for_each(|target| target.limit = Some(1));
+        // The miss of a statement for one document is final, so no upsert could follow it.
+        if let Some(WriteStatement::Update(update)) = single.statements.first_mut() {
+            update.upsert = upserts;
+        }
         self.seeker
             .seek_statement(self.cx, &single, 0, Request { kind: Kind::Probe, ..request }, &mut reply)
             .await?;
@@ -291,7 +295,7 @@ impl Sender<'_> {
         };
         let (sender, mut all) = (Sender { command: &alone, ..*self }, None);
         if sender.is_for_one_key(&request) {
-            all = sender.send_by_unique_key(request.clone()).boxed().await?;
+            all = sender.send_by_unique_key(request.clone(), upsert.is_some()).boxed().await?;
         }
         let mut all = match all {
             Some(all) => all,

@@ -22,6 +22,7 @@ mod notes;
 mod prepare;
 mod probe;
 mod receive;
+mod refusal;
 mod retry;
 mod retry_record;
 mod scratch;
@@ -58,12 +59,14 @@ use crate::staged::Staging;
 use crate::state::{ShardState, Source};
 use crate::transaction::Decision;
 
+pub use crate::ballot::Tentative;
 pub use crate::reader::Reader;
 pub use evaluator::Evaluator;
 pub use locks::Undecided;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::{BATCH_TOO_LARGE, Batch};
+pub use refusal::earlier_refusal;
 pub(crate) use retry::retried_number;
 pub use retry::sum as sum_outcomes;
 pub use series::SeriesCommand;
@@ -151,6 +154,10 @@ pub struct WriteRequest {
     pub ordered: bool,
     /// The shard's reply to the probe, if the request is a statement for one document whose shard was unknown.
     pub fence: Option<Fence>,
+    /// A refusal after which the router searches again.
+    pub tentative: Option<Tentative>,
+    /// The error with which the only statement ends if it moves its document (`UpdateStatement::failed_move`).
+    pub failed_move: Option<base::Code>,
     /// The command's `let` variables.
     pub variables: Variables,
     /// The changes of a request with a single expensive statement, evaluated before the request.
@@ -287,6 +294,8 @@ pub enum ConfigChange {
 pub enum EvaluationBug {
     /// A request is evaluated whatever shard map routed it.
     EpochNotChecked,
+    /// A statement that changes nothing leaves no retry record.
+    RefusalNotRecorded,
     /// A write that only reserves its keys has events.
     ReservationLogged,
     /// An upsert has an event in the shard that its document leaves.
@@ -460,6 +469,8 @@ pub enum Outcome {
     /// No candidate matches any more, but other documents may. The caller must look for new candidates. The statement
     /// did nothing, and an ordered request ends here.
     LostCandidate,
+    /// The statement has failed with this error before, and does nothing.
+    Refused(base::Code),
 }
 
 /// What follows from the shard's state and the store, and what the evaluator keeps for writes.

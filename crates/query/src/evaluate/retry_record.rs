@@ -252,7 +252,7 @@ fn too_old(session: SessionId, txn: i64, newest: i64) -> Error {
 
 fn is_counts_only(outcome: &Outcome) -> bool {
     match outcome {
-        Outcome::Inserted => true,
+        Outcome::Inserted | Outcome::Refused(_) => true,
         Outcome::Updated { upserted, document, .. } => upserted.is_none() && document.is_none(),
         Outcome::Deleted { document, .. } => document.is_none(),
         Outcome::LostCandidate => false,
@@ -266,6 +266,8 @@ const KIND_DELETED: u8 = 2;
 const KIND_PARTIAL: u8 = 3;
 /// Instead of an outcome: the transaction has other pages.
 const KIND_MORE_PAGES: u8 = 4;
+/// From cluster version 16 on.
+const KIND_REFUSED: u8 = 5;
 
 fn encode_outcome(outcome: &Outcome, out: &mut Vec<u8>) {
     match outcome {
@@ -285,6 +287,10 @@ fn encode_outcome(outcome: &Outcome, out: &mut Vec<u8>) {
             out.push(KIND_DELETED);
             out.extend_from_slice(&deleted.to_le_bytes());
             encode_document(document.as_ref(), out);
+        }
+        Outcome::Refused(code) => {
+            out.push(KIND_REFUSED);
+            out.extend_from_slice(&code.0.to_le_bytes());
         }
         Outcome::LostCandidate => unreachable!("a lost candidate is not recorded"),
     }
@@ -352,6 +358,7 @@ fn parse_outcome(cursor: &mut Cursor<'_>) -> Option<Outcome> {
     let [kind] = cursor.fixed()?;
     Some(match kind {
         KIND_INSERTED => Outcome::Inserted,
+        KIND_REFUSED => Outcome::Refused(Code(i32::from_le_bytes(cursor.fixed()?))),
         KIND_UPDATED => {
             let matched = u64::from_le_bytes(cursor.fixed()?);
             let modified = u64::from_le_bytes(cursor.fixed()?);

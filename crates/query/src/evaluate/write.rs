@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use base::limits::DOCUMENT_BYTES_MAX;
-use base::versions::{ClusterVersion, Nesting};
+use base::versions::{ClusterVersion, Feature, Nesting};
 use base::{Code, Epoch, Error, Namespace, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
@@ -21,13 +21,14 @@ use super::evaluator::Records;
 use super::maintain::Maintainer;
 use super::measurement::Suffixes;
 use super::prepare::{self, Effect, OWNER_STEPS_MAX, PreparedChanges};
+use super::refusal;
 use super::retry::{Past, Remembered, sum};
 use super::retry_record::RetryRecord;
 use super::scratch::Scratch;
 use super::validation::ScopedCheck;
 use super::{
     Candidates, Derived, Evaluation, Outcome, Reader, ReturnDocument, ShardReply, Statement, StatementResult,
-    Stop, WriteContext, WriteOp, WriteRequest, split,
+    Stop, Tentative, WriteContext, WriteOp, WriteRequest, split,
 };
 use crate::encoding::{self, Count, StoredDocument};
 use crate::series::place;
@@ -89,7 +90,7 @@ pub(super) fn evaluate(
         moves_documents: cx.moves_documents,
         moved: RefCell::default(),
     };
-    if !is_allowed(records, request) {
+    if !is_allowed(records, cx, request) {
         let lost = StatementResult::unchanged(0, Ok(Outcome::LostCandidate));
         return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Write(vec![lost]))));
     }
@@ -98,9 +99,9 @@ pub(super) fn evaluate(
         let locked = StatementResult::unchanged(0, Err(super::locks::busy()));
         return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Write(vec![locked]))));
     }
-    let results = run_all(&mut writer, &mut scratch, request, remembered.as_mut())?;
+    let (results, has_final) = run_all(&mut writer, &mut scratch, request, remembered.as_mut())?;
     let written = match (remembered, request.session) {
-        (Some(mut remembered), Some((session, _))) if !scratch.is_unchanged() => {
+        (Some(mut remembered), Some((session, _))) if has_final || !scratch.is_unchanged() => {
             for (key, page) in remembered.own.store(session, cx.commit_timestamp) {
                 scratch.put(key, page);
             }
@@ -151,49 +152,74 @@ fn check_addresses(state: &ShardState, request: &WriteRequest) -> base::Result<(
 
 /// Whether the attempt still has the highest ballot of the probes for its command. Requests without a fence, such as
 /// retries of executed statements, are always allowed.
-fn is_allowed(records: &Records, request: &WriteRequest) -> bool {
+fn is_allowed(records: &Records, cx: &WriteContext, request: &WriteRequest) -> bool {
     let (Some(fence), Some(session)) = (&request.fence, request.session) else { return true };
+    // After a tentative miss, the router sends the statement again to have the miss recorded.
+    let is_final =
+        cx.cluster_version.has(Feature::FinalRefusals) && request.tentative != Some(Tentative::Miss);
     records.fences.allows(session, request.statements.iter().map(|statement| statement.stmt_id), fence)
-        && !records.fences.has_missed(request)
+        && (is_final || !records.fences.has_missed(request))
 }
 
 /// Executes the statements in order. Stops after the first failure of an ordered request, after a statement that
 /// exceeds the step limit, because no steps are left for the others, after one that must wait for a transaction, and when the
-/// request has changed enough.
+/// request has changed enough. Also returns whether the retry record has a new outcome that must be kept even without changes.
 fn run_all(
     writer: &mut Writer<'_>,
     scratch: &mut Scratch<'_>,
     request: &WriteRequest,
     mut remembered: Option<&mut Remembered<'_>>,
-) -> Result<Vec<StatementResult>, Fault> {
-    let mut results = Vec::with_capacity(request.statements.len());
+) -> Result<(Vec<StatementResult>, bool), Fault> {
+    let (mut results, mut has_final) = (Vec::with_capacity(request.statements.len()), false);
     for (position, statement) in request.statements.iter().enumerate() {
         if position > 0 && scratch.is_full() {
             break;
         }
         let stmt_id = statement.stmt_id;
         let is_multi = statement.is_multi();
+        writer.eval.variables.collation = statement.op.collation();
         let past = remembered.as_ref().map(|known| known.past(writer.maintainer.state, stmt_id, is_multi));
         let Past { outcome: recorded, is_complete, after, elsewhere } = past.unwrap_or_default();
         if let (Some(outcome), true) = (&recorded, is_complete) {
             let time = remembered.as_ref().filter(|_| writer.maintainer.state.log_switch.is_on());
-            let (time, result) =
-                (time.map(|known| known.time()), StatementResult::unchanged(position, Ok(outcome.clone())));
-            results.push(StatementResult { repeated: true, time, ..result });
+            let time = time.map(|known| known.time());
+            let (outcome, failed) = match outcome {
+                Outcome::Refused(code) => {
+                    (writer.refuse_again(scratch.reader(), &statement.op, *code)?, true)
+                }
+                outcome => (Ok(outcome.clone()), false),
+            };
+            results.push(StatementResult {
+                repeated: !failed,
+                time,
+                ..StatementResult::unchanged(position, outcome)
+            });
+            if failed && request.ordered {
+                break;
+            }
             continue;
         }
         let can_pause = remembered.is_some() || writer.moves_documents;
         let mut walk = Walk { after, elsewhere, reached: None, can_pause, paused_at: None };
-        writer.eval.variables.collation = statement.op.collation();
         let earlier_events = scratch.events.list.len();
         let outcome = split(writer.run(scratch, &statement.op, &mut walk))?;
-        let outcome = outcome.map(|outcome| recorded.iter().cloned().fold(outcome, sum));
+        let mut outcome = outcome.map(|outcome| recorded.iter().cloned().fold(outcome, sum));
         let failed = matches!(outcome, Err(_) | Ok(Outcome::LostCandidate));
         let paused_at = walk.paused_at;
         let is_put_off = |error: &Error| matches!(error.code, Code::STEP_LIMIT_EXCEEDED | Code::LOCK_BUSY);
         let is_put_off = outcome.as_ref().is_err_and(is_put_off) || paused_at.is_some();
         if let Some(Remembered { own: record, .. }) = remembered.as_deref_mut() {
             match &outcome {
+                _ if !is_multi && !statement.has_more() && refusal::are_recorded(writer.cx) => {
+                    if let Some(last) = refusal::final_outcome(request, &statement.op, &outcome) {
+                        record.add(stmt_id, &last);
+                        has_final = true;
+                        if outcome.as_ref().is_err_and(|error| error.code == Code::WOULD_CHANGE_OWNING_SHARD)
+                        {
+                            outcome = Ok(last);
+                        }
+                    }
+                }
                 Ok(Outcome::LostCandidate) => {}
                 Ok(outcome) if !statement.has_more() && paused_at.is_none() => record.add(stmt_id, outcome),
                 // A retry continues after the last candidate that was processed, even if the next one failed.
@@ -216,7 +242,7 @@ fn run_all(
             break;
         }
     }
-    Ok(results)
+    Ok((results, has_final))
 }
 
 impl Statement {
@@ -326,6 +352,19 @@ impl Writer<'_> {
                 }
             }
         }
+    }
+
+    /// The result of a statement whose refusal is recorded. Usually it would fail again, which gives the whole error.
+    fn refuse_again(
+        &self,
+        reader: &dyn Reader,
+        op: &WriteOp,
+        code: Code,
+    ) -> Result<base::Result<Outcome>, Fault> {
+        let mut walk =
+            Walk { after: None, elsewhere: Vec::new(), reached: None, can_pause: false, paused_at: None };
+        let discarded = split(self.run(&mut Scratch::new(reader, false), op, &mut walk))?;
+        Ok(discarded.err().filter(|error| error.code == code).map_or(Ok(Outcome::Refused(code)), Err))
     }
 
     /// Inserts a document, or hands it to the caller if it `leaves` for another shard.

@@ -38,6 +38,15 @@ impl<M: StateMachine> ReplicaHandle<M> {
         Ok(index)
     }
 
+    /// Advances the node's clock to a time, and then tells where this replica stands.
+    pub async fn position_after(&self, time: Timestamp) -> base::Result<crate::Position> {
+        let clock = &self.context.options.clock;
+        clock.hear(time).await.map_err(|ahead| Error::new(Code::INVALID_OPTIONS, ahead.to_string()))?;
+        let (answer, answered) = oneshot::channel();
+        self.owner.controls.send(Control::Position(answer)).await.map_err(|_| self.gone())?;
+        answered.await.map_err(|_| self.interrupted())
+    }
+
     /// Whether the state at a read time has every write that was acknowledged before the time was chosen. `silent` are the
     /// nodes that did not confirm the time, so their clocks may have been ahead of it. An acknowledged write is known to a
     /// majority of the voters. So at least one of these must have confirmed the time, and they must be the voters still.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use base::{LogIndex, ReplicaId};
 
 use super::{Owner, send};
+use crate::Position;
 use crate::bugs::Bug;
 use crate::inbox::Control;
 use crate::machine::StateMachine;
@@ -39,11 +40,24 @@ impl<M: StateMachine> Owner<M> {
                 Control::GrantReadLease { node, entries_max, answer } => {
                     let _ = answer.send(self.grant_read_lease(node, entries_max));
                 }
+                Control::Position(answer) => drop(answer.send(self.position())),
                 Control::Wake => self.wake(),
                 Control::Close(time, promised, answer) => self.close(time, &promised, answer),
             }
         }
         Ok(())
+    }
+
+    fn position(&self) -> Position {
+        let membership = self.memberships.current();
+        let is_settled =
+            self.role.leader().is_some_and(|leader| {
+                self.applied >= leader.evaluates_from && leader.term == self.group.term()
+            }) && !self.group.has_pending_change()
+                && membership.voters_outgoing.is_empty();
+        let voters = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter)).copied();
+        let voters = if is_settled { voters.collect() } else { Vec::new() };
+        Position { term: self.group.term(), last: self.group.last_index(), voters }
     }
 
     fn progress(&self) -> BTreeMap<ReplicaId, LogIndex> {

@@ -32,14 +32,16 @@ struct Draft<R> {
     time: Timestamp,
     entry: EntryBuilder,
     commands: usize,
+    /// Whether no command so far needs an fsync.
+    is_light: bool,
     answers: Answers<R>,
     /// Answers of commands that wrote nothing and were evaluated without a lease.
     awaiting_proof: Answers<R>,
 }
 
 impl<R> Draft<R> {
-    fn new(time: Timestamp, entry: EntryBuilder) -> Draft<R> {
-        Draft { time, entry, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
+    fn new(time: Timestamp, entry: EntryBuilder, is_light: bool) -> Draft<R> {
+        Draft { time, entry, is_light, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
     }
 }
 
@@ -83,6 +85,7 @@ impl<M: StateMachine> Owner<M> {
             if reply.is_err() {
                 batch = KvBatch::default();
             }
+            draft.is_light = draft.is_light && M::needs_no_fsync(&request.command, &batch);
             if batch.is_empty() {
                 if self.context.has_bug(Bug::DuplicateFromUncommitted) {
                     send(request.answer, reply);
@@ -126,7 +129,7 @@ impl<M: StateMachine> Owner<M> {
         if version.has(Feature::Deltas) {
             entry.allow_deltas(M::delta_role);
         }
-        Draft::new(time, entry)
+        Draft::new(time, entry, version.has(Feature::FinalRefusals))
     }
 
     fn ends_entry(&self) -> bool {
@@ -191,7 +194,7 @@ impl<M: StateMachine> Owner<M> {
     /// Proposes what was evaluated, with or without a lease. If that changes nothing, the answers wait for the entries
     /// before.
     fn propose(&mut self, draft: Draft<M::Reply>, has_lease: bool) -> storage::Result<()> {
-        let Draft { time: timestamp, mut entry, commands, mut answers, awaiting_proof } = draft;
+        let Draft { time: timestamp, mut entry, commands, is_light, mut answers, awaiting_proof } = draft;
         let mut shared_changes = KvBatch::default();
         if let Some(machine) = self.role.leader_mut().and_then(|leader| leader.machine.as_mut()) {
             machine.complete(&mut shared_changes);
@@ -201,7 +204,10 @@ impl<M: StateMachine> Owner<M> {
             entry.push(&shared_changes);
         }
         if entry.is_empty() {
-            self.answer_after(self.group.last_index(), answers, has_lease);
+            self.answer_after(
+                AwaitingCommit { index: self.group.last_index(), is_light, answers },
+                has_lease,
+            );
             self.answer_after_proof(awaiting_proof);
             return Ok(());
         }
@@ -223,12 +229,15 @@ impl<M: StateMachine> Owner<M> {
         self.trace(|| Event::Proposed { index, commands, bytes, timestamp });
         if let Some(leader) = self.role.leader_mut() {
             leader.note_proposed(index, timestamp, expanded_bytes);
+            if is_light {
+                leader.receipts.note_light(index);
+            }
         }
         let metrics = &self.context.metrics;
         count(&metrics.entries_proposed, 1);
         count(&metrics.commands_proposed, commands);
         count(&metrics.bytes_proposed, bytes);
-        self.answer_after(index, answers, has_lease);
+        self.answer_after(AwaitingCommit { index, is_light, answers }, has_lease);
         self.answer_after_proof(awaiting_proof);
         Ok(())
     }
@@ -247,9 +256,10 @@ impl<M: StateMachine> Owner<M> {
 
     /// Answers once the entry at `index` is committed. If it is already, the answers still need the lease that this
     /// replica had when it evaluated them. The lease may have ended since: no other replica led at that time.
-    fn answer_after(&mut self, index: LogIndex, answers: Answers<M::Reply>, had_lease: bool) {
-        let Some(leader) = self.role.leader_mut().filter(|_| !answers.is_empty()) else { return };
-        leader.awaiting_commit.push_back(AwaitingCommit { index, answers });
+    fn answer_after(&mut self, waiting: AwaitingCommit<M::Reply>, had_lease: bool) {
+        let Some(leader) = self.role.leader_mut().filter(|_| !waiting.answers.is_empty()) else { return };
+        let index = waiting.index;
+        leader.awaiting_commit.push_back(waiting);
         if self.context.has_bug(Bug::AnswerBeforeFsync) {
             self.answer_committed(index);
         }
@@ -257,11 +267,12 @@ impl<M: StateMachine> Owner<M> {
         if commit >= index && had_lease {
             self.answer_committed(commit);
         }
+        self.answer_received();
     }
 
     /// Answers what waits for entries up to `commit`.
     pub(super) fn answer_committed(&mut self, commit: LogIndex) {
-        while let Some(AwaitingCommit { index, answers }) = self
+        while let Some(AwaitingCommit { index, answers, .. }) = self
             .role
             .leader_mut()
             .and_then(|leader| leader.awaiting_commit.pop_front_if(|waiting| waiting.index <= commit))

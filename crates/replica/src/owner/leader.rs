@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
 use base::{Error, LogIndex, MonoTime, Term, Timestamp};
 
+use super::receipts::Receipts;
 use super::send;
 use crate::inbox::{Answer, Answers, Closed};
 use crate::machine::StateMachine;
@@ -28,6 +29,7 @@ pub(super) struct Leader<M: StateMachine> {
     pub(super) unapplied_bytes: usize,
     /// Answers that wait until an entry is committed, in log order.
     pub(super) awaiting_commit: VecDeque<AwaitingCommit<M::Reply>>,
+    pub(super) receipts: Receipts,
     /// Answers that wait for a proof of leadership.
     pub(super) awaiting_proof: Vec<AwaitingProof<M::Reply>>,
     /// Requests to close the shard at a time.
@@ -44,6 +46,8 @@ pub(super) struct Leader<M: StateMachine> {
 
 /// Answers that are sent once the entry at `index` is committed.
 pub(super) struct AwaitingCommit<R> {
+    /// Whether none of their commands needs an fsync.
+    pub(super) is_light: bool,
     pub(super) index: LogIndex,
     pub(super) answers: Answers<R>,
 }
@@ -93,6 +97,7 @@ impl<M: StateMachine> Leader<M> {
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,
             awaiting_commit: VecDeque::new(),
+            receipts: Receipts::default(),
             awaiting_proof: Vec::new(),
             awaiting_close: Vec::new(),
             membership_changes: Vec::new(),

@@ -10,6 +10,7 @@ use base::{LogIndex, NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 use storage::Purpose;
 
+use super::receipts::is_receipt;
 use super::{Owner, ticks};
 use crate::group;
 use crate::machine::StateMachine;
@@ -68,6 +69,9 @@ impl<M: StateMachine> Owner<M> {
         if let Err(reason) = self.check_message(from, &message) {
             return self.note_refused(from, &message, reason);
         }
+        if is_receipt(&message) {
+            return self.note_receipt(&message);
+        }
         let sender = ReplicaId(message.from);
         if self.memberships.current().nodes.contains_key(&sender) {
             self.peers.last_heard.insert(sender, self.ticks.now());
@@ -88,6 +92,7 @@ impl<M: StateMachine> Owner<M> {
             return self.receive_timeout_now(message);
         }
         let commit = LogIndex(message.commit);
+        self.send_receipt(from, &message);
         self.step_within_leases(message);
         // A leader announces no more than it has sent, and it may send nothing to a full node.
         let may_be_paused = !self.context.disk.allows(Purpose::Replication) && self.shard() != CATALOG_SHARD;
@@ -113,6 +118,9 @@ impl<M: StateMachine> Owner<M> {
             });
             messages.retain_mut(|message| self.make_sendable(message));
             messages.iter_mut().for_each(|message| self.report_space(message));
+            if let Some(leader) = self.role.leader() {
+                messages.iter_mut().for_each(|message| leader.receipts.request(message));
+            }
             messages.iter().for_each(|message| self.publish_acknowledged(message));
             let is_urgent = messages.iter().filter(|message| self.is_urgent(message)).count() > 0;
             messages.iter().for_each(|message| self.trace(|| Event::sent(message, is_urgent)));

@@ -49,7 +49,9 @@ impl ReadBackend for Router {
     ) -> BoxFuture<'a, Result<CursorReply>> {
         match cx.at {
             ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
-                self.coordinator.reads.find(&self.cluster.choose_cutoff(cx).await?, command).await
+                let command = &command;
+                let find = |cx| async move { self.find(&cx, command.clone()).await };
+                self.cluster.read_with_cutoff(cx, find, |reply| self.discard(&reply)).await
             }),
             ReadAt::Now => self.coordinator.reads.find(cx, command),
             _ => Box::pin(self.coordinator.find_at(cx, command)),
@@ -58,9 +60,11 @@ impl ReadBackend for Router {
 
     fn count<'a>(&'a self, cx: &'a OperationContext, command: CountCommand) -> BoxFuture<'a, Result<u64>> {
         if wants_cutoff(cx) {
-            return Box::pin(
-                async move { self.count(&self.cluster.choose_cutoff(cx).await?, command).await },
-            );
+            return Box::pin(async move {
+                let command = &command;
+                let count = |cx| async move { self.count(&cx, command.clone()).await };
+                self.cluster.read_with_cutoff(cx, count, drop).await
+            });
         }
         Box::pin(self.coordinator.reads.count(cx, command))
     }
@@ -73,7 +77,9 @@ impl ReadBackend for Router {
         Box::pin(async move {
             match cx.at {
                 ReadAt::Now if wants_cutoff(cx) => {
-                    self.distinct(&self.cluster.choose_cutoff(cx).await?, command).await
+                    let command = &command;
+                    let distinct = |cx| async move { self.distinct(&cx, command.clone()).await };
+                    self.cluster.read_with_cutoff(cx, distinct, drop).await
                 }
                 ReadAt::Now => {
                     let values = self.coordinator.reads.distinct(cx, command).await?;
@@ -91,8 +97,13 @@ impl ReadBackend for Router {
     ) -> BoxFuture<'a, Result<CursorReply>> {
         Box::pin(async move {
             match cx.at {
-                ReadAt::Now if wants_cutoff(cx) && !is_change_stream(&command.pipeline) => {
+                ReadAt::Now if wants_cutoff(cx) && command.writes() => {
                     self.aggregate(&self.cluster.choose_cutoff(cx).await?, command).await
+                }
+                ReadAt::Now if wants_cutoff(cx) && !is_change_stream(&command.pipeline) => {
+                    let command = &command;
+                    let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
+                    self.cluster.read_with_cutoff(cx, aggregate, |reply| self.discard(&reply)).await
                 }
                 ReadAt::Now => self.coordinator.aggregate(cx, command).await,
                 _ => self.coordinator.aggregate_at(cx, command).boxed().await,
@@ -120,4 +131,13 @@ impl ReadBackend for Router {
 
 fn wants_cutoff(cx: &OperationContext) -> bool {
     matches!(cx.reads.cutoff, Cutoff::Wanted(_))
+}
+
+impl Router {
+    /// Closes the cursor of a reply that no client gets.
+    fn discard(&self, reply: &CursorReply) {
+        if let Some(id) = reply.cursor {
+            self.coordinator.cursors.registry().kill(id);
+        }
+    }
 }

@@ -74,6 +74,12 @@ impl Router {
                 }
                 PeerRequest::OpenReadTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Client)),
                 PeerRequest::OpenBriefTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Brief)),
+                PeerRequest::CatalogPosition(time) => {
+                    let position = self.cluster.catalog_replica().position_after(time).await;
+                    position
+                        .map(PeerReply::Position)
+                        .map_err(|error| PeerFailure::Refused { error, primary: None })
+                }
                 PeerRequest::CloseShard { shard, at } => {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }

@@ -401,6 +401,7 @@ async fn explaining_a_write_counts_what_it_would_change_and_changes_nothing() {
         upsert: false,
         array_filters: Vec::new(),
         constants: None,
+        failed_move: None,
         new_id: None,
     };
     let explain = async |statement| {

@@ -258,6 +258,7 @@ pub(crate) fn set(filter: Document, update: Document) -> UpdateStatement {
         upsert: false,
         array_filters: vec![],
         constants: None,
+        failed_move: None,
         new_id: None,
     }
 }

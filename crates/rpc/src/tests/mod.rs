@@ -129,7 +129,7 @@ fn seeks_and_their_results_are_checked() {
     assert!(is_refused::<SeekCommand>(&seek));
     let long = Bytes::from(vec![encoding::TAG_DOCUMENT; base::limits::KEY_BYTES_MAX + 1]);
     for key in [Bytes::new(), Bytes::from_static(encoding::STATE_KEY), long] {
-        assert!(is_refused(&Found { fence: None, key: Some(key.clone()), upsert_id: None }));
+        assert!(is_refused(&Found { tentative: None, fence: None, key: Some(key.clone()), upsert_id: None }));
         let found = Some((Bytes::new(), key));
         assert!(is_refused(&SeekReply::Fenced { fence: samples::fence(), found }));
     }
@@ -196,7 +196,12 @@ fn an_error_keeps_the_node_of_the_primary() {
     let refusal = PeerFailure::Refused { error: samples::error(), primary: Some(NodeId(3)) };
     let arrived: Answer = decode(&encode_answer(Err(refusal.clone()))).expect("decodes");
     assert_eq!(arrived.expect_err("refused"), refusal);
-    let upsert = Found { fence: None, key: None, upsert_id: Some(Bson::Document(samples::everything())) };
+    let upsert = Found {
+        tentative: None,
+        fence: None,
+        key: None,
+        upsert_id: Some(Bson::Document(samples::everything())),
+    };
     arrives(vec![upsert]);
 }
 

@@ -119,6 +119,7 @@ fn updates() -> Vec<WriteStatement> {
         upsert: target.limit.is_some(),
         array_filters: vec![document()],
         constants: target.limit.map(|_| document()),
+        failed_move: None,
         new_id: None,
         target,
         update,
@@ -223,8 +224,13 @@ pub(super) fn key() -> Bytes {
 pub(super) fn found() -> [Option<Found>; 3] {
     [
         None,
-        Some(Found { fence: Some(fence()), key: Some(key()), upsert_id: None }),
-        Some(Found { fence: None, key: None, upsert_id: Some(Bson::Document(everything())) }),
+        Some(Found { tentative: None, fence: Some(fence()), key: Some(key()), upsert_id: None }),
+        Some(Found {
+            tentative: Some(query::evaluate::Tentative::Duplicate),
+            fence: None,
+            key: None,
+            upsert_id: Some(Bson::Document(everything())),
+        }),
     ]
 }
 
@@ -471,6 +477,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::HandOver { shard: ShardId(COUNTER_MAX), to: base::NodeId(u32::MAX) });
     requests.push(PeerRequest::OpenReadTime(Timestamp { seconds: 1, counter: u32::MAX }));
     requests.push(PeerRequest::OpenBriefTime(Timestamp { seconds: 1, counter: u32::MAX }));
+    requests.push(PeerRequest::CatalogPosition(Timestamp { seconds: 1, counter: u32::MAX }));
     requests.push(PeerRequest::CloseShard { shard: ShardId(COUNTER_MAX), at: read_time() });
     let mut operations = remote_operations().into_iter();
     let operation = operations.find(|remote| matches!(remote.operation, Operation::Reconcile));
@@ -722,6 +729,11 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Running(true)),
         Ok(PeerReply::Liveness(vec![Liveness::Active, Liveness::Idle, Liveness::Ended])),
         Ok(PeerReply::Promised),
+        Ok(PeerReply::Position(replica::Position {
+            term: base::Term(3),
+            last: LogIndex(7),
+            voters: vec![base::NodeId(u32::MAX)],
+        })),
         Ok(PeerReply::WallClock(i64::MAX)),
         Ok(PeerReply::ReadLeases(vec![
             None,

@@ -142,6 +142,7 @@ impl Service for Recorder {
                 | PeerRequest::Compact(_)
                 | PeerRequest::OpenReadTime(_)
                 | PeerRequest::OpenBriefTime(_)
+                | PeerRequest::CatalogPosition(_)
                 | PeerRequest::HoldTransaction(_)
                 | PeerRequest::Liveness { .. }
                 | PeerRequest::CloseShard { .. } => {

@@ -69,6 +69,7 @@ fn reply(result: StatementResult) -> Result<FindAndModifyReply> {
             retried,
         }),
         Outcome::LostCandidate => Err(crate::writes::statements::upsert_collision()),
+        Outcome::Refused(code) => Err(query::evaluate::earlier_refusal(code)),
         other @ Outcome::Inserted => {
             Err(Error::new(Code::INTERNAL_ERROR, format!("a shard replied to findAndModify with {other:?}")))
         }

@@ -35,6 +35,8 @@ impl Writer {
             let (conditions, eval) = self.conditions(context).await?;
             let check = conditions.for_request(context.namespace, context.cx.bypasses_validator);
             let prepared = PreparedChanges::of_insert(document, &check, &eval);
+            // The shard would record an interruption as the statement's outcome.
+            eval.steps.check()?;
             let statements: Arc<[Statement]> = Arc::new([Statement { stmt_id, op }]);
             loop {
                 let results =

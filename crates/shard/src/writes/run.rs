@@ -145,6 +145,8 @@ impl Writer {
             statements: statements.into(),
             ordered: true,
             fence: None,
+            tentative: None,
+            failed_move: None,
             variables: context.variables.clone(),
             prepared: None,
             bypasses_validator: context.cx.bypasses_validator,
@@ -173,7 +175,7 @@ fn outcome_of(result: &StatementResult) -> Option<RunOutcome> {
         Outcome::Updated { upserted: Some(id), .. } => Some(RunOutcome::Upserted(id.clone())),
         Outcome::Updated { matched, modified, .. } => Some(RunOutcome::Updated(*matched > 0, *modified > 0)),
         Outcome::Deleted { deleted, .. } => Some(RunOutcome::Deleted(*deleted > 0)),
-        Outcome::Inserted | Outcome::LostCandidate => None,
+        Outcome::Inserted | Outcome::LostCandidate | Outcome::Refused(_) => None,
     }
 }
 

@@ -54,6 +54,8 @@ pub struct WriteContext<'a> {
     pub(crate) is_begun: AtomicBool,
     /// For a single-document write without the shard key: the result of the coordinator's search in all shards.
     pub(crate) found: Option<&'a Found>,
+    /// See `UpdateStatement::failed_move`.
+    pub(crate) failed_move: Option<Code>,
     /// The memory of the keys of the documents that a statement has found.
     pub(crate) key_memory: Reservation,
 }
@@ -105,6 +107,10 @@ impl<'a> WriteContext<'a> {
             shard_ref,
             is_begun: AtomicBool::new(false),
             found: None,
+            failed_move: match statements {
+                [WriteStatement::Update(only)] => only.failed_move.map(Code),
+                _ => None,
+            },
             key_memory: cluster.memory.reservation(),
         }
     }
@@ -562,6 +568,8 @@ impl Writer {
             statements,
             ordered: context.ordered,
             fence: context.found.and_then(|found| found.fence),
+            tentative: context.found.and_then(|found| found.tentative),
+            failed_move: context.failed_move,
             variables: context.variables.clone(),
             prepared,
             bypasses_validator: context.cx.bypasses_validator,
@@ -761,6 +769,10 @@ fn collect(reply: &mut WriteReply, index: usize, stmt_id: Option<i32>, result: S
         Ok(Outcome::Deleted { deleted, .. }) => reply.n += deleted,
         Ok(Outcome::LostCandidate) => {
             reply.write_errors.push((index, upsert_collision()));
+            return true;
+        }
+        Ok(Outcome::Refused(code)) => {
+            reply.write_errors.push((index, query::evaluate::earlier_refusal(code)));
             return true;
         }
         Err(error) => {

@@ -676,6 +676,7 @@ pub(crate) fn update_statement(filter: Document, change: Document, is_multi: boo
         upsert: false,
         array_filters: vec![],
         constants: None,
+        failed_move: None,
         new_id: None,
     }))
 }

@@ -19,7 +19,7 @@ use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};
 use cluster::retry::{ends_command, is_refusal};
 use futures::future::BoxFuture;
-use query::evaluate::{Ballot, Fence};
+use query::evaluate::{Ballot, Fence, Tentative};
 use shard::client::{ShardCall, unexpected};
 use shard::writes::searched::{Equalities, Independent, upserted_key};
 
@@ -188,7 +188,11 @@ impl Seeker {
                         },
                     };
                     let fence = Some(*sought.fences.get(&shard_ref.shard)?);
-                    Some((statement, shard_ref, Found { fence, key, upsert_id }))
+                    Some((
+                        statement,
+                        shard_ref,
+                        Found { fence, key, upsert_id, tentative: Some(Tentative::Duplicate) },
+                    ))
                 };
                 located.push(locate());
             }

@@ -3,16 +3,17 @@
 //!
 //! It has the lowest ballot, so the probes of any other attempt find its outcome or prevent it. Whatever does not go smoothly is left
 //! to such an attempt. Always holds: at any time, the lowest ballot can execute a statement in at most one shard. A shard
-//! in which it has missed refuses to search again.
+//! in which it has missed refuses a delayed duplicate of that search.
 
+use base::versions::Feature;
 use base::{Code, Result};
 use cluster::OperationContext;
-use cluster::command::{Found, WriteStatement};
+use cluster::command::Found;
 use cluster::peer::{Attempt, Intent, Operation, OperationReply};
 use cluster::resolve::ShardRef;
-use query::evaluate::Ballot;
+use query::evaluate::{Ballot, Tentative};
 
-use super::{Seeker, Wanted, is_duplicate};
+use super::{Seeker, Wanted, first_update, is_duplicate};
 use crate::dispatch::Located;
 use crate::dispatch::observed::Moment;
 
@@ -60,16 +61,23 @@ impl Seeker {
         claim: &Claim,
         wanted: &Wanted<'_>,
     ) -> Result<Option<OperationReply>> {
-        let (located, unsought) = (&claim.located, || Found { fence: None, key: None, upsert_id: None });
+        let (located, unsought) =
+            (&claim.located, |tentative| Found { fence: None, key: None, upsert_id: None, tentative });
         let mut missed = None;
         match &located.shards[..] {
             [] => {}
             [location] => {
                 match self
-                    .send_first(cx, claim, location, unsought(), without_upsert(wanted.operation))
+                    .send_first(
+                        cx,
+                        claim,
+                        location,
+                        unsought(Some(Tentative::Miss)),
+                        without_upsert(wanted.operation),
+                    )
                     .await?
                 {
-                    Some(reply) if is_miss(&reply) => missed = Some(reply),
+                    Some(reply) if is_miss(&reply) => missed = Some((location, reply)),
                     done => return Ok(done),
                 }
             }
@@ -95,13 +103,14 @@ impl Seeker {
         if wanted.statement.may_insert() {
             return self.upsert_first(cx, claim, wanted).await;
         }
-        match missed {
-            Some(reply) => Ok(Some(reply)),
-            // The statement may be invalid.
-            None => {
-                self.send_first(cx, claim, &located.any_shard(), unsought(), wanted.operation.clone()).await
-            }
-        }
+        // A shard records the miss, and reports it if the statement is invalid.
+        let is_recorded = cx.at.writes().is_none() && self.cluster.has(Feature::FinalRefusals);
+        let shard = match missed {
+            Some((_, reply)) if !is_recorded => return Ok(Some(reply)),
+            Some((location, _)) => location.clone(),
+            None => located.any_shard(),
+        };
+        self.send_first(cx, claim, &shard, unsought(None), wanted.operation.clone()).await
     }
 
     async fn upsert_first(
@@ -115,7 +124,8 @@ impl Seeker {
         let Some((target, id)) = self.upsert_shard(cx, &wanted.route.record, wanted.statement)? else {
             return Ok(None);
         };
-        let found = Found { fence: None, key: None, upsert_id: Some(id) };
+        let found =
+            Found { fence: None, key: None, upsert_id: Some(id), tentative: Some(Tentative::Duplicate) };
         match self.send_first(cx, claim, &target, found, wanted.operation.clone()).await.transpose() {
             // Another upsert may have inserted a matching document since the lookup.
             Some(done) if cx.at.writes().is_none() && is_duplicate(&done) => Ok(None),
@@ -147,12 +157,7 @@ impl Seeker {
 
 fn without_upsert(operation: &Operation) -> Operation {
     let mut operation = operation.clone();
-    let statement = match &mut operation {
-        Operation::Write(command) => command.statements.first_mut(),
-        Operation::FindAndModify(command) => Some(&mut command.statement),
-        _ => None,
-    };
-    if let Some(WriteStatement::Update(update)) = statement {
+    if let Some(update) = first_update(&mut operation) {
         update.upsert = false;
     }
     operation

@@ -24,7 +24,7 @@ use bson::Bson;
 use catalog::CollectionRecord;
 use cluster::command::JointOutcome;
 use futures::FutureExt;
-use query::evaluate::{Ballot, Fence};
+use query::evaluate::{Ballot, Fence, Tentative};
 use replica::bugs::Bug;
 use shard::client::ShardCall;
 
@@ -187,7 +187,15 @@ impl Seeker {
                         None => (request.shards.first().cloned().expect("a request has a shard"), None),
                     };
                     let fence = fences.get(&shard_ref.shard).copied();
-                    (shard_ref, Found { fence, key: None, upsert_id })
+                    (
+                        shard_ref,
+                        Found {
+                            fence,
+                            key: None,
+                            upsert_id,
+                            tentative: may_lose_upsert.then_some(Tentative::Duplicate),
+                        },
+                    )
                 }
             };
             let inserts = found.key.is_none();
@@ -266,7 +274,7 @@ impl Seeker {
             let Some((sort_key, key)) = found else { continue };
             let rank = (sort_key, key.clone());
             if round.best.as_ref().is_none_or(|best| rank < best.rank) {
-                let found = Found { fence, key: Some(key), upsert_id: None };
+                let found = Found { fence, key: Some(key), upsert_id: None, tentative: None };
                 round.best = Some(Best { rank, shard_ref, found });
             }
         }
@@ -332,7 +340,7 @@ impl Seeker {
         self.cluster.offload(cx).await;
         let statement = alone.statements.first().expect("the statement that upserts");
         let Some((shard_ref, id)) = self.upsert_shard(cx, record, statement)? else { return Ok(()) };
-        let found = Found { fence: None, key: None, upsert_id: Some(id) };
+        let found = Found { fence: None, key: None, upsert_id: Some(id), tentative: None };
         match self.send_found(cx, &shard_ref, Some(found), Operation::Write(alone)).await? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
@@ -389,4 +397,14 @@ fn is_without_match(reply: &OperationReply) -> bool {
         }
         reply => matches!(reply, OperationReply::Seek(SeekReply::Found(None))),
     }
+}
+
+/// The only statement of an operation, if it is an update.
+pub(super) fn first_update(operation: &mut Operation) -> Option<&mut query::write::UpdateStatement> {
+    let statement = match operation {
+        Operation::Write(command) => command.statements.first_mut()?,
+        Operation::FindAndModify(command) => &mut command.statement,
+        _ => return None,
+    };
+    if let WriteStatement::Update(update) = statement { Some(update) } else { None }
 }

@@ -13,8 +13,10 @@ use super::{ballot, everything, fence, index_keys, key, namespace, read, updates
 
 pub(super) fn operations() -> [Operation; 6] {
     let command = WriteCommand::new(namespace(), updates());
-    let found =
-        vec![Found { fence: Some(fence()), key: Some(key()), upsert_id: None }; command.statements.len()];
+    let found = vec![
+        Found { tentative: None, fence: Some(fence()), key: Some(key()), upsert_id: None };
+        command.statements.len()
+    ];
     let works = [
         JointWork::Count(CountCommand { namespace: namespace(), read: read() }),
         JointWork::Distinct(DistinctCommand { namespace: namespace(), key: "a.b".to_owned(), read: read() }),

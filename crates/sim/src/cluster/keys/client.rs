@@ -298,7 +298,11 @@ impl KeyClient<'_> {
         self.records.add(&self.client.world, key, operation);
     }
 
+    /// Before cluster version 16, a refusal is not final.
     fn note_abandoned(&self, write: KeyWrite, invoked: u64) {
+        if crate::boot::older_versions(&self.client.world).is_none() {
+            return;
+        }
         let operation =
             KeyOperation { invoked, answered: NEVER, follows: false, facts: vec![write.effect()] };
         self.records.add(&self.client.world, write.key, operation);

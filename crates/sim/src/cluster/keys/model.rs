@@ -3,8 +3,7 @@
 //! Every write appends a stamp of its own to its document, so a write that is lost or applied twice has no explanation. The search is
 //! that of Wing and Gong ("Testing and verifying concurrent objects", 1993), with a cache of visited configurations.
 //!
-//! The check allows one deviation from linearizability. A write that fails or matches nothing leaves no retry record, as in MongoDB, so an
-//! attempt that its client has abandoned may still succeed afterwards.
+//! Only in a cluster that begins at an earlier version may an abandoned attempt succeed after its retry was refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 

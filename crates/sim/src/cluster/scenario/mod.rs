@@ -12,6 +12,7 @@ mod key_directory;
 mod primaries;
 mod read_leases;
 mod recoveries;
+mod refusals;
 mod reshards;
 mod runs;
 mod series;
@@ -135,6 +136,8 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     runs::a_retry_overtakes_a_run,
     runs::a_document_changes_that_a_run_has_only_tested,
     runs::the_node_of_a_line_crashes,
+    refusals::an_attempt_arrives_after_a_refusal,
+    refusals::an_isolated_primary_is_asked_for_a_refusal,
 ];
 
 const SERIES_SCENARIOS: &[(&str, Scenario)] =

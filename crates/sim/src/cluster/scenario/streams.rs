@@ -343,6 +343,7 @@ pub(super) async fn an_upsert_belongs_to_another_shard(fixture: &Fixture) -> Out
         upsert: true,
         array_filters: Vec::new(),
         constants: None,
+        failed_move: None,
         new_id: None,
     };
     let mut transaction = fixture.begin(1).await?;

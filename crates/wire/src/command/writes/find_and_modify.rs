@@ -103,8 +103,15 @@ fn statement(call: &Call<'_>, target: ReadSpec) -> Result<WriteStatement> {
         None => Ok(WriteStatement::Delete(Box::new(target))),
         Some(update) => {
             let array_filters = array_filters(call.message(), &call.fields, call.spec.name)?;
-            let statement =
-                UpdateStatement { target, update, upsert, array_filters, constants: None, new_id: None };
+            let statement = UpdateStatement {
+                target,
+                update,
+                upsert,
+                array_filters,
+                constants: None,
+                failed_move: None,
+                new_id: None,
+            };
             Ok(WriteStatement::Update(Box::new(statement)))
         }
     }

@@ -141,6 +141,7 @@ pub(super) fn update_statement(
         upsert: fields.bool("upsert").unwrap_or(false),
         array_filters: array_filters(document.bytes(), fields, fields.owner)?,
         constants: share(names.constants),
+        failed_move: None,
         new_id: None,
     };
     if statement.constants.is_some() && !matches!(statement.update, UpdateSpec::Pipeline(_)) {
