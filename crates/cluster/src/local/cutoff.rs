@@ -42,6 +42,8 @@ impl Cluster {
         }
         self.reach_wanted_time(cx).await?;
         let (time, copy) = (self.clock.now(), self.catalog_copy());
+        // A cursor keeps the cutoff that is noted when it is opened.
+        cx.offload.note_cutoff(time);
         let close = async { (self.close_catalog(cx, time).await, self.catalog_copy()) };
         let ((cutoff, closed), early) = futures::join!(close, read(cx.with_cutoff(Cutoff::At(time))));
         if cutoff.as_ref().is_ok_and(|cutoff| *cutoff != Cutoff::None) && Arc::ptr_eq(&copy, &closed) {
