@@ -344,7 +344,7 @@ impl Client {
                 history.documents.insert(id.clone(), seat);
                 self.own.push(id);
             }
-            Some((_, error)) if error.code == Code::DUPLICATE_KEY && error.message.contains("seat") => {
+            Some((_, error)) if is_taken_seat(error) => {
                 history.refusals.push((seat, invoked, answered));
                 if sent > 1 {
                     history.note_holding(&id, seat, invoked, NEVER);
@@ -691,4 +691,10 @@ pub(crate) fn upsert_statement(filter: Document, change: Document) -> WriteState
 
 pub(crate) fn delete_statement(filter: Document) -> WriteStatement {
     WriteStatement::Delete(Box::new(ReadSpec { limit: Some(1), ..ReadSpec::matching(encode(&filter)) }))
+}
+
+/// Whether an insert has failed because its seat is taken, or was at an earlier attempt.
+fn is_taken_seat(error: &base::Error) -> bool {
+    error.code == Code::DUPLICATE_KEY
+        && (error.message.contains("seat") || *error == query::evaluate::earlier_refusal(error.code))
 }

@@ -280,13 +280,18 @@ impl Client {
         let (result, sent) = self.write(insert(&doc! { "_id": &id, "tag": tag, "seat": seat })).await;
         let mut history = self.world.history.lock();
         let answered = history.now();
+        let is_taken = match &result.outcome {
+            Err(error) => error.code == Code::DUPLICATE_KEY && error.message.contains("seat"),
+            // The seat was taken at an earlier attempt, and is free now.
+            Ok(outcome) => *outcome == Outcome::Refused(Code::DUPLICATE_KEY),
+        };
         match result.outcome {
             Ok(Outcome::Inserted) => {
                 history.note_holding(&id, seat, invoked, answered);
                 history.documents.insert(id.clone(), seat);
                 self.own.push(id);
             }
-            Err(error) if error.code == Code::DUPLICATE_KEY && error.message.contains("seat") => {
+            _ if is_taken => {
                 history.refusals.push((seat, invoked, answered));
                 if sent > 1 {
                     history.note_holding(&id, seat, invoked, NEVER);
