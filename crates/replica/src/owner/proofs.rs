@@ -82,8 +82,9 @@ impl<M: StateMachine> Owner<M> {
     /// Closes the shard at a time that the node's clock has reached: every later entry gets a later time. The clocks of the next
     /// leaders must be past it too. There are two ways to know that:
     ///
-    /// - The nodes of all members have `promised` the time, and the lease still holds. So each next leader is elected after its
-    ///   node's promise, and keeps it. A member that is added later hears of the time with its entries.
+    /// - The nodes of all voters have `promised` the time, and the lease still holds. So each next leader is elected after its
+    ///   node's promise, and keeps it. A later voter hears of the time with the entry that promotes it. While the membership is
+    ///   changing, all members must have promised.
     /// - A majority hears of the time in a round of heartbeats. Each next leader needs a vote of that majority.
     pub(super) fn close(&mut self, time: Timestamp, promised: &[NodeId], answer: Answer<Closed>) {
         self.update_role();
@@ -91,7 +92,11 @@ impl<M: StateMachine> Owner<M> {
             self.wake();
         }
         let clock = &self.context.options.clock;
-        let is_promised = self.memberships.current().nodes.values().all(|node| promised.contains(node));
+        let membership = self.memberships.current();
+        let is_changing = self.group.has_pending_change() || !membership.voters_outgoing.is_empty();
+        let mut candidates =
+            membership.nodes.iter().filter(|(replica, _)| is_changing || membership.voters.contains(replica));
+        let is_promised = candidates.all(|(_, node)| promised.contains(node));
         let (since, reached) = match self.group.is_sole_voter() {
             true => (None, clock.now()),
             false if is_promised && (self.holds_lease() || self.context.has_bug(Bug::CloseWithoutLease)) => {
