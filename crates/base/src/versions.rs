@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(16));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(17));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +126,8 @@ pub enum Feature {
     FinalRefusals,
     /// The catalog's voters tell their terms, so that a router can close the catalog in one round trip.
     CatalogPositions,
+    /// A node that opens a read time tells how long its log of the catalog is, so a transaction needs no further round for its names.
+    CatalogPromises,
 }
 
 impl Feature {
@@ -174,6 +176,7 @@ impl Feature {
             | Feature::RoutedUpsertIds
             | Feature::ProfiledStatements => 15,
             Feature::CollectionSnapshots | Feature::FinalRefusals | Feature::CatalogPositions => 16,
+            Feature::CatalogPromises => 17,
         })
     }
 }

@@ -12,12 +12,15 @@ use std::time::Duration;
 
 use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
 use base::versions::Feature;
-use base::{Code, CollectionId, Error, NodeId, Result, Timestamp};
+use base::{Code, CollectionId, Error, LogIndex, NodeId, Result, Timestamp};
 use catalog::{Catalog, CollectionRecord};
-use cluster::context::read_time::{Names, ReadTime};
+use cluster::context::read_time::{Names, Opened, ReadTime};
+use cluster::far_nodes::FarNodes;
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, OperationContext};
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::{Shared, join_all};
 use parking_lot::Mutex;
 use replica::Lifetime;
 use replica::bugs::Bug;
@@ -43,6 +46,9 @@ const ADOPTION_WAITS_MAX: u32 = 20;
 const ADOPTION_WAIT: Duration = Duration::from_millis(10);
 /// How often the other nodes are told that a time is still used.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The last index of the catalog's log on each node that has promised a time.
+type CatalogLogs = BTreeMap<NodeId, LogIndex>;
 
 /// The times that this coordinator has chosen.
 pub struct ReadTimes {
@@ -204,13 +210,13 @@ impl ReadTimes {
             // Each answer has advanced this node's clock to that of the other node.
             lead_ms = self.cluster.clock.lead_ms().max(0) + next_lead_ms;
             next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
-            let Some(mut chosen) = opened else { continue };
+            let Some((mut chosen, logs)) = opened else { continue };
             // Nothing that this node does from now on happens before this time.
             let heard = self.cluster.clock.hear(time).await;
             heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
             chosen.names = match purpose {
                 Purpose::Operation(record) => Names::Only(record.id),
-                _ => match self.catalog_then(cx, &chosen).await? {
+                _ => match self.catalog_then(cx, &chosen, purpose, &logs).await? {
                     Some(then) if self.nodes_with_data(then).is_subset(&nodes) => return Ok(chosen),
                     // This node's copy of the catalog has lacked a replica.
                     Some(_) => continue,
@@ -231,7 +237,13 @@ impl ReadTimes {
         &self,
         cx: &OperationContext,
         at: &'t ReadTime,
+        purpose: Purpose<'_>,
+        logs: &CatalogLogs,
     ) -> Result<Option<&'t Arc<Catalog>>> {
+        // Another router may read the time of a snapshot read, and both must find the same names.
+        if let (Purpose::Transaction, Some(copy)) = (purpose, self.complete_copy(at.time, logs)) {
+            return Ok(Some(at.catalog.get_or_init(async || copy).await));
+        }
         let read = self.cluster.catalog_at(cx, at);
         match self.cluster.has(Feature::CollectionSnapshots) {
             true => self.cluster.while_catalog_has_quorum(read).await.transpose(),
@@ -239,42 +251,100 @@ impl ReadTimes {
         }
     }
 
-    /// Opens a time on these nodes. `None` if one has refused the time.
+    /// This node's copy of the catalog at a time, if it has the whole logs of a majority that has promised the time. Whatever
+    /// follows from a later entry then has a later time.
+    fn complete_copy(&self, time: Timestamp, logs: &CatalogLogs) -> Option<Arc<Catalog>> {
+        let replica = self.cluster.catalog_replica();
+        let (applied, membership) = (replica.applied_index(), replica.membership());
+        let is_copied = |last: &&LogIndex| **last <= applied || self.cluster.has_bug(Bug::NamesOfLaggingCopy);
+        let voters = membership.voters.iter().filter_map(|voter| logs.get(membership.nodes.get(voter)?));
+        let is_complete = 2 * voters.filter(is_copied).count() > membership.voters.len();
+        replica.state_at(time).filter(|_| is_complete && membership.voters_outgoing.is_empty())
+    }
+
+    /// Opens a time on these nodes. `None` if one that was waited for has refused the time.
     async fn open_time(
         &self,
         time: Timestamp,
         purpose: Purpose<'_>,
         nodes: &BTreeSet<NodeId>,
-    ) -> Option<ReadTime> {
+    ) -> Option<(ReadTime, CatalogLogs)> {
+        let cluster = &self.cluster;
         let (lifetime, request) = match purpose {
             Purpose::Operation(_) => (Lifetime::Brief, &PeerRequest::OpenBriefTime(time)),
             _ => (Lifetime::Client, &PeerRequest::OpenReadTime(time)),
         };
-        let ignores_refusals = self.cluster.host.has_bug(Bug::ReadTimeOfOneClock);
-        let mut chosen = ReadTime::new(time, Vec::new());
-        match self.cluster.open_read_time(time, lifetime) {
-            PeerReply::Promised => chosen.promised = Some(vec![self.cluster.node]),
-            PeerReply::Opened(true) => {}
-            _ => return None,
-        }
-        let others = nodes.iter().copied().filter(|node| *node != self.cluster.node);
+        let own = Ok(cluster.open_read_time(time, lifetime));
+        opened(cluster.node, &own)?;
+        let (far, is_late) = self.far_nodes(purpose, nodes);
+        let late = if is_late { far.clone() } else { Vec::new() };
+        let mut chosen = ReadTime { far, late: self.ask_late(&late, request), ..ReadTime::new(time, late) };
+        let awaited =
+            nodes.iter().copied().filter(|node| *node != cluster.node && !chosen.silent.contains(node));
         let suspects = &self.suspect_nodes(nodes);
         let ask = |node| async move {
             let limit_ms = if suspects.contains(&node) { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX };
-            (node, self.cluster.peers.call(node, request.clone(), Duration::from_millis(limit_ms)).await)
+            (node, cluster.peers.call(node, request.clone(), Duration::from_millis(limit_ms)).await)
         };
-        for (node, answer) in join_all(others.map(ask)).await {
+        let (answers, mut logs) = (join_all(awaited.map(ask)).await, CatalogLogs::new());
+        for (node, answer) in [(cluster.node, own)].into_iter().chain(answers) {
             let is_silent = matches!(answer, Err(PeerFailure::Unreachable(_) | PeerFailure::Lost(_)));
             self.note_silence(node, is_silent);
-            match answer {
-                Ok(PeerReply::Promised) => chosen.promised.get_or_insert_default().push(node),
-                Ok(PeerReply::Opened(true)) => {}
-                _ if is_silent => chosen.silent.push(node),
-                _ if ignores_refusals => {}
-                _ => return None,
+            match opened(node, &answer) {
+                Some(opened) => chosen.note(opened),
+                None if is_silent => chosen.silent.push(node),
+                None if cluster.has_bug(Bug::ReadTimeOfOneClock) => {}
+                None => return None,
+            }
+            if let Ok(PeerReply::PromisedAfter(last)) = answer {
+                logs.insert(node, last);
             }
         }
-        Some(chosen)
+        // A far node may have to stand in for a silent one.
+        if let Some(late) = chosen.late.clone().filter(|_| chosen.silent.len() > chosen.far.len()) {
+            late.await.ok()?.into_iter().for_each(|opened| chosen.note(opened));
+            chosen.late = None;
+        }
+        Some((chosen, logs))
+    }
+
+    /// The far ones of these nodes, and whether a snapshot begins without their answers.
+    fn far_nodes(&self, purpose: Purpose<'_>, nodes: &BTreeSet<NodeId>) -> (Vec<NodeId>, bool) {
+        let cluster = &self.cluster;
+        let beyond = |voters: Vec<NodeId>| FarNodes::among(cluster, nodes.iter().copied(), &voters);
+        match purpose {
+            Purpose::Read => (Vec::new(), false),
+            Purpose::Transaction => {
+                (beyond(cluster.catalog_voters()), !cluster.far_nodes.were_needed(cluster.clock.monotonic()))
+            }
+            Purpose::Operation(record) => {
+                let far = beyond(nodes.iter().copied().collect());
+                (if FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }, true)
+            }
+        }
+    }
+
+    /// Opens a time on these nodes in the background.
+    fn ask_late(
+        &self,
+        nodes: &[NodeId],
+        request: &PeerRequest,
+    ) -> Option<Shared<oneshot::Receiver<Vec<Opened>>>> {
+        nodes.first()?;
+        let (cluster, nodes, request) = (Arc::clone(&self.cluster), nodes.to_vec(), request.clone());
+        let (tell, told) = oneshot::channel();
+        self.cluster.spawner.spawn(Box::pin(async move {
+            let ask = async |node: NodeId| {
+                let answer =
+                    cluster.peers.call(node, request.clone(), Duration::from_millis(ANSWER_MS_MAX)).await;
+                let ignored =
+                    cluster.has_bug(Bug::LateRefusalIgnored).then_some(Opened { node, is_promised: false });
+                opened(node, &answer).or(ignored)
+            };
+            // The snapshot may have ended.
+            let _ = tell.send(join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect());
+        }));
+        Some(told.shared())
     }
 
     /// The nodes that get little time to answer, because they have not answered lately. None if they are a majority: a snapshot is
@@ -351,6 +421,12 @@ impl ReadTimes {
             }));
         }
     }
+}
+
+/// What an answer says of a node. `None` if it has not opened the time.
+fn opened(node: NodeId, answer: &Result<PeerReply, PeerFailure>) -> Option<Opened> {
+    let is_promised = matches!(answer, Ok(PeerReply::Promised | PeerReply::PromisedAfter(_)));
+    (is_promised || matches!(answer, Ok(PeerReply::Opened(true)))).then_some(Opened { node, is_promised })
 }
 
 /// The nodes with replicas of a collection, with repetitions.

@@ -151,6 +151,12 @@ pub enum Bug {
     RefusalNotRecorded,
     /// A leader answers a refusal before a majority has received its record.
     RefusalOnLeaderAlone,
+    /// A node acknowledges an entry of the catalog while its clock is behind a read time that it has promised.
+    CatalogChangedBeforePromise,
+    /// A router takes the names of a transaction from a copy of the catalog that is shorter than the logs of its voters.
+    NamesOfLaggingCopy,
+    /// A far node counts as having opened a read time, whatever it answers.
+    LateRefusalIgnored,
     /// A shard stops registering the keys of a dropped index while the directory still answers for it.
     DroppedIndexNotRevoked,
     /// Nodes accept one that runs on an old disk. Done by the simulator.
@@ -227,7 +233,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 102] = [
+    pub const ALL: [(&'static str, Bug); 105] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -271,6 +277,9 @@ impl Bug {
         ("versions-not-compared", Bug::VersionsNotCompared),
         ("read-time-opened-late", Bug::ReadTimeOpenedLate),
         ("close-without-majority", Bug::CloseWithoutMajority),
+        ("catalog-changed-before-promise", Bug::CatalogChangedBeforePromise),
+        ("names-of-lagging-copy", Bug::NamesOfLaggingCopy),
+        ("late-refusal-ignored", Bug::LateRefusalIgnored),
         ("promise-not-kept", Bug::PromiseNotKept),
         ("close-without-lease", Bug::CloseWithoutLease),
         ("voters-change-ignored", Bug::VotersChangeIgnored),
@@ -344,6 +353,9 @@ impl Bug {
                 | Bug::AbortPreparedAlone
                 | Bug::CloseWithoutMajority
                 | Bug::PromiseNotKept
+                | Bug::CatalogChangedBeforePromise
+                | Bug::NamesOfLaggingCopy
+                | Bug::LateRefusalIgnored
                 | Bug::CloseWithoutLease
                 | Bug::VotersChangeIgnored
                 | Bug::AnswerBeforeCommitRecord

@@ -228,6 +228,7 @@ fn open_named<M: StateMachine>(
     shared.applied_time.raise(newest_time.to_u64());
     shared.members_since.raise(context.options.clock.now().to_u64());
     let Range { applied, last } = range;
+    shared.appended.store(last.get(), std::sync::atomic::Ordering::SeqCst);
     context.trace(name.replica, || Event::Opened { term: state.term, commit, applied, last });
     let (sender, inbox) = Inbox::<M>::open();
     let owner = Owner::new(OwnerOptions {

@@ -295,6 +295,7 @@ impl<M: StateMachine> Owner<M> {
 
     fn handle(&mut self, mut output: GroupOutput) -> storage::Result<()> {
         self.update_role();
+        output.logging.iter().for_each(|logging| self.announce_catalog_entries(logging));
         if !output.messages.is_empty() {
             self.send_messages(std::mem::take(&mut output.messages));
         }

@@ -65,6 +65,8 @@ pub(crate) struct Shared<S> {
     pub(crate) faults: Arc<ReplicaFaults>,
     /// Views that scrubs wait for.
     pub(crate) wanted_views: WantedViews,
+    /// The last index of the log, for the catalog only. It is set before any other replica learns of the entry from this one.
+    pub(crate) appended: AtomicU64,
     /// Highest committed index.
     pub(crate) commit: Mark,
     /// Highest index that the store and the published state have.
@@ -144,6 +146,7 @@ impl<S> Shared<S> {
             name: faults.name,
             faults,
             wanted_views: WantedViews::default(),
+            appended: AtomicU64::new(0),
             commit: Mark::new(commit.get()),
             applied: Mark::new(applied.get()),
             applied_time: Mark::default(),

@@ -1,9 +1,12 @@
 //! The time at which a read sees the data.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use base::{CollectionId, NodeId, Timestamp};
 use catalog::Catalog;
+use futures::channel::oneshot;
+use futures::future::Shared;
 use minicbor::{Decode, Encode};
 use tokio::sync::OnceCell;
 
@@ -107,12 +110,27 @@ pub struct ReadTime {
     /// Which collections it can read without the catalog's leader.
     #[cbor(skip)]
     pub names: Names,
+    /// The nodes that are much farther from the router than the others.
+    #[cbor(skip)]
+    pub far: Vec<NodeId>,
+    /// The answers of these, if the router has not waited for them. Until they arrive, their nodes are `silent`.
+    #[cbor(skip)]
+    pub late: Option<Shared<oneshot::Receiver<Vec<Opened>>>>,
     /// The catalog at this time, once it was read.
     #[cbor(skip)]
     pub catalog: OnceCell<Arc<Catalog>>,
     /// What the transaction has written that uses this time. `None` outside of transactions.
     #[cbor(skip)]
     pub writes: Option<Arc<WriteBuffer>>,
+}
+
+/// A node that has opened a time.
+#[derive(Clone, Copy, Debug)]
+pub struct Opened {
+    /// The node.
+    pub node: NodeId,
+    /// Whether it has also promised the time.
+    pub is_promised: bool,
 }
 
 /// Where a snapshot learns which collection has a name.
@@ -137,9 +155,30 @@ impl ReadTime {
             promised: None,
             confirmed: None,
             names: Names::AtTheTime,
+            far: Vec::new(),
+            late: None,
             catalog: OnceCell::new(),
             writes: None,
         }
+    }
+
+    /// Notes that a node has opened the time.
+    pub fn note(&mut self, Opened { node, is_promised }: Opened) {
+        self.silent.retain(|silent| *silent != node);
+        self.confirmed.iter_mut().for_each(|confirmed| confirmed.push(node));
+        if is_promised {
+            self.promised.get_or_insert_default().push(node);
+        }
+    }
+
+    /// The same time with the late answers, if they have arrived.
+    pub fn as_known(&self) -> Cow<'_, ReadTime> {
+        let Some(Ok(answers)) = self.late.clone().and_then(futures::FutureExt::now_or_never) else {
+            return Cow::Borrowed(self);
+        };
+        let mut known = ReadTime { late: None, ..self.clone() };
+        answers.into_iter().for_each(|opened| known.note(opened));
+        Cow::Owned(known)
     }
 
     /// Whether every node that may have had a replica at this time has confirmed it.

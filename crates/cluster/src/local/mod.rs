@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod client_operations;
 pub mod collation;
 pub mod cutoff;
+pub mod far_nodes;
 mod fault_injection;
 mod first_use;
 pub mod large_transactions;
@@ -92,6 +93,8 @@ pub struct Cluster {
     pub large_transactions: large_transactions::LargeTransactions,
     /// This node's copy of the catalog has all entries up to this time. Locked while it is raised.
     pub(crate) catalog_closed: tokio::sync::Mutex<base::Timestamp>,
+    /// Whether snapshots wait for far nodes.
+    pub far_nodes: far_nodes::FarNodes,
     /// Decides whether a new cluster may be used.
     pub use_check: OnceLock<first_use::UseCheck>,
     /// The search indexes of this node's replicas.
@@ -149,6 +152,7 @@ impl Cluster {
             clients: OnceLock::new(),
             large_transactions: Default::default(),
             catalog_closed: Default::default(),
+            far_nodes: Default::default(),
             use_check: OnceLock::new(),
             requests: AtomicU64::new(0),
             unreconciled: tokio::sync::Notify::new(),

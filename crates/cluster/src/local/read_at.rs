@@ -33,7 +33,9 @@ impl Cluster {
     pub fn open_read_time(&self, time: Timestamp, lifetime: Lifetime) -> PeerReply {
         let is_opened = self.host.open_read_time(time, lifetime);
         if is_opened && self.has(Feature::PromisedTimes) && self.clock.promise(time) {
-            return PeerReply::Promised;
+            let catalog = self.host.catalog().filter(|_| self.has(Feature::CatalogPromises));
+            return catalog
+                .map_or(PeerReply::Promised, |catalog| PeerReply::PromisedAfter(catalog.appended_index()));
         }
         PeerReply::Opened(is_opened)
     }
@@ -45,6 +47,7 @@ impl Cluster {
         replica: &ReplicaHandle<M>,
         at: &ReadTime,
     ) -> Result<ReadView<M::State>> {
+        let at = &*at.as_known();
         if at.is_confirmed_by_all()
             && let Some(kept) = replica.kept_at(at.time)
         {
@@ -148,7 +151,13 @@ impl Cluster {
     ) -> Result<Option<Arc<CollectionRecord>>> {
         let found = match cx.at.chosen() {
             None => self.stored_collection(cx, namespace).await?,
-            Some(at) => self.collection_at(cx, namespace, at).boxed().await?,
+            Some(at) => {
+                let found = self.collection_at(cx, namespace, at).boxed().await?;
+                if let Some(record) = found.as_ref().filter(|_| !at.far.is_empty()) {
+                    self.far_nodes.await_if_needed(self, at, record).boxed().await;
+                }
+                found
+            }
         };
         if found.is_none() {
             check_not_oplog(namespace)?;
@@ -191,6 +200,7 @@ impl Cluster {
     /// (246) if there was another one with its name, or if it had another name.
     pub async fn note_new_collection(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
         let Some(at) = cx.at.chosen() else { return Ok(()) };
+        self.far_nodes.await_if_needed(self, at, record).await;
         let Some(writes) = at.writes.as_ref().filter(|_| !is_as_copied(at, record)) else { return Ok(()) };
         let catalog = self.catalog_at(cx, at).await?;
         match catalog.find(&record.namespace) {

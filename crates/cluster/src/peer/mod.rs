@@ -436,6 +436,9 @@ pub enum PeerReply {
     /// To `CatalogPosition`.
     #[n(72)]
     Position(#[n(0)] replica::Position),
+    /// Like `Promised`, with the last index of the node's log of the catalog. Since the cluster's version 17.
+    #[n(73)]
+    PromisedAfter(#[n(0)] LogIndex),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

@@ -47,6 +47,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         answered.await.map_err(|_| self.interrupted())
     }
 
+    /// The last index of the catalog's log. This node acknowledges later entries only after all times that it has promised so far.
+    pub fn appended_index(&self) -> LogIndex {
+        LogIndex(self.shared.appended.load(std::sync::atomic::Ordering::SeqCst))
+    }
+
     /// Whether the state at a read time has every write that was acknowledged before the time was chosen. `silent` are the
     /// nodes that did not confirm the time, so their clocks may have been ahead of it. An acknowledged write is known to a
     /// majority of the voters. So at least one of these must have confirmed the time, and they must be the voters still.

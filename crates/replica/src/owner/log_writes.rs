@@ -3,10 +3,14 @@
 //! The node's log writer puts the writes of all replicas under shared fsyncs. When one is durable, its callback wakes
 //! the owner loop.
 
+use std::sync::atomic::Ordering;
+
 use base::ReplicaId;
+use base::id::CATALOG_SHARD;
 use storage::{LogBatch, ReplicaLogState, ReplicaWrites};
 
 use super::Owner;
+use crate::bugs::Bug;
 use crate::entry::rebuild_cost;
 use crate::group::Logging;
 use crate::machine::StateMachine;
@@ -18,6 +22,17 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn log_commit(&self) {
         let writes = ReplicaWrites { state: Some(self.log_state()), ..ReplicaWrites::default() };
         self.submit(vec![(self.shared.name.replica, writes)], None);
+    }
+
+    /// Publishes the catalog's last index, and then keeps the node's promises. So whoever is promised a read time either hears of
+    /// these entries, or their commit has effects only after that time (`docs/decisions/026-snapshot-reads.md`).
+    pub(super) fn announce_catalog_entries(&self, logging: &Logging) {
+        let last = logging.runs.last().and_then(|run| run.last());
+        let Some(last) = last.filter(|_| self.shard() == CATALOG_SHARD) else { return };
+        self.shared.appended.store(last.index.get(), Ordering::SeqCst);
+        if !self.context.has_bug(Bug::CatalogChangedBeforePromise) {
+            self.context.options.clock.keep_promises();
+        }
     }
 
     /// Writes entries, term and vote, and the commit index if `with_commit`.

@@ -729,6 +729,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Running(true)),
         Ok(PeerReply::Liveness(vec![Liveness::Active, Liveness::Idle, Liveness::Ended])),
         Ok(PeerReply::Promised),
+        Ok(PeerReply::PromisedAfter(LogIndex(COUNTER_MAX))),
         Ok(PeerReply::Position(replica::Position {
             term: base::Term(3),
             last: LogIndex(7),

@@ -262,7 +262,7 @@ impl ShardClient {
             operation,
             revision: None,
             bypasses_validator: cx.bypasses_validator,
-            at: cx.at.chosen().map(|at| at.as_ref().clone()),
+            at: cx.at.chosen().map(|at| at.as_known().into_owned()),
             written: None,
             lock_wait_us: cx.offload.lock_wait_us(),
             cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.has(Feature::ReadCutoffs)),

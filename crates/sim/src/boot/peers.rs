@@ -33,9 +33,14 @@ impl Peers for PeerConnections {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
         Box::pin(async move {
+            let timeout = timeout.saturating_add(2 * self.round_trip(to));
             let answer = tokio::time::timeout(timeout, self.ask_through_gates(to, request)).await;
             answer.unwrap_or_else(|_| Err(PeerFailure::Unreachable(format!("{to} did not answer in time"))))
         })
+    }
+
+    fn round_trip(&self, to: NodeId) -> Duration {
+        self.world.network.round_trip(self.from, to)
     }
 }
 

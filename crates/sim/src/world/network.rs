@@ -38,6 +38,8 @@ pub(crate) struct Network {
     without_catalog: Mutex<Option<NodeId>>,
     /// Directions with an additional delay, in milliseconds.
     late: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
+    /// How long all messages and requests take in a direction, in addition. Nodes measure this.
+    distances: Mutex<BTreeMap<(NodeId, NodeId), Duration>>,
     /// Replicas that were lost with their node's disk. Their messages are dropped.
     gone: Mutex<BTreeSet<ReplicaId>>,
     /// What was sent so far.
@@ -116,10 +118,27 @@ impl Network {
         self.late.lock().retain(|direction, _| !directions.contains(direction));
     }
 
+    /// Makes these directions as long as this.
+    pub(crate) fn set_distance(&self, directions: &BTreeSet<(NodeId, NodeId)>, ms: u64) {
+        self.distances
+            .lock()
+            .extend(directions.iter().map(|direction| (*direction, Duration::from_millis(ms))));
+    }
+
+    fn distance(&self, from: NodeId, to: NodeId) -> Duration {
+        self.distances.lock().get(&(from, to)).copied().unwrap_or_default()
+    }
+
+    /// What two nodes measure.
+    pub(crate) fn round_trip(&self, from: NodeId, to: NodeId) -> Duration {
+        self.distance(from, to) + self.distance(to, from)
+    }
+
     /// Removes all blocks and additional delays.
     pub(crate) fn heal(&self) {
         self.blocked.lock().clear();
         self.late.lock().clear();
+        self.distances.lock().clear();
     }
 
     /// Drops all messages to a replica from now on.
@@ -211,7 +230,7 @@ impl World {
         let (world, delay) =
             (self.clone(), self.network.delay(self) + Duration::from_millis(late_ms + batching_delay_ms));
         tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
+            tokio::time::sleep(delay + world.network.distance(from, to)).await;
             if !world.network.is_blocked(from, to) {
                 world.deliver(from, to, shard, frame);
             }
@@ -240,7 +259,7 @@ impl World {
 
     /// Waits for the delay of one message. Returns whether it arrives.
     pub(crate) async fn transmit(&self, from: NodeId, to: NodeId) -> bool {
-        tokio::time::sleep(self.network.delay(self)).await;
+        tokio::time::sleep(self.network.delay(self) + self.network.distance(from, to)).await;
         let loss_percent = self.network.conditions.lock().loss_percent;
         !self.network.is_blocked(from, to) && !self.chance(loss_percent)
     }

@@ -431,6 +431,10 @@ impl Transport for Environment {
     fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer) {
         self.spawn(Box::pin(self.world.clone().transfer_snapshot(self.node, to, offer)));
     }
+
+    fn round_trip(&self, to: NodeId) -> std::time::Duration {
+        self.world.network.round_trip(self.node, to)
+    }
 }
 
 impl TraceSink for Environment {

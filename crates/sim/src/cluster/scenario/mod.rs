@@ -4,6 +4,7 @@
 //! prepared transaction or a commit record, nor an area.
 
 mod areas;
+mod bystanders;
 mod commits;
 mod directories;
 mod drops;
@@ -57,6 +58,10 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     snapshots::a_primary_is_lost_after_it_has_closed_its_shard_alone,
     snapshots::a_replaced_primary_is_asked_for_a_promised_snapshot,
     snapshots::a_shard_changes_before_its_first_read,
+    bystanders::far_nodes_have_another_collection,
+    bystanders::far_nodes_refuse_a_time_that_is_in_use,
+    bystanders::the_catalog_of_a_transaction_is_behind,
+    bystanders::a_collection_is_created_behind_a_promise,
     snapshots::a_prepared_document_is_read_after_the_anchor_has_forgotten,
     statements::the_answer_of_one_shard_is_lost,
     statements::an_abort_overtakes_a_statement,

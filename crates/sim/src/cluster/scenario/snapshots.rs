@@ -22,7 +22,7 @@ use crate::world::gates::Effect;
 use crate::world::sleep_ms;
 
 /// How far a clock is ahead: further than the others get during an election.
-const AHEAD_MS: i64 = 60_000;
+pub(super) const AHEAD_MS: i64 = 60_000;
 
 /// Two of three voters acknowledge a write at a high time, and do not answer when the snapshot is chosen. Their replicas then move
 /// to nodes that did answer.
