@@ -28,7 +28,7 @@ impl Coordinator {
         }
         let command = &command;
         let find = |cx| async move { self.reads.find(&cx, command.clone()).await };
-        self.read_at_time(cx, Repeats::default(), find).await
+        self.read_at_time(cx, &command.namespace, Repeats::default(), find).await
     }
 
     /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
@@ -44,7 +44,7 @@ impl Coordinator {
         }
         let command = &command;
         let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
-        self.read_at_time(cx, if writes { Repeats::NONE } else { Repeats::default() }, aggregate).await
+        self.read_at_time(cx, &command.namespace, if writes { Repeats::NONE } else { Repeats::default() }, aggregate).await
     }
 
     /// `distinct` with read concern `snapshot`.
@@ -60,16 +60,17 @@ impl Coordinator {
                 read_time: cx.at.shown_time(),
             })
         };
-        self.read_at_time(cx, Repeats::default(), distinct).await
+        self.read_at_time(cx, &command.namespace, Repeats::default(), distinct).await
     }
 
     async fn read_at_time<T, F: Future<Output = Result<T>>>(
         &self,
         cx: &OperationContext,
+        namespace: &Namespace,
         repeats: Repeats,
         read: impl Fn(OperationContext) -> F,
     ) -> Result<T> {
-        let (chosen, reply) = self.transactions.run_at_time(cx, (repeats, None), read).await?;
+        let (chosen, reply) = self.transactions.run_at_time(cx, namespace, (repeats, None), read).await?;
         chosen.complete();
         Ok(reply)
     }

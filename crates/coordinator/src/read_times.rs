@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
 use base::versions::Feature;
-use base::{Code, CollectionId, Error, LogIndex, NodeId, Result, Timestamp};
+use base::{Code, CollectionId, Error, LogIndex, Namespace, NodeId, Result, Timestamp};
 use catalog::{Catalog, CollectionRecord};
 use cluster::context::read_time::{Names, Opened, ReadTime};
 use cluster::far_nodes::FarNodes;
@@ -53,9 +53,10 @@ type CatalogLogs = BTreeMap<NodeId, LogIndex>;
 /// The times that this coordinator has chosen.
 pub struct ReadTimes {
     cluster: Arc<Cluster>,
-    /// The choices of times for snapshot reads, for transactions, and for single collections while any is under way.
+    /// The choices of times for snapshot reads, for transactions with and without far nodes, and for single collections while any is
+    /// under way.
     of_reads: Choices,
-    of_transactions: Choices,
+    of_transactions: [Choices; 2],
     of_collections: Mutex<BTreeMap<CollectionId, Weak<Choices>>>,
     /// The nodes with replicas of shards, and the catalog that says so.
     data_nodes: Mutex<(Weak<Catalog>, BTreeSet<NodeId>)>,
@@ -71,8 +72,8 @@ pub struct ReadTimes {
 pub(crate) enum Purpose<'a> {
     /// A snapshot read, whose client may name the time to any node later.
     Read,
-    /// A client's transaction, which stays on this node.
-    Transaction,
+    /// A client's transaction, which stays on this node. It does not wait for these far nodes.
+    Transaction(&'a [NodeId]),
     /// One operation on one collection, whose client knows nothing of it. It needs only the nodes of that collection, and no catalog.
     Operation(&'a CollectionRecord),
 }
@@ -127,7 +128,8 @@ impl ReadTimes {
                 return self.share(cx, &self.choices_of(record.id), purpose).await;
             }
             Purpose::Read => self.share(cx, &self.of_reads, purpose).await?,
-            _ => self.share(cx, &self.of_transactions, Purpose::Transaction).await?,
+            Purpose::Transaction([_, ..]) => self.share(cx, &self.of_transactions[1], purpose).await?,
+            _ => self.share(cx, &self.of_transactions[0], Purpose::Transaction(&[])).await?,
         };
         let mut recent = self.recent.lock();
         recent.entry(chosen.time).or_insert_with(|| (self.cluster.clock.monotonic(), Arc::clone(&chosen)));
@@ -241,7 +243,7 @@ impl ReadTimes {
         logs: &CatalogLogs,
     ) -> Result<Option<&'t Arc<Catalog>>> {
         // Another router may read the time of a snapshot read, and both must find the same names.
-        if let (Purpose::Transaction, Some(copy)) = (purpose, self.complete_copy(at.time, logs)) {
+        if let (Purpose::Transaction(_), Some(copy)) = (purpose, self.complete_copy(at.time, logs)) {
             return Ok(Some(at.catalog.get_or_init(async || copy).await));
         }
         let read = self.cluster.catalog_at(cx, at);
@@ -276,9 +278,14 @@ impl ReadTimes {
         };
         let own = Ok(cluster.open_read_time(time, lifetime));
         opened(cluster.node, &own)?;
-        let (far, is_late) = self.far_nodes(purpose, nodes);
-        let late = if is_late { far.clone() } else { Vec::new() };
-        let mut chosen = ReadTime { far, late: self.ask_late(&late, request), ..ReadTime::new(time, late) };
+        let mut late = match purpose {
+            Purpose::Read => Vec::new(),
+            Purpose::Transaction(far) => far.to_vec(),
+            Purpose::Operation(record) => self.far_nodes(record, || nodes.iter().copied().collect()),
+        };
+        late.retain(|node| nodes.contains(node) && !cluster.far_nodes.were_needed(cluster.clock.monotonic()));
+        let late_count = late.len();
+        let mut chosen = ReadTime { late: self.ask_late(&late, request), ..ReadTime::new(time, late) };
         let awaited =
             nodes.iter().copied().filter(|node| *node != cluster.node && !chosen.silent.contains(node));
         let suspects = &self.suspect_nodes(nodes);
@@ -300,28 +307,26 @@ impl ReadTimes {
                 logs.insert(node, last);
             }
         }
-        // A far node may have to stand in for a silent one.
-        if let Some(late) = chosen.late.clone().filter(|_| chosen.silent.len() > chosen.far.len()) {
-            late.await.ok()?.into_iter().for_each(|opened| chosen.note(opened));
-            chosen.late = None;
+        if late_count > 0 && chosen.silent.len() > late_count {
+            // A far node may have to stand in for the silent one.
+            cluster.far_nodes.note_needed(cluster.clock.monotonic());
+            return None;
         }
         Some((chosen, logs))
     }
 
-    /// The far ones of these nodes, and whether a snapshot begins without their answers.
-    fn far_nodes(&self, purpose: Purpose<'_>, nodes: &BTreeSet<NodeId>) -> (Vec<NodeId>, bool) {
+    /// The far nodes that a transaction need not wait for, if its first statement is about this collection.
+    pub(crate) fn bystanders_of(&self, namespace: &Namespace) -> Vec<NodeId> {
+        let catalog = self.cluster.catalog_copy();
+        let record = catalog.find(namespace);
+        record.map_or_else(Vec::new, |record| self.far_nodes(record, || self.cluster.catalog_voters()))
+    }
+
+    /// The nodes far beyond a majority of some `voters`. None if the collection needs one of them.
+    fn far_nodes(&self, record: &CollectionRecord, voters: impl FnOnce() -> Vec<NodeId>) -> Vec<NodeId> {
         let cluster = &self.cluster;
-        let beyond = |voters: Vec<NodeId>| FarNodes::among(cluster, nodes.iter().copied(), &voters);
-        match purpose {
-            Purpose::Read => (Vec::new(), false),
-            Purpose::Transaction => {
-                (beyond(cluster.catalog_voters()), !cluster.far_nodes.were_needed(cluster.clock.monotonic()))
-            }
-            Purpose::Operation(record) => {
-                let far = beyond(nodes.iter().copied().collect());
-                (if FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }, true)
-            }
-        }
+        let far = if FarNodes::may_exist(cluster) { FarNodes::beyond(cluster, &voters()) } else { Vec::new() };
+        if FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }
     }
 
     /// Opens a time on these nodes in the background.

@@ -110,10 +110,7 @@ pub struct ReadTime {
     /// Which collections it can read without the catalog's leader.
     #[cbor(skip)]
     pub names: Names,
-    /// The nodes that are much farther from the router than the others.
-    #[cbor(skip)]
-    pub far: Vec<NodeId>,
-    /// The answers of these, if the router has not waited for them. Until they arrive, their nodes are `silent`.
+    /// The answers of far nodes that the router has not waited for. Until they arrive, these are `silent`.
     #[cbor(skip)]
     pub late: Option<Shared<oneshot::Receiver<Vec<Opened>>>>,
     /// The catalog at this time, once it was read.
@@ -155,7 +152,6 @@ impl ReadTime {
             promised: None,
             confirmed: None,
             names: Names::AtTheTime,
-            far: Vec::new(),
             late: None,
             catalog: OnceCell::new(),
             writes: None,

@@ -153,7 +153,7 @@ impl Cluster {
             None => self.stored_collection(cx, namespace).await?,
             Some(at) => {
                 let found = self.collection_at(cx, namespace, at).boxed().await?;
-                if let Some(record) = found.as_ref().filter(|_| !at.far.is_empty()) {
+                if let Some(record) = found.as_ref().filter(|_| at.late.is_some()) {
                     self.far_nodes.await_if_needed(self, at, record).boxed().await;
                 }
                 found

@@ -155,12 +155,17 @@ impl Transactions {
     /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
     /// time in the future.
     pub async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {
+        self.at_read_time_for(cx, None).await
+    }
+
+    /// The same for a command about a collection. A transaction that it starts may then do without far nodes.
+    async fn at_read_time_for(&self, cx: &OperationContext, namespace: Option<&Namespace>) -> Result<Chosen> {
         if let Cutoff::Wanted(_) = cx.reads.cutoff {
             Box::pin(self.cluster.reach_wanted_time(cx)).await?;
         }
         let at = match &cx.at {
             ReadAt::Transaction(statement) => {
-                let chosen = self.enter(cx, *statement).await?;
+                let chosen = self.enter(cx, *statement, namespace).await?;
                 chosen.at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
                 return Ok(chosen);
             }
@@ -179,11 +184,12 @@ impl Transactions {
     pub(crate) async fn run_at_time<T, F: Future<Output = Result<T>>>(
         &self,
         cx: &OperationContext,
+        namespace: &Namespace,
         (mut repeats, write): (Repeats, Option<&Operation>),
         run: impl Fn(OperationContext) -> F,
     ) -> Result<(Chosen, T)> {
         loop {
-            let chosen = self.at_read_time(cx).await?;
+            let chosen = self.at_read_time_for(cx, Some(namespace)).await?;
             write.inspect(|write| chosen.allow_lock_wait(write));
             match run(chosen.cx.clone()).await {
                 Ok(reply) => return Ok((chosen, reply)),
@@ -202,10 +208,11 @@ impl Transactions {
         &self,
         cx: &OperationContext,
         TransactionStatement { number, starts }: TransactionStatement,
+        namespace: Option<&Namespace>,
     ) -> Result<Chosen> {
         let id = TransactionId { session: session_of(cx)?, number };
         let (running, at) = match starts {
-            true => self.start_transaction(cx, id).await?,
+            true => self.start_transaction(cx, id, namespace).await?,
             false => self.continue_transaction(cx, id).await?,
         };
         let reads = ReadPreference::default();
@@ -219,9 +226,11 @@ impl Transactions {
         &self,
         cx: &OperationContext,
         id: TransactionId,
+        namespace: Option<&Namespace>,
     ) -> Result<(Running, Arc<ReadTime>)> {
         let running = self.registry.begin(cx, id, self.cluster.clock.monotonic())?;
-        let chosen = self.read_times.choose(cx, Purpose::Transaction).await?;
+        let far = namespace.map(|namespace| self.read_times.bystanders_of(namespace)).unwrap_or_default();
+        let chosen = self.read_times.choose(cx, Purpose::Transaction(&far)).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
         let may_stage = self.cluster.has(Feature::LargeTransactions);
         let owner = may_stage.then_some(Owner { id, since: chosen.time, router: self.cluster.node });

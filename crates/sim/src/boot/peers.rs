@@ -42,6 +42,10 @@ impl Peers for PeerConnections {
     fn round_trip(&self, to: NodeId) -> Duration {
         self.world.network.round_trip(self.from, to)
     }
+
+    fn longest_round_trip(&self) -> Duration {
+        self.world.network.longest_round_trip(self.from)
+    }
 }
 
 /// Whether a router may send the request more than once.

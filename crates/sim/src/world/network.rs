@@ -134,6 +134,11 @@ impl Network {
         self.distance(from, to) + self.distance(to, from)
     }
 
+    pub(crate) fn longest_round_trip(&self, from: NodeId) -> Duration {
+        let far = Vec::from_iter(self.distances.lock().keys().filter(|(node, _)| *node == from).map(|(_, to)| *to));
+        far.into_iter().map(|to| self.round_trip(from, to)).max().unwrap_or_default()
+    }
+
     /// Removes all blocks and additional delays.
     pub(crate) fn heal(&self) {
         self.blocked.lock().clear();
