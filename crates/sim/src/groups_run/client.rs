@@ -19,7 +19,7 @@ use query::evaluate::{Outcome, ShardCommand, ShardReply, StatementResult, WriteO
 use router::Host;
 
 use crate::groups::{SHARD, initial_state, sole_voter};
-use crate::history::{NEVER, RegisterAction};
+use crate::history::RegisterAction;
 use crate::request::{deletion, insert, key_of, list_items, padding, request, update};
 use crate::rpc::{CallFailure, call};
 use crate::world::World;
@@ -157,7 +157,7 @@ impl Client {
             let seat = i64::try_from(name.bytes().map(u64::from).sum::<u64>()).expect("small") + 1_000;
             let mut document = doc! { "_id": &name, "n": 0_i64, "items": [], "seat": seat, "tag": 0 };
             document.insert("pad", padding(self.world.options.seed));
-            let (result, _) = self.write(insert(&document)).await;
+            let result = self.write(insert(&document)).await;
             self.expect(&result, |outcome| *outcome == Outcome::Inserted, &format!("insert {name}"));
             self.world.history.lock().documents.insert(name, seat);
         }
@@ -203,7 +203,7 @@ impl Client {
         let name = self.pick("register");
         let value = i64::from(self.number) * 1_000_000 + self.txn + 1;
         let invoked = self.now();
-        let (result, _) = self.write(update(&name, doc! { "$set": { "n": value } })).await;
+        let result = self.write(update(&name, doc! { "$set": { "n": value } })).await;
         self.expect(&result, is_single_update, &format!("write {name}"));
         self.world.history.lock().note_register(name.clone(), invoked, RegisterAction::Write(value));
         name
@@ -220,7 +220,7 @@ impl Client {
     async fn increment(&mut self) {
         let name = self.pick("counter");
         let at = self.world.history.lock().begin_increment(&name);
-        let (result, _) = self.write(update(&name, doc! { "$inc": { "n": 1_i64 } })).await;
+        let result = self.write(update(&name, doc! { "$inc": { "n": 1_i64 } })).await;
         self.expect(&result, is_single_update, &format!("increment {name}"));
         self.world.history.lock().end_increment(&name, at);
     }
@@ -236,7 +236,7 @@ impl Client {
     async fn append(&mut self) {
         let name = self.pick("list");
         let element = i64::from(self.number) * 1_000_000 + self.txn + 1;
-        let (result, _) = self.write(update(&name, doc! { "$push": { "items": element } })).await;
+        let result = self.write(update(&name, doc! { "$push": { "items": element } })).await;
         self.expect(&result, is_single_update, &format!("append to {name}"));
         self.world.history.lock().note_append(name, element);
     }
@@ -277,7 +277,7 @@ impl Client {
         let seat = i64::try_from(self.world.choose(SEATS)).expect("few seats");
         let tag = i64::try_from(self.world.choose(TAGS)).expect("few tags");
         let invoked = self.now();
-        let (result, sent) = self.write(insert(&doc! { "_id": &id, "tag": tag, "seat": seat })).await;
+        let result = self.write(insert(&doc! { "_id": &id, "tag": tag, "seat": seat })).await;
         let mut history = self.world.history.lock();
         let answered = history.now();
         let is_taken = match &result.outcome {
@@ -293,10 +293,6 @@ impl Client {
             }
             _ if is_taken => {
                 history.refusals.push((seat, invoked, answered));
-                if sent > 1 {
-                    history.note_holding(&id, seat, invoked, NEVER);
-                    history.uncertain.insert(id, seat);
-                }
             }
             other => history.violation(format!("insert {id}: {other:?}")),
         }
@@ -305,7 +301,7 @@ impl Client {
     async fn delete(&mut self) {
         let Some(id) = self.own.pop() else { return };
         let invoked = self.now();
-        let (result, _) = self.write(deletion(&id)).await;
+        let result = self.write(deletion(&id)).await;
         let is_one = |outcome: &Outcome| matches!(outcome, Outcome::Deleted { deleted: 1, .. });
         self.expect(&result, is_one, &format!("delete {id}"));
         let mut history = self.world.history.lock();
@@ -321,7 +317,7 @@ impl Client {
         }
         let number = self.world.history.lock().claim;
         let (id, seat) = (format!("claim-{number}"), CLAIM_SEATS + i64::try_from(number).expect("small"));
-        let (result, sent) = self.write(insert(&doc! { "_id": &id, "seat": seat, "tag": 0_i64 })).await;
+        let result = self.write(insert(&doc! { "_id": &id, "seat": seat, "tag": 0_i64 })).await;
         match result.outcome {
             Ok(Outcome::Inserted) => {
                 let before = self.world.history.lock().documents.insert(id.clone(), seat);
@@ -333,9 +329,6 @@ impl Client {
                 if self.read(&id).await.is_none() {
                     self.world.violation(format!("{id} was refused as a duplicate but does not exist"));
                 }
-                if sent > 1 {
-                    self.world.history.lock().uncertain.insert(id, seat);
-                }
             }
             other => self.world.violation(format!("insert {id}: {other:?}")),
         }
@@ -346,7 +339,7 @@ impl Client {
         let id = format!("touched-{}", self.txn);
         let seat = 2 * CLAIM_SEATS + self.txn;
         self.world.history.lock().uncertain.insert(id.clone(), seat);
-        let (result, _) = self.write(insert(&doc! { "_id": &id, "seat": seat, "tag": 1_i64 })).await;
+        let result = self.write(insert(&doc! { "_id": &id, "seat": seat, "tag": 1_i64 })).await;
         self.expect(&result, |outcome| *outcome == Outcome::Inserted, &format!("insert {id}"));
         self.world.history.lock().documents.insert(id, seat);
     }
@@ -413,34 +406,33 @@ impl Client {
         }
     }
 
-    /// Sends a write until it gets a reply. Some writes are sent twice concurrently, or again after the reply. Returns
-    /// the reply and how often the write was sent.
-    async fn write(&mut self, op: WriteOp) -> (StatementResult, u64) {
+    /// Sends a write until it gets a reply. Some writes are sent twice concurrently, or again after the reply.
+    async fn write(&mut self, op: WriteOp) -> StatementResult {
         self.txn += 1;
         let request = request(self.number, self.txn, op);
         self.world.trace(&format!("client {} sends {}", self.number, self.txn));
-        let (result, sent) = match self.world.chance(5) {
+        let result = match self.world.chance(5) {
             true => {
-                let ((one, sent), (other, others)) = futures::join!(self.send(&request), self.send(&request));
+                let (one, other) = futures::join!(self.send(&request), self.send(&request));
                 // A refused insert leaves no retry record. So one copy may be refused, and the other may find the seat
                 // free after a crash. Then the write was executed exactly once.
-                (if one.outcome.is_ok() { one } else { other }, sent + others)
+                if one.outcome.is_ok() { one } else { other }
             }
             false => self.send(&request).await,
         };
         self.world.trace(&format!("client {} is answered {}", self.number, self.txn));
         if self.world.chance(10) && result.outcome.is_ok() {
-            let (again, _) = self.send(&request).await;
+            let again = self.send(&request).await;
             if again.outcome != result.outcome || !again.repeated {
                 let what = format!("{:?} was answered {:?} when it was retried", result.outcome, again);
                 self.world.violation(what);
             }
         }
-        (result, sent)
+        result
     }
 
-    async fn send(&self, request: &WriteRequest) -> (StatementResult, u64) {
-        for sent in 1.. {
+    async fn send(&self, request: &WriteRequest) -> StatementResult {
+        loop {
             let (node, command) = (*self.node.lock(), ShardCommand::Write(request.clone()));
             let write = |host: Host| -> BoxFuture<'static, _> {
                 Box::pin(async move {
@@ -450,14 +442,13 @@ impl Client {
             };
             match call(&self.world, node, Some(self.timeout_ms), write).await {
                 Ok(ShardReply::Write(results)) => match <[StatementResult; 1]>::try_from(results) {
-                    Ok([result]) => return (result, sent),
+                    Ok([result]) => return result,
                     Err(results) => panic!("one statement has one result, not {results:?}"),
                 },
                 Ok(other) => panic!("unexpected answer to a write: {other:?}"),
                 Err(failure) => self.wait_after(&failure, SHARD).await,
             }
         }
-        unreachable!("the loop has no end")
     }
 
     async fn read_number(&self, id: &str) -> Option<i64> {
