@@ -199,6 +199,14 @@ pub(crate) struct Fields<'a> {
     /// The present fields. There are few, so they are searched faster than the declared ones. With room for more, a `Call`
     /// would be too large for the allocator's cache.
     present: smallvec::SmallVec<[(&'static Field, RawElement<'a>); 4]>,
+    /// The union of their [`name_bit`]s. Commands ask for dozens of absent fields, and most answers need only this.
+    name_bits: u64,
+}
+
+/// One of 64 bits. The compiler computes it for a literal name.
+#[inline]
+fn name_bit(name: &str) -> u64 {
+    1 << ((name.bytes().next().map_or(0, usize::from) + 7 * name.len()) % 64)
 }
 
 /// Whether a field has this name. Most names differ in their length or their first byte, which is cheaper to compare.
@@ -211,7 +219,7 @@ fn is_same(name: &str, other: &[u8]) -> bool {
 impl<'a> Fields<'a> {
     /// An empty set of fields.
     pub(crate) fn empty(owner: &'static str, declared: &'static [Field]) -> Fields<'a> {
-        Fields { owner, declared, present: smallvec::SmallVec::new() }
+        Fields { owner, declared, present: smallvec::SmallVec::new(), name_bits: 0 }
     }
 
     /// Reads a document. Fails on undeclared fields, and like [`Fields::add`] and [`Fields::check_required`].
@@ -252,6 +260,7 @@ impl<'a> Fields<'a> {
         }
         check(self.owner, field, &element)?;
         self.present.push((field, element));
+        self.name_bits |= name_bit(field.name);
         Ok(true)
     }
 
@@ -273,6 +282,9 @@ impl<'a> Fields<'a> {
 
     #[inline]
     fn find(&self, name: &str) -> Option<(&'static Field, RawElement<'a>)> {
+        if self.name_bits & name_bit(name) == 0 {
+            return None;
+        }
         self.present.iter().find(|(field, _)| is_same(field.name, name.as_bytes())).copied()
     }
 
@@ -302,6 +314,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The value of a field that is a string.
+    #[inline]
     pub(crate) fn str(&self, name: &str) -> Option<&'a str> {
         self.value(name).and_then(|value| value.as_str())
     }
@@ -313,11 +326,13 @@ impl<'a> Fields<'a> {
     }
 
     /// The value of a field as an integer. Fails like [`integral`].
+    #[inline]
     pub(crate) fn integer(&self, name: &str) -> Result<Option<i64>> {
         self.value(name).map(|value| integral(self.owner, name, &value)).transpose()
     }
 
     /// The value of a field as an integer that is not negative. Fails with `BadValue` (2) if it is negative.
+    #[inline]
     pub(crate) fn non_negative(&self, name: &str) -> Result<Option<u64>> {
         let Some(number) = self.integer(name)? else { return Ok(None) };
         u64::try_from(number).map(Some).map_err(|_| {

@@ -455,6 +455,7 @@ impl<'a> Call<'a> {
     }
 
     /// The value of a common field that is a document. It is not copied.
+    #[inline]
     fn common(&self, name: &str) -> Option<DocBuf> {
         self.generic.element(name).map(|element| self.share(element.value))
     }
