@@ -17,6 +17,9 @@ use crate::trace::Event;
 
 /// Ticks without anything to do after which a leader quiesces its group.
 const IDLE_TICKS_MAX: u64 = 100;
+/// For how many ticks a pre-vote keeps an idle leader awake. A node that has restarted sends one in each of its groups, and only needs
+/// to hear who leads.
+const PRE_VOTE_TICKS: u64 = 12;
 /// The context of the heartbeat that tells the followers. Part of the protocol between nodes.
 const QUIESCE_CONTEXT: &[u8] = b"sleep";
 
@@ -57,8 +60,17 @@ impl<M: StateMachine> Owner<M> {
             MessageType::MsgAppendResponse => !message.reject,
             _ => false,
         };
-        if !is_response {
-            self.wake();
+        if is_response {
+            return;
+        }
+        let idle_ticks = match self.role.leader() {
+            Some(_) if self.quiescence.is_quiesced => IDLE_TICKS_MAX,
+            leader => leader.map_or(0, |leader| leader.idle_ticks),
+        };
+        self.wake();
+        let is_pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVote;
+        if let Some(leader) = self.role.leader_mut().filter(|_| is_pre_vote) {
+            leader.idle_ticks = idle_ticks.min(IDLE_TICKS_MAX - PRE_VOTE_TICKS);
         }
     }
 
