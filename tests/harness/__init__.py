@@ -13,9 +13,11 @@ outlives its `Processes`. Each module uses only those above it.
 processes   owns processes and their logs; free ports; waiting
 server      a server with an address and a data directory, which can be restarted
 psdb        nodes and clusters of PSDB
+links       clusters whose links can be delayed and cut
 mongodb     a standalone MongoDB, and replica sets
 """
 
+from .links import LinkedCluster
 from .mongodb import Mongod, replica_set
 from .processes import (
     ENVIRONMENT,
@@ -37,6 +39,7 @@ __all__ = [
     "TIMEOUT_S",
     "Client",
     "Cluster",
+    "LinkedCluster",
     "Mongod",
     "Node",
     "Processes",

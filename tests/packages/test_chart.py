@@ -42,6 +42,7 @@ def test_the_job_runs_where_the_nodes_may(selector: dict | None) -> None:
         ({"replica": 3}, "replica"),
         ({"auth": {"username": "a@b"}}, "username"),
         ({"auth": {"password": "a", "existingSecret": "b"}}, "not both"),
+        ({"zones": ["a"], "zonesFromMachines": True}, "not both"),
         ({"advertiseClient": "db:1"}, "needs replicaSet"),
         ({"env": {"PSDB_DATA": "/tmp"}}, "set by the chart"),
     ],
@@ -50,6 +51,14 @@ def test_wrong_values_are_refused(values: dict, reason: str) -> None:
     refused = attempt(*template(), input=json.dumps(values))
     assert refused.returncode != 0
     assert reason in refused.stderr
+
+
+def test_pods_get_their_zones() -> None:
+    configuration = render({"replicas": 4, "zones": ["a", "b", "c"]})["ConfigMap"]["data"]["psdb.toml"]
+    assert re.findall(r'zone = "(.)"', configuration) == ["a", "b", "c", "a"]
+    pod = render({"zonesFromMachines": True})["StatefulSet"]["spec"]["template"]["spec"]
+    (zone,) = (variable for variable in pod["containers"][0]["env"] if variable["name"] == "PSDB_ZONE")
+    assert pod["topologySpreadConstraints"][0]["topologyKey"] in zone["valueFrom"]["fieldRef"]["fieldPath"]
 
 
 def test_values_become_variables(image: Image, network: Network) -> None:

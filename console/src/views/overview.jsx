@@ -113,6 +113,7 @@ function Verdict({ health, report }) {
             {Number.isFinite(health.dataBytes) && `${bytes(health.dataBytes)} of documents in `}
             {count(health.shardCount, "shard")}, as {health.answeredBy} saw it at {time(health.now)}
           </p>
+          {health.survives && <p class="muted">The cluster survives {health.survives.summary}.</p>}
           <Backups backups={health.backups} />
         </div>
         {health.problems.map(({ what, since, advice, command }) => (

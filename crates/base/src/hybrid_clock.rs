@@ -53,6 +53,8 @@ pub struct HybridClock {
     received: AtomicU64,
     /// The latest time of [`HybridClock::promise`].
     promised: AtomicU64,
+    /// The latest time of [`HybridClock::promise_for_catalog`].
+    promised_for_catalog: AtomicU64,
     /// Notified when the bound was raised.
     bound_raised: Notify,
     /// Notified when the clock needs a higher bound before the next regular one.
@@ -78,6 +80,7 @@ impl HybridClock {
             offset_ms: AtomicI64::new(0),
             greeted_ms: AtomicI64::new(0),
             received: AtomicU64::new(0),
+            promised_for_catalog: AtomicU64::new(0),
             promised: AtomicU64::new(0),
             bound_raised: Notify::new(),
             bound_requested: Notify::new(),
@@ -212,6 +215,21 @@ impl HybridClock {
             self.promised.fetch_max(time.to_u64(), Ordering::SeqCst);
         }
         is_allowed
+    }
+
+    /// The same for [`HybridClock::keep_catalog_promises`]. Such a time is much farther ahead, so only a change of the catalog should
+    /// advance the clock to it.
+    pub fn promise_for_catalog(&self, time: Timestamp) -> bool {
+        let is_allowed = time.to_u64() <= self.limit();
+        if is_allowed {
+            self.promised_for_catalog.fetch_max(time.to_u64(), Ordering::SeqCst);
+        }
+        is_allowed
+    }
+
+    /// Advances the clock to all times that it has promised for the catalog.
+    pub fn keep_catalog_promises(&self) {
+        self.last.fetch_max(self.promised_for_catalog.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
     /// Advances the clock to all times that it has promised.

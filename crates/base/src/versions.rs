@@ -128,6 +128,12 @@ pub enum Feature {
     CatalogPositions,
     /// A node that opens a read time tells how long its log of the catalog is, so a transaction needs no further round for its names.
     CatalogPromises,
+    /// Placement knows regions and policies, and the catalog's voters are spread over zones.
+    Regions,
+    /// Nodes report their vital signs, and the catalog knows the slow ones.
+    SlowNodes,
+    /// Nodes relay the connections of others.
+    Relays,
 }
 
 impl Feature {
@@ -176,7 +182,7 @@ impl Feature {
             | Feature::RoutedUpsertIds
             | Feature::ProfiledStatements => 15,
             Feature::CollectionSnapshots | Feature::FinalRefusals | Feature::CatalogPositions => 16,
-            Feature::CatalogPromises => 17,
+            Feature::CatalogPromises | Feature::Regions | Feature::SlowNodes | Feature::Relays => 17,
         })
     }
 }

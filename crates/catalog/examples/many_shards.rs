@@ -111,7 +111,9 @@ fn main() {
     let observed = observed(&stored.catalog);
     report("a plan of the balancer with nothing to do", || balance::plan(&stored.catalog, &observed).len());
     report("a repair plan with nothing to do", || balance::repairs(&stored.catalog).len());
-    report("nodes for one new shard", || catalog::placement::for_new_shards(&stored.catalog, 1).len());
+    report("nodes for one new shard", || {
+        catalog::placement::for_new_shards(&stored.catalog, &Default::default(), 1).len()
+    });
     lose_a_node(&mut stored, observed);
 }
 
@@ -226,7 +228,8 @@ fn settle(stored: &mut Stored, observed: &mut Observed) {
 fn observed(catalog: &Catalog) -> Observed {
     let load = |placed: &ShardPlacement| {
         let primary = placed.replicas.first().map(|first| first.node);
-        let load = ShardLoad { bytes: 1 << 29, documents: 1_000_000, operations_per_s: 100, primary };
+        let load =
+            ShardLoad { bytes: 1 << 29, documents: 1_000_000, operations_per_s: 100, primary, learner: None };
         (placed.shard, load)
     };
     let shards: BTreeMap<ShardId, ShardLoad> =

@@ -6,8 +6,8 @@
 //!
 //! Invariants: equal catalogs and observations give equal plans. No proposal takes a shard below its replication
 //! factor. A balanced cluster gets no proposal. No proposal undoes the previous one, because each one reduces one of
-//! these figures, in this order of importance: replicas on dead or draining nodes, pairs of a shard's replicas in the
-//! same zone, and the sum of the squares of the nodes' replicas, of their primaries, of their bytes and of their
+//! these figures, in this order of importance: replicas on dead or draining nodes, primaries on slow nodes or away
+//! from home, replicas that do not `fit` their policy or share a region or zone, and the sum of the squares of the nodes' replicas, of their primaries, of their bytes and of their
 //! operations. Later rules never increase the figures of earlier ones. There are two exceptions: the last two rules may
 //! return a shard to its previous node in exchange for a better one, and leadership may return after replicas have
 //! moved.
@@ -15,13 +15,16 @@
 //! Each group of rules has its own file: `repair` (dead and draining nodes), `surplus` (a lowered factor), `spread` (zones, replicas, bytes),
 //! `primaries` (primaries, operations), `resize` (splits, merges). They work on a `model` of the cluster, to which each
 //! proposal is applied before the next one is made. The primaries of collections whose `work` scatters are an exception: they do not
-//! count for their nodes, and only `gather` transfers them.
+//! count for their nodes, and only `gather` transfers them. `slow` finds the slow nodes, and `preview` tells what a policy would move.
 
+mod fit;
 mod gather;
 mod model;
+mod preview;
 mod primaries;
 mod repair;
 mod resize;
+mod slow;
 mod spread;
 mod surplus;
 mod work;
@@ -33,7 +36,8 @@ use base::{CollectionId, NodeId, ShardId};
 use crate::{Catalog, Command};
 
 pub(crate) use model::Model;
-pub use model::ZONE_LABEL;
+pub use preview::Preview;
+pub use slow::{SlowWatch, Vitals};
 pub use work::{Gathering, Work};
 
 /// The size and load of a shard, as reported by its primary.
@@ -47,6 +51,8 @@ pub struct ShardLoad {
     pub operations_per_s: u64,
     /// The node of its primary, if there is one.
     pub primary: Option<NodeId>,
+    /// The node of a replica that does not vote, and so cannot become the primary.
+    pub learner: Option<NodeId>,
 }
 
 /// Observations that the balancer needs in addition to the catalog.
@@ -143,9 +149,10 @@ pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
     let mut model = Model::observed(catalog, observed);
     let mut proposals = repair::plan(&mut model);
     proposals.extend(surplus::plan(&mut model));
+    proposals.extend(primaries::prefer(&mut model));
+    let (apart, waits) = spread::improve_fit(&mut model);
+    proposals.extend(apart);
     if catalog.cluster().balancer.enabled {
-        let (apart, waits) = spread::separate_zones(&mut model);
-        proposals.extend(apart);
         // Pending changes may affect the balance.
         if proposals.is_empty() && !waits {
             proposals.extend(spread::even_replicas(&mut model));
@@ -175,6 +182,8 @@ pub fn repairs(catalog: &Catalog) -> Vec<Proposal> {
 
 #[cfg(test)]
 mod examples;
+#[cfg(test)]
+mod policies;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]

@@ -153,6 +153,13 @@ pub enum Command {
         /// Whether its disk has no room for background work.
         lacks_space: bool,
     },
+    /// Records whether a node is slow. Fails with `NodeNotFound` when it is not in the cluster. Since the cluster's version 17.
+    MarkSlow {
+        /// The node.
+        node: NodeId,
+        /// `None` if it is well again.
+        slow: Option<crate::Slowness>,
+    },
     /// Changes the number of replicas of each shard. Fails with `BadValue` (2) if it is out of range, and with `WriteConflict` if
     /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas.
     SetReplicationFactor {
@@ -388,12 +395,20 @@ pub enum Command {
     },
     /// Creates [`crate::Catalog::archive`], unless it exists.
     CreateArchive,
+    /// The same for the collections that must stay in an area. Since the cluster's version 17.
+    CreateArchiveIn {
+        /// The region or zone.
+        area: String,
+    },
     /// Reports that the log of an ended shard is in the archive, or was discarded. Its replicas can be removed.
     LogArchived {
         /// The shard.
         shard: ShardId,
         /// The time of its newest event.
         newest: Option<Timestamp>,
+        /// The area of its archive. Since the cluster's version 17.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        area: Option<String>,
     },
     /// Removes old records of the catalog's own log, and begins that log if there is none: [`crate::Catalog::trim_log`].
     TrimLog {

@@ -70,6 +70,7 @@ impl Catalog {
             | Command::MarkDead { .. }
             | Command::MarkAlive { .. }
             | Command::MarkSpace { .. }
+            | Command::MarkSlow { .. }
             | Command::SetReplicationFactor { .. }
             | Command::MoveReplica { .. }
             | Command::CancelMove { .. }
@@ -121,7 +122,8 @@ impl Catalog {
                 self.log_started(&mut batch, *collection, *switch)?
             }
             Command::ShardClosed { shard } => self.shard_closed(&mut batch, *shard),
-            Command::CreateArchive => self.create_archive(&mut batch)?,
+            Command::CreateArchive => self.create_archive(&mut batch, None)?,
+            Command::CreateArchiveIn { area } => self.create_archive(&mut batch, Some(area))?,
             Command::LogArchived { shard, .. } => self.log_archived(&mut batch, *shard),
             // Its records are not in memory.
             Command::TrimLog { .. } => Reply::Done,
@@ -164,6 +166,7 @@ impl Catalog {
         counters.node = counters.node.next();
         let mut cluster = self.cluster.as_ref().clone();
         if let Some(gone) = named {
+            self.check_stays_in_areas(gone, facts)?;
             cluster.catalog.retain(|placed| placed.node != gone.id);
             self.replace_node(batch, &mut counters, gone, node.id);
         }
@@ -249,7 +252,7 @@ impl Catalog {
         let count = sharding.map_or(1, |sharding| sharding.shards.max(1));
         let ranges = HashRange::WHOLE.split(count as usize);
         let mut counters = self.counters;
-        let shards = self.new_shards(&mut counters, first_epoch(), &ranges)?;
+        let shards = self.new_shards(&mut counters, namespace, first_epoch(), &ranges)?;
         let shard_key =
             sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
         let mut record = CollectionRecord {

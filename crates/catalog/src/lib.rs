@@ -26,6 +26,10 @@ mod hold;
 mod cbor;
 
 // Where replicas belong.
+pub mod locality;
+pub mod policy;
+pub mod survival;
+pub mod voters;
 pub mod balance;
 pub mod placement;
 
@@ -43,7 +47,8 @@ pub use options::{
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
     IndexFailure, IndexState, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId, ReplicaPlacement,
-    Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
+    Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement, SlowCause,
+    Slowness,
 };
 pub use search_index::{SearchIndexKind, SearchIndexRecord};
 pub use settings::{SettingChange, Settings};

@@ -77,6 +77,9 @@ pub enum DefinitionChange {
         shard: ShardId,
         /// It has no later event. `None` if it has had none.
         newest: Option<Timestamp>,
+        /// The area of the archive, if it is not the general one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        area: Option<String>,
     },
 }
 

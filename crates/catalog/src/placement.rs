@@ -9,16 +9,14 @@
 use std::collections::BTreeSet;
 
 use base::id::CATALOG_SHARD;
-use base::versions::Feature;
 use base::{NodeId, ReplicaId, ShardId};
 
 use crate::balance::Model;
-use crate::{Catalog, NodeState, ReplicaPlacement};
+use crate::policy::Policy;
+use crate::{Catalog, ReplicaPlacement, voters};
 
 /// Largest replication factor.
 pub const REPLICATION_FACTOR_MAX: u32 = 7;
-/// The number of the catalog's voters, unless the replication factor is higher: each change waits for a majority of them.
-const CATALOG_VOTERS: usize = 3;
 
 /// A membership change that brings a group closer to its placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,25 +66,15 @@ pub struct GroupNow<'a> {
     pub caught_up: &'a [ReplicaId],
 }
 
-/// Nodes whose replicas must not vote if others can. For the catalog, which has a replica on every node, these are
-/// draining and dead nodes. Other groups have no such nodes, because their replicas move away.
-pub fn unfit_voters(catalog: &Catalog, shard: ShardId) -> BTreeSet<NodeId> {
-    let nodes = catalog.nodes().filter(|node| shard == CATALOG_SHARD && !node.may_vote());
-    nodes.map(|node| node.id).collect()
+/// Nodes whose replicas must not vote if others can, while these are the `voters`. Only the catalog has any: the replicas of other
+/// groups move away.
+pub fn unfit_voters(catalog: &Catalog, shard: ShardId, voters: &[NodeId]) -> BTreeSet<NodeId> {
+    if shard == CATALOG_SHARD { voters::unfit(catalog, voters) } else { BTreeSet::new() }
 }
 
-/// The most voters that a group may have. The catalog survives the loss of as many nodes as a shard does, and needs no vote of a
-/// node that is being drained.
+/// The most voters that a group may have.
 pub fn voters_max(catalog: &Catalog, shard: ShardId) -> usize {
-    let cluster = catalog.cluster();
-    match shard {
-        CATALOG_SHARD if !cluster.version.has(Feature::ReplicationChanges) => CATALOG_VOTERS,
-        CATALOG_SHARD => {
-            let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
-            staying.count().clamp(1, CATALOG_VOTERS.max(cluster.replication_factor as usize))
-        }
-        _ => usize::MAX,
-    }
+    if shard == CATALOG_SHARD { voters::count(catalog) } else { usize::MAX }
 }
 
 /// The next step towards the `wanted` state, or `None` if the group has reached it or must wait for learners. No step
@@ -250,10 +238,10 @@ pub fn voters_among(replicas: usize) -> usize {
 /// The nodes for `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
 /// replicas, and each shard has its replicas in different zones if there are enough. The first node of a shard
 /// campaigns first, and these first places are also evenly distributed. The number of nodes is odd, so that all of them
-/// vote. Draining nodes are used if all others are dead. It is zero if no node that stores shards is alive.
-pub fn for_new_shards(catalog: &Catalog, count: usize) -> Vec<Vec<NodeId>> {
-    let mut model = Model::for_new_shards(catalog);
-    let nodes = match catalog.nodes().filter(|node| node.takes_replicas()).count() {
+/// vote. Draining nodes are used if all others are dead. It is zero if no node that stores shards and that the policy allows is alive.
+pub fn for_new_shards(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Vec<NodeId>> {
+    let mut model = Model::for_new_shards(catalog, policy);
+    let nodes = match model.nodes_for_new_shards() {
         0 => model.accept_on_draining_nodes(),
         nodes => nodes,
     };

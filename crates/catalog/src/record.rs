@@ -6,6 +6,7 @@
 mod balancer;
 mod log;
 mod reshard;
+mod slowness;
 
 use std::collections::BTreeMap;
 
@@ -19,9 +20,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::balancer::BalancerSettings;
-pub(crate) use self::log::archive_name;
 pub use self::log::{CollectionLog, LogSwitch};
+pub(crate) use self::log::{archive_area, archive_name};
 pub use self::reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
+pub use self::slowness::{SlowCause, Slowness};
 use crate::{CollectionOptions, SearchIndexRecord};
 
 /// The format version that this program writes.
@@ -53,6 +55,9 @@ pub struct NodeRecord {
     /// Whether its disk has no room for background work. It then gets new replicas only if no other node can.
     #[serde(default, skip_serializing_if = "is_false")]
     pub lacks_space: bool,
+    /// Why the catalog's leader has marked it as slow. It then leads no group that another node can lead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow: Option<Slowness>,
     /// Whether it has a certificate of the cluster's authority, and so accepts connections with TLS.
     #[serde(default, skip_serializing_if = "is_false")]
     pub certified: bool,
@@ -85,6 +90,7 @@ impl NodeRecord {
             drain_total: 0,
             dead: false,
             lacks_space: false,
+            slow: None,
             certified: false,
             given_up: false,
         }

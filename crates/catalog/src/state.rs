@@ -99,7 +99,7 @@ pub struct Catalog {
     pub(crate) trust: Arc<Trust>,
     settings: Arc<Settings>,
     views: Arc<Views>,
-    archive: Option<CollectionId>,
+    archives: Vec<CollectionId>,
     pub(crate) log_head: Option<LogHead>,
 }
 
@@ -152,8 +152,21 @@ impl Catalog {
     }
 
     /// The hidden collection that keeps the change logs of ended shards, once one has had events. It has no name for clients.
-    pub fn archive(&self) -> Option<&Arc<CollectionRecord>> {
-        self.collections.get(&self.archive?)
+    /// Collections that must stay in an area have one there.
+    pub fn archive(&self, area: Option<&str>) -> Option<&Arc<CollectionRecord>> {
+        self.archives().find(|archive| crate::record::archive_area(&archive.namespace) == Some(area))
+    }
+
+    /// All of them.
+    pub fn archives(&self) -> impl Iterator<Item = &Arc<CollectionRecord>> {
+        self.archives.iter().filter_map(|archive| self.collections.get(archive))
+    }
+
+    /// This catalog as it would be after a change of a setting.
+    pub fn with_setting(&self, change: &crate::SettingChange) -> base::Result<Catalog> {
+        let mut changed = self.clone();
+        Arc::make_mut(&mut changed.settings).apply(change)?;
+        Ok(changed)
     }
 
     /// The view with this name.
@@ -169,6 +182,11 @@ impl Catalog {
     /// A node.
     pub fn node(&self, node: NodeId) -> Option<&Arc<NodeRecord>> {
         self.nodes.get(&node)
+    }
+
+    /// Whether a node is marked as slow.
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|record| record.slow.is_some())
     }
 
     /// Whether a shard with this id was ever created, according to this catalog.
@@ -348,7 +366,9 @@ impl Catalog {
             self.names.remove(former);
         }
         if record.is_archive() {
-            self.archive = Some(record.id);
+            self.archives.retain(|known| *known != record.id);
+            self.archives.push(record.id);
+            self.archives.sort_unstable();
         } else if record.state == CollectionState::Active {
             if self.names.get(&record.namespace) != Some(&record.id) {
                 self.names.insert(record.namespace.clone(), record.id);

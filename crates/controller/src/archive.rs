@@ -1,4 +1,4 @@
-//! Moves the change log of an ended shard to the archive: of the source of a reshard, or of a dropped collection.
+//! Moves the change log of an ended shard to the archive of its area: of the source of a reshard, or of a dropped collection.
 //!
 //! The node of the shard's primary does it, and the next one starts again. Always holds: the catalog records the end only when the
 //! log is final. The replicas are removed after that record, so a reader finds the events in them or in the archive, or learns that
@@ -103,8 +103,12 @@ impl Archiver {
             }
         }
         let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
+        let catalog = self.cluster.catalog_copy();
+        let area =
+            catalog.collection(collection).and_then(|record| catalog.policy_of(&record.namespace).only);
+        let area = area.filter(|_| !self.cluster.has_bug(Bug::ArchivedOutsideArea));
         if head.bytes > 0 {
-            match self.copy_log(replica, view).await {
+            match self.copy_log(replica, view, area.as_deref()).await {
                 Err(error)
                     if error.code == Code::OUT_OF_DISK_SPACE || error.code == Code::EXCEEDED_TIME_LIMIT =>
                 {
@@ -114,10 +118,15 @@ impl Archiver {
             }
         }
         let newest = head.newest.map(|newest| newest.time);
-        self.cluster.change_catalog(Command::LogArchived { shard, newest }).await.map(drop)
+        self.cluster.change_catalog(Command::LogArchived { shard, newest, area }).await.map(drop)
     }
 
-    async fn copy_log(self: &Arc<Self>, replica: &ShardHandle, view: Arc<dyn View>) -> Result<()> {
+    async fn copy_log(
+        self: &Arc<Self>,
+        replica: &ShardHandle,
+        view: Arc<dyn View>,
+        area: Option<&str>,
+    ) -> Result<()> {
         let (shard, mut after) = (replica.shard(), None);
         loop {
             let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));
@@ -129,7 +138,7 @@ impl Archiver {
                 offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), read).await;
             let batch =
                 batch.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "reading the log panicked")))?;
-            self.send_to_archive(replica, &batch).await?;
+            self.send_to_archive(replica, &batch, area).await?;
             if batch.is_last {
                 return Ok(());
             }
@@ -140,11 +149,19 @@ impl Archiver {
     }
 
     /// Fails with `ExceededTimeLimit` (262) if the archive does not answer for long.
-    async fn send_to_archive(&self, source: &ShardHandle, batch: &ArchiveBatch) -> Result<()> {
+    async fn send_to_archive(
+        &self,
+        source: &ShardHandle,
+        batch: &ArchiveBatch,
+        area: Option<&str>,
+    ) -> Result<()> {
         let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
         while self.cluster.is_here(source) && !source.is_stopped() {
-            let Some(shard_ref) = self.cluster.catalog_copy().archive().and_then(sole_shard) else {
-                self.cluster.change_catalog(Command::CreateArchive).await?;
+            let Some(shard_ref) = self.cluster.catalog_copy().archive(area).and_then(sole_shard) else {
+                let create = area.map_or(Command::CreateArchive, |area| Command::CreateArchiveIn {
+                    area: area.to_owned(),
+                });
+                self.cluster.change_catalog(create).await?;
                 self.cluster.catalog_now().await?;
                 continue;
             };

@@ -1,4 +1,4 @@
-//! Runs the balancer on the node of the catalog's leader. It observes all nodes, marks those that are dead, and
+//! Runs the balancer on the node of the catalog's leader. It observes all nodes, marks those that are dead or slow, and
 //! executes what `catalog::balance` proposes.
 //!
 //! Always holds:
@@ -12,19 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{CollectionId, MonoTime, NodeId, Result, ShardId};
-use catalog::balance::{Action, Gathering, Observed, Proposal, ShardLoad, Work, plan};
+use catalog::balance::{Action, Gathering, Observed, Proposal, ShardLoad, SlowWatch, Work, plan};
 use catalog::{BalancerSettings, Catalog, Command, ReshardPlan};
 use cluster::Cluster;
+use cluster::resolve::name_of;
 use document::HashRange;
+use futures::StreamExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::disk_space::{DiskSpace, mark_space};
 use crate::loads::{Loads, ReportedShard, survey_loads};
 use crate::primaries::Primaries;
+use crate::transfer_pace::TransferPace;
+use crate::vitals::Counts;
 
 /// The interval between two rounds of the balancer.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// The transfers of a round are spread over this time.
+const TRANSFERS_TIME: Duration = Duration::from_millis(1_500);
+/// Most transfers that wait for their answers.
+const TRANSFERS_AT_A_TIME: usize = 64;
 /// A shorter interval is not used to measure operations per second.
 const MEASURED_MS_MIN: u64 = 500;
 /// The weight of the previous mean of operations per second in each round. Old load is forgotten within minutes.
@@ -41,11 +49,32 @@ struct Memory {
     /// The time of the last round, and the work that each node had counted then.
     counted: Option<(MonoTime, WorkByNode)>,
     gatherings: BTreeMap<CollectionId, Gathering>,
+    /// The last counts of each node, and when they arrived.
+    vitals: BTreeMap<NodeId, (MonoTime, Counts)>,
+    slow: SlowWatch,
+    pace: TransferPace,
 }
 
 type WorkByNode = BTreeMap<NodeId, BTreeMap<CollectionId, Work>>;
 
 impl Memory {
+    /// Notes the vital signs since the last round. Returns the marks to change, and the latencies of all clients.
+    fn note_vitals(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) -> (Vec<Command>, [u64; 2]) {
+        let (mut round, mut latencies) = (BTreeMap::new(), [0_u64; 2]);
+        self.vitals.retain(|node, _| catalog.node(*node).is_some_and(|node| node.is_member()));
+        for (node, counts) in loads.iter().filter_map(|(node, answer)| Some((*node, answer.vitals.as_ref()?)))
+        {
+            let before = self.vitals.insert(node, (now, counts.clone()));
+            if let Some((vitals, own)) =
+                before.and_then(|(then, before)| counts.since(&before, now.since(then)))
+            {
+                round.insert(node, vitals);
+                latencies = [0, 1].map(|at| latencies[at].saturating_add(own[at]));
+            }
+        }
+        (self.slow.observe(catalog, &round, LOOK_INTERVAL), latencies)
+    }
+
     /// Notes the work of each collection since the last round.
     fn note_work(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) {
         let counted = loads.iter().map(|(node, answer)| (*node, answer.work.clone())).collect();
@@ -122,8 +151,13 @@ impl Balancer {
     /// Runs the balancer while this node leads the catalog, until the task is dropped.
     pub fn keep_balanced(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let mut next = tokio::time::Instant::now() + LOOK_INTERVAL;
             loop {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep_until(
+                    next.max(tokio::time::Instant::now() + LOOK_INTERVAL - TRANSFERS_TIME),
+                )
+                .await;
+                next = tokio::time::Instant::now() + LOOK_INTERVAL;
                 if !self.cluster.is_here(&self.cluster.catalog_replica()) {
                     *self.memory.lock() = Memory::default();
                     continue;
@@ -153,25 +187,80 @@ impl Balancer {
         self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
         self.raise_version(&catalog).await?;
         mark_space(&self.cluster, &catalog, &loads).await?;
+        let (marks, latencies) =
+            self.memory.lock().note_vitals(&catalog, &loads, self.cluster.clock.monotonic());
+        let catalog = if marks.is_empty() { catalog } else { self.mark_slow(&catalog, marks).await? };
         let mut proposals = plan(&catalog, &observed);
         self.disk_space.postpone(&catalog, &loads, &mut proposals);
-        for Proposal { action, reason } in proposals {
-            tracing::info!(%reason, "the balancer acts");
-            if let Err(error) = self.act(&catalog, action).await {
-                tracing::info!(%error, "an action of the balancer failed");
-            }
+        let from = |proposal: &Proposal| match proposal.action {
+            Action::TransferPrimary { shard, .. } => observed.shards.get(&shard)?.primary,
+            _ => None,
+        };
+        let (mut transfers, others): (Vec<_>, Vec<_>) =
+            proposals.into_iter().partition(|proposal| from(proposal).is_some());
+        // Clients feel a slow node more than any transfer.
+        let urgent = transfers
+            .extract_if(.., |transfer| from(transfer).is_some_and(|node| catalog.is_slow(node)))
+            .collect();
+        self.transfer(&catalog, &observed, urgent, Duration::ZERO).await;
+        for proposal in others {
+            self.carry_out(&catalog, &observed, proposal).await;
         }
+        transfers.truncate(self.memory.lock().pace.allow(transfers.len(), latencies));
+        self.transfer(&catalog, &observed, transfers, TRANSFERS_TIME).await;
         Ok(())
     }
 
-    async fn act(&self, catalog: &Catalog, action: Action) -> Result<()> {
+    /// Returns the catalog with the marks.
+    async fn mark_slow(&self, catalog: &Catalog, marks: Vec<Command>) -> Result<Arc<Catalog>> {
+        for mark in marks {
+            match mark {
+                Command::MarkSlow { node, slow: Some(slow) } => {
+                    tracing::warn!("{} is slow, and gives up its primaries: {slow}", name_of(catalog, node));
+                }
+                Command::MarkSlow { node, slow: None } => {
+                    tracing::info!("{} is no longer slow", name_of(catalog, node));
+                    self.memory.lock().pace.begin_slowly();
+                }
+                _ => {}
+            }
+            self.cluster.change_catalog(mark).await?;
+        }
+        self.cluster.catalog_now().await
+    }
+
+    /// Begins transfers at even intervals within a time.
+    async fn transfer(
+        &self,
+        catalog: &Catalog,
+        observed: &Observed,
+        transfers: Vec<Proposal>,
+        within: Duration,
+    ) {
+        let (began, count) = (tokio::time::Instant::now(), transfers.len() as f64);
+        let begin = |(number, transfer)| async move {
+            tokio::time::sleep_until(began + within.mul_f64(number as f64 / count)).await;
+            self.carry_out(catalog, observed, transfer).await;
+        };
+        futures::stream::iter(transfers.into_iter().enumerate())
+            .for_each_concurrent(TRANSFERS_AT_A_TIME, begin)
+            .await;
+    }
+
+    async fn carry_out(&self, catalog: &Catalog, observed: &Observed, Proposal { action, reason }: Proposal) {
+        tracing::info!(%reason, "the balancer acts");
+        if let Err(error) = self.act(catalog, observed, action).await {
+            tracing::info!(%error, "an action of the balancer failed");
+        }
+    }
+
+    async fn act(&self, catalog: &Catalog, observed: &Observed, action: Action) -> Result<()> {
         if let Some(command) = action.command(catalog) {
             return self.cluster.change_catalog(command).await.map(drop);
         }
         match action {
             Action::TransferPrimary { shard, to } => {
-                let Some((_, placement)) = catalog.placement(shard) else { return Ok(()) };
-                match self.primaries.expected_primary(placement) {
+                match observed.shards.get(&shard).and_then(|load| load.primary) {
                     Some(primary) => self.primaries.transfer_primary(shard, primary, to).await,
                     None => Ok(()),
                 }
@@ -197,7 +286,7 @@ impl Balancer {
     }
 
     /// A node whose disk is nearly full gets no more replicas, as if it were not there.
-    fn observe(&self, catalog: &Catalog, loads: &Loads) -> Observed {
+    pub(crate) fn observe(&self, catalog: &Catalog, loads: &Loads) -> Observed {
         let resharding = catalog.active().filter(|record| record.reshard.is_some()).map(|record| record.id);
 
         let mut observed = Observed { resharding: resharding.collect(), ..self.memory.lock().observed() };
@@ -218,7 +307,7 @@ impl Balancer {
         // A shard without a primary must first get one.
         let all = catalog
             .active()
-            .chain(catalog.archive())
+            .chain(catalog.archives())
             .flat_map(|record| record.kept_shards())
             .map(|placement| placement.shard);
         observed.unsettled.extend(all.filter(|shard| !led.contains(shard)));

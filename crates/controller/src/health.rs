@@ -8,6 +8,7 @@
 //! node can see: a node that it cannot reach counts as down.
 
 mod expiry;
+mod network;
 mod recommendations;
 mod report;
 mod search_indexes;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use base::id::CATALOG_SHARD;
 use base::{LogIndex, MonoTime, NodeId, ReplicaId, Result, ShardId};
 use bson::{Bson, DateTime, Document, doc};
-use catalog::balance::ZONE_LABEL;
+use catalog::locality::Domain;
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
 use cluster::command::BackupStatus;
 use cluster::command::config_database::number_of_hash;
@@ -206,7 +207,13 @@ impl HealthMonitor {
             picture.confirm(held.as_ref());
             let backups = BackupStatus::all(&catalog, &self.cluster.clock);
             let incomplete = IncompleteIndexes::of(&picture, cx);
-            let others = [expiry::problem(&picture, sightings), incomplete.problem(sightings)];
+            let others = [
+                network::broken_links(&picture, sightings),
+                network::outside(&picture, sightings),
+                network::slow_nodes(&picture, sightings),
+                expiry::problem(&picture, sightings),
+                incomplete.problem(sightings),
+            ];
             let mut reply = verdict::of(&picture, &backups, others.into_iter().flatten(), sightings);
             reply.extend(incomplete.describe());
             reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));
@@ -214,6 +221,7 @@ impl HealthMonitor {
             reply
         };
         reply.extend(picture.describe(with_shards));
+        reply.extend(network::describe(&picture));
         reply.extend(doc! {
             "answeredBy": picture.name(self.cluster.node),
             "recommendations": recommendations::of(&picture),
@@ -375,13 +383,15 @@ impl<'c> Picture<'c> {
     }
 
     fn describe_node(&self, seen: &SeenNode<'_>, held: Holdings) -> Document {
-        let NodeRecord { facts, state, dead, .. } = seen.record;
+        let NodeRecord { facts, state, dead, slow, .. } = seen.record;
         let mut described = doc! {
             "name": &facts.name,
             "listen": &facts.listen,
             "peer": &facts.peer,
             "labels": Document::from_iter(facts.labels.iter().map(|(name, value)| (name.clone(), Bson::from(value)))),
-            "zone": facts.labels.get(ZONE_LABEL),
+            "zone": facts.label(Domain::Zone),
+            "region": facts.label(Domain::Region),
+            "slow": slow.map(|slow| doc! { "cause": slow.cause.name(), "reason": slow.to_string() }),
             "up": seen.report.is_ok(),
             "draining": *state == NodeState::Draining,
             "dead": *dead,

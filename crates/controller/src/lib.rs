@@ -22,6 +22,7 @@
 mod number;
 mod background;
 mod adoption;
+mod vitals;
 pub mod loads;
 mod disk_space;
 mod primaries;
@@ -57,7 +58,9 @@ pub mod compact;
 // Changes that the cluster makes by itself.
 mod expire;
 mod packing;
+mod transfer_pace;
 mod balancing;
+pub mod policies;
 pub mod segment_upkeep;
 pub mod column_upkeep;
 
@@ -202,14 +205,16 @@ impl Controller {
         })
     }
 
-    /// Deletes expired documents and old events and packs time series in rounds, until the task is dropped.
+    /// Does all work that comes in rounds, such as expiry and the packing of time series, until the task is dropped.
     pub fn keep_expired(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             futures::join!(
                 self.expiry.keep_documents_expired(),
                 self.change_logs.keep_logs_trimmed(),
                 packing::keep_packed(&self.cluster, &self.shards),
-                keep_clock_watched(&self.cluster)
+                keep_clock_watched(&self.cluster),
+                self.cluster.pulse.keep(&self.cluster),
+                self.cluster.closed_ahead.keep(&self.cluster)
             );
         })
     }

@@ -14,6 +14,8 @@ use cluster::{Cluster, ShardHandle};
 use query::execute::collection_count;
 use storage::Purpose;
 
+use crate::vitals::{self, Counts};
+
 /// How long a node may take to report its load.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,6 +30,7 @@ pub(crate) struct ReportedNode {
     pub(crate) shards: Vec<ReportedShard>,
     /// What it has counted since it started.
     pub(crate) work: BTreeMap<CollectionId, Work>,
+    pub(crate) vitals: Option<Counts>,
 }
 
 pub(crate) struct ReportedShard {
@@ -59,7 +62,7 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 
 /// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
 /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
-/// collections, each as `[id, scattered, targeted, slices]`.
+/// collections, each as `[id, scattered, targeted, slices]`, and from version 17 on its `vitals`, and after a shard's fields the node of a learner.
 pub async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog_copy();
     let mut shards = Vec::new();
@@ -71,7 +74,9 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
             && placement.replicas.len() == membership.nodes.len()
             && placement.replicas.iter().all(|placed| membership.nodes.contains_key(&placed.replica));
         let Some((documents, bytes)) = replica_size(cluster, &replica).await else { continue };
-        shards.push(Bson::Array(vec![
+        let learner = membership.learners.first().and_then(|learner| membership.nodes.get(learner));
+        let learner = learner.filter(|_| catalog.has(Feature::Regions)).map(|node| long(node.get().into()));
+        let fields = [
             long(replica.shard().get()),
             long(bytes),
             long(documents),
@@ -79,7 +84,8 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
             is_settled.into(),
             long(replica.size_bytes().unwrap_or(bytes)),
             long(complete_copies(&replica).await),
-        ]));
+        ];
+        shards.push(Bson::Array(fields.into_iter().chain(learner).collect()));
     }
     let disk = cluster.host.disk();
     let (has_room, room_bytes) = (disk.allows(Purpose::Background), long(disk.room(Purpose::Background)));
@@ -92,6 +98,9 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
             .iter()
             .map(|(id, work)| [id.get(), work.scattered, work.targeted, work.slices].map(long).to_vec());
         loads.insert("work", Vec::from_iter(each));
+    }
+    if catalog.has(Feature::SlowNodes) {
+        loads.insert("vitals", vitals::counted_here(cluster));
     }
     loads
 }
@@ -129,6 +138,7 @@ fn loads_of(answer: &Document) -> ReportedNode {
             documents: number(2)?,
             operations_per_s: number(3)?,
             primary: None,
+            learner: number(7).and_then(|node| u32::try_from(node).ok()).map(NodeId),
         };
         Some(ReportedShard {
             shard: ShardId(number(0)?),
@@ -143,6 +153,7 @@ fn loads_of(answer: &Document) -> ReportedNode {
         room_bytes: answer.get_i64("roomBytes").map_or(u64::MAX, i64::unsigned_abs),
         shards: shards.iter().filter_map(load).collect(),
         work: answer.get_array("work").into_iter().flatten().filter_map(work_of).collect(),
+        vitals: answer.get_document("vitals").ok().and_then(Counts::read),
     }
 }
 

@@ -41,6 +41,7 @@ impl ShardMoves {
         let to = self.cluster.node_named(to).await?;
         let record = self.cluster.existing_collection(namespace).await?;
         let placement @ &ShardPlacement { shard, cancels, .. } = select(&record, selector)?;
+        check_home(&self.cluster.catalog_copy(), namespace, to)?;
         check_space_on(&self.cluster, to, shard, !is_placed_on(placement, to)).await?;
         loop {
             let catalog = self.cluster.catalog_now().await?;
@@ -94,6 +95,19 @@ impl ShardMoves {
         self.cluster.change_catalog(Command::CancelMove { shard, replica, cancels_seen }).await?;
         Ok(name_of(&catalog, kept.node))
     }
+}
+
+/// Fails if the balancer would undo the move at once.
+fn check_home(catalog: &Catalog, namespace: &Namespace, to: NodeId) -> Result<()> {
+    let policy = catalog.policy_of(namespace);
+    if catalog.node(to).is_none_or(|node| policy.is_home(&node.facts)) {
+        return Ok(());
+    }
+    let (name, database) = (name_of(catalog, to), &namespace.database);
+    let message = format!(
+        "{name} cannot have a primary of {database}, whose placement is {policy}: see `psdb placement`"
+    );
+    Err(Error::new(Code::ILLEGAL_OPERATION, message))
 }
 
 fn move_cancelled(shard: ShardId) -> Error {

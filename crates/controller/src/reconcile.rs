@@ -336,7 +336,10 @@ impl Reconciler {
             return Ok(false);
         }
         let cluster = catalog.cluster();
-        let unfit = placement::unfit_voters(catalog, CATALOG_SHARD);
+        if catalog.is_slow(self.cluster.node) && self.leave_catalog(catalog).await {
+            return Ok(true);
+        }
+        let unfit = self.unfit_voters(catalog, CATALOG_SHARD);
         let wanted = GroupWanted {
             shard: CATALOG_SHARD,
             placed: &cluster.catalog,

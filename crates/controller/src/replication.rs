@@ -47,7 +47,7 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
     let reported: BTreeMap<_, _> =
         loads.values().flat_map(|node| &node.shards).map(|led| (led.shard, led.copies)).collect();
     let shards =
-        Vec::from_iter(catalog.active().chain(catalog.archive()).flat_map(|record| record.kept_shards()));
+        Vec::from_iter(catalog.active().chain(catalog.archives()).flat_map(|record| record.kept_shards()));
     let is_complete = |shard: &ShardPlacement| {
         shard.replicas.len() == copies
             && shard.leaving.is_empty()

@@ -57,7 +57,7 @@ impl Status {
             "answeredBy": i64::from(self.cluster.node.get()),
             "nodes": described.collect::<Vec<_>>(),
             "shards": shards(&catalog),
-            "archive": Vec::from_iter(catalog.archive().into_iter().flat_map(|record| shards_of(record))),
+            "archive": Vec::from_iter(catalog.archives().flat_map(|record| shards_of(record))),
             "reshards": reshards(&catalog),
         }
     }

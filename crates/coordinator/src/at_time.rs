@@ -44,7 +44,13 @@ impl Coordinator {
         }
         let command = &command;
         let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
-        self.read_at_time(cx, &command.namespace, if writes { Repeats::NONE } else { Repeats::default() }, aggregate).await
+        self.read_at_time(
+            cx,
+            &command.namespace,
+            if writes { Repeats::NONE } else { Repeats::default() },
+            aggregate,
+        )
+        .await
     }
 
     /// `distinct` with read concern `snapshot`.

@@ -37,6 +37,8 @@ const LEAD_MS_MIN: i64 = 1;
 const LEAD_MS_MAX: i64 = 1_000;
 /// How far the first proposal may be ahead if earlier ones came too late.
 const FIRST_LEAD_MS_MAX: i64 = 16;
+/// A transaction does without the catalog's voters if the catalog is closed this far ahead, which its time will not pass.
+const CLOSED_AHEAD_MS_MIN: i64 = 300;
 /// The most proposals for one snapshot.
 const PROPOSALS_MAX: u32 = 8;
 /// Most times that a coordinator remembers.
@@ -179,7 +181,7 @@ impl ReadTimes {
         nodes.filter(|node| catalog.node(*node).is_some_and(|node| node.is_member())).collect()
     }
 
-    async fn propose_times(&self, cx: &OperationContext, purpose: Purpose<'_>) -> Result<ReadTime> {
+    async fn propose_times(&self, cx: &OperationContext, mut purpose: Purpose<'_>) -> Result<ReadTime> {
         let (mut lead_ms, mut next_lead_ms, mut nodes) = (self.first_lead.ms(), LEAD_MS_MIN, BTreeSet::new());
         for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
@@ -196,7 +198,11 @@ impl ReadTimes {
             // The time must still be ahead when it reaches a far node. The first lead covers near ones.
             let farthest =
                 nodes.iter().map(|node| self.cluster.peers.round_trip(*node)).max().unwrap_or_default();
-            let way_ms = (farthest.as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0);
+            let way_ms = match purpose {
+                // It is used before these answer, so a longer lead would keep the clocks ahead of other routers' proposals.
+                Purpose::Transaction([_, ..]) => farthest.as_millis() as i64 * 3 / 4,
+                _ => (farthest.as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0),
+            };
             let time = self.cluster.clock.ahead_by(if nodes.len() > 1 { lead_ms + way_ms } else { 0 });
             if let Purpose::Read = purpose {
                 // As routers, the other nodes need their copies of the catalog at this time.
@@ -216,9 +222,26 @@ impl ReadTimes {
             // Nothing that this node does from now on happens before this time.
             let heard = self.cluster.clock.hear(time).await;
             heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
+            let is_confirmed_by_voters = chosen.late.is_none() || {
+                let voters = self.cluster.catalog_voters();
+                2 * voters.iter().filter(|voter| chosen.silent.contains(voter)).count() < voters.len()
+            };
+            if let Purpose::Transaction(_) = purpose {
+                // A snapshot read does not use it: another router may read the same time, and both must find the same names.
+                match self.complete_copy(&chosen, &logs) {
+                    Some(copy) => chosen.catalog = copy.into(),
+                    None if is_confirmed_by_voters => {}
+                    None => {
+                        purpose = Purpose::Transaction(&[]);
+                        continue;
+                    }
+                }
+            }
             chosen.names = match purpose {
                 Purpose::Operation(record) => Names::Only(record.id),
-                _ => match self.catalog_then(cx, &chosen, purpose, &logs).await? {
+                _ => match self.catalog_then(cx, &chosen).await? {
+                    // Without the catalog's voters, the router may not have heard of a replica that has moved since.
+                    Some(_) if !is_confirmed_by_voters => Names::AtTheTime,
                     Some(then) if self.nodes_with_data(then).is_subset(&nodes) => return Ok(chosen),
                     // This node's copy of the catalog has lacked a replica.
                     Some(_) => continue,
@@ -239,13 +262,7 @@ impl ReadTimes {
         &self,
         cx: &OperationContext,
         at: &'t ReadTime,
-        purpose: Purpose<'_>,
-        logs: &CatalogLogs,
     ) -> Result<Option<&'t Arc<Catalog>>> {
-        // Another router may read the time of a snapshot read, and both must find the same names.
-        if let (Purpose::Transaction(_), Some(copy)) = (purpose, self.complete_copy(at.time, logs)) {
-            return Ok(Some(at.catalog.get_or_init(async || copy).await));
-        }
         let read = self.cluster.catalog_at(cx, at);
         match self.cluster.has(Feature::CollectionSnapshots) {
             true => self.cluster.while_catalog_has_quorum(read).await.transpose(),
@@ -253,15 +270,18 @@ impl ReadTimes {
         }
     }
 
-    /// This node's copy of the catalog at a time, if it has the whole logs of a majority that has promised the time. Whatever
+    /// This node's copy of the catalog at a time, if it is closed ahead, or has the whole logs of a majority that has promised the time. Whatever
     /// follows from a later entry then has a later time.
-    fn complete_copy(&self, time: Timestamp, logs: &CatalogLogs) -> Option<Arc<Catalog>> {
+    fn complete_copy(&self, at: &ReadTime, logs: &CatalogLogs) -> Option<Arc<Catalog>> {
         let replica = self.cluster.catalog_replica();
+        let is_closed = at.late.is_some() && self.cluster.closed_ahead.covers(at.time);
         let (applied, membership) = (replica.applied_index(), replica.membership());
         let is_copied = |last: &&LogIndex| **last <= applied || self.cluster.has_bug(Bug::NamesOfLaggingCopy);
         let voters = membership.voters.iter().filter_map(|voter| logs.get(membership.nodes.get(voter)?));
         let is_complete = 2 * voters.filter(is_copied).count() > membership.voters.len();
-        replica.state_at(time).filter(|_| is_complete && membership.voters_outgoing.is_empty())
+        replica
+            .state_at(at.time)
+            .filter(|_| is_closed || is_complete && membership.voters_outgoing.is_empty())
     }
 
     /// Opens a time on these nodes. `None` if one that was waited for has refused the time.
@@ -283,7 +303,7 @@ impl ReadTimes {
             Purpose::Transaction(far) => far.to_vec(),
             Purpose::Operation(record) => self.far_nodes(record, || nodes.iter().copied().collect()),
         };
-        late.retain(|node| nodes.contains(node) && !cluster.far_nodes.were_needed(cluster.clock.monotonic()));
+        late.retain(|node| nodes.contains(node) && !cluster.far_nodes.are_awaited(cluster.clock.monotonic()));
         let late_count = late.len();
         let mut chosen = ReadTime { late: self.ask_late(&late, request), ..ReadTime::new(time, late) };
         let awaited =
@@ -309,7 +329,7 @@ impl ReadTimes {
         }
         if late_count > 0 && chosen.silent.len() > late_count {
             // A far node may have to stand in for the silent one.
-            cluster.far_nodes.note_needed(cluster.clock.monotonic());
+            cluster.far_nodes.await_all(cluster.clock.monotonic() + FarNodes::AFTER_DELAY);
             return None;
         }
         Some((chosen, logs))
@@ -319,13 +339,21 @@ impl ReadTimes {
     pub(crate) fn bystanders_of(&self, namespace: &Namespace) -> Vec<NodeId> {
         let catalog = self.cluster.catalog_copy();
         let record = catalog.find(namespace);
-        record.map_or_else(Vec::new, |record| self.far_nodes(record, || self.cluster.catalog_voters()))
+        let (cluster, Some(record)) = (&self.cluster, record) else { return Vec::new() };
+        let is_closed = FarNodes::may_exist(cluster)
+            && cluster
+                .closed_ahead
+                .covers(cluster.clock.ahead_by(cluster.clock.lead_ms().max(0) + CLOSED_AHEAD_MS_MIN));
+        let beyond_here =
+            is_closed.then(|| self.far_nodes(record, || vec![cluster.node])).filter(|far| !far.is_empty());
+        beyond_here.unwrap_or_else(|| self.far_nodes(record, || cluster.catalog_voters()))
     }
 
     /// The nodes far beyond a majority of some `voters`. None if the collection needs one of them.
     fn far_nodes(&self, record: &CollectionRecord, voters: impl FnOnce() -> Vec<NodeId>) -> Vec<NodeId> {
         let cluster = &self.cluster;
-        let far = if FarNodes::may_exist(cluster) { FarNodes::beyond(cluster, &voters()) } else { Vec::new() };
+        let far =
+            if FarNodes::may_exist(cluster) { FarNodes::beyond(cluster, &voters()) } else { Vec::new() };
         if FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }
     }
 
@@ -335,16 +363,14 @@ impl ReadTimes {
         nodes: &[NodeId],
         request: &PeerRequest,
     ) -> Option<Shared<oneshot::Receiver<Vec<Opened>>>> {
-        nodes.first()?;
+        nodes.first().filter(|_| !self.cluster.has_bug(Bug::FarNodesNotAsked))?;
         let (cluster, nodes, request) = (Arc::clone(&self.cluster), nodes.to_vec(), request.clone());
         let (tell, told) = oneshot::channel();
         self.cluster.spawner.spawn(Box::pin(async move {
             let ask = async |node: NodeId| {
                 let answer =
                     cluster.peers.call(node, request.clone(), Duration::from_millis(ANSWER_MS_MAX)).await;
-                let ignored =
-                    cluster.has_bug(Bug::LateRefusalIgnored).then_some(Opened { node, is_promised: false });
-                opened(node, &answer).or(ignored)
+                opened(node, &answer)
             };
             // The snapshot may have ended.
             let _ = tell.send(join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect());

@@ -155,8 +155,18 @@ pub enum Bug {
     CatalogChangedBeforePromise,
     /// A router takes the names of a transaction from a copy of the catalog that is shorter than the logs of its voters.
     NamesOfLaggingCopy,
-    /// A far node counts as having opened a read time, whatever it answers.
-    LateRefusalIgnored,
+    /// A router does not send a read time to the nodes that it does not wait for.
+    FarNodesNotAsked,
+    /// The catalog's leader proposes an entry before a time up to which it has closed the catalog.
+    CatalogChangedWhileClosed,
+    /// A transaction takes a name for unused, although no majority of the catalog's voters has confirmed its time.
+    AbsentNameNotConfirmed,
+    /// A slow node keeps the leadership of the catalog.
+    SlowNodeLeadsCatalog,
+    /// The catalog's voters stay where they are, whatever their zones.
+    VotersIgnoreZones,
+    /// The log of an ended shard goes to the general archive, although its database must stay in an area.
+    ArchivedOutsideArea,
     /// A shard stops registering the keys of a dropped index while the directory still answers for it.
     DroppedIndexNotRevoked,
     /// Nodes accept one that runs on an old disk. Done by the simulator.
@@ -233,7 +243,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 105] = [
+    pub const ALL: [(&'static str, Bug); 110] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -279,7 +289,12 @@ impl Bug {
         ("close-without-majority", Bug::CloseWithoutMajority),
         ("catalog-changed-before-promise", Bug::CatalogChangedBeforePromise),
         ("names-of-lagging-copy", Bug::NamesOfLaggingCopy),
-        ("late-refusal-ignored", Bug::LateRefusalIgnored),
+        ("far-nodes-not-asked", Bug::FarNodesNotAsked),
+        ("catalog-changed-while-closed", Bug::CatalogChangedWhileClosed),
+        ("absent-name-not-confirmed", Bug::AbsentNameNotConfirmed),
+        ("slow-node-leads-catalog", Bug::SlowNodeLeadsCatalog),
+        ("voters-ignore-zones", Bug::VotersIgnoreZones),
+        ("archived-outside-area", Bug::ArchivedOutsideArea),
         ("promise-not-kept", Bug::PromiseNotKept),
         ("close-without-lease", Bug::CloseWithoutLease),
         ("voters-change-ignored", Bug::VotersChangeIgnored),
@@ -355,7 +370,12 @@ impl Bug {
                 | Bug::PromiseNotKept
                 | Bug::CatalogChangedBeforePromise
                 | Bug::NamesOfLaggingCopy
-                | Bug::LateRefusalIgnored
+                | Bug::FarNodesNotAsked
+                | Bug::CatalogChangedWhileClosed
+                | Bug::AbsentNameNotConfirmed
+                | Bug::SlowNodeLeadsCatalog
+                | Bug::VotersIgnoreZones
+                | Bug::ArchivedOutsideArea
                 | Bug::CloseWithoutLease
                 | Bug::VotersChangeIgnored
                 | Bug::AnswerBeforeCommitRecord

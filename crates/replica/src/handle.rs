@@ -252,6 +252,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.operations.load(Ordering::Relaxed)
     }
 
+    /// The keys that commands have changed while this replica led, since its node started.
+    pub fn changed_keys(&self) -> u64 {
+        self.shared.changed_keys.load(Ordering::Relaxed)
+    }
+
     /// Whether the replica has ended: it was dropped, replaced or damaged, or its node stops.
     pub fn is_stopped(&self) -> bool {
         self.shared.is_over()

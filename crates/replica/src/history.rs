@@ -190,6 +190,10 @@ impl Witness {
 pub struct Superseded;
 
 impl LogWriter for Witness {
+    fn fsyncs(&self) -> base::DurationReading {
+        self.writer.fsyncs()
+    }
+
     fn submit(&self, mut batch: LogBatch, done: WriteDone) {
         let mut submitted = self.submitted.lock();
         *submitted += 1;

@@ -310,6 +310,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.shards.load().values().map(|running| running.handle.operations()).sum()
     }
 
+    /// How long the fsyncs of the Raft log have taken since the node started.
+    pub fn fsyncs(&self) -> base::DurationReading {
+        self.inner.context.options.log_writer.fsyncs()
+    }
+
     /// Replicas for which this node is receiving a snapshot, each with its shard and the bytes of keys and values
     /// received so far.
     pub fn receiving(&self) -> Vec<(ShardId, ReplicaId, u64)> {

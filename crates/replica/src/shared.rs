@@ -103,6 +103,8 @@ pub(crate) struct Shared<S> {
     pub(crate) membership: ArcSwap<Membership>,
     /// Reads and commands that clients have sent to this replica.
     pub(crate) operations: AtomicU64,
+    /// The keys that these commands have changed.
+    pub(crate) changed_keys: AtomicU64,
     /// Whether entries were applied since the store was last flushed.
     pub(crate) unflushed: AtomicBool,
     /// Whether the owner loop must be woken when entries were applied.
@@ -164,6 +166,7 @@ impl<S> Shared<S> {
             leader: AtomicU64::new(0),
             membership: ArcSwap::from_pointee(membership),
             operations: AtomicU64::new(0),
+            changed_keys: AtomicU64::new(0),
             unflushed: AtomicBool::new(true),
             awaits_applied: AtomicBool::new(true),
             compaction_wanted: AtomicBool::new(false),

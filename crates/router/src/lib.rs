@@ -33,6 +33,7 @@ pub use controller::compact::Compacted;
 pub use controller::copy_shard::CopyCounts;
 pub use controller::nodes::remove::NodeProgress;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
+pub use controller::policies::PlacementRequest;
 pub use controller::replication::ReplicationProgress;
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;

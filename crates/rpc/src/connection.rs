@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use hyper_util::rt::TokioIo;
 use tls::{Expected, Peer, starts_tls};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tonic::Status;
@@ -51,16 +51,29 @@ pub(crate) struct Destination {
     pub(crate) expected: Option<Expected>,
     /// Whether to connect without TLS if it fails with TLS: nodes of the previous release do not know TLS.
     pub(crate) is_plain_allowed: bool,
+    /// What carries the connection in place of TCP.
+    pub(crate) tunnel: Option<Arc<dyn Tunnel>>,
 }
+
+/// Another way to a destination than a TCP connection to its address.
+pub(crate) trait Tunnel: Send + Sync {
+    /// Opens a stream of bytes to it, within `patience`.
+    fn open(self: Arc<Self>, patience: Duration) -> BoxFuture<'static, io::Result<DuplexStream>>;
+}
+
+/// A stream of bytes of any kind.
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 impl Destination {
     /// Connects, and fails with the reason. The handshakes of TCP and of TLS may each take `patience`.
     pub(crate) async fn connect(&self, endpoint: &Endpoint, patience: Duration) -> Result<Channel, String> {
         let open = async |expected: Option<Expected>| {
-            let (address, security) = (self.address.clone(), self.security.clone());
             let endpoint = endpoint.clone().executor(TaskGroup::start());
-            let opened =
-                endpoint.connect_with_connector(Dialer { address, security, expected, patience }).await;
+            let opened = endpoint
+                .connect_with_connector(Dialer { to: Destination { expected, ..self.clone() }, patience })
+                .await;
             opened.map_err(|error| innermost(&error))
         };
         match open(self.expected.clone()).await {
@@ -109,34 +122,41 @@ pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
 
 /// Opens connections to one address.
 struct Dialer {
+    to: Destination,
     patience: Duration,
-    address: String,
-    security: Arc<Security>,
-    expected: Option<Expected>,
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<tls::Stream>;
+    type Response = TokioIo<Box<dyn Io>>;
     type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<TokioIo<tls::Stream>>>;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let (address, security, expected) =
-            (self.address.clone(), self.security.clone(), self.expected.clone());
-        let patience = self.patience;
+        let (Destination { address, security, expected, tunnel, .. }, patience) =
+            (self.to.clone(), self.patience);
         Box::pin(async move {
-            let stream = timeout(patience, TcpStream::connect(address)).await??;
-            configure(&stream)?;
+            let stream: Box<dyn Io> = match tunnel {
+                Some(tunnel) => Box::new(tunnel.open(patience).await?),
+                None => Box::new(dial(&address, patience).await?),
+            };
             Ok(TokioIo::new(match expected {
-                Some(expected) => timeout(patience, security.tls().connect(stream, &expected)).await??,
-                None => tls::Stream::Plain(stream),
+                Some(expected) => {
+                    Box::new(timeout(patience, security.tls().connect_over(stream, &expected)).await??)
+                }
+                None => stream,
             }))
         })
     }
+}
+
+/// Opens a TCP connection.
+pub(crate) async fn dial(address: &str, patience: Duration) -> io::Result<TcpStream> {
+    let stream = timeout(patience, TcpStream::connect(address)).await??;
+    configure(&stream).map(|()| stream)
 }
 
 fn configure(stream: &TcpStream) -> io::Result<()> {

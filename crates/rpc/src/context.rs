@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use base::limits::SNAPSHOT_BYTES_PER_SECOND_DEFAULT;
+use base::versions::AtomicClusterVersion;
 use base::{Entropy, HybridClock, NodeId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -13,6 +14,7 @@ use crate::connection::Destination;
 use crate::lane::FrameCounts;
 use crate::messages::hello::{Hello, Identity};
 use crate::presence::Presence;
+use crate::relay::{OPENING_ROUND_TRIPS, Relay};
 use crate::security::Security;
 
 /// The timing and the limits of a network.
@@ -60,6 +62,8 @@ pub(crate) struct Context {
     pub(crate) security: Arc<Security>,
     /// Whether another node has last refused this one because it was removed from the cluster.
     pub(crate) is_removed: AtomicBool,
+    /// The version of the cluster, as far as this node knows.
+    pub(crate) version: AtomicClusterVersion,
     /// Notified when another node is connected, lost or restarted.
     pub(crate) news: Notify,
     /// The start of the ping intervals. All links ping at the same moments, so that an idle node wakes up only once
@@ -80,6 +84,31 @@ impl Context {
             security: self.security.clone(),
             expected: self.security.expected(&self.identity, peer),
             is_plain_allowed: !self.security.is_tls_only(),
+            tunnel: None,
         }
+    }
+
+    /// The same through a relay. Without a direct link to that, the connection is direct.
+    pub(crate) fn destination_through(
+        &self,
+        relay: Option<NodeId>,
+        peer: NodeId,
+        address: &str,
+    ) -> Destination {
+        let tunnel = relay.and_then(|relay| self.relay(relay, peer)).map(|relay| Arc::new(relay) as _);
+        Destination { tunnel, ..self.destination(peer, address) }
+    }
+
+    /// The time that a relay adds to the opening of a connection.
+    pub(crate) fn way_to(&self, relay: Option<NodeId>) -> Duration {
+        let link =
+            relay.and_then(|relay| self.presence.direct().into_iter().find(|(_, node)| *node == relay));
+        link.map_or(Duration::ZERO, |(round_trip, _)| round_trip * OPENING_ROUND_TRIPS)
+    }
+
+    /// The way to a node through another one, if this node has a direct link to that.
+    pub(crate) fn relay(&self, node: NodeId, to: NodeId) -> Option<Relay> {
+        let destination = self.destination(node, &self.presence.direct_address(node)?);
+        Some(Relay { destination, hello: self.hello(node), to })
     }
 }

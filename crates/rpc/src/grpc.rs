@@ -10,6 +10,7 @@ use crate::codec::{Cbor, Message};
 use crate::messages::frame::{Frame, Ping, Pong};
 use crate::messages::introduction::{Introduction, KnownAddresses};
 use crate::messages::member::{GreetRequest, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
+use crate::messages::relay::Relayed;
 use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 
 /// Carries Raft messages and requests from the caller, and replies from the callee. The stream stays open while both
@@ -27,6 +28,8 @@ pub(crate) const REPLACE: &str = "/psdb.Peer/Replace";
 pub(crate) const GREET: &str = "/psdb.Peer/Greet";
 /// Tells the callee where the caller is.
 pub(crate) const INTRODUCE: &str = "/psdb.Peer/Introduce";
+/// Carries the bytes of a connection between the caller and a third node. Since version 17.
+pub(crate) const RELAY: &str = "/psdb.Peer/Relay";
 
 /// The client of the service.
 pub(crate) struct PeerClient {
@@ -54,6 +57,13 @@ impl PeerClient {
         pings: impl Stream<Item = Ping> + Send + 'static,
     ) -> Result<Streaming<Pong>, Status> {
         self.stream(BEAT, pings).await
+    }
+
+    pub(crate) async fn relay(
+        &mut self,
+        pieces: impl Stream<Item = Relayed> + Send + 'static,
+    ) -> Result<Streaming<Relayed>, Status> {
+        self.stream(RELAY, pieces).await
     }
 
     pub(crate) async fn install_snapshot(

@@ -19,6 +19,8 @@
 //!    connection, and pings a third stream there. A peer that is silent for too long is considered dead: both
 //!    connections end, and the link reconnects. Pings also measure the `round_trip`, with which timeouts grow.
 //!
+//! While a link is broken, a third node carries its connections (`relay`).
+//!
 //! Connections have TLS with certificates on both sides (`security`, `connection`).
 //!
 //! Every frame contains its sender's clock. A node whose clock is too far ahead is refused (`clock`).
@@ -42,6 +44,7 @@ mod security;
 mod task_group;
 mod connection;
 mod grpc;
+mod relay;
 
 // What a node does with the messages that it receives, as a trait.
 mod service;

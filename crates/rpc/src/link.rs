@@ -1,7 +1,9 @@
-//! The connection to one other node. It is restored whenever it ends.
+//! The connection to one other node. It is restored whenever it ends, if necessary through a third node (`detour`).
 //!
 //! [`crate::Network`] creates a link for every address. Always holds: while a link has lanes, the other node has
 //! identified itself as the expected one, and was heard recently. Heartbeats and votes never wait behind entries or requests.
+
+mod detour;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +24,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 use tonic::{Status, Streaming};
 
+use self::detour::Detour;
 use crate::clock::{greet, hear};
 use crate::connection::{BULK_PATIENCE, endpoint, kept_alive, reason_of};
 use crate::context::{Context, NetworkOptions};
@@ -49,6 +52,8 @@ pub struct PeerHealth {
     pub address: String,
     /// Whether there is a connection on which it was heard recently.
     pub connected: bool,
+    /// The node that relays this connection, because the direct link is broken.
+    pub relay: Option<NodeId>,
     /// Why there is no connection, as a sentence.
     pub reason: Option<String>,
     /// How long ago it was last heard on this connection.
@@ -90,6 +95,8 @@ struct Lanes {
     data: Arc<Lane>,
     /// Heartbeats and votes.
     leadership: Arc<Lane>,
+    /// The node that relays both.
+    relay: Option<NodeId>,
 }
 
 impl Lanes {
@@ -143,6 +150,7 @@ struct Session {
     leadership: Streaming<Frame>,
     pings: mpsc::Sender<Ping>,
     pongs: Streaming<Pong>,
+    _closing: [CloseOnDrop; 2],
 }
 
 impl Link {
@@ -238,14 +246,15 @@ impl Link {
 
     /// What is known about the other node.
     pub(crate) fn health(&self) -> PeerHealth {
-        let (connected, reason) = match &*self.state.borrow() {
-            State::Up(_) => (true, None),
-            State::Down(reason) => (false, Some(reason.clone())),
+        let (connected, relay, reason) = match &*self.state.borrow() {
+            State::Up(lanes) => (true, lanes.relay, None),
+            State::Down(reason) => (false, None, Some(reason.clone())),
         };
         let facts = self.facts.lock();
         PeerHealth {
             address: self.address.clone(),
             connected,
+            relay,
             reason,
             heard_ago: facts.heard.map(|heard| heard.elapsed()),
             round_trip: facts.round_trip,
@@ -261,20 +270,17 @@ impl Link {
     }
 
     async fn run(self: Arc<Link>) {
-        let mut backoff = BACKOFF_MIN;
+        let (mut backoff, mut detour) = (BACKOFF_MIN, Detour::default());
         loop {
-            let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane() };
-            let _closing = [&lanes.data, &lanes.leadership].map(|lane| CloseOnDrop(lane.clone()));
-            let reason = match self.open(lanes.clone()).await {
+            let reason = match self.open_any(&mut detour).await {
                 Ok(session) => {
-                    backoff = BACKOFF_MIN;
-                    tracing::info!(peer = %self.peer, address = self.address, "connected to another node");
-                    self.keep(session).await
+                    (backoff, detour) = (BACKOFF_MIN, Detour::default());
+                    self.keep_shortest(session).await
                 }
                 Err(reason) => reason,
             };
-            lanes.close(&reason);
             self.down(reason);
+            self.look_for_relay(&mut detour);
             sleep(self.jittered(backoff)).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
@@ -295,9 +301,14 @@ impl Link {
     }
 
     /// Connects, exchanges hellos, and checks the identity of the other node.
-    async fn open(&self, lanes: Lanes) -> Result<Session, String> {
+    async fn open(&self, relay: Option<NodeId>) -> Result<Session, String> {
+        let destination = self.context.destination_through(relay, self.peer, &self.address);
+        let relay = relay.filter(|_| destination.tunnel.is_some());
+        let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane(), relay };
+        let _closing = [&lanes.data, &lanes.leadership].map(|lane| CloseOnDrop(lane.clone()));
         // For each round trip. One limit for all of them would be too short for a far node, or too long after a partition.
-        let patience = self.context.options.dead_after + self.round_trip.times(2);
+        let patience =
+            self.context.options.dead_after + self.round_trip.times(2) + self.context.way_to(relay);
         let security = &self.context.security;
         // Otherwise the connection may have no TLS.
         let is_authenticated = security.is_tls_only() && security.tls().has_certificate();
@@ -314,7 +325,6 @@ impl Link {
         // Pings show whether the other node is alive. The keepalive is for a connection that breaks alone, or that was
         // abandoned with bytes still to send.
         let endpoint = kept_alive(endpoint(&self.address)?, patience.max(BULK_PATIENCE));
-        let destination = self.context.destination(self.peer, &self.address);
         let frames = |lane: &Arc<Lane>| {
             let counting = security.clone();
             lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame })
@@ -350,7 +360,7 @@ impl Link {
             .await?;
         self.facts.lock().boot = Some(boot);
         self.context.is_removed.store(false, Ordering::Relaxed);
-        Ok(Session { lanes, answers, leadership, pings, pongs })
+        Ok(Session { lanes, answers, leadership, pings, pongs, _closing })
     }
 
     /// Takes a step of one round trip as a sample, if it succeeds.
@@ -360,8 +370,12 @@ impl Link {
     }
 
     /// Uses a connection until it ends. Returns the reason.
-    async fn keep(&self, session: Session) -> String {
-        let Session { lanes, mut answers, mut leadership, pings, mut pongs } = session;
+    async fn keep(&self, session: &mut Session) -> String {
+        let Session { lanes, answers, leadership, pings, pongs, .. } = session;
+        let _direct = lanes
+            .relay
+            .is_none()
+            .then(|| self.context.presence.add_direct(self.peer, &self.address, self.round_trip.get()));
         self.state.send_replace(State::Up(lanes.clone()));
         self.context.news.notify_one();
         let mut heard = Instant::now();

@@ -83,7 +83,8 @@ where
     // What is sent to anyone needs no protection.
     let is_plain_allowed = expected == Expected::Anyone;
     let (address, security) = (address.to_owned(), security.clone());
-    let destination = Destination { address, security, expected: Some(expected), is_plain_allowed };
+    let destination =
+        Destination { address, security, expected: Some(expected), is_plain_allowed, tunnel: None };
     let answered = async {
         let channel = connection::connect(destination, timeout).await.map_err(unreachable)?;
         let answer = call(PeerClient::new(channel)).await;

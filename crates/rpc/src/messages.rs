@@ -5,4 +5,5 @@ pub(crate) mod hello;
 pub(crate) mod introduction;
 pub(crate) mod member;
 pub(crate) mod raft_message;
+pub(crate) mod relay;
 pub(crate) mod snapshot;

@@ -78,6 +78,7 @@ impl Network {
                 presence,
                 security,
                 is_removed: AtomicBool::new(false),
+                version: Default::default(),
                 news: Notify::new(),
                 started: Instant::now(),
             }),
@@ -118,6 +119,11 @@ impl Network {
                 .entry(node)
                 .or_insert_with(|| Link::start(node, address, inner.context.clone(), &inner.handle));
         }
+    }
+
+    /// Tells the version of the cluster.
+    pub fn follow_cluster_version(&self, version: base::versions::ClusterVersion) {
+        self.inner.context.version.raise(version);
     }
 
     /// What is known about every peer with an address.
@@ -193,6 +199,7 @@ impl Transport for Network {
         let sender = Sender {
             peer: to,
             address: link.address.clone(),
+            relay: link.health().relay,
             context: inner.context.clone(),
             pace: inner.pace.clone(),
             paced_since: inner.context.started,
@@ -242,5 +249,9 @@ impl Peers for Network {
 
     fn outage(&self, node: NodeId) -> Option<Outage> {
         self.link(node)?.outage()
+    }
+
+    fn relay(&self, to: NodeId) -> Option<NodeId> {
+        self.link(to)?.health().relay
     }
 }

@@ -25,7 +25,7 @@ use tonic::{Status, Streaming};
 use self::dispatch::PeerServer;
 use crate::clock::{greet, hear};
 use crate::connection::{
-    BULK_PATIENCE, CONNECTION_WINDOW_BYTES, PeerStream, STREAM_WINDOW_BYTES, accepted, innermost,
+    BULK_PATIENCE, CONNECTION_WINDOW_BYTES, PeerStream, STREAM_WINDOW_BYTES, accepted, dial, innermost,
 };
 use crate::incoming::{Answers, Incoming, stopping};
 use crate::link::ROOM_UNIT_BYTES;
@@ -33,12 +33,13 @@ use crate::messages::frame::{Frame, Ping, Pong};
 use crate::messages::hello::Identity;
 use crate::messages::introduction::{Introduction, KnownAddresses};
 use crate::messages::member::{Applicant, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
+use crate::messages::relay::Relayed;
 use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::presence::Presence;
 use crate::security::{Caller, Security, StreamCheck};
 use crate::service::Service;
 use crate::task_group::TaskGroup;
-use crate::{introduction, snapshot};
+use crate::{introduction, relay, snapshot};
 
 /// How long the first message of a stream may take.
 const HELLO_WAIT: Duration = Duration::from_secs(5);
@@ -224,6 +225,31 @@ impl Node {
                 Some((pong, (pings, admitted, presence, stopped)))
             });
         Ok(Box::pin(pongs))
+    }
+
+    /// Connects the caller to a node with which this one has a direct link, and to no other address.
+    pub(crate) async fn relay(
+        self: Arc<Node>,
+        mut pieces: Streaming<Relayed>,
+        caller: Caller,
+    ) -> Result<Answered<Relayed>, Status> {
+        let check = self.check(caller)?;
+        let Relayed { hello, to, .. } = first(&mut pieces).await?;
+        let (from, _) = check.hello(hello)?;
+        let address = to.and_then(|to| self.presence.direct_address(to));
+        let address = address.ok_or_else(|| Status::unavailable("the relay has no link to that node"))?;
+        let stream =
+            dial(&address, HELLO_WAIT).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (security, stopped) = (self.security.clone(), self.stopped.clone());
+        let ended = async move {
+            tokio::select! {
+                () = security.removed(from) => {}
+                () = wait_for_stop(stopped) => {}
+            }
+        };
+        let (answers, pass_on) = relay::join(stream);
+        pass_on(pieces);
+        Ok(Box::pin(answers.take_until(ended).map(Ok)))
     }
 
     pub(crate) async fn install_snapshot(

@@ -38,6 +38,8 @@ const INSTALL_WAIT: Duration = Duration::from_secs(120);
 pub(crate) struct Sender {
     pub(crate) peer: NodeId,
     pub(crate) address: String,
+    /// The node through which the link to it goes.
+    pub(crate) relay: Option<NodeId>,
     pub(crate) context: Arc<Context>,
     pub(crate) pace: Arc<Pace>,
     /// The time from which the pace counts.
@@ -63,7 +65,7 @@ impl Sender {
     }
 
     async fn attempt(&self, offer: &SnapshotOffer) -> Result<raft::eraftpb::Message, String> {
-        let destination = self.context.destination(self.peer, &self.address);
+        let destination = self.context.destination_through(self.relay, self.peer, &self.address);
         let channel =
             connection::connect(destination, self.context.options.dead_after.max(connection::BULK_PATIENCE))
                 .await?;

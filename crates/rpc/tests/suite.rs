@@ -6,6 +6,8 @@ mod distance;
 mod garbage;
 #[path = "suite/members.rs"]
 mod members;
+#[path = "suite/relays.rs"]
+mod relays;
 #[path = "suite/requests.rs"]
 mod requests;
 #[path = "suite/security.rs"]

@@ -110,13 +110,11 @@ struct Mistake {
 }
 
 /// Fails unless a connection string can have this name of a replica set as it is.
-pub(crate) fn check_set_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str, what: &str) -> Result<(), String> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     match is_plain && (1..=64).contains(&name.len()) {
         true => Ok(()),
-        false => {
-            Err(format!("{name:?} cannot name a replica set: use 1 to 64 letters, digits, '-', '_' and '.'"))
-        }
+        false => Err(format!("{name:?} cannot name a {what}: use 1 to 64 letters, digits, '-', '_' and '.'")),
     }
 }
 
@@ -200,7 +198,7 @@ fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> 
     let nodes: Vec<ConfiguredNode> = file.nodes.iter().filter_map(|node| check.node(node)).collect();
     check.replication_factor(&file);
     if let Some(name) = &file.cluster.replica_set
-        && let Err(sentence) = check_set_name(name.get_ref())
+        && let Err(sentence) = check_name(name.get_ref(), "replica set")
     {
         check.wrong(name, sentence);
     }

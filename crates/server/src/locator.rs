@@ -179,7 +179,10 @@ impl Locator {
 
     fn connected(&self) -> Addresses {
         let links = self.network.health().into_iter();
-        links.filter(|(_, link)| link.connected).map(|(node, link)| (node, link.address)).collect()
+        links
+            .filter(|(_, link)| link.connected && link.relay.is_none())
+            .map(|(node, link)| (node, link.address))
+            .collect()
     }
 
     async fn search(&self) {

@@ -8,10 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
+use catalog::locality::Domain;
 
 use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
 use crate::advertise::Advertise;
-use crate::config::{ConfigFile, check_set_name, node_called};
+use crate::config::{ConfigFile, check_name, node_called};
 use crate::first_user::{FirstUser, FirstUserOptions};
 use crate::memory::{default_cache_bytes, default_request_memory, machine_memory_bytes};
 use crate::security_options::{SecurityOptions, SecuritySettings};
@@ -45,6 +46,10 @@ pub struct Options {
     pub join: Vec<String>,
     /// The node's name. Default: the catalog chooses one.
     pub name: Option<String>,
+    /// Its labels `zone` and `region`. Default: those of the configuration file.
+    pub zone: Option<String>,
+    /// See `zone`.
+    pub region: Option<String>,
     /// Size of the store's cache, in bytes. Default: a quarter of the machine's memory, at most 4 GiB.
     pub cache_bytes: Option<u64>,
     /// Memory for the requests, replies and operations of clients, in bytes. Default: a sixteenth of the machine's
@@ -195,8 +200,14 @@ impl Options {
             |given: &Option<String>| given.as_deref().map(str::parse).transpose().map_err(Failure::Options);
         let (advertise, advertise_client) = (parse(&self.advertise)?, parse(&self.advertise_client)?);
         let mut labels = node.map(|node| node.labels.clone()).unwrap_or_default();
+        for (domain, name) in [(Domain::Zone, &self.zone), (Domain::Region, &self.region)] {
+            if let Some(name) = name {
+                check_name(name, domain.name()).map_err(Failure::Options)?;
+                labels.insert(domain.name().to_owned(), name.clone());
+            }
+        }
         if let Some(name) = self.replica_set.as_deref().or(file.replica_set()) {
-            check_set_name(name).map_err(Failure::Options)?;
+            check_name(name, "replica set").map_err(Failure::Options)?;
             labels.insert(wire::REPLICA_SET_LABEL.to_owned(), name.to_owned());
         }
         let insecure = self.insecure || file.insecure.unwrap_or(false);

@@ -128,6 +128,10 @@ impl GroupCommitWriter {
 }
 
 impl LogWriter for GroupCommitWriter {
+    fn fsyncs(&self) -> DurationReading {
+        self.shared.counters.durations.read()
+    }
+
     /// Blocks while the queue is full.
     fn submit(&self, batch: LogBatch, done: WriteDone) {
         let bytes = batch_bytes(&batch);

@@ -118,6 +118,11 @@ pub trait LogWriter: Send + Sync + 'static {
     /// Queues a batch. `done` runs after it is fsynced; batches become durable in the order of submission. After a
     /// fault every later batch fails with the same fault.
     fn submit(&self, batch: LogBatch, done: WriteDone);
+
+    /// How long its fsyncs have taken. A writer without a disk has none.
+    fn fsyncs(&self) -> base::DurationReading {
+        base::DurationReading::default()
+    }
 }
 
 /// The extent of a replica's log, which limits where entries can be appended.

@@ -20,6 +20,7 @@ use rustls::server::{
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
@@ -224,10 +225,18 @@ impl NodeTls {
 
     /// Performs the handshake of a connection to another node.
     pub async fn connect(&self, stream: TcpStream, expected: &Expected) -> io::Result<Stream> {
+        Ok(Stream::Tls(Box::new(self.connect_over(stream, expected).await?)))
+    }
+
+    /// The same over any stream of bytes, such as one that another node relays.
+    pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        expected: &Expected,
+    ) -> io::Result<TlsStream<S>> {
         let (config, name) = self.client(expected).map_err(io::Error::other)?;
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(config).connect(name, stream).await?;
-        Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
+        TlsConnector::from(config).connect(name, stream).await.map(TlsStream::Client)
     }
 
     fn client(&self, expected: &Expected) -> Result<(Arc<ClientConfig>, String)> {

@@ -124,6 +124,13 @@ impl ClientOperations for WireState {
             .allow(Target::Collection(database, collection), FIND)
     }
 
+    fn effort(&self) -> (u64, base::DurationReading) {
+        let (mut all, writes) = (self.metrics.durations.read.read(), self.metrics.durations.write.read());
+        all.buckets.iter_mut().zip(writes.buckets).for_each(|(all, writes)| *all += writes);
+        all.sum_ns = all.sum_ns.saturating_add(writes.sum_ns);
+        (self.facts.effort().cpu_us, all)
+    }
+
     fn status(&self) -> Document {
         let mut status = doc! { "transactions": server_status::transactions(self) };
         if let Some(duration) = self.refusals.duration(self.clock.monotonic()) {

@@ -32,6 +32,12 @@ replicaSet: ""
 # $(POD_NAME) and $(POD_INDEX) stand for the pod, as in "$(POD_NAME).db.example.com:27017". The index needs Kubernetes 1.28.
 advertiseClient: ""
 
+# Whether each pod takes the zone and the region of its machine, and prefers a zone with few other pods. Kubernetes must copy these
+# labels to pods, which it does from 1.35 on.
+zonesFromMachines: false
+# Otherwise, the zones of the pods in their order, repeated as often as needed: [a, b, c]. Each pod's volume must keep it there.
+zones: []
+
 # Further variables of `psdb start`, such as PSDB_CACHE_BYTES: "1073741824".
 env: {}
 

@@ -211,6 +211,7 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
       </div>
       <Picture
         nodes={health.nodes.filter(chosen)}
+        links={health.brokenLinks ?? []}
         shards={shards}
         tasks={health.tasks}
         onShard={onShard}

@@ -1,4 +1,4 @@
-// Nodes by zone, each with its replicas. The number of elements does not grow with the number of shards: if there
+// Nodes by region and zone, each with its replicas. The number of elements does not grow with the number of shards: if there
 // are too many for a tile each, a node shows one bar, until the user chooses a node or a collection.
 
 import { useState } from "preact/hooks";
@@ -27,6 +27,7 @@ export const toneOf = (position) => ({ "--angle": String(Math.round(60 + 285 * (
 export function NodeState({ node }) {
   if (!node.up) return <Badge level="critical">{node.dead ? "dead" : "down"}</Badge>;
   if (node.draining) return <Badge level="warning">{node.replicas ? "draining" : "drained"}</Badge>;
+  if (node.slow) return <Badge level="warning">slow {node.slow.cause === "cpu" ? "CPU" : node.slow.cause}</Badge>;
   return <Badge level="ok">up</Badge>;
 }
 
@@ -88,6 +89,30 @@ function Summary({ shards, most }) {
   );
 }
 
+/**
+ * The links of a node that are broken. Shows nothing without any.
+ * @param {{name: string, links: {nodes: string[], relay: string}[]}} props
+ */
+const BrokenLinks = ({ name, links }) =>
+  links
+    .filter(({ nodes }) => nodes.includes(name))
+    .map(({ nodes, relay }) => (
+      <p>
+        <Badge level="warning">no link to {nodes.find((end) => end !== name)}</Badge>{" "}
+        <span class="muted">relayed by {relay}</span>
+      </p>
+    ));
+
+/**
+ * The heading under which a node is shown.
+ * @param {{region?: ?string, zone?: ?string}} node
+ * @returns {string}
+ */
+function placeOf({ region, zone }) {
+  if (region) return zone ? `Region ${region}, zone ${zone}` : `Region ${region}`;
+  return zone ? `Zone ${zone}` : "Nodes";
+}
+
 function NodeCard({ node, onNode, children }) {
   return (
     <article class={node.up ? "node" : "node critical"} aria-label={`Node ${node.name}`}>
@@ -100,7 +125,7 @@ function NodeCard({ node, onNode, children }) {
         </span>
         {onNode && <button onClick={() => onNode(node)}>{nodeVerb(node)}</button>}
       </div>
-      <p class="muted" title={node.reason}>
+      <p class="muted" title={node.reason ?? node.slow?.reason}>
         {[node.listen, node.version].filter(Boolean).join(" · ")}
         <br />
         {node.storage
@@ -117,7 +142,7 @@ function NodeCard({ node, onNode, children }) {
 }
 
 /** Draws the replicas that `shards` have on `nodes`. The nodes that `mayChange` get a button. */
-export function Picture({ nodes, shards, tasks, mayChange, onShard, onNode }) {
+export function Picture({ nodes, links, shards, tasks, mayChange, onShard, onNode }) {
   const [pointed, onPoint] = useState();
   const held = new Map(nodes.map((node) => [node, []]));
   for (const shard of shards) for (const node of shard.nodes) held.get(node)?.push(shard);
@@ -125,9 +150,7 @@ export function Picture({ nodes, shards, tasks, mayChange, onShard, onNode }) {
   const tiled = counts.reduce((sum, each) => sum + each, 0) <= TILES_MAX;
   const dense = nodes.length > CARDS_MAX;
   const ordered = nodes.toSorted((a, b) => (dense && a.up - b.up) || byName(a, b));
-  const zones = [...Map.groupBy(ordered, (node) => (node.zone ? `Zone ${node.zone}` : "Nodes"))].sort(([a], [b]) =>
-    a.localeCompare(b),
-  );
+  const zones = [...Map.groupBy(ordered, placeOf)].sort(([a], [b]) => a.localeCompare(b));
   const replicas = (node) =>
     tiled ? (
       <div class="tiles">
@@ -156,6 +179,7 @@ export function Picture({ nodes, shards, tasks, mayChange, onShard, onNode }) {
           <div class="nodes">
             {members.map((node) => (
               <NodeCard key={node.name} node={node} onNode={mayChange(node) && onNode}>
+                <BrokenLinks name={node.name} links={links} />
                 {replicas(node)}
               </NodeCard>
             ))}

@@ -157,7 +157,7 @@ fn replicas_in_the_same_zone_are_separated_and_new_ones_get_different_zones() {
     assert_eq!(cluster.reasons().first().map(String::as_str), Some(reason));
     cluster.converge(5, |_, _, _, _| {});
     assert_eq!(placed_on(&cluster, 100), [1, 5, 3]);
-    for shard in for_new_shards(&cluster.catalog, 20) {
+    for shard in for_new_shards(&cluster.catalog, &Default::default(), 20) {
         let zone = |node: &NodeId| zones[node.get() as usize - 1];
         let zones: std::collections::BTreeSet<_> = shard.iter().map(zone).collect();
         assert_eq!(zones.len(), 3, "{shard:?}");
@@ -392,7 +392,8 @@ fn invalid_settings_are_refused_and_old_records_get_the_default_ones() {
 #[test]
 fn a_draining_node_gets_new_shards_only_while_all_others_are_dead() {
     let mut cluster = Cluster::new(3, &[None, None]);
-    let placed = |cluster: &Cluster| crate::placement::for_new_shards(&cluster.catalog, 1);
+    let placed =
+        |cluster: &Cluster| crate::placement::for_new_shards(&cluster.catalog, &Default::default(), 1);
     cluster.run(&Command::DrainNode { node: NodeId(1) });
     assert_eq!(placed(&cluster), [[NodeId(2)]]);
     cluster.run(&Command::MarkDead { node: NodeId(2) });

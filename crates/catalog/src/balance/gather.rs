@@ -25,8 +25,7 @@ pub(super) fn plan(model: &mut Model<'_>, observed: &Observed) -> Vec<Proposal> 
         let is_settled =
             rest.iter().map(|at| &model.shards[*at]).all(|shard| !shard.is_busy && shard.primary.is_some());
         while let Some(node) = best_node(model, &rest, &taken) {
-            for shard in Vec::from_iter(rest.extract_if(.., |at| model.shards[*at].replicas.contains(&node)))
-            {
+            for shard in Vec::from_iter(rest.extract_if(.., |at| model.may_lead(*at, node))) {
                 taken[node] += 1;
                 if is_settled && model.shards[shard].primary != Some(node) && proposals.len() < TRANSFERS_MAX
                 {
@@ -48,7 +47,7 @@ fn spread(model: &mut Model<'_>, shards: &[usize], proposals: &mut Vec<Proposal>
     shards.iter().filter_map(|at| model.shards[*at].primary).for_each(|node| led[node] += 1);
     for &at in shards {
         let shard = &model.shards[at];
-        let nodes = shard.replicas.iter().copied().filter(|node| model.nodes[*node].accepts_replicas);
+        let nodes = shard.replicas.iter().copied().filter(|node| model.may_lead(at, *node));
         if let Some((from, to)) =
             shard.primary.zip(nodes.min_by_key(|node| (led[*node], model.nodes[*node].primaries)))
             && !shard.is_busy
@@ -66,8 +65,8 @@ fn spread(model: &mut Model<'_>, shards: &[usize], proposals: &mut Vec<Proposal>
 /// The node that can lead the most of these shards. `taken` counts the gathered primaries of each node.
 fn best_node(model: &Model<'_>, shards: &[usize], taken: &[usize]) -> Option<usize> {
     let (mut hosted, mut led) = (vec![0; taken.len()], vec![0; taken.len()]);
-    for shard in shards.iter().map(|at| &model.shards[*at]) {
-        shard.replicas.iter().for_each(|node| hosted[*node] += 1);
+    for (at, shard) in shards.iter().map(|at| (*at, &model.shards[*at])) {
+        shard.replicas.iter().filter(|node| model.may_lead(at, **node)).for_each(|node| hosted[*node] += 1);
         shard.primary.into_iter().for_each(|node| led[node] += 1);
     }
     let nodes = model.receivers().into_iter().filter(|node| hosted[*node] > 0);

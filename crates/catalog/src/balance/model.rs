@@ -8,19 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{CollectionId, NodeId, ShardId};
 
+use super::fit::{Fit, Misfit};
 use super::{Action, Observed, Proposal, ShardLoad};
+use crate::locality::Locality;
+use crate::policy::Policy;
 use crate::{
     BalancerSettings, Catalog, CollectionRecord, CollectionState, NodeRecord, NodeState, ShardPlacement,
 };
 
-/// The label with the zone of a node.
-pub const ZONE_LABEL: &str = "zone";
-
 /// A node with its load.
 pub(crate) struct NodeLoad<'a> {
     pub(super) record: &'a NodeRecord,
-    /// The number of the node's zone.
-    pub(super) zone: usize,
+    locality: Locality,
     /// Whether the node is reachable and may get replicas.
     pub(super) accepts_replicas: bool,
     /// Number of its replicas, without leaving ones.
@@ -54,6 +53,10 @@ pub(crate) struct Shard<'a> {
     pub(super) is_busy: bool,
     /// Whether the primaries of its collection stay together or are being spread, so that only `gather` transfers them.
     pub(super) is_pinned: bool,
+    /// Whether its group matches its placement, and is not being resharded.
+    pub(super) is_settled: bool,
+    /// The position of its policy in `fits`.
+    fit: usize,
 }
 
 /// The model of a cluster.
@@ -67,6 +70,8 @@ pub(crate) struct Model<'a> {
     /// Collections that are being resharded.
     pub(super) resharding: BTreeSet<CollectionId>,
     positions: BTreeMap<ShardId, usize>,
+    /// The policies of the shards. A model for new shards has only theirs.
+    fits: Vec<Fit>,
     /// For each pair of nodes, the number of shards that both have: a square matrix, by rows. Only for new shards.
     shared: Vec<usize>,
 }
@@ -78,8 +83,9 @@ impl<'a> Model<'a> {
     }
 
     /// The same with only the counts that [`Model::place_shard`] needs. It takes no longer with more shards.
-    pub(crate) fn for_new_shards(catalog: &'a Catalog) -> Model<'a> {
+    pub(crate) fn for_new_shards(catalog: &'a Catalog, policy: &Policy) -> Model<'a> {
         let mut model = Model::without_shards(catalog, &assumed(catalog));
+        model.add_policy(policy.clone());
         model.shared = vec![0; model.nodes.len() * model.nodes.len()];
         let of_node = model.node_positions();
         for (nodes, shards) in catalog.copysets.iter() {
@@ -100,8 +106,18 @@ impl<'a> Model<'a> {
             shards: Vec::new(),
             resharding: observed.resharding.clone(),
             positions: BTreeMap::new(),
+            fits: Vec::new(),
             shared: Vec::new(),
         }
+    }
+
+    /// Returns its position.
+    fn add_policy(&mut self, policy: Policy) -> usize {
+        self.fits.iter().position(|fit| fit.policy == policy).unwrap_or_else(|| {
+            let nodes = self.nodes.iter().map(|node| (node.record, node.locality));
+            self.fits.push(Fit::new(self.catalog, policy, nodes));
+            self.fits.len() - 1
+        })
     }
 
     fn node_positions(&self) -> BTreeMap<NodeId, usize> {
@@ -113,8 +129,9 @@ impl<'a> Model<'a> {
         let mut model = Model::without_shards(catalog, observed);
         let of_node = model.node_positions();
         for record in catalog.collections().filter(|record| record.state == CollectionState::Active) {
+            let fit = model.add_policy(catalog.policy_of(&record.namespace));
             for placement in record.kept_shards() {
-                model.add_shard(record, placement, &of_node, observed);
+                model.add_shard((record, fit), placement, &of_node, observed);
             }
         }
         model
@@ -122,7 +139,7 @@ impl<'a> Model<'a> {
 
     fn add_shard(
         &mut self,
-        record: &'a CollectionRecord,
+        (record, fit): (&'a CollectionRecord, usize),
         placement: &'a ShardPlacement,
         of_node: &BTreeMap<NodeId, usize>,
         observed: &Observed,
@@ -147,9 +164,11 @@ impl<'a> Model<'a> {
             is_known: known.is_some(),
             is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),
             is_busy: is_moving || is_resharded || !replicas.iter().all(answers),
+            is_settled: !is_moving && !is_resharded,
             replicas,
             leaving,
             primary,
+            fit,
         };
         let position = self.shards.len();
         for &node in &shard.replicas {
@@ -198,23 +217,39 @@ impl<'a> Model<'a> {
     /// Whether a node may get a replica of a shard. The shard must not have one there.
     pub(super) fn can_take(&self, shard: usize, node: usize) -> bool {
         let held = &self.shards[shard];
-        self.nodes[node].accepts_replicas && !held.replicas.contains(&node) && !held.leaving.contains(&node)
+        let is_free = !held.replicas.contains(&node) && !held.leaving.contains(&node);
+        self.nodes[node].accepts_replicas && is_free && self.fit(shard).allows(node)
     }
 
-    /// The number of a shard's replicas in a zone, without the one on `except`.
-    pub(super) fn replicas_in_zone(&self, shard: usize, zone: usize, except: Option<usize>) -> usize {
-        let held = self.shards[shard].replicas.iter().filter(|node| Some(**node) != except);
-        held.filter(|node| self.nodes[**node].zone == zone).count()
+    pub(super) fn fit(&self, shard: usize) -> &Fit {
+        &self.fits[self.shards[shard].fit]
     }
 
-    /// Whether a move between two nodes leaves at most as many of the shard's replicas in the same zone as before.
-    pub(super) fn keeps_zones(&self, shard: usize, from: usize, to: usize) -> bool {
-        let replicas_in_zone = |node: usize| self.replicas_in_zone(shard, self.nodes[node].zone, Some(from));
-        replicas_in_zone(to) <= replicas_in_zone(from)
+    /// What speaks against a replica of a shard on a node, beside all but the one on `except`.
+    pub(super) fn misfit(&self, shard: usize, node: usize, except: Option<usize>) -> Misfit {
+        self.fit(shard).misfit(
+            node,
+            self.shards[shard].replicas.iter().copied().filter(move |other| Some(*other) != except),
+        )
     }
 
-    /// The best node for an additional replica of a shard, or for one that replaces the replica on `from`: the one with
-    /// the fewest of the shard's replicas in its zone, and then with the fewest replicas. Nodes that lack disk space come last.
+    /// Whether a replica fits the node to which it moves as well as its current one.
+    pub(super) fn keeps_fit(&self, shard: usize, from: usize, to: usize) -> bool {
+        self.misfit(shard, to, Some(from)) <= self.misfit(shard, from, Some(from))
+    }
+
+    /// Whether a node may become the primary of a shard: it has a replica, is reachable, and no such node suits better.
+    pub(super) fn may_lead(&self, shard: usize, node: usize) -> bool {
+        let (fit, replicas) = (self.fit(shard), &self.shards[shard].replicas);
+        let learner = self.shards[shard].load.learner;
+        let can =
+            |node: usize| self.nodes[node].accepts_replicas && Some(self.nodes[node].record.id) != learner;
+        let is_better = |other: &usize| can(*other) && fit.primary_rank(*other) < fit.primary_rank(node);
+        can(node) && replicas.contains(&node) && !replicas.iter().any(is_better)
+    }
+
+    /// The best node for an additional replica of a shard, or for one that replaces the replica on `from`: the one that fits best, and
+    /// then the one with the fewest replicas. Nodes that lack disk space come last.
     pub(super) fn best_node(&self, shard: usize, from: Option<usize>, may_wait: bool) -> Option<usize> {
         let free = (0..self.nodes.len()).filter(|&node| self.can_take(shard, node));
         let rank = |&node: &usize| {
@@ -222,7 +257,8 @@ impl<'a> Model<'a> {
             let is_late = !may_wait && self.is_full(node);
             (
                 carries.record.lacks_space,
-                self.replicas_in_zone(shard, carries.zone, from),
+                self.misfit(shard, node, from),
+                carries.record.slow.is_some(),
                 is_late,
                 carries.replicas,
                 carries.bytes,
@@ -302,30 +338,40 @@ impl<'a> Model<'a> {
         for node in &mut self.nodes {
             node.accepts_replicas = node.record.facts.storage && node.record.is_member() && !node.record.dead;
         }
-        self.nodes.iter().filter(|node| node.accepts_replicas).count()
+        self.nodes_for_new_shards()
     }
 
-    /// Selects at most `count` nodes for a new shard, and adds its replicas there. They are in different zones, with
+    /// The number of nodes that may get replicas of new shards.
+    pub(crate) fn nodes_for_new_shards(&self) -> usize {
+        self.receivers().into_iter().filter(|node| self.fits[0].allows(*node)).count()
+    }
+
+    /// Selects at most `count` nodes for a new shard, and adds its replicas there. They fit the policy, are those with
     /// the fewest replicas, and with the fewest shards in common, so that the load of a lost node is spread over many
     /// others. The first replica campaigns first, so its node is the one with the fewest first replicas.
     pub(crate) fn place_shard(&mut self, count: usize) -> Vec<NodeId> {
-        let mut chosen: Vec<usize> = Vec::new();
+        let (fit, mut chosen) = (&self.fits[0], Vec::<usize>::new());
         for _ in 0..count {
-            let free =
-                (0..self.nodes.len()).filter(|at| self.nodes[*at].accepts_replicas && !chosen.contains(at));
+            let free = (0..self.nodes.len())
+                .filter(|at| self.nodes[*at].accepts_replicas && fit.allows(*at) && !chosen.contains(at));
             let rank = |at: &usize| {
                 let carries = &self.nodes[*at];
-                let replicas_in_zone =
-                    chosen.iter().filter(|other| self.nodes[**other].zone == carries.zone).count();
+                let misfit = (fit.misfit(*at, chosen.iter().copied()), carries.record.slow.is_some());
                 let shared: usize =
                     chosen.iter().map(|other| self.shared[at * self.nodes.len() + other]).sum();
-                (carries.record.lacks_space, replicas_in_zone, carries.replicas, shared, carries.record.id)
+                (carries.record.lacks_space, misfit, carries.replicas, shared, carries.record.id)
             };
             chosen.extend(free.min_by_key(rank));
         }
         let first = (0..chosen.len()).min_by_key(|position| {
             let carries = &self.nodes[chosen[*position]];
-            (carries.record.lacks_space, carries.first_replicas, carries.replicas, *position)
+            (
+                carries.record.lacks_space,
+                fit.primary_rank(chosen[*position]),
+                carries.first_replicas,
+                carries.replicas,
+                *position,
+            )
         });
         if let Some(first) = first {
             let first = chosen.remove(first);
@@ -367,17 +413,11 @@ fn assumed(catalog: &Catalog) -> Observed {
 
 /// All nodes that have or had shards.
 fn nodes<'a>(catalog: &'a Catalog, observed: &Observed) -> Vec<NodeLoad<'a>> {
-    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    let members = catalog.nodes().filter(|node| node.is_member()).enumerate();
-    let node = |(at, record): (usize, &'a std::sync::Arc<NodeRecord>)| {
-        // A node without a label is its own zone. So labels can be added node by node.
-        let zone = match record.facts.labels.get(ZONE_LABEL) {
-            Some(label) => *zones.entry(label).or_insert(at),
-            None => at,
-        };
-        NodeLoad {
+    let node = |(node, locality): (NodeId, Locality)| {
+        let record = catalog.node(node)?;
+        Some(NodeLoad {
             record,
-            zone,
+            locality,
             accepts_replicas: record.takes_replicas() && observed.alive.contains(&record.id),
             replicas: 0,
             first_replicas: 0,
@@ -386,9 +426,9 @@ fn nodes<'a>(catalog: &'a Catalog, observed: &Observed) -> Vec<NodeLoad<'a>> {
             operations: 0,
             moves: 0,
             hosted: Vec::new(),
-        }
+        })
     };
-    members.map(node).collect()
+    Locality::of_all(catalog).into_iter().filter_map(node).collect()
 }
 
 impl NodeLoad<'_> {

@@ -1,12 +1,34 @@
 //! Balances primaries over the nodes: first their number, then their load.
 //!
 //! A primary costs more than a secondary. Transferring the role takes an election, but moves no data. Invariants: a
-//! role is only transferred to a reachable node with a replica of the shard. Balancing the load does not change the
+//! role is only transferred to a node that may lead the shard. Balancing the load does not change the
 //! balance of the numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Action, Model, Proposal};
+
+/// Takes primaries from slow nodes, and brings them home. This does not wait for the shard's other nodes.
+pub(super) fn prefer(model: &mut Model<'_>) -> Vec<Proposal> {
+    let mut proposals = Vec::new();
+    for shard in 0..model.shards.len() {
+        let (held, fit) = (&model.shards[shard], model.fit(shard));
+        let Some(from) = held.primary.filter(|_| held.leaving.is_empty()) else { continue };
+        let suits = |to: &usize| fit.primary_rank(*to) < fit.primary_rank(from) && model.may_lead(shard, *to);
+        let to =
+            held.replicas.iter().copied().filter(suits).min_by_key(|to| (model.nodes[*to].primaries, *to));
+        let why = match (to, model.nodes[from].record.slow) {
+            (Some(_), Some(_)) => format!("{} is slow", model.name(from)),
+            (Some(_), None) if held.is_settled => format!("its placement is {}", fit.policy),
+            _ => continue,
+        };
+        proposals.extend(to.map(|to| {
+            model.lead(shard, to);
+            transfer(model, shard, to, &why)
+        }));
+    }
+    proposals
+}
 
 /// Transfers roles until no node could give one to another that has two fewer, if necessary through several nodes. All
 /// transfers of a plan are proposed together, because a plan based on half of them might reverse them. While replicas
@@ -18,13 +40,13 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
     let open = model.shards.iter().filter(|shard| shard.is_known && shard.primary.is_none()).count();
     let moving = usize::try_from(model.settings.moves_per_node_max).unwrap_or(usize::MAX);
     let worth = 2 + open + if detours { 0 } else { moving };
-    let mut led = led(model);
+    let (mut led, collections) = (led(model), collections(model));
     // If a shard occurs on several paths, its role is transferred directly to the end of the last one.
     let mut reasons: BTreeMap<usize, (usize, String)> = BTreeMap::new();
     let mut sources = model.receivers();
     let rank = |model: &Model<'_>, node: usize| (model.nodes[node].primaries, usize::MAX - node);
     while let Some(from) = sources.iter().copied().max_by_key(|node| rank(model, *node)) {
-        let Some(way) = transfer_path(model, &led, from, worth, detours) else {
+        let Some(way) = transfer_path(model, &led, &collections, from, worth, detours) else {
             sources.retain(|node| *node != from);
             continue;
         };
@@ -64,6 +86,12 @@ fn led(model: &Model<'_>) -> Vec<Vec<usize>> {
     led
 }
 
+/// For each shard, the first shard of its collection.
+fn collections(model: &Model<'_>) -> Vec<usize> {
+    let mut first = BTreeMap::new();
+    model.shards.iter().enumerate().map(|(at, shard)| *first.entry(shard.record.id).or_insert(at)).collect()
+}
+
 /// The transfer of one role to another node.
 struct Transfer {
     shard: usize,
@@ -75,6 +103,7 @@ struct Transfer {
 fn transfer_path(
     model: &Model<'_>,
     led: &[Vec<usize>],
+    collections: &[usize],
     from: usize,
     worth: usize,
     detours: bool,
@@ -85,8 +114,11 @@ fn transfer_path(
     let mut best: Option<usize> = None;
     while let Some(node) = waiting.pop_front().filter(|_| unseen > 0) {
         for &shard in &led[node] {
+            if unseen == 0 {
+                break;
+            }
             for &next in &model.shards[shard].replicas {
-                if next == from || came[next].is_some() || !model.nodes[next].accepts_replicas {
+                if next == from || came[next].is_some() || !model.may_lead(shard, next) {
                     continue;
                 }
                 came[next] = Some((node, shard));
@@ -104,7 +136,7 @@ fn transfer_path(
     let mut way = Vec::new();
     while let Some((before, shard)) = came[to] {
         // Each shard has only one primary, so it occurs at most once on the path.
-        let shard = best_to_hand_over(model, led, before, to).unwrap_or(shard);
+        let shard = best_to_hand_over(model, led, collections, before, to).unwrap_or(shard);
         way.push(Transfer { shard, from: before, to });
         to = before;
     }
@@ -114,19 +146,27 @@ fn transfer_path(
 
 /// The shard whose transfer also evens out the primaries of its collection most. Then the
 /// one that gives the best balance of the two nodes' operations.
-fn best_to_hand_over(model: &Model<'_>, led: &[Vec<usize>], from: usize, to: usize) -> Option<usize> {
+fn best_to_hand_over(
+    model: &Model<'_>,
+    led: &[Vec<usize>],
+    collections: &[usize],
+    from: usize,
+    to: usize,
+) -> Option<usize> {
     let wanted = model.nodes[from].operations.saturating_sub(model.nodes[to].operations) / 2;
-    let shards = led[from].iter().copied().filter(|shard| model.shards[*shard].replicas.contains(&to));
-    let mut surplus = BTreeMap::new();
+    let mut surplus = vec![0_i64; collections.len()];
     for (node, sign) in [(from, 1), (to, -1)] {
-        led[node]
-            .iter()
-            .for_each(|shard| *surplus.entry(model.shards[*shard].record.id).or_insert(0_i64) += sign);
+        led[node].iter().for_each(|shard| surplus[collections[*shard]] += sign);
     }
-    shards.min_by_key(|&at| {
-        let shard = &model.shards[at];
-        (-surplus[&shard.record.id], shard.load.operations_per_s.abs_diff(wanted), at)
-    })
+    let mut best = None;
+    for &at in &led[from] {
+        let rank = (-surplus[collections[at]], model.shards[at].load.operations_per_s.abs_diff(wanted), at);
+        // This runs for each shard and each transfer, and `may_lead` costs most.
+        if best.is_none_or(|best| rank < best) && model.may_lead(at, to) {
+            best = Some(rank);
+        }
+    }
+    best.map(|(.., at)| at)
 }
 
 pub(super) fn transfer(model: &mut Model<'_>, shard: usize, to: usize, why: &str) -> Proposal {
@@ -179,7 +219,7 @@ fn exchange_roles(
     let weighed = |giver: usize, taker: usize| {
         let shards = led[giver].iter().copied().filter(|&shard| {
             let held = &model.shards[shard];
-            !held.is_busy && held.primary == Some(giver) && held.replicas.contains(&taker)
+            !held.is_busy && held.primary == Some(giver) && model.may_lead(shard, taker)
         });
         shards
             .map(|shard| Weighed { shard, weight: model.shards[shard].load.operations_per_s })

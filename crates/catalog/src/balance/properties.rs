@@ -276,7 +276,7 @@ proptest! {
 fn new_cluster(factor: u32, nodes: usize, shards: usize, zoned: bool) -> Cluster {
     let zones: Vec<_> = (0..nodes).map(|at| zoned.then(|| ZONES[at % ZONES.len()])).collect();
     let cluster = Cluster::new(factor, &zones);
-    let placed = for_new_shards(&cluster.catalog, shards);
+    let placed = for_new_shards(&cluster.catalog, &Default::default(), shards);
     cluster.with_shards(&placed)
 }
 

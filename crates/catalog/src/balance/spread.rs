@@ -1,16 +1,19 @@
 //! Distributes replicas over zones and nodes: first their number, then their bytes.
 //!
-//! Invariants: no move puts more of a shard's replicas into the same zone than before. Balancing bytes neither worsens
+//! Invariants: no move makes a replica fit worse than before. Balancing bytes neither worsens
 //! the balance of the numbers of replicas, nor moves such a number away from the mean.
 
 use std::ops::RangeInclusive;
 
+use super::fit::Misfit;
 use super::primaries::{Exchange, Weighed};
 use super::{Model, Proposal};
+use crate::locality::Crowding;
+use crate::policy::Policy;
 
-/// Moves replicas to zones that have at least two fewer replicas of the shard than their current zone. Also returns
+/// Moves replicas to nodes that they fit better. While the balancer is off, it does so only for shards with a policy. Also returns
 /// whether a move waits for a busy node.
-pub(super) fn separate_zones(model: &mut Model<'_>) -> (Vec<Proposal>, bool) {
+pub(super) fn improve_fit(model: &mut Model<'_>) -> (Vec<Proposal>, bool) {
     let (mut proposals, mut waits) = (Vec::new(), false);
     for shard in 0..model.shards.len() {
         match separate(model, shard) {
@@ -22,35 +25,48 @@ pub(super) fn separate_zones(model: &mut Model<'_>) -> (Vec<Proposal>, bool) {
     (proposals, waits)
 }
 
-/// What can be done for a shard with several replicas in the same zone.
+/// What can be done for a shard with a replica that does not fit.
 enum Separation {
     Now(Proposal),
     Waits,
 }
 
 fn separate(model: &mut Model<'_>, shard: usize) -> Option<Separation> {
-    if model.shards[shard].is_busy {
+    let policy = &model.fit(shard).policy;
+    if model.shards[shard].is_busy || !model.settings.enabled && *policy == Policy::default() {
         return None;
     }
-    let replicas_at = |node: &usize| model.replicas_in_zone(shard, model.nodes[*node].zone, None);
-    let held = &model.shards[shard].replicas;
-    let most = held.iter().map(replicas_at).max().filter(|most| *most > 1)?;
-    let primary = model.shards[shard].primary;
-    // Of the replicas in the fullest zone, move the one on the fullest node, and the primary last. If all of these
-    // nodes are busy, wait for one.
-    let from = held.iter().copied().filter(|node| replicas_at(node) == most);
-    let rank = |node: &usize| (!model.is_full(*node), primary != Some(*node), model.nodes[*node].replicas);
-    let from = from.max_by_key(rank)?;
-    let to = model.best_node(shard, Some(from), true)?;
-    if replicas_at(&to) + 2 > most {
-        return None;
-    }
+    let (misfit, from, to) = better_node(model, shard)?;
     if model.is_full(from) || model.is_full(to) {
         return Some(Separation::Waits);
     }
-    let why =
-        format!("{most} of its replicas are in the same zone, and {} is in another one", model.name(to));
+    let (better, name) = (model.misfit(shard, to, Some(from)), model.name(to));
+    let why = match misfit.crowding {
+        _ if misfit.is_outside || misfit.is_away && !better.is_away => format!("its placement is {policy}"),
+        Crowding { region, .. } if better.crowding.region < region => {
+            format!("{} of its replicas are in the same region, and {name} is in another one", region + 1)
+        }
+        Crowding { zone, .. } => {
+            format!("{} of its replicas are in the same zone, and {name} is in another one", zone + 1)
+        }
+    };
     Some(Separation::Now(model.move_replica(shard, from, to, &why)))
+}
+
+/// The replica of a shard that fits worst among those that another node suits better, and that node. Among equals, it is the one on
+/// the fullest node that is not busy, and the primary last.
+pub(super) fn better_node(model: &Model<'_>, shard: usize) -> Option<(Misfit, usize, usize)> {
+    let held = &model.shards[shard];
+    let improved = |&from: &usize| {
+        let misfit =
+            Some(model.misfit(shard, from, Some(from))).filter(|misfit| *misfit != Misfit::default())?;
+        let to = model.best_node(shard, Some(from), true)?;
+        (model.misfit(shard, to, Some(from)) < misfit).then_some((misfit, from, to))
+    };
+    let rank = |&(misfit, from, _): &(Misfit, usize, usize)| {
+        (misfit, !model.is_full(from), held.primary != Some(from), model.nodes[from].replicas)
+    };
+    held.replicas.iter().filter_map(improved).max_by_key(rank)
 }
 
 /// Moves replicas from full nodes to empty ones until their numbers differ by at most one, as far as zones allow it.
@@ -135,7 +151,8 @@ impl Pairs {
 /// The shards that can move from one node to another.
 fn movable<'m>(model: &'m Model<'_>, from: usize, to: usize) -> impl Iterator<Item = usize> + 'm {
     model.nodes[from].hosted.iter().copied().filter(move |&shard| {
-        !model.shards[shard].is_busy && model.can_take(shard, to) && model.keeps_zones(shard, from, to)
+        let is_wanted = model.nodes[to].record.slow.is_none() && model.can_take(shard, to);
+        !model.shards[shard].is_busy && is_wanted && model.keeps_fit(shard, from, to)
     })
 }
 

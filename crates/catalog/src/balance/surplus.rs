@@ -14,8 +14,8 @@ fn retire(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
     let primary = held.primary.filter(|_| held.replicas.len() > factor && held.leaving.is_empty())?;
     let rank = |node: &usize| {
         let load = &model.nodes[*node];
-        let in_zone = model.replicas_in_zone(shard, load.zone, None);
-        (!load.record.takes_replicas(), !load.accepts_replicas, in_zone, load.replicas, load.record.id)
+        let misfit = model.misfit(shard, *node, Some(*node));
+        (!load.record.takes_replicas(), !load.accepts_replicas, misfit, load.replicas, load.record.id)
     };
     let node = held.replicas.iter().copied().filter(|node| *node != primary).max_by_key(rank)?;
     let lasting =

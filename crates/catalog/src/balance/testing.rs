@@ -29,13 +29,17 @@ pub(super) struct Cluster {
     pub(super) spreading: BTreeSet<CollectionId>,
 }
 
+/// `zone` may begin with a region and a slash.
 pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
     NodeFacts {
         name: name.to_owned(),
         listen: format!("{name}:27017"),
         peer: name.to_owned(),
         storage: true,
-        labels: zone.map(|zone| ("zone".to_owned(), zone.to_owned())).into_iter().collect(),
+        labels: zone.map_or_else(BTreeMap::new, |zone| {
+            let labels = ["zone", "region"].into_iter().zip(zone.rsplit('/'));
+            labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        }),
         versions: SUPPORTED,
     }
 }

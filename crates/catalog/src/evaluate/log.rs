@@ -112,13 +112,13 @@ impl Catalog {
         Reply::Done
     }
 
-    pub(super) fn create_archive(&self, batch: &mut KvBatch) -> Result<Reply> {
+    pub(super) fn create_archive(&self, batch: &mut KvBatch, area: Option<&str>) -> Result<Reply> {
         self.check_change_logs()?;
-        if self.archive().is_some() {
+        if self.archive(area).is_some() {
             return Ok(Reply::Done);
         }
         let options = CollectionOptions::default();
-        self.create_collection(batch, &archive_name(), [0; 16], &options, None, self.counters.drops)?;
+        self.create_collection(batch, &archive_name(area), [0; 16], &options, None, self.counters.drops)?;
         Ok(Reply::Done)
     }
 
@@ -282,12 +282,12 @@ impl Before {
             remaining.sort_unstable();
             let had = old.into_iter().flat_map(CollectionRecord::logging_shards);
             for shard in had.filter(|shard| remaining.binary_search(shard).is_err()) {
-                let newest = match command {
-                    Command::LogArchived { newest, .. } => *newest,
+                let (newest, area) = match command {
+                    Command::LogArchived { newest, area, .. } => (*newest, area.clone()),
                     // Its replicas are lost, and may have had events until now.
-                    _ => Some(time),
+                    _ => (Some(time), None),
                 };
-                changes.push(DefinitionChange::ShardEnded { collection, shard, newest });
+                changes.push(DefinitionChange::ShardEnded { collection, shard, newest, area });
             }
         }
         for (namespace, existed) in self.views {

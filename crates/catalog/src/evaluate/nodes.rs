@@ -29,6 +29,7 @@ impl Catalog {
             Command::MarkSpace { node, lacks_space } => {
                 self.change_node(batch, *node, |node| node.lacks_space = *lacks_space)?
             }
+            Command::MarkSlow { node, slow } => self.change_node(batch, *node, |node| node.slow = *slow)?,
             Command::SetReplicationFactor { factor, changes_seen } => {
                 self.set_replication_factor(batch, *factor, *changes_seen)?
             }
@@ -93,10 +94,53 @@ impl Catalog {
         if record.state == NodeState::Draining {
             return Ok(());
         }
+        self.check_areas(self.replicas_wanted(), Some(record))?;
         let held = u32::try_from(self.replicas_on(node).count()).unwrap_or(u32::MAX);
         let drained = NodeRecord { state: NodeState::Draining, drain_total: held, ..record.clone() };
         put_node(batch, &drained);
         Ok(())
+    }
+
+    /// Fails if an area that must have all replicas of a database has fewer nodes than `replicas`. With `without`, only if it has that
+    /// node, which is then not counted.
+    fn check_areas(&self, replicas: usize, without: Option<&NodeRecord>) -> Result<()> {
+        for (database, policy) in self.policies() {
+            let Some(area) = policy
+                .only
+                .filter(|area| without.is_none_or(|node| node.is_in_use() && node.facts.is_in(area)))
+            else {
+                continue;
+            };
+            let staying = self
+                .nodes()
+                .filter(|node| node.takes_replicas() && Some(node.id) != without.map(|node| node.id));
+            let (there, elsewhere): (Vec<_>, Vec<_>) = staying.partition(|node| node.facts.is_in(&area));
+            if there.len() < replicas && !elsewhere.is_empty() {
+                return Err(illegal(format!(
+                    "{} must stay in {area}, which would have {} nodes for {replicas} replicas of each shard: add a node there, or change \
+                     `psdb placement`",
+                    database.unwrap_or("the cluster's data"),
+                    there.len()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a node returns without its data outside of an area, so that its new replicas would take confined data there.
+    pub(super) fn check_stays_in_areas(&self, gone: &NodeRecord, now: &crate::NodeFacts) -> Result<()> {
+        let is_held = |record: &&std::sync::Arc<CollectionRecord>| {
+            record.kept_shards().flat_map(|shard| &shard.replicas).any(|placed| placed.node == gone.id)
+        };
+        let mut areas =
+            self.collections().filter(is_held).filter_map(|record| self.policy_of(&record.namespace).only);
+        match areas.find(|area| gone.facts.is_in(area) && !now.is_in(area)) {
+            None => Ok(()),
+            Some(area) => Err(illegal(format!(
+                "{} had data that must stay in {area}: start it with its former --region and --zone, or with another name and address",
+                gone.facts.name
+            ))),
+        }
     }
 
     fn remove_node(&self, batch: &mut KvBatch, node: NodeId) -> Result<()> {
@@ -194,12 +238,16 @@ impl Catalog {
         found.ok_or_else(missing)
     }
 
-    fn check_takes(&self, node: NodeId) -> Result<()> {
+    fn check_takes(&self, node: NodeId, shard: ShardId) -> Result<()> {
         let record = self.member(node)?;
-        if record.takes_replicas() {
+        let policy =
+            self.placement(shard).map(|(owner, _)| self.policy_of(&owner.namespace)).unwrap_or_default();
+        if record.takes_replicas() && policy.allows(&record.facts) {
             return Ok(());
         }
+        let outside = format!("the placement of the shard's database is {policy}");
         let why = match record {
+            record if record.takes_replicas() => &outside,
             record if !record.facts.storage => "it is only a router",
             record if record.state == NodeState::Draining => "it is being drained",
             _ => "it is dead",
@@ -215,7 +263,7 @@ impl Catalog {
         if placement.replicas.len() >= factor || placement.members().any(|placed| placed.node == node) {
             return Ok(());
         }
-        self.check_takes(node)?;
+        self.check_takes(node, shard)?;
         let mut counters = self.counters;
         placement.replicas.push(new_replica(&mut counters, node));
         batch.put(COUNTERS_KEY, encode(&counters));
@@ -248,7 +296,7 @@ impl Catalog {
             return if done { Ok(()) } else { Err(refusal()) };
         };
         self.check_cancels(shard, cancels_seen)?;
-        self.check_takes(to)?;
+        self.check_takes(to, shard)?;
         if placement.members().any(|placed| placed.node == to) {
             return Err(illegal(format!("shard {shard} already has a replica on {to}")));
         }
@@ -280,7 +328,7 @@ impl Catalog {
             let message = format!("{replica} of shard {shard} is not moving to another node");
             return Err(illegal(message));
         };
-        self.check_takes(kept.node)?;
+        self.check_takes(kept.node, shard)?;
         placement.leaving.retain(|leaving| leaving.replica != replica);
         let taker = std::mem::replace(place, ReplicaPlacement { successor: None, ..kept });
         placement.leaving.push(taker);
@@ -364,6 +412,12 @@ impl Catalog {
         if changes_seen != self.cluster.factor_changes {
             let message = "the replication factor was changed since the proposer read the catalog";
             return Err(Error::new(Code::WRITE_CONFLICT, message));
+        }
+        if factor.is_multiple_of(2) && self.policies().any(|(_, policy)| policy.needs_all_votes()) {
+            return Err(illegal(format!("{}: see `psdb placement`", crate::policy::EVEN_REPLICAS)));
+        }
+        if factor > self.cluster.replication_factor {
+            self.check_areas(factor as usize, None)?;
         }
         let cluster = ClusterRecord {
             replication_factor: factor,

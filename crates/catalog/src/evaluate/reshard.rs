@@ -52,7 +52,8 @@ impl Catalog {
             return Ok(Reply::Done);
         }
         let mut counters = self.counters;
-        let targets = self.new_shards(&mut counters, record.shard_map.epoch.next(), &plan.targets)?;
+        let targets =
+            self.new_shards(&mut counters, &record.namespace, record.shard_map.epoch.next(), &plan.targets)?;
         super::implicit::drop_needless(self, &mut record);
         let has_buckets = self.uses_buckets(&record.options);
         note_birth(&mut record, plan, has_buckets);
@@ -81,13 +82,16 @@ impl Catalog {
     pub(super) fn new_shards(
         &self,
         counters: &mut Counters,
+        namespace: &base::Namespace,
         since: Epoch,
         ranges: &[HashRange],
     ) -> Result<Vec<ShardPlacement>> {
-        let nodes = placement::for_new_shards(self, ranges.len());
+        let policy = self.policy_of(namespace);
+        let nodes = placement::for_new_shards(self, &policy, ranges.len());
         if nodes.iter().any(Vec::is_empty) {
+            let place = policy.only.map_or("of this cluster".to_owned(), |area| format!("in {area}"));
             let message =
-                "no node of this cluster can hold data: each is dead, or has the role of a router only";
+                format!("no node {place} can hold data: each is dead, or has the role of a router only");
             return Err(Error::new(Code::OPERATION_FAILED, message));
         }
         let shards = ranges.iter().zip(nodes).map(|(hashes, nodes)| {

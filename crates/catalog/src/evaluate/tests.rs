@@ -246,7 +246,10 @@ fn shards_get_more_replicas_as_nodes_join_up_to_the_replication_factor() {
     let nodes: Vec<_> =
         record.shard_map.shards[0].replicas.iter().map(|replica| replica.node.get()).collect();
     assert_eq!(nodes, [1, 2, 3]);
-    assert_eq!(placement::for_new_shards(&catalog, 1), [[NodeId(4), NodeId(1), NodeId(2)]]);
+    assert_eq!(
+        placement::for_new_shards(&catalog, &Default::default(), 1),
+        [[NodeId(4), NodeId(1), NodeId(2)]]
+    );
 }
 
 #[test]

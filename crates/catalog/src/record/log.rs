@@ -50,15 +50,24 @@ impl CollectionLog {
     }
 }
 
-/// The name of the hidden collection that keeps the logs of ended shards.
-pub(crate) fn archive_name() -> Namespace {
-    Namespace { database: ARCHIVE.0.to_owned(), collection: ARCHIVE.1.to_owned() }
+/// The name of the hidden collection that keeps the logs of ended shards: the general one, or that of an area.
+pub(crate) fn archive_name(area: Option<&str>) -> Namespace {
+    let collection = area.map_or(ARCHIVE.1.to_owned(), |area| format!("{}.{area}", ARCHIVE.1));
+    Namespace { database: ARCHIVE.0.to_owned(), collection }
+}
+
+/// The reverse of [`archive_name`]. `None` for other names.
+pub(crate) fn archive_area(namespace: &Namespace) -> Option<Option<&str>> {
+    match namespace.collection.strip_prefix(ARCHIVE.1).filter(|_| namespace.database == ARCHIVE.0)? {
+        "" => Some(None),
+        rest => rest.strip_prefix('.').map(Some),
+    }
 }
 
 impl CollectionRecord {
-    /// Whether it is the archive.
+    /// Whether it is an archive.
     pub fn is_archive(&self) -> bool {
-        (self.namespace.database.as_str(), self.namespace.collection.as_str()) == ARCHIVE
+        archive_area(&self.namespace).is_some()
     }
 
     /// The shards whose replicas have events of it: those in use, and ended ones until they are archived.

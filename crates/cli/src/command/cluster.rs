@@ -9,6 +9,7 @@ use bson::{Document, doc};
 
 use super::availability::documents;
 use super::child::{ChildOptions, Server};
+use super::distances;
 use crate::connection::connect;
 use crate::failure::Failure;
 use crate::output;
@@ -42,6 +43,32 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts a node in each of these regions, each a `round_trip` from the others.
+    pub(super) async fn start_in_regions(
+        directory: &Path,
+        regions: &[&str],
+        round_trip: Duration,
+    ) -> Result<Cluster, Failure> {
+        let mut cluster = Cluster { nodes: Vec::new(), options: Vec::new(), retired: 0 };
+        for region in regions {
+            let mut options = ChildOptions::on_free_ports(directory.join(region), format!("{region}1"))?;
+            let public = distances::delay_port(options.peer_port, round_trip / 2).await?;
+            // Other nodes add 100 to the advertised port.
+            let (advertised, for_clients) =
+                (format!("127.0.0.1:{}", public - 100), format!("127.0.0.1:{}", options.port));
+            let more = ["--region", region, "--advertise", &advertised, "--advertise-client", &for_clients];
+            options.more = more.map(str::to_owned).to_vec();
+            cluster.start_with(options).await?;
+        }
+        cluster.wait_until_replicated().await?;
+        Ok(cluster)
+    }
+
+    /// The connection string of the first node alone.
+    pub(super) fn first_uri(&self, database: &str) -> String {
+        format!("mongodb://127.0.0.1:{}/{database}", self.options.first().map_or(0, |first| first.port))
+    }
+
     /// Starts another node, which joins the cluster. Returns its position.
     pub(super) async fn add(&mut self) -> Result<usize, Failure> {
         let beside = self.options.first().and_then(|first| first.directory.parent());
@@ -52,7 +79,10 @@ impl Cluster {
     }
 
     async fn start_node(&mut self, directory: PathBuf, name: String) -> Result<(), Failure> {
-        let mut options = ChildOptions::on_free_ports(directory, name)?;
+        self.start_with(ChildOptions::on_free_ports(directory, name)?).await
+    }
+
+    async fn start_with(&mut self, mut options: ChildOptions) -> Result<(), Failure> {
         options.join = self.options.first().map(|first| first.peer_port);
         output::say(format!(
             "Starting {} on 127.0.0.1:{} with its data in {}",

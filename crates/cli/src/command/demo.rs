@@ -17,6 +17,7 @@ use super::chaos;
 use super::cluster::Cluster;
 use super::growth;
 use super::load::{LoadOptions, load_records};
+use super::regions::{self, REGIONS, ROUND_TRIP};
 use super::status::documents;
 use crate::bench::{empty_histogram, latency};
 use crate::collection::Collection;
@@ -46,7 +47,7 @@ const CITY_SHARDS: i32 = 12;
 /// Start a cluster, load 34,006 cities, run queries, measure, kill a node while a client writes, and stop.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  psdb demo --nodes 3\n  psdb demo --nodes 5\n  psdb demo --nodes 3 --keep --no-chaos\n  \
+    after_help = "Examples:\n  psdb demo --nodes 3\n  psdb demo --nodes 5\n  psdb demo --regions\n  psdb demo --nodes 3 --keep --no-chaos\n  \
     psdb demo --keep --data ./demo-data"
 )]
 pub(super) struct Arguments {
@@ -54,6 +55,9 @@ pub(super) struct Arguments {
     /// five or more, collections have several shards, and nodes join and leave while a client works.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
+    /// Start a node in each of three regions, with simulated distances. Give a database a home, and let that region fail.
+    #[arg(long, conflicts_with = "nodes")]
+    regions: bool,
     /// The data directory [default: a temporary directory that is deleted at the end].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -75,8 +79,15 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         (None, Some(temporary)) => temporary.path().join("data"),
         (None, None) => return Err(Failure::refused("there is no directory for the data")),
     };
-    let mut cluster = Cluster::start(&directory, arguments.nodes).await?;
-    let mut outcome = tour(&cluster).await;
+    let mut cluster = match arguments.regions {
+        true => Cluster::start_in_regions(&directory, &REGIONS, ROUND_TRIP).await?,
+        false => Cluster::start(&directory, arguments.nodes).await?,
+    };
+    let mut outcome = if arguments.regions {
+        regions::run(&mut cluster, !arguments.no_chaos).await
+    } else {
+        tour(&cluster).await
+    };
     if outcome.is_ok() && !arguments.no_chaos {
         outcome = match arguments.nodes {
             0..=2 => Ok(()),
@@ -84,7 +95,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             _ => growth::run(&mut cluster).await,
         };
     }
-    if outcome.is_ok() {
+    if outcome.is_ok() && !arguments.regions {
         outcome = output::say(what_next(&cluster.uri(DATABASE), arguments.keep));
     }
     if outcome.is_ok() && arguments.keep {

@@ -16,6 +16,7 @@ mod count;
 mod del;
 mod delete;
 mod demo;
+mod distances;
 mod doctor;
 mod environment;
 mod export;
@@ -40,9 +41,11 @@ mod mongosh;
 mod node;
 mod output_file;
 mod password;
+mod placement;
 mod put;
 mod ready;
 mod recover;
+mod regions;
 mod reshard;
 mod reshard_progress;
 mod reshard_suggestion;
@@ -109,6 +112,7 @@ enum Command {
     Shard(shard::Arguments),
     Reshard(reshard::Arguments),
     Node(node::Arguments),
+    Placement(placement::Arguments),
     Recover(recover::Arguments),
     Balancer(balancer::Arguments),
     Scrub(scrub::Arguments),
@@ -192,6 +196,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Shard(arguments) => shard::run(arguments).await,
             Command::Reshard(arguments) => reshard::run(arguments).await,
             Command::Node(arguments) => node::run(arguments).await,
+            Command::Placement(arguments) => placement::run(arguments).await,
             Command::Recover(arguments) => recover::run(arguments).await,
             Command::Balancer(arguments) => balancer::run(arguments).await,
             Command::Scrub(arguments) => scrub::run(arguments).await,

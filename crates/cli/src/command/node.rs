@@ -190,14 +190,14 @@ async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure
 
 /// The work that was left at the last progress, and when that was. The time is taken out once the wait was explained.
 #[derive(Default)]
-struct Stall {
+pub(super) struct Stall {
     left: i64,
     since: Option<Instant>,
 }
 
 impl Stall {
     /// Prints the problems of the cluster, such as a full disk or a silent node, if nothing has moved for a while.
-    async fn explain(&mut self, client: &Client, left: i64, bar: &indicatif::ProgressBar) {
+    pub(super) async fn explain(&mut self, client: &Client, left: i64, bar: &indicatif::ProgressBar) {
         if left != self.left {
             *self = Stall { left, since: Some(Instant::now()) };
         } else if self.since.take_if(|since| since.elapsed() > STALL).is_some() {

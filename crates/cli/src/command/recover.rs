@@ -109,7 +109,7 @@ fn show(plan: &Plan) -> Result<(), Failure> {
     )
 }
 
-fn is_confirmed() -> Result<bool, Failure> {
+pub(super) fn is_confirmed() -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         return Ok(false);
     }

@@ -65,11 +65,17 @@ pub(super) struct Arguments {
     /// The node's name, which must be unique in the cluster [default: n1, n2, ... in the order of joining].
     #[arg(long, env = "PSDB_NAME", value_name = "NAME", conflicts_with = "config")]
     name: Option<String>,
+    /// The zone of the node: nodes that can fail together. The replicas of a shard are in different zones.
+    #[arg(long, env = "PSDB_ZONE", value_name = "NAME")]
+    zone: Option<String>,
+    /// The region of its zone. See 'psdb placement'.
+    #[arg(long, env = "PSDB_REGION", value_name = "NAME")]
+    region: Option<String>,
     /// Only read the directory, for example a copy or a backup. The node refuses writes, never contacts its cluster, and has no
     /// console.
     #[arg(long, env = "PSDB_READ_ONLY", conflicts_with_all = ["join", "peer_listen", "advertise", "name", "config", "cluster_secret_file"])]
     #[arg(conflicts_with_all = ["enable_test_commands", "fsync_delay_us", "no_change_log"])]
-    #[arg(conflicts_with_all = ["first_user", "first_password_file", "authorities_file", "advertise_client", "replica_set"])]
+    #[arg(conflicts_with_all = ["first_user", "first_password_file", "authorities_file", "advertise_client", "replica_set", "zone", "region"])]
     read_only: bool,
     /// A configuration file. Options and their variables override it.
     #[arg(long, env = "PSDB_CONFIG", value_name = "FILE")]
@@ -224,6 +230,8 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         admin: arguments.admin,
         join: arguments.join.iter().map(|seed| seed.trim().to_owned()).collect(),
         name: arguments.name,
+        zone: arguments.zone,
+        region: arguments.region,
         cache_bytes: arguments.cache_bytes,
         request_memory: arguments.request_memory,
         max_connections: arguments.max_connections.map(|number| number as usize),

@@ -38,6 +38,11 @@ pub trait ClientOperations: Send + Sync + 'static {
         Document::new()
     }
 
+    /// The CPU time of the process in microseconds, and how long the reads and writes of its clients have taken.
+    fn effort(&self) -> (u64, base::DurationReading) {
+        Default::default()
+    }
+
     /// Whether the client of an operation may read the collection with this full name.
     fn may_read(&self, _cx: &OperationContext, _namespace: &str) -> bool {
         false

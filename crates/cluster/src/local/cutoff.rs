@@ -122,6 +122,9 @@ impl Cluster {
 
     /// Reads that arrive during one request to the leader share the next one.
     async fn try_close_catalog(&self, cx: &OperationContext, time: Timestamp) -> Result<()> {
+        if self.closed_ahead.covers(time) {
+            return Ok(());
+        }
         let mut closed = self.catalog_closed.lock().await;
         if time <= *closed {
             return Ok(());
@@ -132,13 +135,14 @@ impl Cluster {
         let (leader, node) = (replica.leader(), replica.leader_node().ok_or_else(stale)?);
         let close = async {
             let at_once = node != self.node && self.has(Feature::CatalogPositions);
-            let index = match OptionFuture::from(at_once.then(|| self.close_by_positions(cx, node, now)))
-                .await
-                .flatten()
-            {
-                Some(index) => index,
-                None => self.close_on(cx, node, replica.shard(), now).await?,
-            };
+            let index =
+                match OptionFuture::from(at_once.then(|| self.close_by_positions(cx, node, now, false)))
+                    .await
+                    .flatten()
+                {
+                    Some(index) => index,
+                    None => self.close_on(cx, node, replica.shard(), now).await?,
+                };
             tokio::time::timeout(ANSWER_TIMEOUT, replica.applied(index)).await.map_err(|_| stale())?;
             if replica.applied_index() >= index { Ok(()) } else { Err(stale()) }
         };
@@ -150,17 +154,22 @@ impl Cluster {
     }
 
     /// Closes the catalog with one request to each voter. `None` if their answers prove nothing, as during a change of the voters.
-    async fn close_by_positions(
+    /// A time that `is_ahead` is only promised.
+    pub(super) async fn close_by_positions(
         &self,
         cx: &OperationContext,
         leader: NodeId,
         time: Timestamp,
+        is_ahead: bool,
     ) -> Option<LogIndex> {
         let ask = |node| async move {
-            if node == self.node {
-                return (node, self.catalog_replica().position_after(time).await.ok());
-            }
-            match self.peers.call(node, PeerRequest::CatalogPosition(time), self.answer_timeout(cx)).await {
+            let request = match (node == self.node, is_ahead) {
+                (true, true) => return (node, self.catalog_replica().position_before(time).await.ok()),
+                (true, false) => return (node, self.catalog_replica().position_after(time).await.ok()),
+                (false, true) => PeerRequest::CatalogPromise(time),
+                (false, false) => PeerRequest::CatalogPosition(time),
+            };
+            match self.peers.call(node, request, self.answer_timeout(cx)).await {
                 Ok(PeerReply::Position(position)) => (node, Some(position)),
                 _ => (node, None),
             }

@@ -13,56 +13,67 @@ use super::Cluster;
 use crate::context::read_time::ReadTime;
 
 /// A node is far if its round trip exceeds that of a majority by half, and by this.
-const MARGIN: Duration = Duration::from_millis(16);
-/// For how long snapshots wait for all nodes after one has missed a far one. A refusal that comes late can abort a transaction,
-/// while one that is awaited only costs another proposal.
-const NEED_REMEMBERED: Duration = Duration::from_secs(60);
+pub(crate) const MARGIN: Duration = Duration::from_millis(16);
 
-/// When a snapshot of this router last needed a node that it had not waited for.
+/// Until when the snapshots of this router wait for all nodes.
 #[derive(Default)]
 pub struct FarNodes(Mutex<Option<MonoTime>>);
 
 impl FarNodes {
-    /// The other nodes that are much farther away than a majority of these `voters`.
+    /// For how long they do after one had to be repeated for a far node, and after a transaction has failed for one. A refusal that
+    /// is awaited only costs another proposal.
+    pub const AFTER_DELAY: Duration = Duration::from_secs(10);
+    /// See [`FarNodes::AFTER_DELAY`].
+    pub const AFTER_FAILURE: Duration = Duration::from_secs(3_600);
+
+    /// The other nodes that are slow, or much farther away than a majority of these `voters`.
     pub fn beyond(cluster: &Cluster, voters: &[NodeId]) -> Vec<NodeId> {
         let mut trips = Vec::from_iter(voters.iter().map(|node| cluster.peers.round_trip(*node)));
         trips.sort_unstable();
         let Some(of_majority) = trips.get(trips.len() / 2) else { return Vec::new() };
-        let mut nodes = cluster.other_members();
-        nodes.retain(|node| cluster.peers.round_trip(*node) > *of_majority * 3 / 2 + MARGIN);
+        let (mut nodes, catalog) = (cluster.other_members(), cluster.catalog_copy());
+        nodes.retain(|node| {
+            catalog.is_slow(*node) || cluster.peers.round_trip(*node) > *of_majority * 3 / 2 + MARGIN
+        });
         nodes
     }
 
     /// Whether there may be any. It is cheap.
     pub fn may_exist(cluster: &Cluster) -> bool {
         cluster.peers.longest_round_trip() > MARGIN
+            || cluster.catalog_copy().nodes().any(|node| node.slow.is_some())
     }
 
     /// Whether a shard of the collection has its primary or most of its replicas on these nodes, as far as this node can tell.
     pub fn are_needed_for(cluster: &Cluster, far: &[NodeId], record: &CollectionRecord) -> bool {
+        let catalog = cluster.catalog_copy();
         let needs = |shard: &ShardPlacement| {
-            let there = shard.members().filter(|replica| far.contains(&replica.node)).count();
-            let primary = || cluster.host.with_shard(shard.shard, |replica| replica.leader_node()).flatten();
-            there > 0
-                && (2 * there >= shard.replicas.len() || primary().is_none_or(|node| far.contains(&node)))
+            let there = || shard.members().map(|replica| replica.node).filter(|node| far.contains(node));
+            let leads =
+                || match cluster.host.with_shard(shard.shard, |replica| replica.leader_node()).flatten() {
+                    Some(primary) => far.contains(&primary),
+                    None => there().any(|node| !catalog.is_slow(node)),
+                };
+            2 * there().count() >= shard.replicas.len() || leads()
         };
         !far.is_empty() && record.all_shards().any(needs)
     }
 
-    /// Whether a snapshot has lately needed a far node.
-    pub fn were_needed(&self, now: MonoTime) -> bool {
-        self.0.lock().is_some_and(|then| now.since(then) < NEED_REMEMBERED)
+    /// Whether snapshots wait for all nodes.
+    pub fn are_awaited(&self, now: MonoTime) -> bool {
+        self.0.lock().is_some_and(|until| now < until)
     }
 
-    /// Lets the next snapshots wait for all nodes.
-    pub fn note_needed(&self, now: MonoTime) {
-        *self.0.lock() = Some(now);
+    /// Lets them do so until a time.
+    pub fn await_all(&self, until: MonoTime) {
+        let mut awaited = self.0.lock();
+        *awaited = (*awaited).max(Some(until));
     }
 
     /// Waits for the late answers to a time, if a collection cannot be read without them.
-    pub(crate) async fn await_if_needed(&self, cluster: &Cluster, at: &ReadTime, record: &CollectionRecord) {
-        if let Some(late) = at.late.as_ref().filter(|_| FarNodes::are_needed_for(cluster, &at.silent, record)) {
-            self.note_needed(cluster.clock.monotonic());
+    pub(crate) async fn await_if_needed(cluster: &Cluster, at: &ReadTime, record: &CollectionRecord) {
+        if let Some(late) = at.late.as_ref().filter(|_| FarNodes::are_needed_for(cluster, &at.silent, record))
+        {
             // Without them, these nodes stay silent.
             let _ = late.clone().await;
         }

@@ -5,6 +5,7 @@
 
 pub mod catalog;
 pub mod client_operations;
+pub(crate) mod closed_ahead;
 pub mod collation;
 pub mod cutoff;
 pub mod far_nodes;
@@ -17,6 +18,7 @@ pub mod omissions;
 mod query_threads;
 mod object_ids;
 mod read_at;
+pub mod pulse;
 pub mod resolve;
 pub mod retry;
 pub mod search_indexes;
@@ -93,6 +95,10 @@ pub struct Cluster {
     pub large_transactions: large_transactions::LargeTransactions,
     /// This node's copy of the catalog has all entries up to this time. Locked while it is raised.
     pub(crate) catalog_closed: tokio::sync::Mutex<base::Timestamp>,
+    /// The same for a time that is still ahead.
+    pub closed_ahead: closed_ahead::ClosedAhead,
+    /// How late this node runs its tasks.
+    pub pulse: pulse::Pulse,
     /// Whether snapshots wait for far nodes.
     pub far_nodes: far_nodes::FarNodes,
     /// Decides whether a new cluster may be used.
@@ -153,6 +159,8 @@ impl Cluster {
             large_transactions: Default::default(),
             catalog_closed: Default::default(),
             far_nodes: Default::default(),
+            closed_ahead: Default::default(),
+            pulse: Default::default(),
             use_check: OnceLock::new(),
             requests: AtomicU64::new(0),
             unreconciled: tokio::sync::Notify::new(),

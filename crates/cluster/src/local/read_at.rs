@@ -21,6 +21,7 @@ use crate::command::config_database::check_not_oplog;
 use crate::context::read_time::{Names, ReadTime};
 use crate::context::transaction::WriteBuffer;
 use crate::local::catalog::unanswered;
+use crate::local::far_nodes::FarNodes;
 use crate::local::leadership::{not_here, refused};
 use crate::local::resolve::ShardRef;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
@@ -154,7 +155,7 @@ impl Cluster {
             Some(at) => {
                 let found = self.collection_at(cx, namespace, at).boxed().await?;
                 if let Some(record) = found.as_ref().filter(|_| at.late.is_some()) {
-                    self.far_nodes.await_if_needed(self, at, record).boxed().await;
+                    FarNodes::await_if_needed(self, at, record).boxed().await;
                 }
                 found
             }
@@ -182,6 +183,7 @@ impl Cluster {
             return Ok(Some(Arc::clone(record)));
         }
         let Some(then) = self.catalog_at(cx, at).await?.find(namespace) else {
+            self.confirm_absence(at).await?;
             let is_new = |record: &&Arc<CollectionRecord>| {
                 at.writes.as_ref().is_some_and(|writes| writes.is_new(record.id))
             };
@@ -196,11 +198,29 @@ impl Cluster {
         }
     }
 
+    /// A catalog that was closed ahead can lack a later entry that was acknowledged before the time was chosen. Shards vouch for the
+    /// names that it has. For all others, a majority of its voters must have opened the time, or it must be unchanged. Otherwise this fails with `SnapshotUnavailable` (246).
+    async fn confirm_absence(&self, at: &ReadTime) -> Result<()> {
+        let Some(late) = at.late.as_ref().filter(|_| !self.has_bug(Bug::AbsentNameNotConfirmed)) else {
+            return Ok(());
+        };
+        let voters = self.catalog_voters();
+        let is_confirmed = || 2 * at.as_known().unconfirmed(voters.iter()).len() < voters.len();
+        if is_confirmed() || late.clone().await.is_ok() && is_confirmed() {
+            return Ok(());
+        }
+        let now = self.catalog_now().await?;
+        if at.catalog.get().is_some_and(|then| Arc::ptr_eq(then, &now)) {
+            return Ok(());
+        }
+        Err(self.not_kept(at.time, "most voters of the catalog have not confirmed it"))
+    }
+
     /// Notes whether a collection that a transaction writes to was created after its snapshot. Fails with `SnapshotUnavailable`
     /// (246) if there was another one with its name, or if it had another name.
     pub async fn note_new_collection(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
         let Some(at) = cx.at.chosen() else { return Ok(()) };
-        self.far_nodes.await_if_needed(self, at, record).await;
+        FarNodes::await_if_needed(self, at, record).await;
         let Some(writes) = at.writes.as_ref().filter(|_| !is_as_copied(at, record)) else { return Ok(()) };
         let catalog = self.catalog_at(cx, at).await?;
         match catalog.find(&record.namespace) {
@@ -213,6 +233,7 @@ impl Cluster {
                 ))
             }
             None => {
+                self.confirm_absence(at).await?;
                 writes.add_new(record.id);
                 self.check_not_resharded(at, record)
             }
@@ -270,6 +291,7 @@ async fn close<M: StateMachine>(replica: &ReplicaHandle<M>, at: &ReadTime) -> Re
     let index = replica.close_at(at.time, at.promised.as_deref().unwrap_or_default()).await?;
     if at.is_confirmed_by_all()
         || replica.covers(at.time, &at.unconfirmed(replica.membership().nodes.values()))
+        || replica.is_unchanged_since(at.time).await?
     {
         return Ok(index);
     }

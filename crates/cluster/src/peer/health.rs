@@ -24,6 +24,9 @@ pub struct NodeReport {
     /// Those in the shards that it leads, if there are any (`Feature::RevisedSearchTerms`).
     #[n(5)]
     pub omissions: Option<Vec<IndexOmissions>>,
+    /// The nodes that it reaches only through another one, each with that relay. Since the cluster's version 17.
+    #[n(6)]
+    pub relayed: Option<Vec<(NodeId, NodeId)>>,
 }
 
 /// The documents of one shard that a search index has only in part.

@@ -171,6 +171,9 @@ pub enum PeerRequest {
     /// Asks a voter of the catalog for its position after this time. Since the cluster's version 16.
     #[n(72)]
     CatalogPosition(#[n(0)] Timestamp),
+    /// The same for a time that is still ahead, which the voter promises. Since the cluster's version 17.
+    #[n(73)]
+    CatalogPromise(#[n(0)] Timestamp),
 }
 
 /// An operation with its context.
@@ -566,6 +569,11 @@ pub trait Peers: Send + Sync + 'static {
 
     /// The outage of the connection to a node, if it is known to be down.
     fn outage(&self, _node: NodeId) -> Option<Outage> {
+        None
+    }
+
+    /// The node that relays the connection to another one, because their own link is broken.
+    fn relay(&self, _to: NodeId) -> Option<NodeId> {
         None
     }
 }

@@ -66,7 +66,13 @@ impl HealthMonitor {
             }
             process.extend(expiry::report(&self.expiry_failures));
             let omissions = search_indexes::report(&self.cluster);
-            Box::new(NodeReport { process, primaries, receiving, disk_full_s, omissions })
+            let relayed = self
+                .cluster
+                .other_members()
+                .into_iter()
+                .filter_map(|node| Some((node, self.cluster.peers.relay(node)?)));
+            let relayed = Some(Vec::from_iter(relayed)).filter(|relayed| !relayed.is_empty());
+            Box::new(NodeReport { process, primaries, receiving, disk_full_s, omissions, relayed })
         })
     }
 

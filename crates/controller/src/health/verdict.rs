@@ -355,8 +355,11 @@ fn affected(picture: &Picture<'_>, wanted: GroupState) -> Option<Affected> {
     // Only readers of old events need the archive, and it is created in the background. So it is named only if it has no
     // majority while all collections have theirs.
     affected_among(picture, wanted, &mut picture.catalog.active()).or_else(|| {
-        let archive = picture.catalog.archive().filter(|_| wanted == GroupState::NoQuorum);
-        affected_among(picture, wanted, &mut archive.into_iter())
+        affected_among(
+            picture,
+            wanted,
+            &mut picture.catalog.archives().filter(|_| wanted == GroupState::NoQuorum),
+        )
     })
 }
 
@@ -411,7 +414,7 @@ fn names(nodes: &[&SeenNode<'_>]) -> String {
 }
 
 /// "a, b and c", or "a, b, c and 7 others".
-fn listed(mut names: Vec<String>) -> String {
+pub(super) fn listed(mut names: Vec<String>) -> String {
     names.sort();
     let last = match names.len() > NAMES_MAX {
         true => format!("{} others", names.split_off(NAMES_MAX - 1).len()),

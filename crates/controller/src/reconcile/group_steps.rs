@@ -4,10 +4,13 @@
 //! `reconcile` calls it for the catalog's group and for each shard's. `catalog::placement` has the rules. This module
 //! adds what the leader knows about its followers.
 
-use base::{Code, LogIndex, ReplicaId, Result, ShardId};
+use std::collections::BTreeSet;
+
+use base::{Code, LogIndex, NodeId, ReplicaId, Result, ShardId};
 use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
-use catalog::{Command, ReplicaPlacement};
+use catalog::{Catalog, Command, ReplicaPlacement};
 use cluster::retry::is_stale;
+use replica::bugs::Bug;
 use replica::{MemberChange, ReplicaHandle, StateMachine};
 
 use super::Reconciler;
@@ -93,9 +96,36 @@ impl Reconciler {
         }
     }
 
+    /// The nodes that must not vote in a group if others can.
+    pub(super) fn unfit_voters(&self, catalog: &Catalog, shard: ShardId) -> BTreeSet<NodeId> {
+        let voters = self.cluster.catalog_voters();
+        let mut unfit = unfit_voters(catalog, shard, &voters);
+        if self.cluster.has_bug(Bug::VotersIgnoreZones) {
+            unfit.retain(|node| !voters.contains(node));
+        }
+        unfit
+    }
+
+    /// Transfers the leadership of the catalog to a voter that is not slow. Returns whether there is one.
+    pub(super) async fn leave_catalog(&self, catalog: &Catalog) -> bool {
+        let replica = self.cluster.catalog_replica();
+        let membership = replica.membership();
+        let is_fit = |member: &ReplicaId| {
+            membership.voters.contains(member)
+                && membership.nodes.get(member).is_some_and(|node| !catalog.is_slow(*node))
+        };
+        replica.wake().await;
+        let successor = self.caught_up(&replica).await.into_iter().find(is_fit);
+        let Some(successor) = successor.filter(|_| !self.cluster.has_bug(Bug::SlowNodeLeadsCatalog)) else {
+            return false;
+        };
+        replica.transfer_to(successor).await;
+        true
+    }
+
     async fn current_step(&self, shard: ShardId, group: &GroupNow<'_>) -> Result<Option<Step>> {
         let catalog = self.cluster.catalog_now().await?;
-        let (unfit, voters_max) = (unfit_voters(&catalog, shard), voters_max(&catalog, shard));
+        let (unfit, voters_max) = (self.unfit_voters(&catalog, shard), voters_max(&catalog, shard));
         let placed = catalog.placed(shard);
         Ok(placed
             .and_then(|placed| next_step(&GroupWanted { shard, placed, unfit: &unfit, voters_max }, group)))
@@ -104,7 +134,7 @@ impl Reconciler {
     /// The members that may get a vote. A member that does not answer is not among them, even if it has all entries,
     /// because it could not vote.
     async fn caught_up<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Vec<ReplicaId> {
-        if self.cluster.has_bug(replica::bugs::Bug::PromoteEmptyLearner) {
+        if self.cluster.has_bug(Bug::PromoteEmptyLearner) {
             return replica.membership().replicas();
         }
         let progress = replica.progress_of_live().await;

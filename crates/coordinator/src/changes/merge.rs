@@ -267,10 +267,11 @@ fn sources(
             }
         }
     }
-    for (shard, (collection, last)) in &timeline.ended {
+    for (shard, (collection, last, area)) in &timeline.ended {
         let is_read = *last >= from.time && !streams.cluster.has_bug(Bug::EndedShardSkipped);
         let Some(collection) = timeline.collections.get(collection).filter(|_| is_read) else { continue };
-        let archive = timeline.catalog.archive().and_then(|archive| archive.shard_map.shards.first());
+        let archive =
+            timeline.catalog.archive(area.as_deref()).and_then(|archive| archive.shard_map.shards.first());
         let archive =
             archive.ok_or_else(|| history_lost("the events of a shard that has ended were discarded"))?.shard;
         match reports.closed(archive) {

@@ -29,8 +29,8 @@ pub(super) struct Timeline {
     pub(super) collections: BTreeMap<CollectionId, Arc<Watched>>,
     /// The positions of the later records that concern the scope.
     ahead: VecDeque<EventPosition>,
-    /// The ended shards with events after the reader's position, and the time of their newest event.
-    pub(super) ended: BTreeMap<ShardId, (CollectionId, Timestamp)>,
+    /// The ended shards with events after the reader's position, the time of their newest event, and the area of their archive.
+    pub(super) ended: BTreeMap<ShardId, (CollectionId, Timestamp, Option<String>)>,
     /// The copy of the catalog whose records were read, and its index.
     pub(super) catalog: Arc<Catalog>,
     applied: LogIndex,
@@ -107,7 +107,7 @@ impl Timeline {
 
     /// Reads the records that a later copy has. The reader is at `position`.
     pub(super) fn follow(&mut self, copy: &CatalogCopy, position: EventPosition) -> Result<()> {
-        self.ended.retain(|_, (_, newest)| *newest >= position.time);
+        self.ended.retain(|_, (_, newest, _)| *newest >= position.time);
         self.scan(copy, position, None)?;
         (self.catalog, self.applied) = (Arc::clone(&copy.catalog), copy.applied);
         Ok(())
@@ -127,10 +127,10 @@ impl Timeline {
             let (at, record) = read.map_err(|fault| copy.stop(fault))?;
             for change in &record.changes {
                 match change {
-                    DefinitionChange::ShardEnded { collection, shard, newest: Some(newest) }
+                    DefinitionChange::ShardEnded { collection, shard, newest: Some(newest), area }
                         if *newest >= position.time =>
                     {
-                        self.ended.insert(*shard, (*collection, *newest));
+                        self.ended.insert(*shard, (*collection, *newest, area.clone()));
                     }
                     DefinitionChange::Collection { before, after, .. } if self.concerns(change) => {
                         let id = before.as_ref().or(after.as_ref()).map(|definition| definition.id);

@@ -23,6 +23,7 @@ use bson::{Document, doc};
 use cluster::command::{CursorId, ReadPreference};
 use cluster::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
 use cluster::context::transaction::{Claims, WriteBuffer};
+use cluster::far_nodes::FarNodes;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use cluster::retry::{Retries, aborts_transaction, ends_command, is_refusal, is_stale};
@@ -191,7 +192,8 @@ impl Transactions {
         loop {
             let chosen = self.at_read_time_for(cx, Some(namespace)).await?;
             write.inspect(|write| chosen.allow_lock_wait(write));
-            match run(chosen.cx.clone()).await {
+            match run(chosen.cx.clone()).await.inspect_err(|error| self.note_late_refusal(cx, &chosen, error))
+            {
                 Ok(reply) => return Ok((chosen, reply)),
                 Err(error) if !repeats.allow(cx, &error) => return Err(error),
                 Err(error) if write.is_some() => {
@@ -200,6 +202,18 @@ impl Transactions {
                 }
                 Err(_) => {}
             }
+        }
+    }
+
+    /// Lets the next snapshots wait for far nodes, if a statement may have failed because one has refused its time.
+    fn note_late_refusal(&self, cx: &OperationContext, chosen: &Chosen, error: &Error) {
+        let was_refused = |at: &Arc<ReadTime>| at.late.is_some() && !at.as_known().silent.is_empty();
+        if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD)
+            && chosen.at.chosen().is_some_and(was_refused)
+        {
+            let is_repeated = matches!(cx.at, ReadAt::Transaction(TransactionStatement { starts: true, .. }));
+            let time = if is_repeated { FarNodes::AFTER_DELAY } else { FarNodes::AFTER_FAILURE };
+            self.cluster.far_nodes.await_all(self.cluster.clock.monotonic() + time);
         }
     }
 

@@ -193,8 +193,10 @@ impl Writes {
         let execute = |cx| async move {
             self.execute(&cx, namespace, create, None, operation.clone()).await.inspect_err(count_conflict)
         };
-        let (chosen, reply) =
-            self.transactions.run_at_time(cx, namespace, (Repeats::default(), Some(operation)), execute).await?;
+        let (chosen, reply) = self
+            .transactions
+            .run_at_time(cx, namespace, (Repeats::default(), Some(operation)), execute)
+            .await?;
         self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
         self.transactions.between_statements(&chosen).await?;
         Ok((chosen, reply))

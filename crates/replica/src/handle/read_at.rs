@@ -42,6 +42,18 @@ impl<M: StateMachine> ReplicaHandle<M> {
     pub async fn position_after(&self, time: Timestamp) -> base::Result<crate::Position> {
         let clock = &self.context.options.clock;
         clock.hear(time).await.map_err(|ahead| Error::new(Code::INVALID_OPTIONS, ahead.to_string()))?;
+        self.position().await
+    }
+
+    /// The same for the catalog and a time that is still ahead. The clock reaches it before this replica proposes or votes again.
+    pub async fn position_before(&self, time: Timestamp) -> base::Result<crate::Position> {
+        match self.context.options.clock.promise_for_catalog(time) {
+            true => self.position().await,
+            false => Err(Error::new(Code::INVALID_OPTIONS, "the time is too far ahead to be promised")),
+        }
+    }
+
+    async fn position(&self) -> base::Result<crate::Position> {
         let (answer, answered) = oneshot::channel();
         self.owner.controls.send(Control::Position(answer)).await.map_err(|_| self.gone())?;
         answered.await.map_err(|_| self.interrupted())
@@ -59,6 +71,13 @@ impl<M: StateMachine> ReplicaHandle<M> {
         let are_same =
             self.shared.members_since.time() <= time || self.context.has_bug(Bug::VotersChangeIgnored);
         are_same && need_others(&self.membership(), silent)
+    }
+
+    /// Whether this replica leads, and has committed nothing after a time. Its state then has every acknowledged write, whichever nodes
+    /// were silent.
+    pub async fn is_unchanged_since(&self, time: Timestamp) -> base::Result<bool> {
+        self.read_internal().await?;
+        Ok(self.shared.applied_time.time() <= time)
     }
 
     /// The state that was kept for a read time, because later entries are applied. Keeps the time open for longer.

@@ -84,6 +84,10 @@ impl<M: StateMachine> Owner<M> {
         if changes.iter().any(|change| self.promotes_empty(change)) {
             return Err(refused("a replica gets a vote only once it has the shard's state"));
         }
+        if self.shard() == base::id::CATALOG_SHARD {
+            // The new voters have promised nothing, so they must hear of these times.
+            self.context.options.clock.keep_catalog_promises();
+        }
         let index = self.group.propose_change(changes);
         index.ok_or_else(|| refused("an earlier change of the membership is not complete"))
     }

@@ -98,6 +98,7 @@ impl<M: StateMachine> Owner<M> {
                 }
                 continue;
             }
+            count(&self.shared.changed_keys, batch.ops.len());
             self.add_to_overlay(&batch);
             draft.entry.push(&batch);
             draft.commands += 1;
@@ -116,6 +117,13 @@ impl<M: StateMachine> Owner<M> {
 
     fn begin_draft(&self) -> Draft<M::Reply> {
         let (activity, clock) = (&self.context.activity, &self.context.options.clock);
+        if self.shard() == base::id::CATALOG_SHARD && !self.context.has_bug(Bug::CatalogChangedWhileClosed) {
+            clock.keep_catalog_promises();
+        }
+        if self.shard() == base::id::CATALOG_SHARD && !self.context.has_bug(Bug::CatalogChangedBeforePromise)
+        {
+            clock.keep_promises();
+        }
         let time = match self.context.has_bug(Bug::ClosedOverProposed) {
             true => clock.tick(),
             false => activity.begin_entry(&self.slot, self.group.last_index().next(), clock),

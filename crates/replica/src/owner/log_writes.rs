@@ -27,8 +27,14 @@ impl<M: StateMachine> Owner<M> {
     /// Publishes the catalog's last index, and then keeps the node's promises. So whoever is promised a read time either hears of
     /// these entries, or their commit has effects only after that time (`docs/decisions/026-snapshot-reads.md`).
     pub(super) fn announce_catalog_entries(&self, logging: &Logging) {
-        let last = logging.runs.last().and_then(|run| run.last());
-        let Some(last) = last.filter(|_| self.shard() == CATALOG_SHARD) else { return };
+        if self.shard() != CATALOG_SHARD {
+            return;
+        }
+        if logging.vote {
+            // The next leader hears of these times with the vote.
+            self.context.options.clock.keep_catalog_promises();
+        }
+        let Some(last) = logging.runs.last().and_then(|run| run.last()) else { return };
         self.shared.appended.store(last.index.get(), Ordering::SeqCst);
         if !self.context.has_bug(Bug::CatalogChangedBeforePromise) {
             self.context.options.clock.keep_promises();

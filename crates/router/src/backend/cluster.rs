@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use base::Result;
+use bson::Document;
 use catalog::{BalancerSettings, SettingChange, Settings};
 use cluster::command::OperationContext;
+use controller::policies::{self, PlacementRequest};
 use controller::replication;
 use futures::future::BoxFuture;
 
@@ -26,6 +28,8 @@ pub trait ClusterBackend: Send + Sync + 'static {
     /// Returns before replicas were added or removed.
     fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>>;
     fn replication_progress(&self) -> BoxFuture<'_, Result<ReplicationProgress>>;
+    /// Returns before replicas have moved.
+    fn placement(&self, request: PlacementRequest) -> BoxFuture<'_, Result<Document>>;
     /// The nodes and the catalog's leader, as this node knows them.
     fn members(&self) -> Members;
     /// Waits until they may differ from `known`.
@@ -81,6 +85,10 @@ impl ClusterBackend for Router {
 
     fn replication_progress(&self) -> BoxFuture<'_, Result<ReplicationProgress>> {
         Box::pin(replication::replication_progress(&self.cluster))
+    }
+
+    fn placement(&self, request: PlacementRequest) -> BoxFuture<'_, Result<Document>> {
+        Box::pin(policies::placement(&self.cluster, &self.controller.balancer, request))
     }
 
     fn members(&self) -> Members {

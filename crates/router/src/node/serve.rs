@@ -52,8 +52,15 @@ impl Router {
                     self.cluster.shard_index_here(shard).await.map(PeerReply::Index)
                 }
                 PeerRequest::ReadLeases { shards, entries_max } => {
+                    // Commits wait for the holders of leases.
+                    let is_fit = !self.cluster.catalog_copy().is_slow(from);
                     let grant = |shard| async move {
-                        self.cluster.host.shard(shard)?.grant_read_lease(from, entries_max).await
+                        self.cluster
+                            .host
+                            .shard(shard)
+                            .filter(|_| is_fit)?
+                            .grant_read_lease(from, entries_max)
+                            .await
                     };
                     Ok(PeerReply::ReadLeases(join_all(shards.into_iter().map(grant)).await))
                 }
@@ -76,6 +83,12 @@ impl Router {
                 PeerRequest::OpenBriefTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Brief)),
                 PeerRequest::CatalogPosition(time) => {
                     let position = self.cluster.catalog_replica().position_after(time).await;
+                    position
+                        .map(PeerReply::Position)
+                        .map_err(|error| PeerFailure::Refused { error, primary: None })
+                }
+                PeerRequest::CatalogPromise(time) => {
+                    let position = self.cluster.catalog_replica().position_before(time).await;
                     position
                         .map(PeerReply::Position)
                         .map_err(|error| PeerFailure::Refused { error, primary: None })

@@ -13,10 +13,11 @@ use tonic::{Request, Response, Status};
 
 use super::Node;
 use crate::codec::{Cbor, Message};
-use crate::grpc::{BEAT, EXCHANGE, GREET, INSTALL_SNAPSHOT, INTRODUCE, JOIN, REPLACE};
+use crate::grpc::{BEAT, EXCHANGE, GREET, INSTALL_SNAPSHOT, INTRODUCE, JOIN, RELAY, REPLACE};
 use crate::messages::frame::{Frame, Ping, Pong};
 use crate::messages::introduction::{Introduction, KnownAddresses};
 use crate::messages::member::{GreetRequest, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
+use crate::messages::relay::Relayed;
 use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::security::Caller;
 
@@ -42,6 +43,10 @@ impl hyper::service::Service<http::Request<Incoming>> for PeerServer {
                 BEAT => {
                     let method = Method(|pings| node.clone().beat(pings, caller.clone()));
                     serve::<Pong, Ping>().streaming(method, request).await
+                }
+                RELAY => {
+                    let method = Method(|pieces| node.clone().relay(pieces, caller.clone()));
+                    serve::<Relayed, Relayed>().streaming(method, request).await
                 }
                 INSTALL_SNAPSHOT => {
                     let method = Method(|parts| node.clone().install_snapshot(parts, caller.clone()));

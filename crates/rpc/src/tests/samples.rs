@@ -458,6 +458,10 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     })));
     let of_nodes = [
         catalog::Command::MarkSpace { node: base::NodeId(2), lacks_space: true },
+        catalog::Command::MarkSlow {
+            node: base::NodeId(2),
+            slow: Some(catalog::Slowness { cause: catalog::SlowCause::Disk, ms: u32::MAX, usual_ms: 1 }),
+        },
         catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },
     ];
     requests.extend(of_nodes.map(|command| PeerRequest::CatalogWrite(Box::new(command))));
@@ -478,6 +482,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::OpenReadTime(Timestamp { seconds: 1, counter: u32::MAX }));
     requests.push(PeerRequest::OpenBriefTime(Timestamp { seconds: 1, counter: u32::MAX }));
     requests.push(PeerRequest::CatalogPosition(Timestamp { seconds: 1, counter: u32::MAX }));
+    requests.push(PeerRequest::CatalogPromise(Timestamp { seconds: 1, counter: u32::MAX }));
     requests.push(PeerRequest::CloseShard { shard: ShardId(COUNTER_MAX), at: read_time() });
     let mut operations = remote_operations().into_iter();
     let operation = operations.find(|remote| matches!(remote.operation, Operation::Reconcile));
@@ -758,6 +763,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             event_time: Some(Timestamp { seconds: 5, counter: 6 }),
         }))),
         Ok(PeerReply::Health(Box::new(NodeReport {
+            relayed: Some(vec![(base::NodeId(2), base::NodeId(3))]),
             process: everything(),
             primaries: vec![PrimaryReport {
                 shard: ShardId(2),

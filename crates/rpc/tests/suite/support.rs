@@ -143,6 +143,7 @@ impl Service for Recorder {
                 | PeerRequest::OpenReadTime(_)
                 | PeerRequest::OpenBriefTime(_)
                 | PeerRequest::CatalogPosition(_)
+                | PeerRequest::CatalogPromise(_)
                 | PeerRequest::HoldTransaction(_)
                 | PeerRequest::Liveness { .. }
                 | PeerRequest::CloseShard { .. } => {
@@ -362,8 +363,9 @@ impl Proxy {
                     let copied = tokio::io::copy_bidirectional(&mut near, &mut far);
                     let was_cut = async { is_cut.wait_for(|cut| *cut).await.is_ok() };
                     tokio::select! {
-                        _ = copied => return,
+                        biased;
                         _ = was_cut => {}
+                        _ = copied => return,
                     }
                     std::future::pending().await
                 });
@@ -374,5 +376,10 @@ impl Proxy {
 
     pub(crate) fn cut(&self) {
         self.cut.send_replace(true);
+    }
+
+    /// Lets new connections pass again.
+    pub(crate) fn mend(&self) {
+        self.cut.send_replace(false);
     }
 }

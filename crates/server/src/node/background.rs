@@ -117,6 +117,7 @@ async fn watch_peers(host: Host, network: Network) {
     let mut known: BTreeMap<NodeId, (bool, Option<BootId>)> = BTreeMap::new();
     loop {
         network.news().await;
+        host.catalog_state().inspect(|catalog| network.follow_cluster_version(catalog.cluster().version));
         for (node, health) in network.health() {
             let (connected, boot) = known.insert(node, (health.connected, health.boot)).unwrap_or_default();
             let lost = connected && !health.connected;

@@ -22,6 +22,9 @@ use futures::future::BoxFuture;
 use super::ShardClient;
 use crate::client::{ShardCall, no_primary};
 
+/// As `localThresholdMS` of drivers.
+const DISTANCE_STEP_MS: u128 = 15;
+
 /// A replica that may execute a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
@@ -98,14 +101,16 @@ impl ShardClient {
         }
     }
 
-    /// The nodes of a shard's replicas that have the preferred labels. This node comes first, and the others start at
-    /// a random one.
+    /// The nodes of a shard's replicas that have the preferred labels. This node comes first, and slow and far ones
+    /// last. Equals start at a random one.
     fn allowed_nodes(&self, tags: &[BTreeMap<String, String>], placement: &ShardPlacement) -> Vec<NodeId> {
         let catalog = self.cluster.catalog_copy();
         let mut nodes: Vec<NodeId> = placement.replicas.iter().map(|replica| replica.node).collect();
         let turn = usize::try_from(self.cluster.entropy.below(nodes.len().max(1) as u64)).unwrap_or(0);
         nodes.rotate_left(turn);
-        nodes.sort_by_key(|node| *node != self.cluster.node);
+        // Distances below a step make no difference, so that near nodes share the reads.
+        let distance = |node: NodeId| self.cluster.peers.round_trip(node).as_millis() / DISTANCE_STEP_MS;
+        nodes.sort_by_key(|node| (*node != self.cluster.node, catalog.is_slow(*node), distance(*node)));
         let has_all = |node: &NodeId, tags: &BTreeMap<String, String>| {
             let labels = catalog.node(*node).map(|node| &node.facts.labels);
             labels.is_some_and(|labels| tags.iter().all(|(name, value)| labels.get(name) == Some(value)))

@@ -2,8 +2,10 @@
 //!
 //! A statement (`statements`, `find_and_modify`) names its documents by `_id`, or finds them on a read view. It then goes to the owner
 //! loop of the shard with these candidates. If a candidate no longer matches, the search is repeated (`contention`). An expensive
-//! statement is evaluated outside of the owner loop (`prepare`). Plain writes wait for the locks of transactions (`lock_wait`).
+//! statement is evaluated outside of the owner loop (`prepare`). Plain writes wait for the locks of transactions (`lock_wait`),
+//! and bulk writes for small requests (`admission`).
 
+mod admission;
 pub mod contention;
 mod copies;
 pub mod expire;
@@ -33,6 +35,7 @@ pub struct Writer {
     executor: Arc<Executor>,
     directory: Arc<Directory>,
     participant: Arc<Participant>,
+    admission: admission::Admission,
     series_permits: time_series::Permits,
     unpacking: time_series::Unpacking,
     /// The writes that want the same documents.
@@ -53,6 +56,7 @@ impl Writer {
             executor: Arc::clone(executor),
             directory: Arc::clone(directory),
             participant: Arc::clone(participant),
+            admission: Default::default(),
             series_permits: Default::default(),
             unpacking: Default::default(),
             contention: Default::default(),

@@ -24,7 +24,8 @@ use query::evaluate::{
 };
 use query::read::{ReadRequest, ReadSpec};
 
-use super::searched::{Equalities, Searched};
+use super::admission::BULK_DOCUMENTS;
+use super::searched::{Equalities, Searched, candidates};
 use super::{Writer, time_series};
 use crate::executor::metrics::lookups;
 use crate::target;
@@ -503,18 +504,22 @@ impl Writer {
             .filter(|shard_ref| is_large_update && shard_ref.record.options.time_series.is_some());
         let (mut total, mut holds) = (None, Vec::new());
         // Without keys, there is one empty batch, so that the shard evaluates the statement.
-        for start in (0..keys.len().max(1)).step_by(MULTI_WRITE_BATCH) {
+        let mut start = 0;
+        while start < keys.len() || total.is_none() {
             context.cx.check(self.cluster.clock.monotonic())?;
             if let Some(shard_ref) = series.filter(|_| start.is_multiple_of(time_series::UNPACKED_MAX)) {
                 let next = &keys[start..keys.len().min(start + time_series::UNPACKED_MAX)];
                 holds.extend(self.unpack(context.cx, shard_ref, next).boxed().await?);
             }
-            let end = keys.len().min(start + MULTI_WRITE_BATCH);
+            let is_fixed =
+                series.is_some() || keys.len() < BULK_DOCUMENTS || context.cx.at.writes().is_some();
+            let end =
+                keys.len().min(start + if is_fixed { MULTI_WRITE_BATCH } else { self.admission.batch() });
             *candidates_mut(&mut op) =
                 Candidates { keys: keys[start..end].to_vec(), exact: true, more: end < keys.len() };
             let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
             let failed = result.outcome.is_err();
-            total = Some(context.add_up(total, result));
+            (total, start) = (Some(context.add_up(total, result)), end);
             if failed {
                 break;
             }
@@ -561,6 +566,12 @@ impl Writer {
         statements: Arc<[Statement]>,
         prepared: Option<PreparedChanges>,
     ) -> Result<Vec<StatementResult>> {
+        let documents = statements.iter().map(|statement| candidates(statement).len().max(1)).sum();
+        // A transaction may hold locks, so it goes first.
+        if documents >= BULK_DOCUMENTS && context.cx.at.writes().is_none() {
+            self.cluster.pulse.note_bulk(shard_ref.record.id);
+            self.admit(context, documents).boxed().await?;
+        }
         let request = WriteRequest {
             namespace: context.namespace.clone(),
             epoch: shard_ref.since,

@@ -9,6 +9,7 @@ use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::Document;
 use bytes::Bytes;
+use catalog::placement::{voters_among, voters_max};
 use catalog::{Catalog, CollectionRecord, CollectionState, IndexState, ReplicaPlacement, ShardPlacement};
 use document::ShardKey;
 use futures::future::BoxFuture;
@@ -117,7 +118,7 @@ fn unreplicated(world: &World, before: &Catalog) -> Option<String> {
     if let Some(ended) = now.collections().flat_map(|record| record.logging_shards()).find(is_ended) {
         return Some(format!("the change log of {ended} is not archived"));
     }
-    let kept = now.active().filter(|record| before.collection(record.id).is_some()).chain(now.archive());
+    let kept = now.active().filter(|record| before.collection(record.id).is_some()).chain(now.archives());
     kept.flat_map(|record| record.kept_shards()).find_map(|placement| {
         let lacks = placement.replicas.len() != wanted;
         let lacking = lacks.then(|| format!("{} lacks replicas: {:?}", placement.shard, placement.replicas));
@@ -181,10 +182,8 @@ fn unsettled_group(
     let membership = leader.membership();
     let wanted: BTreeMap<ReplicaId, NodeId> =
         placed.iter().map(|placed| (placed.replica, placed.node)).collect();
-    let voters = match placed.len().min(REPLICATION_FACTOR) {
-        2 => 1,
-        other => other,
-    };
+    let most = catalog(world).filter(|_| shard == CATALOG_SHARD).map(|catalog| voters_max(&catalog, shard));
+    let voters = voters_among(placed.len().min(most.unwrap_or(REPLICATION_FACTOR)));
     if membership.is_joint() || membership.nodes != wanted || membership.voters.len() != voters {
         return Some(format!("{shard} has {membership:?}, and placed are {placed:?}"));
     }

@@ -346,7 +346,8 @@ impl Client {
             }
             Some((_, error)) if is_taken_seat(error) => {
                 history.refusals.push((seat, invoked, answered));
-                if sent > 1 {
+                // Before cluster version 16, a refusal is not final.
+                if sent > 1 && crate::boot::older_versions(&self.world).is_some() {
                     history.note_holding(&id, seat, invoked, NEVER);
                     history.uncertain.insert(id, seat);
                 }

@@ -135,7 +135,8 @@ impl Network {
     }
 
     pub(crate) fn longest_round_trip(&self, from: NodeId) -> Duration {
-        let far = Vec::from_iter(self.distances.lock().keys().filter(|(node, _)| *node == from).map(|(_, to)| *to));
+        let far =
+            Vec::from_iter(self.distances.lock().keys().filter(|(node, _)| *node == from).map(|(_, to)| *to));
         far.into_iter().map(|to| self.round_trip(from, to)).max().unwrap_or_default()
     }
 

@@ -64,6 +64,9 @@ struct Environment {
     fsync_ms: u64,
     /// Additional duration of the next fsync, in milliseconds.
     stall_ms: AtomicU64,
+    /// The same for all further ones.
+    slow_ms: AtomicU64,
+    fsyncs: base::DurationHistogram,
     writes: Mutex<VecDeque<(LogBatch, WriteDone)>>,
     write_submitted: Notify,
     applying: Mutex<BTreeMap<ReplicaId, VecDeque<Work>>>,
@@ -121,6 +124,8 @@ impl Process {
                 Kind::Large(_) | Kind::Calls(_) => LARGE_FSYNC_MS,
             },
             stall_ms: AtomicU64::new(0),
+            slow_ms: AtomicU64::new(0),
+            fsyncs: Default::default(),
             writes: Mutex::default(),
             write_submitted: Notify::new(),
             applying: Mutex::default(),
@@ -276,6 +281,11 @@ impl Process {
         self.environment.stall_ms.store(ms, Ordering::SeqCst);
     }
 
+    /// Makes all further fsyncs take this much longer.
+    pub(crate) fn slow_down_disk(&self, ms: u64) {
+        self.environment.slow_ms.store(ms, Ordering::SeqCst);
+    }
+
     /// Pauses all tasks of the process.
     pub(crate) fn pause(&self) {
         self.environment.gate.is_closed.store(true, Ordering::SeqCst);
@@ -349,9 +359,11 @@ impl Environment {
             self.world.ledger.lock().note_logged(batch);
             self.log.append(batch)?;
         }
+        let began = tokio::time::Instant::now();
         self.world.pause(self.fsync_ms).await;
-        let stall_ms = self.stall_ms.swap(0, Ordering::SeqCst);
+        let stall_ms = self.stall_ms.swap(0, Ordering::SeqCst) + self.slow_ms.load(Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(stall_ms)).await;
+        self.fsyncs.record(began.elapsed());
         self.log.sync()
     }
 
@@ -411,6 +423,10 @@ impl Spawner for Environment {
 }
 
 impl LogWriter for Environment {
+    fn fsyncs(&self) -> base::DurationReading {
+        self.fsyncs.read()
+    }
+
     fn submit(&self, batch: LogBatch, done: WriteDone) {
         if self.has_ended() {
             return;

@@ -110,6 +110,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &cluster::psdb_move::SPEC,
     &cluster::psdb_node::SPEC,
     &diagnostics::psdb_operations::SPEC,
+    &cluster::psdb_placement::SPEC,
     &diagnostics::psdb_query_shapes::SPEC,
     &cluster::psdb_replication::SPEC,
     &cluster::psdb_reshard::SPEC,

@@ -27,10 +27,11 @@ use self::finding::{Finding, State, counted};
 
 type Check = fn(&Evidence) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 9] = [
+const CHECKS: [(&str, Check); 10] = [
     ("health", health),
     ("copies", redundancy::copies),
     ("machines", redundancy::machines),
+    ("losses", redundancy::losses),
     ("backup", backup::check),
     ("users", security::users),
     ("tls", security::tls),

@@ -1,10 +1,10 @@
-//! Whether the cluster keeps serving after the loss of a node, or of a machine with all its nodes.
+//! Whether the cluster keeps serving after the loss of a node, of a machine with all its nodes, of a zone or of a region.
 
 use std::collections::BTreeMap;
 
 use bson::{Bson, Document};
 
-use super::evidence::Evidence;
+use super::evidence::{Evidence, text};
 use super::finding::{Finding, counted, listed, of_nodes, or_ok};
 
 /// The fewest copies of which a majority is left without one.
@@ -35,6 +35,26 @@ pub(super) fn copies(evidence: &Evidence) -> Vec<Finding> {
     } else {
         Finding::ok(format!("Every shard has at least {COPIES_MIN} up-to-date copies."))
     }]
+}
+
+/// Too few copies are the matter of [`copies`]. This warns only of zones and regions that are labelled, and could be survived.
+pub(super) fn losses(evidence: &Evidence) -> Vec<Finding> {
+    let Ok(survives) = evidence.health.get_document("survives") else { return Vec::new() };
+    let summary = format!("The cluster survives {}.", text(survives, "summary"));
+    let weakness = |domain: &str| {
+        let of_domain = survives.get_document(domain).ok()?;
+        let remedy = match of_domain.get_i32("count").ok()? {
+            ..=1 => return None,
+            2 => format!("It takes nodes in three {domain}s to keep serving without one."),
+            _ => "Start the nodes that are down, and wait for the balancer. `psdb placement` shows what keeps data in one place.".to_owned(),
+        };
+        let because = of_domain.get_str("because").ok()?;
+        Some(Finding::warning(
+            format!("{summary} It does not survive that of every {domain}: {because}."),
+            &remedy,
+        ))
+    };
+    or_ok(["zone", "region"].into_iter().filter_map(weakness).take(1).collect(), &summary)
 }
 
 pub(super) fn machines(evidence: &Evidence) -> Vec<Finding> {

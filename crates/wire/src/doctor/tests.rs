@@ -36,6 +36,7 @@ fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
         "answeredBy": "n1",
         "replicationFactor": 3_i64,
         "nodes": nodes,
+        "survives": { "summary": "the loss of any one node" },
         "collections": [{ "shards": [{ "nodes": [0, 1, 2], "copies": 3 }] }],
         "backups": [{ "location": "s3://b", "ageSeconds": 3_i64, "verifiedAgeSeconds": DAY_S }],
     };
@@ -75,6 +76,19 @@ fn nothing_is_called_fine_for_a_node_that_has_not_reported() {
     evidence.health.get_array_mut("nodes").expect("nodes")[2] = doc! { "name": "n3", "storage": true }.into();
     assert_eq!(complaints(&evidence), ["unknown: On n3, this could not be checked."; 6].join("\n"));
     assert_eq!(text(&examine(&evidence), "summary"), "Not known to be ready for production: 6 not checked");
+}
+
+#[test]
+fn a_zone_with_a_majority_is_named() {
+    let mut evidence = ready();
+    let zone =
+        doc! { "count": 2, "survives": false, "because": "zone a has 2 of the 3 voters of the catalog" };
+    evidence.health.get_document_mut("survives").expect("there").insert("zone", zone);
+    assert_eq!(
+        complaints(&evidence),
+        "warning: The cluster survives the loss of any one node. It does not survive that of every zone: zone a has 2 of the 3 voters \
+         of the catalog."
+    );
 }
 
 #[test]

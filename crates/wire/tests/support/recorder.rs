@@ -489,6 +489,18 @@ impl ClusterBackend for Recorder {
         })
     }
 
+    fn placement(&self, request: router::PlacementRequest) -> BoxFuture<'_, Result<Document>> {
+        Box::pin(async move {
+            let router::PlacementRequest { database, policy, is_dry_run } = request;
+            let policy = policy.map(|policy| policy.describe().to_string());
+            let said = format!(
+                "placement of {database:?}: {}, dry run: {is_dry_run}",
+                policy.as_deref().unwrap_or("read")
+            );
+            self.record(&OperationContext::default(), said).map(|()| bson::doc! { "pending": 2 })
+        })
+    }
+
     fn replication_progress(&self) -> BoxFuture<'_, Result<router::ReplicationProgress>> {
         Box::pin(
             async move { Ok(router::ReplicationProgress { factor: 5, copies: 4, shards: 9, pending: 2 }) },

@@ -14,4 +14,7 @@ data:
     name = "{{ $pod }}"
     listen = "{{ $.Values.listen }}"
     advertise = "{{ $pod }}.{{ include "psdb.domain" $ }}"
+    {{- with $.Values.zones }}
+    labels = { zone = "{{ index . (mod $index (len .)) }}" }
+    {{- end }}
     {{- end }}

@@ -3,6 +3,9 @@
 {{- if and .Values.advertiseClient (not .Values.replicaSet) }}
 {{- fail "advertiseClient needs replicaSet: without it, nodes name no addresses to clients" }}
 {{- end }}
+{{- if and .Values.zonesFromMachines .Values.zones }}
+{{- fail "set zonesFromMachines or zones, not both" }}
+{{- end }}
 {{- $trust := "tlsCAFile=/var/lib/psdb/data/authorities.pem" }}
 {{- $env := dict "PSDB_CONFIG" "/etc/psdb/config/psdb.toml" "PSDB_NODE" "$(POD_NAME)" "PSDB_DATA" "/var/lib/psdb/data" }}
 {{- $env = merge $env (dict "PSDB_LISTEN" .Values.listen "PSDB_ADMIN" .Values.listen "PSDB_FIRST_USER" .Values.auth.username) }}
@@ -16,7 +19,7 @@
 {{- /* With PSDB_PASSWORD, for commands such as: kubectl exec psdb-0 -- psdb status */}}
 {{- $_ := set $env "PSDB_URI" (printf "mongodb://%s@127.0.0.1/?tls=true&%s" .Values.auth.username $trust) }}
 {{- range $name, $value := .Values.env }}
-{{- if or (hasKey $env $name) (has $name (list "PSDB_PASSWORD" "PSDB_FIRST_PASSWORD" "POD_NAME" "POD_INDEX")) }}
+{{- if or (hasKey $env $name) (has $name (list "PSDB_PASSWORD" "PSDB_FIRST_PASSWORD" "POD_NAME" "POD_INDEX")) (and $.Values.zonesFromMachines (has $name (list "PSDB_ZONE" "PSDB_REGION"))) }}
 {{- fail (printf "env.%s is set by the chart itself" $name) }}
 {{- end }}
 {{- /* Helm reads all numbers as floats, and would print 1e+09. */}}
@@ -63,6 +66,15 @@ spec:
       {{- dict $name . | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
+      {{- if and .Values.zonesFromMachines (not .Values.topologySpreadConstraints) }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "psdb.selector" . | nindent 14 }}
+      {{- end }}
       {{- if not .Values.affinity }}
       affinity:
         podAntiAffinity:
@@ -86,6 +98,13 @@ spec:
             - name: POD_INDEX
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            {{- if .Values.zonesFromMachines }}
+            {{- range list "zone" "region" }}
+            - name: PSDB_{{ upper . }}
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/{{ . }}']"}
+            {{- end }}
+            {{- end }}
             {{- range list "PSDB_FIRST_PASSWORD" "PSDB_PASSWORD" }}
             - name: {{ . }}
               valueFrom:

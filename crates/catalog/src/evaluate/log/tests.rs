@@ -96,7 +96,7 @@ fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived
     logged.create("shop", "b");
     logged.create("other", "a");
     let shard = logged.first().shard_map.shards[0].shard;
-    let archived = Command::LogArchived { shard, newest: None };
+    let archived = Command::LogArchived { shard, newest: None, area: None };
     assert!(logged.run(archived.clone()).is_empty(), "it is in use");
 
     let drop = Command::DropDatabase { database: "shop".into(), drops_seen: 0 };

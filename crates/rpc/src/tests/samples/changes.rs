@@ -54,7 +54,8 @@ pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
         Command::LogStarted { collection, switch: LogSwitch(3) },
         Command::ShardClosed { shard },
         Command::CreateArchive,
-        Command::LogArchived { shard, newest: Some(TIME) },
+        Command::LogArchived { shard, newest: Some(TIME), area: Some("eu".to_owned()) },
+        Command::CreateArchiveIn { area: "eu".to_owned() },
         Command::TrimLog { until: TIME },
     ];
     let from = EventPosition::first_at(TIME);

@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 
 use base::{Code, NodeId};
 use bson::doc;
+use router::command::{RenameCommand, RenameTarget};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{FIRST_NODE, OperationContext};
+use router::{DefinitionBackend, FIRST_NODE, OperationContext};
 use tokio::time::Instant;
 
 use super::Outcome;
 use super::fixture::{ANCHOR, ANCHOR_NODE, Fixture, PARTICIPANT, ROUTER, expect, increment, insertion};
 use super::snapshots::{AHEAD_MS, move_replicas};
+use crate::cluster::client::namespace;
 use crate::faults::isolation;
 use crate::rpc::CallFailure;
 use crate::world::gates::Effect;
@@ -56,7 +58,8 @@ pub(super) async fn far_nodes_refuse_a_time_that_is_in_use(fixture: &Fixture) ->
     fixture.world.node(primary).clock.set_ahead(AHEAD_MS);
     fixture.write_with(primary, OperationContext::default(), PARTICIPANT, increment()).await?;
     match fixture.begin(1).await?.read(PARTICIPANT).await {
-        Err(CallFailure::Refused(error)) if error.code == Code::SNAPSHOT_UNAVAILABLE => {}
+        Err(CallFailure::Refused(error))
+            if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD) => {}
         read => expect("the snapshot", read?, vec![1])?,
     }
     expect("the next snapshot", fixture.begin(2).await?.read(PARTICIPANT).await?, vec![1])
@@ -66,7 +69,7 @@ pub(super) async fn far_nodes_refuse_a_time_that_is_in_use(fixture: &Fixture) ->
 pub(super) async fn the_catalog_of_a_transaction_is_behind(fixture: &Fixture) -> Outcome {
     fixture.upgrade().await?;
     fixture.world.network.withhold_catalog_from(Some(ROUTER));
-    fixture.write(NEW, insertion(&doc! { "n": 1 })).await?;
+    fixture.write(NEW, insertion(&doc! { "_id": 0, "n": 1 })).await?;
     let catch_up = async {
         sleep_ms(200).await;
         fixture.world.network.withhold_catalog_from(None);
@@ -75,10 +78,11 @@ pub(super) async fn the_catalog_of_a_transaction_is_behind(fixture: &Fixture) ->
     expect("the snapshot", read?, vec![1])
 }
 
-/// The voters have promised the time, but their clocks do not hear of it until a collection was created and another one changed.
-pub(super) async fn a_collection_is_created_behind_a_promise(fixture: &Fixture) -> Outcome {
+/// The voters have promised the time, but their clocks do not hear of it until a collection was renamed and another one changed.
+pub(super) async fn a_collection_is_renamed_behind_a_promise(fixture: &Fixture) -> Outcome {
     let world = &fixture.world;
     fixture.upgrade().await?;
+    fixture.write("old", insertion(&doc! { "_id": 0, "n": 1 })).await?;
     world.node(ROUTER).clock.set_ahead(AHEAD_MS);
     sleep_ms(1_000).await;
     let held = fixture.gate(Effect::Hold, |to, operation| {
@@ -88,7 +92,8 @@ pub(super) async fn a_collection_is_created_behind_a_promise(fixture: &Fixture) 
         held.reached().await;
         let cut = isolation(world, ROUTER);
         world.network.block(&cut);
-        fixture.write(NEW, insertion(&doc! { "n": 1 })).await?;
+        let rename = RenameCommand { from: namespace("old"), to: namespace(NEW), target: RenameTarget::Keep };
+        fixture.command(|router, cx| async move { router.rename_collection(&cx, rename).await }).await?;
         fixture.write(PARTICIPANT, increment()).await?;
         world.network.unblock(&cut);
         drop(held);

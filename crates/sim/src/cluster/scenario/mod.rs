@@ -14,9 +14,11 @@ mod primaries;
 mod read_leases;
 mod recoveries;
 mod refusals;
+mod regions;
 mod reshards;
 mod runs;
 mod series;
+mod slow_nodes;
 mod snapshots;
 mod statements;
 mod streams;
@@ -61,7 +63,11 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     bystanders::far_nodes_have_another_collection,
     bystanders::far_nodes_refuse_a_time_that_is_in_use,
     bystanders::the_catalog_of_a_transaction_is_behind,
-    bystanders::a_collection_is_created_behind_a_promise,
+    bystanders::a_collection_is_renamed_behind_a_promise,
+    slow_nodes::one_gives_up_its_primaries_and_gets_some_back,
+    regions::any_zone_is_lost,
+    regions::a_confined_database_leaves_nothing_elsewhere,
+    regions::work_at_home_needs_no_other_region_and_misses_no_definition,
     snapshots::a_prepared_document_is_read_after_the_anchor_has_forgotten,
     statements::the_answer_of_one_shard_is_lost,
     statements::an_abort_overtakes_a_statement,
@@ -123,7 +129,8 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_is_sealed,
     primaries::scattered_reads_gather_them_and_targeted_ones_spread_them,
     read_leases::a_holder_reads_between_writes_and_during_a_split,
-    read_leases::a_holder_is_cut_off
+    read_leases::a_holder_is_cut_off,
+    slow_nodes::none_is_marked_if_all_are,
 ];
 
 const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![

@@ -23,6 +23,7 @@ pub(super) mod move_chunk;
 pub(super) mod psdb_balancer;
 pub(super) mod psdb_move;
 pub(super) mod psdb_node;
+pub(super) mod psdb_placement;
 pub(super) mod psdb_replication;
 pub(super) mod psdb_reshard;
 pub(super) mod psdb_scrub;

@@ -1,0 +1,79 @@
+//! How well a node suits a replica or the primary of a shard, under the shard's policy.
+//!
+//! Invariant: a [`Misfit`] is the cost that one replica adds to those of the others. So a move to a node with a lower one lowers the
+//! cost of the shard, and such moves end.
+
+use crate::locality::{Crowding, Locality};
+use crate::policy::Policy;
+use crate::{Catalog, NodeRecord};
+
+/// What speaks against a replica on a node, the gravest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Misfit {
+    /// The policy does not allow the node.
+    pub(super) is_outside: bool,
+    /// The node is not at home, where the shard lacks a replica.
+    pub(super) is_away: bool,
+    pub(super) crowding: Crowding,
+}
+
+/// A policy, applied to the nodes of a model by their positions.
+pub(super) struct Fit {
+    pub(super) policy: Policy,
+    nodes: Vec<NodeFit>,
+    /// How many replicas of a shard belong at home.
+    at_home: usize,
+    has_regions: bool,
+}
+
+struct NodeFit {
+    locality: Locality,
+    is_allowed: bool,
+    is_home: bool,
+    is_slow: bool,
+}
+
+impl Fit {
+    pub(super) fn new<'n>(
+        catalog: &Catalog,
+        policy: Policy,
+        nodes: impl Iterator<Item = (&'n NodeRecord, Locality)>,
+    ) -> Fit {
+        let nodes = Vec::from_iter(nodes.map(|(node, locality)| NodeFit {
+            locality,
+            is_allowed: policy.allows(&node.facts),
+            is_home: policy.is_home(&node.facts),
+            is_slow: node.slow.is_some(),
+        }));
+        let at_home = match policy.has_majority_at_home(catalog) {
+            true => catalog.replicas_wanted() / 2 + 1,
+            false => usize::from(policy.home.is_some()),
+        };
+        let has_regions = nodes.windows(2).any(|pair| pair[0].locality.region != pair[1].locality.region);
+        Fit { policy, nodes, at_home, has_regions }
+    }
+
+    pub(super) fn allows(&self, node: usize) -> bool {
+        self.nodes[node].is_allowed
+    }
+
+    pub(super) fn is_home(&self, node: usize) -> bool {
+        self.nodes[node].is_home
+    }
+
+    /// That of a replica on `node`, beside these others.
+    pub(super) fn misfit(&self, node: usize, others: impl Iterator<Item = usize> + Clone) -> Misfit {
+        let (own, others) = (&self.nodes[node], others.map(|other| &self.nodes[other]));
+        let crowding = own.locality.crowding(others.clone().map(|other| other.locality));
+        Misfit {
+            is_outside: !own.is_allowed,
+            is_away: !own.is_home && others.filter(|other| other.is_home).count() < self.at_home,
+            crowding: Crowding { region: if self.has_regions { crowding.region } else { 0 }, ..crowding },
+        }
+    }
+
+    /// The primary belongs on a replica with the lowest rank. A slow node at home would cost more than the way to another region.
+    pub(super) fn primary_rank(&self, node: usize) -> (bool, bool) {
+        (self.nodes[node].is_slow, !self.nodes[node].is_home)
+    }
+}

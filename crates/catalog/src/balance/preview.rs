@@ -1,0 +1,59 @@
+//! What remains to be done until the shards of a database are where their policy wants them, and where they are then.
+//!
+//! It applies the balancer's own rule to a model, without the limits on concurrent moves. Invariant: it changes nothing.
+
+use base::NodeId;
+
+use super::spread::better_node;
+use super::{Model, Observed};
+use crate::{Catalog, CollectionRecord};
+
+/// See the module's comment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Preview {
+    /// The replicas that move.
+    pub replicas: usize,
+    /// The size of their documents.
+    pub bytes: u64,
+    /// The primaries that are transferred.
+    pub primaries: usize,
+    /// The shards that change, are changing, or lack a replica where they should have one.
+    pub pending: usize,
+    /// The name of each shard, and its nodes in the end. The first one suits its primary.
+    pub shards: Vec<(String, Vec<NodeId>)>,
+}
+
+impl Preview {
+    /// That of the collections that `selects` accepts.
+    pub fn of(
+        catalog: &Catalog,
+        observed: &Observed,
+        selects: impl Fn(&CollectionRecord) -> bool,
+    ) -> Preview {
+        let (mut model, mut preview) = (Model::observed(catalog, observed), Preview::default());
+        for shard in 0..model.shards.len() {
+            if !selects(model.shards[shard].record) {
+                continue;
+            }
+            let (primary, before) = (model.shards[shard].primary, preview.replicas);
+            let is_moving = !model.shards[shard].leaving.is_empty();
+            while let Some((_, from, to)) = better_node(&model, shard) {
+                model.move_replica(shard, from, to, "");
+                preview.replicas += 1;
+                preview.bytes += model.shards[shard].load.bytes;
+            }
+            let (fit, mut nodes) = (model.fit(shard), model.shards[shard].replicas.clone());
+            nodes.sort_by_key(|node| (!model.may_lead(shard, *node), Some(*node) != primary));
+            let is_transferred = nodes.first() != primary.as_ref();
+            let is_misplaced =
+                !nodes.iter().all(|node| fit.allows(*node)) || !nodes.iter().any(|node| fit.is_home(*node));
+            preview.primaries += usize::from(is_transferred);
+            preview.pending +=
+                usize::from(is_moving || is_transferred || is_misplaced || preview.replicas > before);
+            preview
+                .shards
+                .push((model.title(shard), nodes.iter().map(|node| model.nodes[*node].record.id).collect()));
+        }
+        preview
+    }
+}

@@ -1,0 +1,75 @@
+//! Chooses the nodes that vote in the catalog, which has a replica on every node.
+//!
+//! Always holds: the voters are spread over regions and zones as evenly as possible, and voters that are so spread stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::NodeId;
+use base::versions::Feature;
+
+use crate::locality::{Domain, Locality};
+use crate::survival::Survival;
+use crate::{Catalog, NodeRecord, NodeState};
+
+/// The number of voters, unless the replication factor is higher: each change waits for a majority of them.
+const FEW: usize = 3;
+/// The same from so many nodes with data on. Two of them can then be lost.
+const MANY: usize = 5;
+
+/// The most voters that the catalog may have. It survives the loss of as many nodes as a shard does, and needs no vote of a node that
+/// is being drained. It does without two more voters if they would give one zone or region a majority.
+pub fn count(catalog: &Catalog) -> usize {
+    if !catalog.has(Feature::ReplicationChanges) {
+        return FEW;
+    }
+    let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
+    let staying = Vec::from_iter(staying.map(AsRef::as_ref));
+    let least = staying.len().clamp(1, FEW.max(catalog.cluster().replication_factor as usize));
+    let storing = staying.iter().filter(|node| node.facts.storage).count();
+    if least >= MANY || storing < MANY || !catalog.has(Feature::Regions) {
+        return least;
+    }
+    let survived = |count| {
+        let mut survival = Survival::new(catalog);
+        survival.add(String::new, &spread(catalog, staying.clone(), count, &[]), |_| true);
+        [Domain::Region, Domain::Zone].map(|domain| survival.survives(domain))
+    };
+    if survived(MANY) >= survived(FEW) { MANY } else { least }
+}
+
+/// The nodes that must not vote if others can, while these are the `voters`: draining and dead ones, and those that would crowd a zone.
+pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
+    let able = Vec::from_iter(catalog.nodes().filter(|node| node.may_vote()).map(AsRef::as_ref));
+    let chosen = spread(catalog, able.clone(), (count(catalog) - 1) | 1, voters);
+    let localities = Locality::of_all(catalog);
+    // A node may stand in for a chosen one if it fits as well, because that one may be down.
+    let fits = |node: &NodeRecord| {
+        let replaces = |new: &NodeId| {
+            let others = || {
+                chosen.iter().filter(|other| *other != new).filter_map(|other| localities.get(other).copied())
+            };
+            let rank = |node: &NodeId| localities.get(node).map(|own| own.crowding(others()));
+            rank(&node.id) <= rank(new) && node.facts.storage && !voters.contains(&node.id)
+        };
+        let mut new = chosen.iter().filter(|node| !voters.contains(node));
+        let only_new = new.next().filter(|_| new.next().is_none());
+        chosen.contains(&node.id) || only_new.is_some_and(replaces)
+    };
+    let is_fit = |node: &NodeRecord| node.may_vote() && (!catalog.has(Feature::Regions) || fits(node));
+    catalog.nodes().filter(|node| !is_fit(node)).map(|node| node.id).collect()
+}
+
+/// Takes one node after the other from where the fewest were taken. Among equals it prefers nodes with data, and then `voters`.
+fn spread(catalog: &Catalog, mut nodes: Vec<&NodeRecord>, count: usize, voters: &[NodeId]) -> Vec<NodeId> {
+    let (localities, mut chosen): (BTreeMap<_, _>, Vec<NodeId>) = (Locality::of_all(catalog), Vec::new());
+    while chosen.len() < count {
+        let rank = |node: &NodeRecord| {
+            let others = chosen.iter().filter_map(|other| localities.get(other).copied());
+            let crowding = localities.get(&node.id).map(|own| own.crowding(others));
+            (crowding, !node.facts.storage, !voters.contains(&node.id), node.id)
+        };
+        let Some((at, _)) = nodes.iter().enumerate().min_by_key(|(_, node)| rank(node)) else { break };
+        chosen.push(nodes.swap_remove(at).id);
+    }
+    chosen
+}

@@ -1,0 +1,158 @@
+//! `psdb placement`: shows and changes the regions and zones that have the data of a database.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bson::{Document, doc};
+use client::Client;
+
+use super::node::Stall;
+use super::recover::is_confirmed;
+use super::status::{documents, text};
+use crate::connection::Target;
+use crate::execute::number;
+use crate::failure::Failure;
+use crate::output;
+
+/// Interval for checking the progress.
+const POLL: Duration = Duration::from_millis(500);
+const TEMPLATE: &str = "{bar:30} {pos} of {len} shards are in place";
+
+/// Keep the data of a database near its application, or in one region.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  \
+    psdb placement shop\n  \
+    psdb placement shop --home eu\n  \
+    psdb placement shop --only eu --dry-run\n  \
+    psdb placement shop --home eu --survive region\n\n\
+    The options replace the whole setting. A change shows what it costs, and then waits until all shards are in place. It goes on if \
+    the command is interrupted.")]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    target: Target,
+    /// The database [default: the cluster, whose setting holds for all databases without their own].
+    database: Option<String>,
+    /// The region or zone that has the primaries whenever it can.
+    #[arg(long, value_name = "NAME")]
+    home: Option<String>,
+    /// The region or zone that has all replicas.
+    #[arg(long, value_name = "NAME")]
+    only: Option<String>,
+    /// The loss that each shard must survive. With 'zone', most replicas are in the home region, so writes stay there.
+    #[arg(long, value_name = "LOSS", value_parser = ["zone", "region"])]
+    survive: Option<String>,
+    /// Remove the setting.
+    #[arg(long, conflicts_with_all = ["home", "only", "survive"])]
+    reset: bool,
+    /// Only show what the change would do.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before replicas move. Without a terminal, nothing is asked.
+    #[arg(long, short)]
+    yes: bool,
+    /// Print the reply of the server as JSON, and do not wait.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
+    let Arguments { target, database, home, only, survive, reset, dry_run, yes, json } = arguments;
+    let client = target.connect()?;
+    let given = [("home", home), ("only", only), ("survive", survive)].into_iter();
+    let mut change =
+        Document::from_iter(given.filter_map(|(name, value)| Some((name.to_owned(), value?.into()))));
+    if reset {
+        change.insert("reset", true);
+    }
+    let (database, is_done) = (database.as_deref(), dry_run || change.is_empty());
+    let shown = ask(&client, database, &change, dry_run || !json).await?;
+    if json {
+        return output::json_line(&shown);
+    }
+    output::say(describe(database, &shown))?;
+    if is_done {
+        return Ok(());
+    }
+    let asks = !yes
+        && number(&shown, "replicasToMove") > 0
+        && std::io::stdin().is_terminal()
+        && output::is_terminal();
+    if asks && !is_confirmed()? {
+        return Err(Failure::refused("nothing was changed"));
+    }
+    apply(&client, database, &change).await
+}
+
+/// Changes a placement, and waits until the shards have followed.
+pub(super) async fn apply(client: &Client, database: Option<&str>, change: &Document) -> Result<(), Failure> {
+    let mut progress = ask(client, database, change, false).await?;
+    let (wanted, bar, mut stall) =
+        (progress.get("placement").cloned(), output::progress(Some(0), TEMPLATE), Stall::default());
+    while let pending @ 1.. = number(&progress, "pending") {
+        bar.set_length(number(&progress, "shards").unsigned_abs());
+        bar.set_position((number(&progress, "shards") - pending).unsigned_abs());
+        stall.explain(client, pending, &bar).await;
+        tokio::time::sleep(POLL).await;
+        progress = ask(client, database, &Document::new(), false).await?;
+        if progress.get("placement") != wanted.as_ref() {
+            bar.finish_and_clear();
+            return Err(Failure::refused("another client has changed the placement"));
+        }
+    }
+    bar.finish_and_clear();
+    output::say("All shards are in place")
+}
+
+pub(super) async fn ask(
+    client: &Client,
+    database: Option<&str>,
+    change: &Document,
+    is_dry_run: bool,
+) -> Result<Document, Failure> {
+    let mut command =
+        doc! { "psdbPlacement": database.map_or(bson::Bson::Int32(1), Into::into), "dryRun": is_dry_run };
+    command.extend(change.clone());
+    Ok(client.run_command("admin", command).await?)
+}
+
+/// A reply in sentences.
+pub(super) fn describe(database: Option<&str>, reply: &Document) -> String {
+    let inherited = if reply.get_bool("inherited").unwrap_or(false) { ", as for the cluster" } else { "" };
+    let mut lines =
+        vec![format!("Placement of {}: {}{inherited}", database.unwrap_or("the cluster"), setting(reply))];
+    if let Ok(survives) = reply.get_document("survives") {
+        lines.push(format!("  Its shards survive {}.", text(survives, "summary")));
+    }
+    let crosses = reply.get_bool("writesCrossRegions").unwrap_or(false);
+    let time = reply
+        .get_i64("writeRoundTripMs")
+        .map(|ms| format!(", for a round trip of {} ms", ms.max(1)))
+        .unwrap_or_default();
+    lines.push(format!(
+        "  A write at its primary waits for {}{time}.",
+        if crosses { "another region" } else { "its own region" }
+    ));
+    let [replicas, bytes, primaries, pending] =
+        ["replicasToMove", "bytesToMove", "primariesToMove", "pending"]
+            .map(|name| number(reply, name).unsigned_abs());
+    lines.push(match pending {
+        0 => "  No shard has to move.".to_owned(),
+        _ => format!(
+            "  Shards not in place: {pending} of {}. Replicas to move: {replicas} ({}). Primaries to transfer: {primaries}.",
+            number(reply, "shards"),
+            indicatif::HumanBytes(bytes)
+        ),
+    });
+    lines.extend(
+        documents(reply, "databases")
+            .map(|own| format!("Placement of {}: {}", text(own, "database"), setting(own))),
+    );
+    lines.join("\n")
+}
+
+fn setting(described: &Document) -> String {
+    let fields = described.get_document("placement").into_iter().flatten();
+    let parts =
+        Vec::from_iter(fields.filter_map(|(name, value)| Some(format!("{name} {}", value.as_str()?))));
+    if parts.is_empty() { "spread over all zones and regions".to_owned() } else { parts.join(", ") }
+}

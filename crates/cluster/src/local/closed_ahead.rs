@@ -1,0 +1,90 @@
+//! Keeps the catalog closed a little into the future, so that work within one region needs no round to its voters in others
+//! (`docs/decisions/090-placement-policies.md`).
+//!
+//! The voters promise a time that is still ahead. The rare change of the catalog pays, by advancing the clocks to it. Always holds: no
+//! entry up to the closed time is missing in this node's copy. That depends on no wall clock.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{NodeId, Timestamp};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::Cluster;
+use super::far_nodes::MARGIN;
+use crate::OperationContext;
+
+/// How far ahead the catalog is closed, and how often.
+const AHEAD: Duration = Duration::from_millis(1_200);
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(300);
+/// For how many intervals it stays closed after its last use.
+const RENEWALS: u32 = 200;
+
+/// See the module's comment.
+#[derive(Default)]
+pub struct ClosedAhead {
+    until: AtomicU64,
+    wanted: Notify,
+}
+
+impl ClosedAhead {
+    /// Whether this node's copy of the catalog is complete up to a time. Keeps it closed from now on, if that pays.
+    pub fn covers(&self, time: Timestamp) -> bool {
+        self.wanted.notify_one();
+        time.to_u64() <= self.until.load(Ordering::SeqCst)
+    }
+
+    /// Closes the catalog ahead while operations ask for it. Does not end.
+    pub async fn keep(&self, cluster: &Cluster) {
+        let (mut renewals, mut last_lead_ms, mut jumped) = (0, 0, Instant::now());
+        loop {
+            if renewals == 0 {
+                self.wanted.notified().await;
+                (renewals, jumped) = (RENEWALS, Instant::now());
+            }
+            let pause = tokio::time::sleep(RENEWAL_INTERVAL);
+            renewals = if pays(cluster) { renewals - 1 } else { 0 };
+            if renewals > 0 {
+                let lead_ms = cluster.clock.lead_ms().max(0);
+                if lead_ms - std::mem::replace(&mut last_lead_ms, lead_ms)
+                    > RENEWAL_INTERVAL.as_millis() as i64
+                {
+                    jumped = Instant::now();
+                }
+                // A lasting lead comes from another node's wall clock. Counting from a kept promise would let the clocks run away.
+                let lasting_ms = if jumped.elapsed() > AHEAD { lead_ms } else { 0 };
+                let time = cluster.clock.ahead_by(lasting_ms + AHEAD.as_millis() as i64);
+                // After a failure, operations close the catalog themselves.
+                let _ = tokio::time::timeout(AHEAD, self.renew(cluster, time)).await;
+            }
+            pause.await;
+            if renewals > 0 && futures::FutureExt::now_or_never(self.wanted.notified()).is_some() {
+                renewals = RENEWALS;
+            }
+        }
+    }
+
+    async fn renew(&self, cluster: &Cluster, time: Timestamp) -> Option<()> {
+        let (replica, cx) = (cluster.catalog_replica(), OperationContext::default());
+        let index = cluster.close_by_positions(&cx, replica.leader_node()?, time, true).await?;
+        replica.applied(index).await;
+        (replica.applied_index() >= index)
+            .then(|| self.until.fetch_max(time.to_u64(), Ordering::SeqCst))
+            .map(drop)
+    }
+}
+
+/// Whether most voters of the catalog are far, while some database has most replicas near this node.
+fn pays(cluster: &Cluster) -> bool {
+    let (catalog, voters) = (cluster.catalog_copy(), cluster.catalog_voters());
+    let is_far = |node: &&NodeId| cluster.peers.round_trip(**node) > MARGIN;
+    let is_local = |policy: catalog::policy::Policy| {
+        let is_here = catalog.node(cluster.node).is_some_and(|node| policy.is_home(&node.facts));
+        is_here && (policy.only.is_some() || policy.has_majority_at_home(&catalog))
+    };
+    2 * voters.iter().filter(is_far).count() >= voters.len()
+        && catalog.has(Feature::Regions)
+        && catalog.policies().any(|(_, policy)| is_local(policy))
+}

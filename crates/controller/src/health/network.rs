@@ -1,0 +1,121 @@
+//! Failures by halves, and what the cluster could still lose: slow nodes, broken links, replicas outside of their area, and the losses that all groups survive.
+//!
+//! Always holds: a link counts as broken if either of its ends uses a relay.
+
+use std::collections::BTreeMap;
+
+use base::NodeId;
+use base::id::CATALOG_SHARD;
+use bson::{Document, doc};
+use catalog::SlowCause;
+use catalog::survival::Survival;
+
+use super::verdict::{Problem, listed};
+use super::{Picture, Sightings};
+
+/// The ends of each broken link, and a node that relays between them.
+fn links(picture: &Picture<'_>) -> BTreeMap<[NodeId; 2], NodeId> {
+    let reports = picture
+        .nodes
+        .iter()
+        .filter_map(|seen| Some((seen.record.id, seen.report.as_ref().ok()?.relayed.as_ref()?)));
+    reports
+        .flat_map(|(from, relayed)| {
+            relayed.iter().map(move |(to, relay)| ([from.min(*to), from.max(*to)], *relay))
+        })
+        .collect()
+}
+
+pub(super) fn broken_links(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let links = links(picture);
+    let ([a, b], relay) = links.first_key_value()?;
+    let what = match links.len() {
+        1 => format!(
+            "The link between {} and {} is broken, and {} relays their traffic",
+            picture.name(*a),
+            picture.name(*b),
+            picture.name(*relay)
+        ),
+        _ => {
+            let named =
+                links.keys().map(|[a, b]| format!("from {} to {}", picture.name(*a), picture.name(*b)));
+            format!("The links {} are broken, and other nodes relay their traffic", listed(named.collect()))
+        }
+    };
+    Some(Problem {
+        is_critical: false,
+        what,
+        duration: sightings.see("broken links", 0).0,
+        advice: "Check the routes and firewalls between these nodes. They use their own link again as soon as it works.".to_owned(),
+        command: None,
+    })
+}
+
+pub(super) fn slow_nodes(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let answering = picture.nodes.iter().filter(|seen| seen.report.is_ok());
+    let slow =
+        Vec::from_iter(answering.filter_map(|seen| Some((&seen.record.facts.name, seen.record.slow?))));
+    let (name, first) = slow.first()?;
+    let what = match slow.len() {
+        1 => format!("Node {name} is slow: {first}"),
+        _ => format!(
+            "Nodes {} are slow",
+            listed(slow.iter().map(|(name, slow)| format!("{name} ({})", slow.cause.name())).collect())
+        ),
+    };
+    let check = match first.cause {
+        SlowCause::Cpu => "its CPU limit, and what else runs on its machine",
+        SlowCause::Disk => "its disk",
+        SlowCause::Link => "its network, or give it a region if it is meant to be far away",
+    };
+    Some(Problem {
+        is_critical: false,
+        what,
+        duration: sightings.see("slow nodes", 0).0,
+        advice: format!(
+            "A slow node gives up its primaries, and gets them back after it has been well for a while. On {name}, check {check}."
+        ),
+        command: None,
+    })
+}
+
+/// Replicas on nodes that the placement of their database does not allow.
+pub(super) fn outside(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let catalog = picture.catalog;
+    let (record, area, node) = catalog.active().find_map(|record| {
+        let area = catalog.policy_of(&record.namespace).only?;
+        let mut nodes = record
+            .kept_shards()
+            .flat_map(|shard| shard.members())
+            .filter_map(|replica| catalog.node(replica.node));
+        let node = nodes.find(|node| node.is_member() && !node.facts.is_in(&area))?;
+        Some((record, area, node))
+    })?;
+    Some(Problem {
+        is_critical: false,
+        what: format!("{} must stay in {area}, but has a replica on {}", record.namespace, node.facts.name),
+        duration: sightings.see("outside", 0).0,
+        advice: format!(
+            "The balancer moves it as soon as a node in {area} can take it. If this lasts, check the labels of the nodes, or add one there."
+        ),
+        command: None,
+    })
+}
+
+/// `brokenLinks` and `survives` of `psdbHealth`.
+pub(super) fn describe(picture: &Picture<'_>) -> Document {
+    let mut survival = Survival::new(picture.catalog);
+    let is_up = |shard, node| picture.report(node).is_some() && !picture.damaged.contains(&(shard, node));
+    let voters = picture.primary(CATALOG_SHARD).map_or(&picture.catalog_voters, |primary| &primary.voters);
+    survival.add(|| "the catalog".to_owned(), voters, |node| is_up(CATALOG_SHARD, node));
+    for record in picture.catalog.active() {
+        for shard in &record.shard_map.shards {
+            let placed = || shard.replicas.iter().map(|replica| replica.node).collect();
+            let voters = picture.primary(shard.shard).map_or_else(placed, |primary| primary.voters.clone());
+            let name = || format!("shard {} of {}", shard.shard.get(), record.namespace);
+            survival.add(name, &voters, |node| is_up(shard.shard, node));
+        }
+    }
+    let link = |(ends, relay): ([NodeId; 2], NodeId)| doc! { "nodes": ends.map(|end| picture.name(end)).to_vec(), "relay": picture.name(relay) };
+    doc! { "brokenLinks": Vec::from_iter(links(picture).into_iter().map(link)), "survives": survival.describe() }
+}

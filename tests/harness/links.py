@@ -1,0 +1,151 @@
+"""A cluster whose nodes reach each other through a proxy on loopback, which delays or holds the bytes of each direction.
+
+The proxy is a process of its own, and finds the caller of a connection by its socket in /proc. Invariant: bytes are never lost or reordered.
+"""
+
+import asyncio
+import contextlib
+import functools
+import itertools
+import math
+import multiprocessing
+import os
+import socket
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any, Self
+
+from .processes import HOST, Processes, Word, until
+from .psdb import Node
+
+NODES_MAX = 9
+# A node advertises its port for clients, and the others add this.
+PEER_PORT_OFFSET = 100
+HELD_POLL_S = 0.01
+
+
+class Proxy:
+    """Has a port for each node. Its arrays are shared with its process."""
+
+    def __init__(self) -> None:
+        forking = multiprocessing.get_context("fork")
+        self.delays_s = forking.RawArray("d", NODES_MAX * NODES_MAX)
+        self.pids, self.targets = forking.RawArray("i", NODES_MAX), forking.RawArray("i", NODES_MAX)
+        self.sockets = [socket.create_server((HOST, 0)) for _ in range(NODES_MAX)]
+        self.process = forking.Process(target=lambda: asyncio.run(self.serve()), daemon=True)
+        self.process.start()
+
+    def close(self) -> None:
+        self.process.kill()
+        self.process.join()
+        for listening in self.sockets:
+            listening.close()
+
+    async def serve(self) -> None:
+        servers = [await asyncio.start_server(functools.partial(self.join, to), sock=each) for to, each in enumerate(self.sockets)]
+        await asyncio.gather(*(server.serve_forever() for server in servers))
+
+    def owner(self, port: int, proxy_port: int) -> int | None:
+        """The node whose socket leads from `port` to the proxy."""
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
+        names = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}") and row[2].endswith(f":{proxy_port:04X}")}
+        for node, pid in enumerate(self.pids):
+            for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+                with contextlib.suppress(OSError):
+                    if os.readlink(descriptor) in names:
+                        return node
+        return None
+
+    async def join(self, to: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            # Calls to a dead node are frequent, and end here. The search for the caller is slow, and must not delay other links.
+            far_reader, far_writer = await asyncio.open_connection(HOST, self.targets[to])
+            with contextlib.closing(far_writer):
+                caller = await asyncio.to_thread(self.owner, writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1])
+                if caller is not None:
+                    await asyncio.gather(self.copy(reader, far_writer, caller, to), self.copy(far_reader, writer, to, caller))
+
+    async def copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: int, sink: int) -> None:
+        way, queue = source * NODES_MAX + sink, asyncio.Queue[tuple[float, bytes]](maxsize=256)
+
+        async def receive() -> None:
+            with contextlib.suppress(OSError):
+                while data := await reader.read(1 << 16):
+                    await queue.put((time.monotonic(), data))
+            await queue.put((time.monotonic(), b""))
+
+        receiving = asyncio.create_task(receive())
+        try:
+            while True:
+                arrived, data = await queue.get()
+                while (left_s := arrived + self.delays_s[way] - time.monotonic()) > 0:
+                    await asyncio.sleep(HELD_POLL_S if math.isinf(left_s) else left_s)
+                if not data:
+                    return
+                writer.write(data)
+                await writer.drain()
+        finally:
+            receiving.cancel()
+            writer.close()
+
+
+class LinkedNode(Node):
+    def __init__(self, proxy: Proxy, number: int, processes: Processes, program: str, options: Iterable[Word], join: Node | None) -> None:
+        super().__init__(processes, program, f"n{number + 1}", options)
+        self.proxy, self.number, self.public_port = proxy, number, proxy.sockets[number].getsockname()[1]
+        proxy.targets[number] = int(self.peer_address.rpartition(":")[2])
+        self.options += ["--advertise", f"{HOST}:{self.public_port - PEER_PORT_OFFSET}", "--advertise-client", self.address]
+        if isinstance(join, LinkedNode):
+            self.options += ["--join", f"{HOST}:{join.public_port}"]
+
+    def spawn(self) -> None:
+        super().spawn()
+        self.proxy.pids[self.number] = self.process.pid
+
+    def admin(self, command: dict[str, Any]) -> dict[str, Any]:
+        with self.connect() as client:
+            return client.admin.command(command)
+
+
+class LinkedCluster:
+    """Running nodes n1, n2 and so on. Each place is "region/zone", "zone" or "". Use it in a `with`, inside that of its `Processes`."""
+
+    def __init__(self, processes: Processes, program: str, places: Sequence[str]) -> None:
+        self.proxy, self.places = Proxy(), places
+        self.nodes: list[LinkedNode] = []
+        for number, place in enumerate(places):
+            labels = zip(("--zone", "--region"), reversed(place.split("/")), strict=False)
+            options = [word for label in labels if label[1] for word in label]
+            self.nodes.append(LinkedNode(self.proxy, number, processes, program, options, next(iter(self.nodes), None)).start())
+        self.await_health()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.proxy.close()
+
+    def await_health(self) -> None:
+        def is_well() -> bool:
+            health = self.nodes[0].admin({"psdbHealth": 1})
+            return bool(health["level"] == "ok" and health["survives"]["nodes"] > 0)
+
+        until(is_well, "a healthy cluster")
+
+    def set_round_trip(self, some: Iterable[LinkedNode], others: Iterable[LinkedNode], seconds: float) -> None:
+        """`math.inf` cuts the links until the next call."""
+        for a, b in itertools.product(some, others):
+            self.proxy.delays_s[a.number * NODES_MAX + b.number] = self.proxy.delays_s[b.number * NODES_MAX + a.number] = seconds / 2
+
+    def separate_regions(self, round_trip_s: float) -> None:
+        """Also mends all cuts."""
+        for a, b in itertools.combinations(self.nodes, 2):
+            is_near = self.places[a.number].rpartition("/")[0] == self.places[b.number].rpartition("/")[0]
+            self.set_round_trip([a], [b], 0 if is_near else round_trip_s)
+
+    def place(self, database: str, **policy: str) -> None:
+        """Sets a placement, or removes it, and waits until the shards have followed."""
+        self.nodes[0].admin({"psdbPlacement": database, "reset": not policy, **policy})
+        until(lambda: self.nodes[0].admin({"psdbPlacement": database})["pending"] == 0, "the placement")
