@@ -62,21 +62,22 @@ async fn a_transaction_asks_no_node_without_replicas_and_those_can_still_continu
 
 #[tokio::test(start_paused = true)]
 async fn without_a_quorum_of_the_catalog_collections_work_and_definitions_fail_soon() {
-    let (cluster, cx) = (Cluster::start(5, SUPPORTED).await, &OperationContext::default());
-    let (node, names) = (cluster.node(3), Vec::from_iter((0..8).map(|number| format!("c{number}"))));
+    let (cluster, cx) = (Cluster::start(7, SUPPORTED).await, &OperationContext::default());
+    let (node, names) = (cluster.node(4), Vec::from_iter((0..12).map(|number| format!("c{number}"))));
     for name in &names {
         create(node.router(), name).await;
     }
-    sleep(Duration::from_secs(2)).await;
+    sleep(Duration::from_secs(10)).await;
     let catalog = node.host().catalog_state().expect("it has a copy");
     let keeps_majorities = |name: &&String| {
         let shards = &catalog.find(&named(name)).expect("it exists").shard_map.shards;
-        shards.iter().all(|shard| shard.replicas.iter().filter(|replica| replica.node.get() <= 2).count() < 2)
+        shards.iter().all(|shard| shard.replicas.iter().filter(|replica| replica.node.get() <= 3).count() < 2)
     };
     let (router, namespace) =
         (node.router(), named(names.iter().find(keeps_majorities).expect("one of many")));
     cluster.kill(1);
     cluster.kill(2);
+    cluster.kill(3);
     sleep(Duration::from_secs(11)).await;
 
     let started = Instant::now();
@@ -122,6 +123,9 @@ async fn without_a_quorum_of_the_catalog_collections_work_and_definitions_fail_s
     let create = CreateCommand { namespace: named("new"), options: CollectionOptions::default() };
     let error = router.create(cx, create).await.expect_err("needs the catalog");
     assert_eq!(error.code, Code::HOST_UNREACHABLE);
-    assert!(error.message.contains("no quorum: of its 3 voters, n1 and n2 cannot be reached"), "{error}");
+    assert!(
+        error.message.contains("no quorum: of its 5 voters, n1 and n2 and n3 cannot be reached"),
+        "{error}"
+    );
     assert!(started.elapsed() < Duration::from_secs(5), "{:?} of simulated time", started.elapsed());
 }

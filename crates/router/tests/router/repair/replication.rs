@@ -31,10 +31,20 @@ impl Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn shards_and_the_catalog_follow_the_factor_up_and_down() {
-    let cluster = filled(5, SUPPORTED).await;
+    follow_the_factor(Versions { max: Feature::Regions.since().previous(), ..SUPPORTED }, 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_nodes_keep_five_voters_of_the_catalog_with_any_factor() {
+    follow_the_factor(SUPPORTED, 5).await;
+}
+
+/// `fewest` is the number of the catalog's voters while the factor is below five.
+async fn follow_the_factor(versions: Versions, fewest: usize) {
+    let cluster = filled(5, versions).await;
     cluster.balance();
     cluster.node(1).router().set_balancer(false).await.expect("stops");
-    for (factor, catalog_voters) in [(5, 5), (2, 3), (4, 3), (1, 3), (3, 3), (5, 5)] {
+    for (factor, catalog_voters) in [(5, 5), (2, fewest), (4, fewest), (1, fewest), (3, fewest), (5, 5)] {
         cluster.replicate(factor).await;
         let copies = (1..=5).filter(|node| !cluster.keyspaces(*node).is_empty()).count();
         assert_eq!((copies, cluster.catalog_voters()), (factor as usize, catalog_voters));
