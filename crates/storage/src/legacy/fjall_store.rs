@@ -51,6 +51,7 @@ const FIRST_SEQUENCE: u64 = 1;
 /// The folder of `fjall`'s database in the folder of the store.
 const DATABASE: &str = "fjall";
 const BLOCK_BYTES: u32 = 16 << 10;
+const FLUSH_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(5);
 
 /// Settings of a store of format 1.
 #[derive(Clone, Debug)]
@@ -369,11 +370,22 @@ impl Shared {
     /// from before the batch until the batch is complete (`docs/decisions/019-whole-read-views.md`). If the commit
     /// fails, they keep reading that snapshot.
     fn commit(&self, keyspace: &Keyspace, writes: fjall::OwnedWriteBatch) -> Result<()> {
+        self.await_flushes(keyspace)?;
         let before = self.db.snapshot();
         *keyspace.before_batch.write() = Some(before);
         self.checked(|| writes.commit())?;
         let before = keyspace.before_batch.write().take();
         drop(before);
+        Ok(())
+    }
+
+    /// `fjall` halts a commit at four sealed memtables, and for ever if a flush has failed. A commit can see two more being sealed: the
+    /// one before it, and its own. So it waits here, where it notices a failure.
+    fn await_flushes(&self, keyspace: &Keyspace) -> Result<()> {
+        while keyspace.tree.tree.sealed_memtable_count() > 1 {
+            self.checked(|| self.db.persist(PersistMode::Buffer))?;
+            std::thread::sleep(FLUSH_POLL_INTERVAL);
+        }
         Ok(())
     }
 
