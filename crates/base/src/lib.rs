@@ -7,6 +7,7 @@
 pub mod limits;
 pub mod versions;
 pub mod error;
+pub mod words;
 
 // Names and ids, and the encoding of messages.
 pub mod cbor;

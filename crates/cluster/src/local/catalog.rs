@@ -154,7 +154,7 @@ impl Cluster {
             let message = format!(
                 "{NO_QUORUM}: of its {} voters, {} cannot be reached. {ADVICE}",
                 voters.len(),
-                lost.join(" and ")
+                base::words::listed(&lost)
             );
             Error::new(Code::HOST_UNREACHABLE, message)
         })

@@ -20,8 +20,6 @@ use super::{GroupState, Picture, SeenNode, Sightings, damaged_of};
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// A continuous backup whose newest moment is older is behind.
 const BACKUP_AGE_MS_MAX: u64 = 5 * 60 * 1000;
-/// Most names in a sentence.
-const NAMES_MAX: usize = 4;
 
 const SPACE_ADVICE: &str = "Free some space, delete documents, drop collections or indexes, or add a node.";
 
@@ -413,12 +411,8 @@ fn names(nodes: &[&SeenNode<'_>]) -> String {
     listed(nodes.iter().map(|seen| seen.record.facts.name.clone()).collect())
 }
 
-/// "a, b and c", or "a, b, c and 7 others".
+/// In alphabetical order.
 pub(super) fn listed(mut names: Vec<String>) -> String {
     names.sort();
-    let last = match names.len() > NAMES_MAX {
-        true => format!("{} others", names.split_off(NAMES_MAX - 1).len()),
-        false => names.pop().unwrap_or_default(),
-    };
-    if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) }
+    base::words::listed(&names)
 }

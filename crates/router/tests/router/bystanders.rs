@@ -123,9 +123,6 @@ async fn without_a_quorum_of_the_catalog_collections_work_and_definitions_fail_s
     let create = CreateCommand { namespace: named("new"), options: CollectionOptions::default() };
     let error = router.create(cx, create).await.expect_err("needs the catalog");
     assert_eq!(error.code, Code::HOST_UNREACHABLE);
-    assert!(
-        error.message.contains("no quorum: of its 5 voters, n1 and n2 and n3 cannot be reached"),
-        "{error}"
-    );
+    assert!(error.message.contains("no quorum: of its 5 voters, n1, n2 and n3 cannot be reached"), "{error}");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?} of simulated time", started.elapsed());
 }

@@ -1,9 +1,10 @@
 //! Whether there is a recent backup that has been read back. The best one counts.
 
+use base::words::listed;
 use bson::Document;
 
 use super::evidence::{Evidence, documents, text};
-use super::finding::{DAY_S, Finding, listed, period};
+use super::finding::{DAY_S, Finding, period};
 
 /// A daily backup and a weekly verification may be a little late.
 const AGE_S_MAX: i64 = DAY_S + 2 * 3_600;

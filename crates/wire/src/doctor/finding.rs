@@ -7,8 +7,6 @@ use bson::{Document, doc};
 use super::evidence::{Evidence, Member, NodeSetup};
 
 pub(super) const DAY_S: i64 = 86_400;
-/// Most names in a sentence.
-const NAMES_MAX: usize = 4;
 
 /// The worst one is first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +78,7 @@ pub(super) fn of_nodes<F: IntoIterator<Item = Finding>>(
         findings.into_iter().for_each(|finding| found.entry(finding).or_default().push(member.name));
     }
     let named = |(finding, names): (Finding, Vec<&str>)| Finding {
-        message: format!("On {}, {}", listed(&names), finding.message),
+        message: format!("On {}, {}", base::words::listed(&names), finding.message),
         ..finding
     };
     found.into_iter().map(named).collect()
@@ -89,18 +87,6 @@ pub(super) fn of_nodes<F: IntoIterator<Item = Finding>>(
 /// The findings, or this good news if there are none.
 pub(super) fn or_ok(findings: Vec<Finding>, message: impl Into<String>) -> Vec<Finding> {
     if findings.is_empty() { vec![Finding::ok(message)] } else { findings }
-}
-
-/// "a, b and c", or "a, b, c and 7 others".
-pub(super) fn listed(names: &[&str]) -> String {
-    match names {
-        [] | [_] => names.concat(),
-        [first @ .., last] if names.len() <= NAMES_MAX => format!("{} and {last}", first.join(", ")),
-        _ => {
-            let (first, others) = names.split_at(NAMES_MAX - 1);
-            format!("{} and {} others", first.join(", "), others.len())
-        }
-    }
 }
 
 /// A number with a noun whose plural ends in "s".

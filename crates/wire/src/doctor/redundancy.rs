@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use base::words::listed;
 use bson::{Bson, Document};
 
 use super::evidence::{Evidence, text};
-use super::finding::{Finding, counted, listed, of_nodes, or_ok};
+use super::finding::{Finding, counted, of_nodes, or_ok};
 
 /// The fewest copies of which a majority is left without one.
 const COPIES_MIN: usize = 3;
