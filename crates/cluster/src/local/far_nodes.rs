@@ -49,11 +49,10 @@ impl FarNodes {
         let catalog = cluster.catalog_copy();
         let needs = |shard: &ShardPlacement| {
             let there = || shard.members().map(|replica| replica.node).filter(|node| far.contains(node));
-            let leads =
-                || match cluster.host.with_shard(shard.shard, |replica| replica.leader_node()).flatten() {
-                    Some(primary) => far.contains(&primary),
-                    None => there().any(|node| !catalog.is_slow(node)),
-                };
+            let leads = || match cluster.known_primary(shard.shard) {
+                Some(primary) => far.contains(&primary),
+                None => there().any(|node| !catalog.is_slow(node)),
+            };
             2 * there().count() >= shard.replicas.len() || leads()
         };
         !far.is_empty() && record.all_shards().any(needs)

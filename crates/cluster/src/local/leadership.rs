@@ -9,6 +9,12 @@ use super::Cluster;
 use crate::peer::{Behind, PeerFailure};
 
 impl Cluster {
+    /// The node of a shard's primary: according to this node's replica, or else to other nodes.
+    pub fn known_primary(&self, shard: ShardId) -> Option<NodeId> {
+        let here = self.host.with_shard(shard, |replica| replica.leader_node());
+        here.unwrap_or_else(|| self.reported_primaries.lock().get(&shard).copied())
+    }
+
     /// Fails as stale if this node's replica does not lead.
     pub fn check_leads<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Result<(), PeerFailure> {
         if self.is_here(replica) {

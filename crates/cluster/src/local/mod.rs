@@ -99,6 +99,8 @@ pub struct Cluster {
     pub closed_ahead: closed_ahead::ClosedAhead,
     /// How late this node runs its tasks.
     pub pulse: pulse::Pulse,
+    /// The nodes of primaries, according to other nodes. Only for shards without a replica on this node.
+    pub reported_primaries: parking_lot::Mutex<std::collections::BTreeMap<base::ShardId, NodeId>>,
     /// Whether snapshots wait for far nodes.
     pub far_nodes: far_nodes::FarNodes,
     /// Decides whether a new cluster may be used.
@@ -158,6 +160,7 @@ impl Cluster {
             clients: OnceLock::new(),
             large_transactions: Default::default(),
             catalog_closed: Default::default(),
+            reported_primaries: Default::default(),
             far_nodes: Default::default(),
             closed_ahead: Default::default(),
             pulse: Default::default(),

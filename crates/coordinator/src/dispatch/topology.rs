@@ -3,9 +3,9 @@
 use base::NodeId;
 use base::versions::Feature;
 use catalog::CollectionRecord;
+use cluster::OperationContext;
 use cluster::command::ReadMode;
 use cluster::resolve::ShardRef;
-use cluster::{OperationContext, ShardHandle};
 use shard::client::ShardClient;
 
 use crate::route::{Guarantee, Topology};
@@ -44,10 +44,7 @@ impl Topology for Live<'_> {
         let placement = shard.placement();
         match &placement.replicas[..] {
             [only] if placement.leaving.is_empty() => Some(only.node),
-            _ => match self.client.cluster().host.with_shard(shard.shard, ShardHandle::leader_node) {
-                Some(leader) => leader,
-                None => self.client.known_primary(shard.shard),
-            },
+            _ => self.client.cluster().known_primary(shard.shard),
         }
     }
 

@@ -39,8 +39,6 @@ const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
 pub struct ShardClient {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
-    /// The nodes of primaries, according to other nodes. Only for shards without a replica on this node.
-    primaries: Mutex<BTreeMap<ShardId, NodeId>>,
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, MonoTime>>,
     /// The highest index that a replica of each shard had applied when it replied. Reads through this client never go
@@ -55,7 +53,6 @@ impl ShardClient {
         Arc::new_cyclic(|client: &Weak<ShardClient>| ShardClient {
             cluster: Arc::clone(cluster),
             shards: Arc::new(ShardService::new(cluster, &(client.clone() as _))),
-            primaries: Mutex::default(),
             silent: Mutex::default(),
             seen: Mutex::default(),
             lease_demand: Arc::default(),
@@ -72,23 +69,19 @@ impl ShardClient {
         &self.shards
     }
 
-    /// The last known node of a shard's primary. Only for shards without a replica on this node.
-    pub fn known_primary(&self, shard: ShardId) -> Option<NodeId> {
-        self.primaries.lock().get(&shard).copied()
-    }
-
     /// The name of the node of a shard's primary, as far as this node knows. Otherwise the node of the first replica,
     /// which is the preferred primary.
     pub fn likely_primary(&self, catalog: &Catalog, placement: &ShardPlacement) -> String {
-        let here = self.cluster.host.shard(placement.shard).and_then(|replica| replica.leader_node());
-        let heard = || self.known_primary(placement.shard);
         let first = || placement.replicas.first().map(|replica| replica.node);
-        here.or_else(heard).or_else(first).map_or_else(String::new, |node| name_of(catalog, node))
+        self.cluster
+            .known_primary(placement.shard)
+            .or_else(first)
+            .map_or_else(String::new, |node| name_of(catalog, node))
     }
 
     /// Forgets the node of a shard's primary, because the primary is no longer there.
     pub fn forget_primary(&self, shard: ShardId) {
-        self.primaries.lock().remove(&shard);
+        self.cluster.reported_primaries.lock().remove(&shard);
     }
 
     /// Forgets what is known of shards that were dropped.
@@ -96,7 +89,7 @@ impl ShardClient {
         let catalog = self.cluster.catalog_copy();
         // This node's copy of the catalog may not have a new shard yet.
         let exists = |shard: ShardId| catalog.placement(shard).is_some() || !catalog.knew_shard(shard);
-        self.primaries.lock().retain(|shard, _| exists(*shard));
+        self.cluster.reported_primaries.lock().retain(|shard, _| exists(*shard));
         self.seen.lock().retain(|shard, _| exists(*shard));
         self.lease_demand.forget_dropped(&catalog);
     }
@@ -275,7 +268,7 @@ impl ShardClient {
         if let Some(replica) = here {
             return replica.leader_node();
         }
-        if let Some(known) = self.primaries.lock().get(&placement.shard) {
+        if let Some(known) = self.cluster.reported_primaries.lock().get(&placement.shard) {
             return Some(*known);
         }
         let others =
@@ -438,7 +431,7 @@ impl ShardClient {
     /// Remembers the node that replied for a shard without a replica on this node.
     fn note_answer(&self, shard: ShardId, node: NodeId, has_replica: bool) {
         if !has_replica {
-            self.primaries.lock().insert(shard, node);
+            self.cluster.reported_primaries.lock().insert(shard, node);
         }
     }
 
@@ -446,7 +439,7 @@ impl ShardClient {
         if matches!(failure, PeerFailure::Unreachable(_) | PeerFailure::Lost(_)) {
             self.silent.lock().insert(asked, self.cluster.clock.monotonic());
         }
-        let mut primaries = self.primaries.lock();
+        let mut primaries = self.cluster.reported_primaries.lock();
         match failure {
             PeerFailure::Refused { primary: Some(primary), .. } => {
                 primaries.insert(shard, *primary);
