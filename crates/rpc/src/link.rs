@@ -383,7 +383,7 @@ impl Link {
         let mut ping = (0, heard);
         // The ping that is being timed. Later ones may leave before its answer arrives.
         let mut timed = None;
-        let mut ticks = self.ping_times();
+        let (mut ticks, mut lag) = (self.ping_times(), Lag::default());
         loop {
             tokio::select! {
                 // Messages that have arrived count before the elapsed time, because this node itself may have been
@@ -414,7 +414,7 @@ impl Link {
                         }
                     }
                     let silence = self.silence(now, heard);
-                    if silence.less(self.round_trip.get()).is_over(&self.context.options) {
+                    if silence.less(self.round_trip.get() + lag.patience(now.elapsed())).is_over(&self.context.options) {
                         return format!("nothing received for {} ms", silence.here.as_millis());
                     }
                     let writes = self.context.security.fence().writes();
@@ -478,6 +478,21 @@ impl Link {
     }
 }
 
+/// How late this node's own timers have lately been. If it is overloaded, others probably are too, and new connections would add to that.
+#[derive(Default)]
+struct Lag(Duration);
+
+impl Lag {
+    const USUAL: Duration = Duration::from_millis(50);
+    const MAX: Duration = Duration::from_secs(1);
+
+    /// Notes how late a tick is. Returns how much longer another node may be silent.
+    fn patience(&mut self, late: Duration) -> Duration {
+        self.0 = late.min(Lag::MAX).max(self.0 * 7 / 8);
+        4 * self.0.saturating_sub(Lag::USUAL)
+    }
+}
+
 /// How long a node has been silent.
 struct Silence {
     /// On this connection.
@@ -516,6 +531,16 @@ pub(crate) fn request_units(bytes: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_is_late_itself_is_patient_for_a_while() {
+        let (mut lag, ms) = (Lag::default(), Duration::from_millis);
+        assert_eq!([40, 300, 60_000].map(|late| lag.patience(ms(late))), [0, 1_000, 3_800].map(ms));
+        assert_eq!(
+            (0..23).map(|_| lag.patience(Duration::ZERO)).position(|patience| patience.is_zero()),
+            Some(22)
+        );
+    }
 
     #[test]
     fn silent_connections_are_tested_and_ended_and_others_need_no_pings() {

@@ -9,7 +9,12 @@ pub(crate) fn provider() -> &'static Arc<rustls::crypto::CryptoProvider> {
         deprecated,
         reason = "the other provider, which has post-quantum algorithms, takes minutes to build"
     )]
-    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
+    PROVIDER.get_or_init(|| {
+        let mut provider = rustls::crypto::ring::default_provider();
+        // The library prefers P-384, whose handshakes took a fifth of the CPU of overloaded nodes that had to connect again.
+        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+        Arc::new(provider)
+    })
 }
 
 /// Makes it the default of the process, for libraries that cannot be given one.

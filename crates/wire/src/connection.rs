@@ -108,12 +108,17 @@ impl Connection {
                         "the writes of a client that has left took too long".to_owned(),
                     );
                 }
-                Ok(Some(message)) => match self.answer(message).await {
-                    Ok(()) => {}
-                    // Writes may have arrived behind this request.
-                    Err(CloseReason::Socket(_)) => self.departure = self.departure.or(Some(Departure::now())),
-                    Err(end) => return end,
-                },
+                Ok(Some(message)) => {
+                    self.state.turns.take().await;
+                    match self.answer(message).await {
+                        Ok(()) => {}
+                        // Writes may have arrived behind this request.
+                        Err(CloseReason::Socket(_)) => {
+                            self.departure = self.departure.or(Some(Departure::now()))
+                        }
+                        Err(end) => return end,
+                    }
+                }
                 Ok(None) => return CloseReason::Orderly,
                 Err(end) => return end,
             }

@@ -27,6 +27,7 @@ use crate::profiler::Profiler;
 use crate::refusals::Refusals;
 use crate::replica_set::{OwnNode, ReplicaSet, Topologies, Topology};
 use crate::settings::Followed;
+use crate::turns::Turns;
 use crate::usage::Usage;
 
 /// The settings of the wire protocol server.
@@ -96,10 +97,11 @@ pub struct WireState {
     pub(crate) followed: Followed,
     pub(crate) clients: Clients,
     pub(crate) refusals: Refusals,
+    pub(crate) turns: Turns,
     pub(crate) cursor_sessions: CursorSessions,
     /// The recent failures to sign in.
     pub(crate) throttle: Throttle,
-    /// Identifies this process in `topologyVersion`.
+    /// Identifies this process in `topologyVersion`, and as `serviceId`.
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
     topologies: Topologies,
@@ -136,6 +138,7 @@ impl WireState {
             followed: Followed::default(),
             clients: Clients::default(),
             refusals: Refusals::default(),
+            turns: Turns::default(),
             cursor_sessions: CursorSessions::default(),
             throttle: Throttle::default(),
             topologies: Topologies::default(),

@@ -71,12 +71,15 @@ impl SlowWatch {
         let mut commands = Vec::new();
         for (record, now) in round.iter().filter_map(|(node, now)| Some((catalog.node(*node)?, now))) {
             let (node, is_slow) = (record.id, record.slow.is_some());
-            let found = self.suspicion(node, round, &localities, if is_slow { 2 } else { 1 });
+            // One long fsync on an idle node is no evidence for the following rounds. It keeps only a mark of the disk.
+            let is_new = |found: Slowness| found.cause != SlowCause::Disk || now.fsync.is_some();
+            let counts = |found: &Slowness| {
+                is_new(*found) || record.slow.is_none_or(|slow| slow.cause == SlowCause::Disk)
+            };
+            let found = self.suspicion(node, round, &localities, if is_slow { 2 } else { 1 }).filter(counts);
             let Some(history) = self.0.get_mut(&node) else { continue };
-            // One long fsync on an idle node is no evidence for the following rounds.
-            let is_new = found.is_some_and(|found| found.cause != SlowCause::Disk || now.fsync.is_some());
             (history.suspect_rounds, history.well_for) = match found {
-                Some(_) => (history.suspect_rounds.saturating_add(is_new.into()), Duration::ZERO),
+                Some(found) => (history.suspect_rounds.saturating_add(is_new(found).into()), Duration::ZERO),
                 None => (0, history.well_for + interval),
             };
             let probation =

@@ -69,19 +69,34 @@ pub(super) struct AwaitingClose {
     pub(super) answer: Answer<Closed>,
 }
 
+/// A write is stalled after this many times the usual ticks. The least is longer than a healthy disk takes, and about as long as an election.
+const STALL_TIMES_USUAL: u64 = 8;
+const STALLED_TICKS_MIN: u64 = 10;
+const STALLED_TICKS_MAX: u64 = 60;
+
 /// For how long the Raft log's disk has completed no write.
 #[derive(Default)]
 pub(super) struct LogStall {
     /// The number up to which log writes were durable in the last tick.
     durable_number: u64,
     ticks: u64,
+    /// A moving average of the ticks that writes took, in eighths.
+    usual_eighths: u64,
 }
 
 impl LogStall {
+    /// For how many ticks a log write may take. Where all disks are slow, leadership would otherwise go round and round.
+    pub(super) fn ticks_max(&self) -> u64 {
+        (self.usual_eighths * STALL_TIMES_USUAL / 8).clamp(STALLED_TICKS_MIN, STALLED_TICKS_MAX)
+    }
+
     /// Counts a tick. Returns for how many ticks no write has completed although some are under way.
     pub(super) fn tick(&mut self, durable_number: u64, is_idle: bool) -> u64 {
         let is_stalled = !is_idle && durable_number == self.durable_number;
-        *self = LogStall { durable_number, ticks: if is_stalled { self.ticks + 1 } else { 0 } };
+        if durable_number != self.durable_number {
+            self.usual_eighths = self.usual_eighths * 7 / 8 + self.ticks;
+        }
+        (self.durable_number, self.ticks) = (durable_number, if is_stalled { self.ticks + 1 } else { 0 });
         self.ticks
     }
 }
@@ -148,5 +163,22 @@ impl<M: StateMachine> Leader<M> {
         }
         self.membership_changes.into_iter().for_each(|(_, answer)| send(answer, Err(error.clone())));
         self.awaiting_close.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_is_always_slow_may_take_longer_than_one_that_was_slow_once() {
+        let limit = |writes: &[u64]| {
+            let mut stall = LogStall::default();
+            for (number, ticks) in (1..).zip(writes) {
+                (0..=*ticks).for_each(|_| _ = stall.tick(number, false));
+            }
+            stall.ticks_max()
+        };
+        assert_eq!([limit(&[0, 9, 0]), limit(&[3; 40]), limit(&[50; 40])], [10, 17, 60]);
     }
 }

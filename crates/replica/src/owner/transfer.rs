@@ -7,10 +7,6 @@ use crate::group::TICK_MS;
 use crate::machine::StateMachine;
 use crate::trace::Event;
 
-/// For how many ticks a leader's log write may take before it transfers its leadership. This is longer than a healthy
-/// disk takes, and about as long as an election.
-const STALLED_TICKS_MAX: u64 = 10;
-
 impl<M: StateMachine> Owner<M> {
     /// Transfers leadership to the most advanced voter, once a term.
     pub(super) fn transfer_leadership(&mut self) {
@@ -61,7 +57,10 @@ impl<M: StateMachine> Owner<M> {
         let (durable_number, is_idle) = (self.group.durable_number(), self.group.is_idle());
         let Some(leader) = self.role.leader_mut() else { return };
         let stalled_ticks = leader.log_stall.tick(durable_number, is_idle);
-        if stalled_ticks > 0 && stalled_ticks.is_multiple_of(STALLED_TICKS_MAX) && self.has_successors() {
+        if stalled_ticks > 0
+            && stalled_ticks.is_multiple_of(leader.log_stall.ticks_max())
+            && self.has_successors()
+        {
             let stalled_ms = stalled_ticks * TICK_MS;
             let shard = self.shard();
             tracing::warn!(%shard, stalled_ms, "the Raft log's disk is stalled: transferring leadership");
