@@ -5,7 +5,11 @@ pattern     a pattern of an application, and the database that it runs in
 reads       patterns that read a web shop
 writes      patterns that write
 patterns    bench/patterns: all of them beside MongoDB
-operations  the six operations on accounts, and clients that send them
-capacity    bench/capacity: these on three and nine nodes
+operations  accounts, and operations on them as prebuilt messages
+clients     clients that send these, with little CPU
+quotas      a control group with a CPU quota for each node
+clusters    sharded clusters of PSDB and MongoDB
+rounds      one measurement, and the tables
+capacity    bench/capacity: what clusters of several sizes serve under equal quotas
 keys        bench/unique_keys: memory and restarts with millions of unique keys
 """

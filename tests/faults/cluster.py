@@ -17,6 +17,7 @@ from pymongo import MongoClient
 START_TIMEOUT_S = 60
 DISK_RESERVE_BYTES = 16 << 20
 CACHE_BYTES = 64 << 20
+CATALOG_VOTERS_MAX = 5
 REPLICAS_MAX = 3
 USER = "campaign"
 
@@ -245,13 +246,13 @@ def await_complete(client, count, timeout_s=120):
 
 def is_complete(answer, shard, count):
     """Whether the shard's group matches its placement in the catalog and has `count` voters. The catalog's own group may have
-    other members."""
+    other members, and five voters."""
     placed = next(each for each in all_shards(answer) if each["shard"] == shard)
     wanted = sorted(replica["replica"] for replica in placed["replicas"])
     for _, replica in replicas(answer):
         if replica["shard"] == shard and replica["role"] == "primary":
             members = replica["members"]
-            return (sum(member["votes"] for member in members) == count
+            return (sum(member["votes"] for member in members) in (count, count if placed["collection"] else CATALOG_VOTERS_MAX)
                     and (placed["collection"] is None or len(members) == count)
                     and sorted(member["replica"] for member in members) == wanted
                     and all(member["matched"] + 100 >= replica["committed"] for member in members))

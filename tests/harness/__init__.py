@@ -10,15 +10,17 @@
 Invariants: servers get free ports, so any number of runs can share a machine. Only processes that were started here are stopped, and none
 outlives its `Processes`. Each module uses only those above it.
 
-processes   owns processes and their logs; free ports; waiting
-server      a server with an address and a data directory, which can be restarted
-psdb        nodes and clusters of PSDB
-links       clusters whose links can be delayed and cut
-mongodb     a standalone MongoDB, and replica sets
+processes      owns processes and their logs; free ports; waiting
+server         a server with an address and a data directory, which can be restarted
+psdb           nodes and clusters of PSDB
+links          clusters whose links can be delayed and cut
+load_balancer  a TCP load balancer in front of servers
+mongodb        a standalone MongoDB, replica sets, and routers
 """
 
 from .links import LinkedCluster
-from .mongodb import Mongod, replica_set
+from .load_balancer import LoadBalancer
+from .mongodb import Mongod, Mongos, replica_set
 from .processes import (
     ENVIRONMENT,
     HOST,
@@ -40,7 +42,9 @@ __all__ = [
     "Client",
     "Cluster",
     "LinkedCluster",
+    "LoadBalancer",
     "Mongod",
+    "Mongos",
     "Node",
     "Processes",
     "Server",

@@ -11,9 +11,9 @@ import math
 import multiprocessing
 import os
 import socket
+import struct
 import time
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 from typing import Any, Self
 
 from .processes import HOST, Processes, Word, until
@@ -22,7 +22,19 @@ from .psdb import Node
 NODES_MAX = 9
 # A node advertises its port for clients, and the others add this.
 PEER_PORT_OFFSET = 100
-HELD_POLL_S = 0.01
+CHANGE_POLL_S = 0.02
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
+
+
+def inode_of(port: int, far_port: int) -> int | None:
+    """The inode of a TCP socket on loopback (sock_diag(7)). Reading /proc/net/tcp for each connection would stall all links."""
+    any_state = no_cookie = 0xFFFFFFFF
+    ends = struct.pack(">HH", port, far_port) + 2 * socket.inet_aton(HOST).ljust(16, b"\0") + struct.pack("=III", 0, no_cookie, no_cookie)
+    request = struct.pack("=BBBxI", socket.AF_INET, socket.IPPROTO_TCP, 0, any_state) + ends
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(struct.pack("=IHHII", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, 0, 0) + request)
+        reply = kernel.recv(1 << 12)
+    return int(struct.unpack_from("=I", reply, 84)[0]) if struct.unpack_from("=H", reply, 4)[0] == SOCK_DIAG_BY_FAMILY else None
 
 
 class Proxy:
@@ -33,6 +45,7 @@ class Proxy:
         self.delays_s = forking.RawArray("d", NODES_MAX * NODES_MAX)
         self.pids, self.targets = forking.RawArray("i", NODES_MAX), forking.RawArray("i", NODES_MAX)
         self.sockets = [socket.create_server((HOST, 0)) for _ in range(NODES_MAX)]
+        self.changed = asyncio.Event()
         self.process = forking.Process(target=lambda: asyncio.run(self.serve()), daemon=True)
         self.process.start()
 
@@ -43,27 +56,33 @@ class Proxy:
             listening.close()
 
     async def serve(self) -> None:
-        servers = [await asyncio.start_server(functools.partial(self.join, to), sock=each) for to, each in enumerate(self.sockets)]
-        await asyncio.gather(*(server.serve_forever() for server in servers))
+        for to, each in enumerate(self.sockets):
+            await asyncio.start_server(functools.partial(self.join, to), sock=each)
+        known = list(self.delays_s)
+        while True:
+            await asyncio.sleep(CHANGE_POLL_S)
+            if known != (known := list(self.delays_s)):
+                self.changed.set()
+                self.changed.clear()
 
     def owner(self, port: int, proxy_port: int) -> int | None:
         """The node whose socket leads from `port` to the proxy."""
-        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
-        names = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}") and row[2].endswith(f":{proxy_port:04X}")}
+        name = f"socket:[{inode_of(port, proxy_port)}]"
         for node, pid in enumerate(self.pids):
-            for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
-                with contextlib.suppress(OSError):
-                    if os.readlink(descriptor) in names:
-                        return node
+            with contextlib.suppress(OSError):
+                for descriptor in os.listdir(f"/proc/{pid}/fd"):
+                    with contextlib.suppress(OSError):
+                        if os.readlink(f"/proc/{pid}/fd/{descriptor}") == name:
+                            return node
         return None
 
     async def join(self, to: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # Calls to a dead node are frequent, and end here. The search for the caller is slow, and must not delay other links.
+            # Calls to a dead node are frequent, and end here, before the search for the caller.
             far_reader, far_writer = await asyncio.open_connection(HOST, self.targets[to])
             with contextlib.closing(far_writer):
-                caller = await asyncio.to_thread(self.owner, writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1])
+                caller = self.owner(writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1])
                 if caller is not None:
                     await asyncio.gather(self.copy(reader, far_writer, caller, to), self.copy(far_reader, writer, to, caller))
 
@@ -81,7 +100,7 @@ class Proxy:
             while True:
                 arrived, data = await queue.get()
                 while (left_s := arrived + self.delays_s[way] - time.monotonic()) > 0:
-                    await asyncio.sleep(HELD_POLL_S if math.isinf(left_s) else left_s)
+                    await (self.changed.wait() if math.isinf(left_s) else asyncio.sleep(left_s))
                 if not data:
                     return
                 writer.write(data)

@@ -1,4 +1,4 @@
-"""MongoDB, as the peer of a benchmark or the source of a test. Options are those of `mongod`."""
+"""MongoDB, as the peer of a benchmark or the source of a test. Options are those of `mongod` or `mongos`."""
 
 from collections.abc import Sequence
 
@@ -10,6 +10,14 @@ class Mongod(Server):
     def prepare(self) -> list[Word]:
         self.data.mkdir(exist_ok=True)
         return ["--dbpath", self.data, "--bind_ip", HOST, "--port", self.port, "--nounixsocket"]
+
+    def is_serving(self) -> bool:
+        return listens(self.port)
+
+
+class Mongos(Server):
+    def prepare(self) -> list[Word]:
+        return ["--bind_ip", HOST, "--port", self.port, "--nounixsocket"]
 
     def is_serving(self) -> bool:
         return listens(self.port)
