@@ -69,6 +69,8 @@ def test_hosts_and_options_come_from_dns(processes, name_server):
     check(2, "more than one", texts=[["authSource=a"], ["authSource=b"]])
     check(2, "has no value", texts=[["authSource"]])
     check(2, "srvMaxHosts contradicts replicaSet", "srvMaxHosts=1", texts=[["replicaSet=other"]])
+    check(0, "42", texts=[["authSource=people&loadBalanced=true"]])
+    check(2, "srvMaxHosts contradicts loadBalanced", "srvMaxHosts=1", texts=[["loadBalanced=true"]])
     check(2, "directConnection contradicts", "directConnection=true")
     check(2, "one host name, without a port", name=f"{NAME}:1")
     check(2, "one host name, without a port", name=f"{NAME},{NAME}")

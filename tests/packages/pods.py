@@ -25,10 +25,20 @@ def template(release: str = "psdb") -> tuple[str | Path, ...]:
     return ("helm", "template", release, built("psdb-*.tgz"), "--namespace", NAMESPACE, "--values", "-")
 
 
-def render(values: dict, release: str = "psdb") -> dict[str, dict]:
-    """The objects by their kinds."""
-    text = run(*template(release), input=json.dumps(values))
-    return {found["kind"]: found for found in json.loads(run("/usr/bin/python3", "-c", TO_JSON, input=text))}
+def render(values: dict, release: str = "psdb", *options: str) -> dict[str, dict]:
+    """The objects by their kinds. The Service that has an address is the ClientService."""
+    text = run(*template(release), *options, input=json.dumps(values))
+    objects = json.loads(run("/usr/bin/python3", "-c", TO_JSON, input=text))
+    return {"ClientService" if "type" in found.get("spec", {}) else found["kind"]: found for found in objects}
+
+
+def notes(values: dict, *options: str) -> str:
+    """What `helm install` prints. `helm template` leaves it out, so a further template includes it."""
+    folder = Path(tempfile.mkdtemp(dir=WORK, prefix="chart-"))
+    run("tar", "--extract", "--file", built("psdb-*.tgz"), cwd=folder)
+    (folder / "psdb/templates/notes.yaml").write_text('text: {{ include "psdb/templates/NOTES.txt" . | toJson }}')
+    words = ("helm", "template", "psdb", folder / "psdb", "--namespace", NAMESPACE, "--values", "-", "--show-only", "templates/notes.yaml")
+    return json.loads(run(*words, *options, input=json.dumps(values)).partition("text: ")[2])
 
 
 def new_folder(mode: int, group: int = 0, files: dict[str, bytes] | None = None) -> Path:
@@ -45,6 +55,9 @@ class Pods(Deployment):
     def __init__(self, image: Image, network: Network, values: dict, secrets: dict[str, dict[str, bytes]] | None = None) -> None:
         super().__init__(image, network)
         self.objects, self.secrets = render(values), secrets or {}
+        self.folder = Path(tempfile.mkdtemp(dir=WORK, prefix="pods-"))
+        # The labels that Kubernetes has copied from the machine of each pod.
+        self.machines: dict[int, dict[str, str]] = {}
         if made := self.objects.get("Secret"):
             self.secrets[made["metadata"]["name"]] = {key: base64.b64decode(value) for key, value in made["data"].items()}
         self.password = self.environment(0)["PSDB_FIRST_PASSWORD"]
@@ -66,14 +79,16 @@ class Pods(Deployment):
         return f"{self.name(node)}.{service['metadata']['name']}.{NAMESPACE}.svc.cluster.local"
 
     def environment(self, node: int) -> dict[str, str]:
-        fields = {"metadata.name": self.name(node), "metadata.labels['apps.kubernetes.io/pod-index']": str(node)}
+        labels = {"apps.kubernetes.io/pod-index": str(node)} | self.machines.get(node, {})
         found = dict(SERVICE_LINKS)
         for variable in self.container["env"]:
             source = variable.get("valueFrom", {})
             if secret := source.get("secretKeyRef"):
                 value = self.secrets[secret["name"]][secret["key"]].decode()
             elif field := source.get("fieldRef"):
-                value = fields[field["fieldPath"]]
+                label = re.fullmatch(r"metadata\.labels\['(.+)'\]", field["fieldPath"])
+                # A label that the pod lacks gives an empty variable.
+                value = labels.get(label[1], "") if label else {"metadata.name": self.name(node)}[field["fieldPath"]]
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda match: found[match[1]], variable["value"])
             found[variable["name"]] = value
@@ -123,7 +138,7 @@ class Pods(Deployment):
         return self.probe("readinessProbe", node) == 200
 
     def authorities(self) -> Path:
-        path = WORK / f"authorities-{id(self)}.pem"
+        path = self.folder / "authorities.pem"
         if not path.exists():
             path.write_text(self.secrets.get("certificate", {}).get("tls.crt", b"").decode() or self.own_authorities())
         return path

@@ -4,11 +4,13 @@ import json
 import os
 import re
 from contextlib import closing
+from urllib.parse import quote
 
 import pytest
 from containers import Image
 from hosts import Network
-from pods import NAMESPACE, Pods, render, template
+from pods import NAMESPACE, Pods, notes, render, template
+from pymongo import MongoClient
 from support import PASSWORD, WORK, attempt, built, run
 
 
@@ -26,6 +28,44 @@ def test_the_objects_fit_together(release: str) -> None:
     # The other tests take these for granted.
     assert (stateful["podManagementPolicy"], service["clusterIP"], service["publishNotReadyAddresses"]) == ("Parallel", "None", True)
     assert budget["maxUnavailable"] == 1
+    clients = objects["ClientService"]
+    assert clients["spec"] == {"type": "ClusterIP", "selector": service["selector"], "ports": service["ports"][:1]}
+    assert re.fullmatch(r"[a-z][-a-z0-9]{0,54}-clients", clients["metadata"]["name"])
+
+
+def test_the_service_for_clients_can_lead_outside() -> None:
+    objects = render({"clientService": {"type": "LoadBalancer", "annotations": {"a": "b"}}, "tls": {"names": ["db.example.com", "fd00::9"]}})
+    assert (objects["ClientService"]["spec"]["type"], objects["ClientService"]["metadata"]["annotations"]) == ("LoadBalancer", {"a": "b"})
+    assert '.svc.cluster.local,db.example.com,fd00::9"' in json.dumps(objects["StatefulSet"])
+
+
+@pytest.mark.parametrize("values", [{"clientService": {"enabled": False}}, {"clientService": None, "tls": {"names": None}}])
+def test_nothing_is_left_of_a_service_for_clients_that_is_off(values: dict) -> None:
+    text = json.dumps(render(values)) + notes(values)
+    assert [word for word in ("psdb-clients", "PSDB_TLS_NAMES", "preStop", "loadBalanced") if word in text] == []
+
+
+@pytest.mark.parametrize(("version", "waits"), [("1.29.9", False), ("1.30.0-eks", True)])
+def test_a_pod_waits_before_it_stops_if_kubernetes_can(version: str, waits: bool) -> None:
+    (container,) = render({}, "psdb", "--kube-version", version)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    assert ("lifecycle" in container) == waits
+
+
+def test_the_connection_string_of_the_notes_works_with_each_pod(image: Image, network: Network) -> None:
+    with closing(Pods(image, network, {"replicaSet": "rs0"})) as pods:
+        pods.start({0: 1, 1: 2, 2: 3})
+        pods.check()
+        uri = re.search(r"mongodb://\S+loadBalanced\S+", notes({"replicaSet": "rs0"}))[0]
+        uri = uri.replace("PASSWORD", quote(pods.password, safe="")).replace("authorities.pem", str(pods.authorities()))
+        host = f"{pods.objects['ClientService']['metadata']['name']}.{NAMESPACE}.svc.cluster.local"
+        services = set()
+        for node in pods.running:
+            network.addresses[host] = network.addresses[pods.host(node)]
+            with MongoClient(uri) as client:
+                assert len(list(client.shop.orders.find(batch_size=50))) == pods.written
+                services.add(client.admin.command("hello")["serviceId"])
+        del network.addresses[host]
+        assert len(services) == 3
 
 
 @pytest.mark.parametrize("selector", [None, {"pool": "databases"}])
@@ -43,6 +83,10 @@ def test_the_job_runs_where_the_nodes_may(selector: dict | None) -> None:
         ({"auth": {"username": "a@b"}}, "username"),
         ({"auth": {"password": "a", "existingSecret": "b"}}, "not both"),
         ({"zones": ["a"], "zonesFromMachines": True}, "not both"),
+        ({"zones": ["a", "b"], "env": {"PSDB_ZONE": "c"}}, "set by the chart"),
+        ({"zonesFromMachines": True, "env": {"PSDB_REGION": "eu"}}, "set by the chart"),
+        ({"tls": {"names": ["a"], "existingSecret": "b"}}, "not both"),
+        ({"tls": {"names": ["db:27017"]}}, "names"),
         ({"advertiseClient": "db:1"}, "needs replicaSet"),
         ({"env": {"PSDB_DATA": "/tmp"}}, "set by the chart"),
     ],
@@ -59,6 +103,38 @@ def test_pods_get_their_zones() -> None:
     pod = render({"zonesFromMachines": True})["StatefulSet"]["spec"]["template"]["spec"]
     (zone,) = (variable for variable in pod["containers"][0]["env"] if variable["name"] == "PSDB_ZONE")
     assert pod["topologySpreadConstraints"][0]["topologyKey"] in zone["valueFrom"]["fieldRef"]["fieldPath"]
+
+
+def test_new_zones_outdate_the_pods_and_new_pods_do_not() -> None:
+    changes = [{}, {"zones": ["a", "b"]}, {"zones": ["a", "c"]}, {"zones": ["a", "c"], "replicas": 4}]
+    none, first, second, grown = (render(values)["StatefulSet"]["spec"]["template"] for values in changes)
+    assert none != first != second == grown
+    assert "annotations" not in none["metadata"]
+    assert "topology.kubernetes.io" not in json.dumps(none)
+    annotated = render({"zones": ["a"], "podAnnotations": {"team": "shop"}})["StatefulSet"]["spec"]["template"]
+    assert annotated["metadata"]["annotations"] == {"psdb/zones": "a", "team": "shop"}
+
+
+@pytest.mark.parametrize(("is_on", "version", "warns"), [(True, "1.34.2", True), (True, "1.35.0-gke.1", False), (False, "1.34.2", False)])
+def test_the_notes_say_if_pods_may_get_no_zones(is_on: bool, version: str, warns: bool) -> None:
+    assert ("PodTopologyLabelsAdmission" in notes({"zonesFromMachines": is_on}, "--kube-version", version)) == warns
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ({"zonesFromMachines": True}, [{"zone": "eu-1a", "region": "eu"}, {"zone": "rack.2"}, {}]),
+        ({"zones": ["a", "b"], "env": {"PSDB_REGION": "us"}}, [{"zone": zone, "region": "us"} for zone in "aba"]),
+    ],
+)
+def test_nodes_run_in_their_zones(image: Image, network: Network, values: dict, expected: list[dict]) -> None:
+    with closing(Pods(image, network, values)) as pods:
+        zone, region = "topology.kubernetes.io/zone", "topology.kubernetes.io/region"
+        pods.machines = {0: {zone: "eu-1a", region: "eu"}, 1: {zone: "rack.2"}}
+        pods.start({0: 1, 1: 2, 2: 3})
+        pods.check()
+        labels = {node["name"]: node["labels"] for node in pods.health(0)["nodes"]}
+        assert [labels[pods.name(node)] for node in range(3)] == expected
 
 
 def test_values_become_variables(image: Image, network: Network) -> None:

@@ -1,4 +1,4 @@
-"""The worker of test_failover.py for pymongo."""
+"""The worker of workers.py for pymongo."""
 
 import concurrent.futures
 import os

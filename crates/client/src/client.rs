@@ -15,7 +15,8 @@ use crate::cursor::DocumentCursor;
 use crate::error::ClientError;
 use crate::message::{self, Command, WriteSession};
 use crate::retryability::Retryability;
-use crate::servers::Servers;
+use crate::route::Route;
+use crate::servers::{PooledConnection, Servers};
 use crate::waiting::observed;
 
 /// The most attempts to run a command. More than two, because a second node may fail shortly after the first one.
@@ -67,7 +68,7 @@ impl Client {
     ) -> BoxFuture<'c, Result<Document, ClientError>> {
         async move {
             let body = message::encode(&command)?;
-            Ok(self.send(Command::new(database, body.as_raw(), &[])).await?.0.to_document())
+            Ok(self.run(Command::new(database, body.as_raw(), &[])).await?.to_document())
         }
         .boxed()
     }
@@ -81,7 +82,7 @@ impl Client {
         documents: &'c [RawDocumentBuf],
     ) -> BoxFuture<'c, Result<DocBuf, ClientError>> {
         let body = RawDoc::new(body.as_bytes());
-        async move { Ok(self.send(Command::new(database, body, documents)).await?.0) }.boxed()
+        self.run(Command::new(database, body, documents)).boxed()
     }
 
     /// Runs a command that returns a cursor.
@@ -92,47 +93,59 @@ impl Client {
     ) -> BoxFuture<'c, Result<DocumentCursor, ClientError>> {
         async move {
             let body = message::encode(&command)?;
-            let (reply, server) = self.send(Command::new(database, body.as_raw(), &[])).await?;
-            DocumentCursor::new(self.servers.clone(), server, body.as_raw(), &reply)
+            let (reply, connection) = self.send(Command::new(database, body.as_raw(), &[])).await?;
+            DocumentCursor::new(Route::of(&self.servers, connection), body.as_raw(), &reply)
         }
         .boxed()
     }
 
-    /// Sends a command, with retries if they are allowed. Returns the reply and the position of the server that sent
-    /// it.
-    async fn send(&self, command: Command<'_>) -> Result<(DocBuf, usize), ClientError> {
+    async fn run(&self, command: Command<'_>) -> Result<DocBuf, ClientError> {
+        let (reply, connection) = self.send(command).await?;
+        connection.release();
+        Ok(reply)
+    }
+
+    /// Sends a command, with retries if they are allowed. Returns the reply and its connection.
+    async fn send(&self, command: Command<'_>) -> Result<(DocBuf, PooledConnection<'_>), ClientError> {
         let observer = self.options().wait_observer.as_ref();
         observed(observer, command.database, command.body, pin!(self.send_with_retries(command))).await
     }
 
-    async fn send_with_retries(&self, command: Command<'_>) -> Result<(DocBuf, usize), ClientError> {
+    async fn send_with_retries(
+        &self,
+        command: Command<'_>,
+    ) -> Result<(DocBuf, PooledConnection<'_>), ClientError> {
         let retryability = self.retryability(&command);
         let (mut session, mut exhausted) = (None, None);
         for attempt in 1.. {
-            let connection = self.servers.connect().await?;
-            if let Some((_, error)) = exhausted.take_if(|(server, _)| *server == connection.server) {
+            let mut connection = self.servers.connect().await?;
+            let (server, node) = (connection.server, connection.socket.server);
+            if let Some((_, error)) = exhausted.take_if(|(tried, _)| *tried == (server, node.service_id)) {
                 return Err(ClientError::Refused(error));
             }
-            if retryability == Retryability::Write && connection.socket.server.has_retryable_writes {
+            if retryability == Retryability::Write && node.has_retryable_writes {
                 session.get_or_insert_with(|| self.next_session());
             }
             let identified = retryability == Retryability::Read || session.is_some();
             let last = attempt == ATTEMPTS_MAX || !identified;
-            let (server, sent) = (connection.server, Instant::now());
-            match self.servers.send_command(connection, &command, session.as_ref()).await {
+            let sent = Instant::now();
+            match self.servers.send_command(server, &mut connection.socket, &command, session.as_ref()).await
+            {
                 Ok(reply) => {
                     self.sessions.lock().extend(session);
-                    return Ok((reply, server));
+                    return Ok((reply, connection));
                 }
                 Err(ClientError::Refused(error)) => {
+                    connection.release();
                     if error.server_is_unavailable() {
-                        self.servers.mark_failed(server, error.message.clone());
+                        self.servers.note_lost(server, node, error.message.clone());
                     }
                     if last || !error.is_retryable(retryability) {
                         self.sessions.lock().extend(session);
                         return Err(ClientError::Refused(error));
                     }
-                    exhausted = (sent.elapsed() >= EXHAUSTED_AFTER).then_some((server, error));
+                    exhausted =
+                        (sent.elapsed() >= EXHAUSTED_AFTER).then_some(((server, node.service_id), error));
                 }
                 Err(ClientError::Lost(_)) if !last => {}
                 // The session is not reused, because its last write may still be running.

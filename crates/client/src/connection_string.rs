@@ -65,6 +65,8 @@ pub struct ConnectionString {
     pub database: Option<String>,
     /// `directConnection`: whether to use the single host even if it is not a primary.
     pub direct: bool,
+    /// `loadBalanced`: whether the single host is a load balancer, so that each connection may lead to another node.
+    pub load_balanced: bool,
     /// `replicaSet`: the name of the replica set that the servers must belong to.
     pub replica_set: Option<String>,
     /// Whether commands carry the highest `$clusterTime` of all replies. Causally consistent reads need that.
@@ -155,6 +157,7 @@ impl ConnectionString {
             hosts,
             database: None,
             direct: false,
+            load_balanced: false,
             replica_set: None,
             gossips_time: false,
             server_selection_timeout: SERVER_SELECTION_TIMEOUT,
@@ -189,7 +192,7 @@ impl ConnectionString {
             "compressors" => self.set_compressors(&value),
             "connecttimeoutms" => self.connect_timeout = timeout(name, &value)?.unwrap_or(Duration::MAX),
             "directconnection" => self.direct = flag(name, &value)?,
-            "loadbalanced" if !flag(name, &value)? => {}
+            "loadbalanced" => self.load_balanced = flag(name, &value)?,
             "maxpoolsize" => self.pool_size = pool_size(name, &value)?,
             "readpreference" => self.read_preference = Some(read_preference(&value)?),
             "replicaset" => self.replica_set = Some(value).filter(|name| !name.is_empty()),
@@ -284,6 +287,12 @@ impl Parts {
         }
         if parsed.direct && parsed.hosts.len() > 1 {
             return Err("directConnection=true requires exactly one host".to_owned());
+        }
+        if parsed.load_balanced && parsed.hosts.len() > 1 {
+            return Err("loadBalanced=true requires exactly one host".to_owned());
+        }
+        if parsed.load_balanced && (parsed.direct || parsed.replica_set.is_some()) {
+            return Err("loadBalanced=true contradicts directConnection=true and replicaSet".to_owned());
         }
         Ok(parsed)
     }

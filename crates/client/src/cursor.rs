@@ -1,7 +1,6 @@
-//! Client-side cursors, which fetch further batches from the same server.
+//! Client-side cursors, which fetch further batches from the same node.
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use base::Timestamp;
 use bson::{Bson, Document, doc};
@@ -12,14 +11,12 @@ use futures::future::BoxFuture;
 
 use crate::error::ClientError;
 use crate::message::{self, Command};
-use crate::servers::Servers;
+use crate::route::Route;
 use crate::waiting::observed;
 
 /// The results of a command, fetched batch by batch. Dropping the cursor before its end closes it on the server.
 pub struct DocumentCursor {
-    servers: Arc<Servers>,
-    /// The position of the server that has the cursor.
-    server: usize,
+    route: Route,
     /// The cursor's id on the server; 0 if there are no further batches.
     id: i64,
     database: String,
@@ -41,14 +38,12 @@ pub struct DocumentCursor {
 impl DocumentCursor {
     /// Creates a cursor from a command and the reply to it.
     pub(crate) fn new(
-        servers: Arc<Servers>,
-        server: usize,
+        route: Route,
         command: RawDoc<'_>,
         reply: &DocBuf,
     ) -> Result<DocumentCursor, ClientError> {
         let mut cursor = DocumentCursor {
-            servers,
-            server,
+            route,
             id: 0,
             database: String::new(),
             collection: String::new(),
@@ -160,7 +155,7 @@ impl DocumentCursor {
                 command.insert("maxTimeMS", ms);
             }
             command.extend(self.transaction_fields.clone());
-            let reply = run(&self.servers, self.server, &self.database, &command).await?;
+            let reply = run(&self.route, &self.database, &command).await?;
             self.take_batch(&reply, "nextBatch")
         }
         .boxed()
@@ -192,6 +187,9 @@ impl DocumentCursor {
         }
         (self.id, self.batch) = (id, documents.into_iter());
         (self.database, self.collection) = (database.to_owned(), collection.to_owned());
+        if id == 0 {
+            self.route.unpin();
+        }
         Ok(())
     }
 
@@ -200,10 +198,10 @@ impl DocumentCursor {
         if id == 0 {
             return std::future::ready(()).boxed();
         }
-        let (servers, server, database) = (self.servers.clone(), self.server, self.database.clone());
+        let (route, database) = (self.route.clone(), self.database.clone());
         let command = doc! { "killCursors": &self.collection, "cursors": [id] };
         // If this fails, the cursor expires on the server.
-        async move { drop(run(&servers, server, &database, &command).await) }.boxed()
+        async move { drop(run(&route, &database, &command).await) }.boxed()
     }
 }
 
@@ -217,18 +215,11 @@ impl Drop for DocumentCursor {
     }
 }
 
-async fn run(
-    servers: &Arc<Servers>,
-    server: usize,
-    database: &str,
-    command: &Document,
-) -> Result<DocBuf, ClientError> {
+async fn run(route: &Route, database: &str, command: &Document) -> Result<DocBuf, ClientError> {
     let body = message::encode(command)?;
-    let reply = pin!(async {
-        let connection = servers.connect_to(server).await?;
-        servers.send_command(connection, &Command::new(database, body.as_raw(), &[]), None).await
-    });
-    observed(servers.options().wait_observer.as_ref(), database, body.as_raw(), reply).await
+    let command = Command::new(database, body.as_raw(), &[]);
+    let reply = pin!(route.send(&command, None));
+    observed(route.servers.options().wait_observer.as_ref(), database, body.as_raw(), reply).await
 }
 
 /// The `batchSize` of a command: a field of its own in `find`, a field of `cursor` in others. Zero applies to the first

@@ -17,6 +17,9 @@
 //! from a lost server. A [`WaitObserver`] is told about slow commands. If no server has ever answered, `probe` finds out
 //! whether the port or the use of TLS is wrong.
 //!
+//! Behind a load balancer (`loadBalanced=true`), another connection may lead to another node. So there is no such check, and `route`
+//! keeps each cursor and transaction on one connection.
+//!
 //! Replies are validated (sizes, nesting, request id) before they are read. A connection is never reused after a
 //! missing or invalid reply, unless only documents of its batch are invalid (`invalid_batch`).
 //!
@@ -42,6 +45,7 @@ mod probe;
 // The servers, and the commands that run on them.
 mod cluster_time;
 mod servers;
+mod route;
 mod cursor;
 mod client;
 mod transaction;

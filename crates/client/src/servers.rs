@@ -3,6 +3,8 @@
 //! A server is available until it fails. A background task then reconnects until the server answers and is available
 //! again. Commands wait for a failed server only if no other server is available.
 //!
+//! A load balancer fails only if a new connection does. A connection that breaks says something only about the node behind it.
+//!
 //! No lock is held across an await, except for that of a health check, whose result all waiting commands share.
 
 use std::cmp::Reverse;
@@ -24,7 +26,7 @@ use crate::error::{ClientError, ServerError};
 use crate::message::{Command, WriteSession};
 use crate::probe;
 use crate::sign_in::{KeyCache, sign_in};
-use crate::socket::{NO_ANSWER, Socket};
+use crate::socket::{NO_ANSWER, ServerDescription, Socket};
 
 /// How long a reply may be outstanding before the server is checked, and the interval between two checks.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -77,12 +79,9 @@ pub(crate) struct PooledConnection<'s> {
 }
 
 impl PooledConnection<'_> {
-    /// Returns the connection to the pool. Its last reply must have been read.
+    /// See [`Servers::release`].
     pub(crate) fn release(self) {
-        let mut state = self.servers.server(self.server).state.lock();
-        if state.failure.is_none() {
-            state.idle.push(self.socket);
-        }
+        self.servers.release(self.server, self.socket);
     }
 }
 
@@ -108,6 +107,14 @@ impl Servers {
 
     pub(crate) fn options(&self) -> &ConnectionString {
         &self.options
+    }
+
+    /// Returns a connection to the pool of its server, unless its last request has got no reply.
+    pub(crate) fn release(&self, server: usize, socket: Socket) {
+        let mut state = self.server(server).state.lock();
+        if state.failure.is_none() && !socket.lacks_reply() {
+            state.idle.push(socket);
+        }
     }
 
     /// A connection to the available server with the fewest running commands. Waits if no server is available.
@@ -196,22 +203,21 @@ impl Servers {
     /// Sends a command and waits for the reply, for as long as the server passes its health checks.
     pub(crate) async fn send_command(
         self: &Arc<Self>,
-        mut connection: PooledConnection<'_>,
+        server: usize,
+        socket: &mut Socket,
         command: &Command<'_>,
         session: Option<&WriteSession>,
     ) -> Result<DocBuf, ClientError> {
         let cluster_time = self.options.gossips_time.then(|| self.cluster_time.field()).flatten();
-        let message =
-            command.write(&self.options, &connection.socket.server, session, cluster_time.as_ref())?;
+        let message = command.write(&self.options, &socket.server, session, cluster_time.as_ref())?;
         let reply = match self.options.socket_timeout {
-            None => self.exchange(&mut connection, message).await,
-            Some(limit) => timeout(limit, self.exchange(&mut connection, message))
+            None => self.exchange(server, socket, message).await,
+            Some(limit) => timeout(limit, self.exchange(server, socket, message))
                 .await
                 .unwrap_or_else(|_| Err(format!("no reply within {} ms", limit.as_millis()))),
         };
-        let host = &self.server(connection.server).host;
+        let host = &self.server(server).host;
         let reply = reply.map_err(|reason| ClientError::Lost(format!("{host}: {reason}")))?;
-        connection.release();
         if self.options.gossips_time {
             self.cluster_time.observe(&reply);
         }
@@ -223,12 +229,17 @@ impl Servers {
 
     async fn exchange(
         self: &Arc<Self>,
-        connection: &mut PooledConnection<'_>,
+        server: usize,
+        socket: &mut Socket,
         message: Vec<u8>,
     ) -> Result<DocBuf, String> {
-        let server = connection.server;
-        let mut reply = pin!(connection.socket.exchange(message));
+        let node = socket.server;
+        let mut reply = pin!(socket.exchange(message));
         let outcome = loop {
+            // A check would reach any node.
+            if self.options.load_balanced {
+                break reply.await;
+            }
             if let Ok(reply) = timeout(SILENCE_MAX, &mut reply).await {
                 break reply;
             }
@@ -242,7 +253,7 @@ impl Servers {
             }
         };
         if let Err(reason) = &outcome {
-            self.mark_failed(server, reason.clone());
+            self.note_lost(server, node, reason.clone());
         }
         outcome
     }
@@ -273,8 +284,17 @@ impl Servers {
         Err(reason)
     }
 
+    /// Stops using the node at the other end of a connection to a server.
+    pub(crate) fn note_lost(self: &Arc<Self>, position: usize, node: ServerDescription, reason: String) {
+        if self.options.load_balanced {
+            self.server(position).state.lock().idle.retain(|idle| idle.server.service_id != node.service_id);
+        } else {
+            self.mark_failed(position, reason);
+        }
+    }
+
     /// Marks a server as failed, closes its idle connections, and starts the task that reconnects.
-    pub(crate) fn mark_failed(self: &Arc<Self>, position: usize, reason: String) {
+    fn mark_failed(self: &Arc<Self>, position: usize, reason: String) {
         let mut state = self.server(position).state.lock();
         state.idle.clear();
         if state.failure.replace(reason).is_none() {
@@ -299,8 +319,9 @@ impl Servers {
     /// How long connecting may take: a share of the remaining time, so that there is time to try the other servers.
     fn connect_limit(&self, deadline: Instant) -> Duration {
         let in_use = self.servers.iter().filter(|server| server.state.lock().failure.is_none()).count();
-        let share =
-            deadline.duration_since(Instant::now()) / u32::try_from(in_use.max(1)).unwrap_or(u32::MAX);
+        // A second connection to a load balancer may reach another node.
+        let attempts = in_use.max(1) + usize::from(self.options.load_balanced);
+        let share = deadline.duration_since(Instant::now()) / u32::try_from(attempts).unwrap_or(u32::MAX);
         share.min(self.options.connect_timeout)
     }
 

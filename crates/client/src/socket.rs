@@ -10,6 +10,7 @@ use std::io;
 use std::time::Duration;
 
 use bson::doc;
+use bson::oid::ObjectId;
 use bytes::{Bytes, BytesMut};
 use document::{DocBuf, DocRef, Value};
 use protocol::compression::{self, Compressor};
@@ -18,6 +19,7 @@ use protocol::message::{
 };
 use protocol::reply::Reply;
 use protocol::scram::Mechanism;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -31,6 +33,12 @@ const BUFFER_BYTES: usize = 8 * 1024;
 /// The most that the buffer grows before a read, so that a length in a header alone allocates no memory.
 const READ_STEP_BYTES: usize = 1024 * 1024;
 
+/// Behind a load balancer, nothing else finds a node whose machine has vanished while a reply is outstanding.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(10))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(4);
+
 /// The reason for a server that has not answered in time.
 pub(crate) const NO_ANSWER: &str = "the server does not answer";
 
@@ -41,6 +49,8 @@ pub(crate) struct ServerDescription {
     pub(crate) is_primary: bool,
     /// Whether it supports retryable writes.
     pub(crate) has_retryable_writes: bool,
+    /// Behind a load balancer: the node at the other end.
+    pub(crate) service_id: Option<ObjectId>,
 }
 
 /// An open connection.
@@ -48,6 +58,7 @@ pub(crate) struct Socket {
     stream: tls::Stream,
     buffer: BytesMut,
     last_request_id: i32,
+    lacks_reply: bool,
     compressor: Option<Compressor>,
     marks_invalid_documents: bool,
     /// The best mechanism for the password of the user in the connection string.
@@ -85,15 +96,19 @@ impl Socket {
         let stream = TcpStream::connect((host.host.as_str(), host.port)).await.map_err(error_text)?;
         // Each command is written at once, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true).map_err(error_text)?;
+        if options.load_balanced {
+            SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE).map_err(error_text)?;
+        }
         let stream = match &options.tls {
             Some(connector) => connector.connect(&host.host, stream).await.map_err(error_text)?,
             None => tls::Stream::Plain(stream),
         };
-        let server = ServerDescription { is_primary: true, has_retryable_writes: false };
+        let server = ServerDescription { is_primary: true, has_retryable_writes: false, service_id: None };
         let mut socket = Socket {
             stream,
             buffer: BytesMut::new(),
             last_request_id: 0,
+            lacks_reply: false,
             compressor: None,
             marks_invalid_documents: options.marks_invalid_documents,
             mechanism: Mechanism::Sha256,
@@ -113,6 +128,9 @@ impl Socket {
             },
             "$db": "admin",
         };
+        if options.load_balanced {
+            hello.insert("loadBalanced", true);
+        }
         if !options.compressors.is_empty() {
             let names: Vec<&str> = options.compressors.iter().map(|compressor| compressor.name()).collect();
             hello.insert("compression", names);
@@ -127,6 +145,9 @@ impl Socket {
         }
         let fields = reply.as_doc();
         self.server = describe(fields);
+        if options.load_balanced && self.server.service_id.is_none() {
+            return Err("the server does not support loadBalanced=true".to_owned());
+        }
         self.mechanism = SignInOptions::choose_mechanism(fields);
         self.compressor = agreed_compressor(fields, options);
         let text = |name| fields.get(name).and_then(|text| text.as_str());
@@ -140,6 +161,7 @@ impl Socket {
 
     /// Sends a message, which has space for its header, and reads the reply.
     pub(crate) async fn exchange(&mut self, message: Vec<u8>) -> Result<DocBuf, String> {
+        self.lacks_reply = true;
         self.last_request_id = self.last_request_id.wrapping_add(1);
         let mut message = finish_op_msg(message, self.last_request_id, 0, false);
         if let Some(compressor) = self.compressor {
@@ -149,7 +171,14 @@ impl Socket {
         self.stream.flush().await.map_err(error_text)?;
         drop(message);
         let reply = self.read_message().await?;
-        self.open_reply(reply).map_err(|error| format!("invalid reply: {error}"))
+        let reply = self.open_reply(reply).map_err(|error| format!("invalid reply: {error}"))?;
+        self.lacks_reply = false;
+        Ok(reply)
+    }
+
+    /// Whether the last request has got no valid reply, so that the socket must not be reused.
+    pub(crate) fn lacks_reply(&self) -> bool {
+        self.lacks_reply
     }
 
     /// Whether an idle connection is still usable: the server has neither closed it nor sent anything.
@@ -207,7 +236,8 @@ fn describe(hello: DocRef<'_>) -> ServerDescription {
     let is_router = hello.get("msg").and_then(|text| text.as_str()) == Some("isdbgrid");
     let in_set = hello.get("setName").is_some();
     let has_sessions = hello.get("logicalSessionTimeoutMinutes").is_some_and(|minutes| minutes.is_number());
-    ServerDescription { is_primary, has_retryable_writes: has_sessions && (is_router || in_set) }
+    let service_id = hello.get("serviceId").and_then(|id| id.to_bson().as_object_id());
+    ServerDescription { is_primary, has_retryable_writes: has_sessions && (is_router || in_set), service_id }
 }
 
 /// The first compressor in the server's list that the connection string has too.

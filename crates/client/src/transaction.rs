@@ -1,4 +1,4 @@
-//! Multi-document transactions. All commands of one go to the same server. Nothing is retried: that is left to the caller.
+//! Multi-document transactions. All commands of one go to the same node. Nothing is retried: that is left to the caller.
 
 use bson::{Document, doc};
 use document::DocBuf;
@@ -7,19 +7,21 @@ use crate::client::Client;
 use crate::cursor::DocumentCursor;
 use crate::error::ClientError;
 use crate::message::{self, Command, WriteSession};
+use crate::route::Route;
 
-/// A transaction that reads a snapshot. If it is dropped while it is open, the server aborts it after its time limit.
+/// A transaction that reads a snapshot. If it is dropped while it is open, the server aborts it after its time limit, or at
+/// once behind a load balancer.
 pub struct ClientTransaction {
     client: Client,
     session: WriteSession,
-    /// The server that got the first statement.
-    server: Option<usize>,
+    /// To the node that got the first statement.
+    route: Option<Route>,
 }
 
 impl Client {
     /// A new transaction. It begins with its first statement.
     pub fn transaction(&self) -> ClientTransaction {
-        ClientTransaction { client: self.clone(), session: self.next_session(), server: None }
+        ClientTransaction { client: self.clone(), session: self.next_session(), route: None }
     }
 }
 
@@ -36,28 +38,29 @@ impl ClientTransaction {
         command: Document,
     ) -> Result<DocumentCursor, ClientError> {
         let body = message::encode(&command)?;
-        let (reply, server) = self.send(database, command).await?;
-        let mut cursor = DocumentCursor::new(self.client.servers.clone(), server, body.as_raw(), &reply)?;
+        let (reply, route) = self.send(database, command).await?;
+        let mut cursor = DocumentCursor::new(route.clone(), body.as_raw(), &reply)?;
         cursor.transaction_fields = self.session.fields();
         cursor.transaction_fields.insert("autocommit", false);
         Ok(cursor)
     }
 
-    /// Returns the reply and the position of the server that sent it.
-    async fn send(&mut self, database: &str, mut command: Document) -> Result<(DocBuf, usize), ClientError> {
+    /// Returns the reply and the route to the node that sent it.
+    async fn send(&mut self, database: &str, mut command: Document) -> Result<(DocBuf, &Route), ClientError> {
         let servers = &self.client.servers;
-        let connection = match self.server {
-            Some(server) => servers.connect_to(server).await?,
-            None => {
+        let route = match &mut self.route {
+            Some(route) => route,
+            none => {
                 command.extend(doc! { "startTransaction": true, "readConcern": { "level": "snapshot" } });
-                servers.connect().await?
+                let route = Route::of(servers, servers.connect().await?);
+                route.set_has_transaction(true);
+                none.insert(route)
             }
         };
-        let server = *self.server.insert(connection.server);
         command.insert("autocommit", false);
         let body = message::encode(&command)?;
         let command = Command::new(database, body.as_raw(), &[]);
-        Ok((servers.send_command(connection, &command, Some(&self.session)).await?, server))
+        Ok((route.send(&command, Some(&self.session)).await?, route))
     }
 
     /// Commits the transaction, and waits until it is fsynced on a majority.
@@ -72,10 +75,14 @@ impl ClientTransaction {
     }
 
     async fn end(mut self, command: Document) -> Result<(), ClientError> {
-        let ended = match self.server {
+        let ended = match self.route {
             Some(_) => self.run_command("admin", command).await.map(drop),
             None => Ok(()),
         };
+        if let Some(route) = &self.route {
+            route
+                .set_has_transaction(ended.as_ref().is_err_and(|error| !error.is_transient_in_transaction()));
+        }
         // Without a reply, the command may still be running in the session.
         if matches!(ended, Ok(()) | Err(ClientError::Refused(_))) {
             self.client.sessions.lock().push(self.session);

@@ -31,6 +31,7 @@ fn show(parsed: &ConnectionString) -> String {
         [
             ("database", format!("{:?}", of.database)),
             ("direct", of.direct.to_string()),
+            ("load balanced", of.load_balanced.to_string()),
             ("selection", format!("{:?}", of.server_selection_timeout)),
             ("connect", format!("{:?}", of.connect_timeout)),
             ("socket", format!("{:?}", of.socket_timeout)),

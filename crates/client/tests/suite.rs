@@ -3,4 +3,5 @@
 mod change_streams;
 mod commands;
 mod connection_strings;
+mod load_balancers;
 mod support;

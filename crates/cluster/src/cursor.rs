@@ -347,6 +347,14 @@ impl<C> Registry<C> {
         self.close(|slot| slot.session().is_some_and(|session| ended(session, slot.user())));
     }
 
+    /// Closes the cursors that a connection has opened. A cursor in use is closed after its use.
+    pub fn kill_connection(&self, closed: u64) {
+        let has_any = self.slots.lock().by_connection.contains_key(&closed);
+        if has_any {
+            self.close(|slot| slot.connection() == closed);
+        }
+    }
+
     /// Closes the cursors of a collection. A cursor in use is closed after its use.
     pub fn kill_collection(&self, dropped: CollectionId) {
         self.close(|slot| slot.collection() == Some(dropped));

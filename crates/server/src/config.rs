@@ -49,6 +49,8 @@ pub(crate) struct ConfigFile {
     tls: Option<TlsMode>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
+    #[serde(default)]
+    tls_names: Vec<String>,
     tls_ca: Option<PathBuf>,
     cluster_secret_file: Option<PathBuf>,
     peer_cert: Option<PathBuf>,
@@ -150,6 +152,7 @@ impl ConfigFile {
         SecurityOptions {
             tls_cert: self.tls_cert.clone(),
             tls_key: self.tls_key.clone(),
+            tls_names: self.tls_names.clone(),
             tls_ca: self.tls_ca.clone(),
             tls: self.tls,
             token: None,

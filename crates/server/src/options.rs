@@ -341,6 +341,22 @@ mod tests {
     }
 
     #[test]
+    fn further_names_are_hosts_for_a_certificate_of_the_cluster() {
+        let with = |name: &str, tls_cert| {
+            let security =
+                SecurityOptions { tls_names: vec![name.to_owned()], tls_cert, ..SecurityOptions::default() };
+            security.resolve(false).map_err(|refusal| refusal.to_string())
+        };
+        for name in ["db.example.com", "10.0.0.9", "fd00::9"] {
+            assert_eq!(with(name, None).expect("valid").clients.expect("TLS").names, [name]);
+        }
+        for name in ["", "db:27017", "db..com", "b\u{fc}ro"] {
+            assert!(with(name, None).expect_err("refused").contains("not a host name"), "{name}");
+        }
+        assert!(with("db", Some("own.pem".into())).expect_err("refused").contains("only one of them"));
+    }
+
+    #[test]
     fn a_missing_port_gets_the_default() {
         assert_eq!(on("127.0.0.1", false).expect("valid").listen.port(), PORT_DEFAULT);
     }

@@ -175,7 +175,8 @@ fn client_tls(settings: &Settings, host: &Host) -> Result<Option<Arc<ClientAccep
         let missing =
             || Failure::Options("the cluster has no certificate authority: use --tls-cert".to_owned());
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let names = vec![host_name, "localhost".to_owned(), settings.listen.ip().to_string()];
+        let mut names = vec![host_name, "localhost".to_owned(), settings.listen.ip().to_string()];
+        names.extend(settings.security.clients.iter().flat_map(|tls| tls.names.clone()));
         let issued = authority.ok_or_else(missing)?.lasting_credential(names);
         issued.and_then(|issued| acceptor.set_issued(issued)).map_err(cannot("issue a certificate"))?;
     }

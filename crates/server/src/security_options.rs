@@ -4,6 +4,7 @@
 //! in plain words (`insecure`).
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use base::Entropy;
@@ -34,6 +35,8 @@ pub struct SecurityOptions {
     pub tls_cert: Option<PathBuf>,
     /// The private key of this certificate (PEM). Default: it is in the same file.
     pub tls_key: Option<PathBuf>,
+    /// Further host names and IP addresses for the certificate from the cluster's authority, such as that of a load balancer.
+    pub tls_names: Vec<String>,
     /// The authorities that sign the certificates of clients (PEM). Default: clients have none.
     pub tls_ca: Option<PathBuf>,
     /// Whether clients need TLS. Default: yes, if there is a certificate.
@@ -66,6 +69,8 @@ pub struct SecuritySettings {
 pub struct ClientTls {
     /// The files.
     pub files: AcceptorFiles,
+    /// See [`SecurityOptions::tls_names`].
+    pub names: Vec<String>,
     /// Whether connections without TLS are refused.
     pub is_required: bool,
 }
@@ -97,6 +102,7 @@ impl SecurityOptions {
         SecurityOptions {
             tls_cert,
             tls_key,
+            tls_names: if self.tls_names.is_empty() { file.tls_names } else { self.tls_names },
             tls_ca: self.tls_ca.or(file.tls_ca),
             tls: self.tls.or(file.tls),
             token: self.token.or(file.token),
@@ -121,7 +127,10 @@ impl SecurityOptions {
                 ));
             }
         };
-        let has_tls = needs_tls || credential.is_some() || self.tls_ca.is_some() || self.tls.is_some();
+        let names = self.tls_names;
+        check_names(&names, credential.is_some())?;
+        let has_options =
+            credential.is_some() || !names.is_empty() || self.tls_ca.is_some() || self.tls.is_some();
         let files = AcceptorFiles { credential, authorities: self.tls_ca };
         let is_required = self.tls != Some(TlsMode::Allow);
         if needs_tls && !is_required {
@@ -129,7 +138,7 @@ impl SecurityOptions {
                            or leave it out";
             return Err(Failure::Options(message.to_owned()));
         }
-        let clients = has_tls.then_some(ClientTls { files, is_required });
+        let clients = (needs_tls || has_options).then_some(ClientTls { files, names, is_required });
         Ok(SecuritySettings { clients, invitation, admission })
     }
 
@@ -147,6 +156,24 @@ impl SecurityOptions {
             (None, ..) => wrong("'peer_cert' and 'peer_ca' belong together"),
         }
     }
+}
+
+fn check_names(names: &[String], has_own_certificate: bool) -> Result<(), Failure> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let is_host = |name: &str| name.parse::<IpAddr>().is_ok() || name.split('.').all(is_label);
+    let message = match names.iter().find(|name| !is_host(name)) {
+        Some(name) => {
+            format!("--tls-names: {name:?} is not a host name or an IP address; leave out the port")
+        }
+        None if has_own_certificate && !names.is_empty() => {
+            "--tls-names cannot add names to the certificate of --tls-cert: use only one of them".to_owned()
+        }
+        None => return Ok(()),
+    };
+    Err(Failure::Options(message))
 }
 
 impl AdmissionFiles {

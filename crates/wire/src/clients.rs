@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use access::AuthorityCache;
 use access::conversation::Conversation;
@@ -32,6 +32,8 @@ pub(crate) struct Client {
     pub(crate) application: Mutex<Option<String>>,
     /// The counter of the topology in the last reply of a stream of `hello` replies. Its request has the first one.
     pub(crate) streamed_topology: Mutex<Option<i64>>,
+    /// See [`Client::is_load_balanced`].
+    load_balanced: AtomicBool,
     /// What these users may do.
     pub(crate) authority: AuthorityCache,
     /// The running command.
@@ -74,8 +76,20 @@ impl Client {
             conversation: Mutex::default(),
             application: Mutex::default(),
             streamed_topology: Mutex::default(),
+            load_balanced: AtomicBool::new(false),
             running: Mutex::default(),
         }
+    }
+
+    /// Whether a `hello` has said that the connection comes through a load balancer. The driver then cannot choose this node again, so
+    /// the cursors and transactions of the connection end with it (`docs/decisions/094-load-balancers.md`).
+    pub(crate) fn is_load_balanced(&self) -> bool {
+        self.load_balanced.load(Ordering::Relaxed)
+    }
+
+    /// Notes such a `hello`.
+    pub(crate) fn set_load_balanced(&self) {
+        self.load_balanced.store(true, Ordering::Relaxed);
     }
 
     /// Interrupts the running command.
@@ -133,9 +147,9 @@ impl Clients {
         client
     }
 
-    /// Removes a connection.
-    pub(crate) fn remove(&self, id: u64) {
-        self.by_id.lock().remove(&id);
+    /// Removes a connection, and returns it.
+    pub(crate) fn remove(&self, id: u64) -> Option<Arc<Client>> {
+        self.by_id.lock().remove(&id)
     }
 
     /// All connections.

@@ -157,7 +157,7 @@ async fn secure(state: &WireState, stream: TcpStream) -> io::Result<tls::Accepte
     }
 }
 
-/// Counts an open connection. The counter is also decremented if the connection's task panics.
+/// Counts an open connection, and cleans up after it, also if its task panics.
 struct Open {
     state: Arc<WireState>,
     client: Arc<Client>,
@@ -174,7 +174,10 @@ impl Open {
 impl Drop for Open {
     fn drop(&mut self) {
         self.state.metrics.connections.fetch_sub(1, Ordering::Relaxed);
-        self.state.clients.remove(self.client.id);
+        // The registered client is another one if it has a certificate.
+        if self.state.clients.remove(self.client.id).is_some_and(|client| client.is_load_balanced()) {
+            self.state.backend.end_connection(self.client.id);
+        }
     }
 }
 

@@ -22,9 +22,19 @@ auth:
   existingSecret: ""
 
 tls:
-  # A Secret of type kubernetes.io/tls with the certificate for clients. It must be valid for the names of all pods.
+  # A Secret of type kubernetes.io/tls with the certificate for clients. It must be valid for the names of all pods, and for that
+  # of the Service for clients.
   # Default: each node has a certificate of the cluster's own authority.
   existingSecret: ""
+  # Further host names and IP addresses for those certificates, such as that of a load balancer outside of Kubernetes.
+  names: []
+
+# The Service with one address for all ready nodes. Its clients need loadBalanced=true.
+clientService:
+  enabled: true
+  # ClusterIP, NodePort or LoadBalancer.
+  type: ClusterIP
+  annotations: {}
 
 # With a name, the cluster looks like that replica set to drivers.
 replicaSet: ""

@@ -1,4 +1,4 @@
-// The worker of tests/replica_set/test_failover.py for the Node.js driver.
+// The worker of tests/replica_set/workers.py for the Node.js driver.
 import { MongoClient } from 'mongodb';
 
 const [uri, language] = process.argv.slice(2);

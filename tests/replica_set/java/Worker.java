@@ -4,7 +4,7 @@ import com.mongodb.client.model.Filters;
 import com.mongodb.client.model.Updates;
 import java.util.ArrayList;
 
-/** The worker of test_failover.py for the Java driver. */
+/** The worker of workers.py for the Java driver. */
 public final class Worker {
     private static volatile boolean hasEnded;
 

@@ -93,6 +93,10 @@ pub(super) struct Arguments {
     /// The private key of this certificate [default: it is in the same file].
     #[arg(long, env = "PSDB_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
+    /// Further host names or IP addresses for the certificate from the cluster's own authority, separated by commas. Give that of a
+    /// load balancer.
+    #[arg(long, env = "PSDB_TLS_NAMES", value_name = "HOST", value_delimiter = ',')]
+    tls_names: Vec<String>,
     /// The authorities that sign the certificates of clients. Clients may then sign in with a certificate.
     #[arg(long, env = "PSDB_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
@@ -239,6 +243,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         security: server::SecurityOptions {
             tls_cert: arguments.tls_cert,
             tls_key: arguments.tls_key,
+            tls_names: arguments.tls_names,
             tls_ca: arguments.tls_ca,
             tls: arguments.tls.map(|mode| match mode {
                 TlsMode::Require => server::TlsMode::Require,

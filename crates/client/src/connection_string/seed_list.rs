@@ -51,6 +51,13 @@ pub(super) fn resolve(parts: &mut Parts, name_server: Option<SocketAddr>) -> Res
         if has_option(parts, "replicaSet") {
             return Err(invalid("srvMaxHosts contradicts replicaSet"));
         }
+        if parts
+            .options
+            .iter()
+            .any(|(name, value)| name.eq_ignore_ascii_case("loadBalanced") && value == "true")
+        {
+            return Err(invalid("srvMaxHosts contradicts loadBalanced=true"));
+        }
         parts.hosts.sort_by_cached_key(|_| Uuid::new_v4());
         parts.hosts.truncate(hosts_max);
     }

@@ -32,6 +32,7 @@ pub(crate) enum Action {
 pub(crate) struct ScriptedServer {
     pub(crate) address: SocketAddr,
     commands: UnboundedReceiver<Document>,
+    connections: Arc<Mutex<Vec<usize>>>,
 }
 
 #[derive(Clone)]
@@ -40,6 +41,7 @@ struct Script {
     actions: Arc<Mutex<VecDeque<Action>>>,
     frozen: Arc<AtomicBool>,
     commands: UnboundedSender<Document>,
+    connections: Arc<Mutex<Vec<usize>>>,
 }
 
 impl ScriptedServer {
@@ -57,15 +59,28 @@ impl ScriptedServer {
         hello.insert("ok", 1);
         let (sender, commands) = unbounded_channel();
         let actions = Arc::new(Mutex::new(actions.into_iter().collect()));
-        let script = Script { hello, actions, frozen: Arc::default(), commands: sender };
+        let connections = Arc::default();
+        let script = Script {
+            hello,
+            actions,
+            frozen: Arc::default(),
+            commands: sender,
+            connections: Arc::clone(&connections),
+        };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("a bound socket has an address");
         tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(script.clone().serve(stream));
+            for connection in 0.. {
+                let Ok((stream, _)) = listener.accept().await else { return };
+                tokio::spawn(script.clone().serve(connection, stream));
             }
         });
-        ScriptedServer { address, commands }
+        ScriptedServer { address, commands, connections }
+    }
+
+    /// The connection of each recorded command. They are numbered from 0.
+    pub(crate) fn connections(&self) -> Vec<usize> {
+        self.connections.lock().expect("no test panics with the lock").clone()
     }
 
     /// The next recorded command, including its document sequences.
@@ -85,10 +100,11 @@ impl Script {
         actions.pop_front().unwrap_or(Action::Reply(doc! { "ok": 1 }))
     }
 
-    async fn serve(self, mut stream: TcpStream) {
+    async fn serve(self, connection: usize, mut stream: TcpStream) {
         while let Some((number, command)) = read(&mut stream).await {
             let is_hello = command.contains_key("hello");
             if !is_hello {
+                self.connections.lock().expect("no test panics with the lock").push(connection);
                 self.commands.send(command).expect("the test runs");
             }
             let action = match is_hello {

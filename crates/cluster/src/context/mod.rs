@@ -131,6 +131,11 @@ impl OperationContext {
         given_by_client.or_else(|| self.identity.map(|identity| (identity.as_session(), 0)))
     }
 
+    /// How long it may wait: so long, but not beyond its deadline.
+    pub fn at_most(&self, wait: std::time::Duration, now: MonoTime) -> std::time::Duration {
+        self.deadline.map_or(wait, |deadline| deadline.max(now).since(now).min(wait))
+    }
+
     /// Fails like [`Interrupt::check`] if the operation was cancelled, and with `MaxTimeMSExpired` (50) after its
     /// deadline.
     pub fn check(&self, now: MonoTime) -> Result<()> {

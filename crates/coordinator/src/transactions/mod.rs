@@ -153,6 +153,11 @@ impl Transactions {
         self.registry.end_sessions(ended);
     }
 
+    /// Aborts the transactions that a connection has started, unless their commit was sent.
+    pub fn end_connection(&self, closed: u64) {
+        self.registry.end_connection(closed);
+    }
+
     /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
     /// time in the future.
     pub async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {

@@ -418,9 +418,21 @@ impl TransactionRegistry {
     /// Aborts a transaction whose commit was not sent.
     pub(super) fn abort(&self, session: SessionId, number: i64) {
         if let Some(known) = self.sessions.lock().get_mut(&session).filter(|known| known.number == number) {
-            (known.may_restart, known.watched) = (false, None);
-            self.abort_if_open(known);
+            self.abort_finally(known);
         }
+    }
+
+    /// The same for the transactions that a connection has started. They stay known, because their commit may follow on another one.
+    pub(super) fn end_connection(&self, closed: u64) {
+        let mut sessions = self.sessions.lock();
+        for known in sessions.values_mut().filter(|known| known.connection == closed) {
+            self.abort_finally(known);
+        }
+    }
+
+    fn abort_finally(&self, known: &mut Transaction) {
+        (known.may_restart, known.watched) = (false, None);
+        self.abort_if_open(known);
     }
 
     /// Aborts the open transaction of a session that has sent a retryable write with a higher number.

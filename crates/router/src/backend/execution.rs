@@ -1,4 +1,4 @@
-//! What every command needs besides its data: the query threads, the clock, and the end of sessions.
+//! What every command needs besides its data: the query threads, the clock, and the end of sessions and connections.
 
 use base::{SessionId, Timestamp, UserId};
 use bson::oid::ObjectId;
@@ -23,6 +23,8 @@ pub trait ExecutionBackend: Send + Sync + 'static {
     fn nesting(&self) -> base::versions::Nesting;
     /// Closes the cursors of the sessions that `ended` selects by their id and their user.
     fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool);
+    /// Closes the cursors that a connection has opened, and aborts the transactions that it has started, unless their commit was sent.
+    fn end_connection(&self, connection: u64);
 }
 
 impl ExecutionBackend for Router {
@@ -56,5 +58,10 @@ impl ExecutionBackend for Router {
         self.coordinator.transactions.end_sessions(ended);
         self.coordinator.cursors.registry().kill_sessions(ended);
         self.shards.reader.cursors().kill_sessions(ended);
+    }
+
+    fn end_connection(&self, connection: u64) {
+        self.coordinator.transactions.end_connection(connection);
+        self.coordinator.cursors.registry().kill_connection(connection);
     }
 }

@@ -68,7 +68,8 @@ impl Foundation {
             ip => vec![ip],
         };
         client_names.extend(listening.iter().chain(&self.settings.also_listen).map(IpAddr::to_string));
-        for host in [&self.published.host, &self.published.client_host] {
+        let given = self.settings.security.clients.iter().flat_map(|tls| &tls.names);
+        for host in [&self.published.host, &self.published.client_host].into_iter().chain(given) {
             if !client_names.contains(host) {
                 client_names.push(host.clone());
             }

@@ -371,7 +371,7 @@ impl<'a> Call<'a> {
         let Some(given) = self.common("$readPreference") else { return Ok(()) };
         let mut preference = read_preference::parse(given.as_raw())?;
         if !matches!(preference.mode, ReadMode::Primary | ReadMode::PrimaryPreferred) {
-            if self.state.has_shown_replica_set() {
+            if self.state.has_shown_replica_set() && !self.client.is_load_balanced() {
                 preference.mode = ReadMode::Member;
             } else if self.state.is_mongod() {
                 // Drivers would not send it to a single server, but this one says that it is a router.

@@ -242,6 +242,10 @@ impl ExecutionBackend for Recorder {
         let (known, unknown) = (of(SESSION), of(SessionId([0; 16])));
         self.calls.lock().push(format!("session {SESSION:?} {known}, any other {unknown}"));
     }
+
+    fn end_connection(&self, connection: u64) {
+        self.calls.lock().push(format!("connection {connection} ends"));
+    }
 }
 
 impl ReadBackend for Recorder {

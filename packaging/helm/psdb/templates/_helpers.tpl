@@ -15,6 +15,18 @@
 {{ include "psdb.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/*
+The name of the Service for clients, or nothing. `helm upgrade --reuse-values` from a chart without it lacks its values. It then stays
+off, so that a new chart alone outdates no pod.
+*/}}
+{{- define "psdb.clientService" -}}
+{{ if (.Values.clientService | default dict).enabled }}{{ include "psdb.name" . }}-clients{{ end }}
+{{- end }}
+
+{{- define "psdb.clientHost" -}}
+{{ include "psdb.clientService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
 {{/* The addresses of all nodes, for a connection string. */}}
 {{- define "psdb.hosts" -}}
 {{- range $index := until (int .Values.replicas) -}}

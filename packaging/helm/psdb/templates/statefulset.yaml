@@ -6,6 +6,9 @@
 {{- if and .Values.zonesFromMachines .Values.zones }}
 {{- fail "set zonesFromMachines or zones, not both" }}
 {{- end }}
+{{- if and .Values.tls.names .Values.tls.existingSecret }}
+{{- fail "set tls.names or tls.existingSecret, not both" }}
+{{- end }}
 {{- $trust := "tlsCAFile=/var/lib/psdb/data/authorities.pem" }}
 {{- $env := dict "PSDB_CONFIG" "/etc/psdb/config/psdb.toml" "PSDB_NODE" "$(POD_NAME)" "PSDB_DATA" "/var/lib/psdb/data" }}
 {{- $env = merge $env (dict "PSDB_LISTEN" .Values.listen "PSDB_ADMIN" .Values.listen "PSDB_FIRST_USER" .Values.auth.username) }}
@@ -15,11 +18,26 @@
 {{- $env = merge $env (dict "PSDB_TLS_CERT" "/etc/psdb/tls/tls.crt" "PSDB_TLS_KEY" "/etc/psdb/tls/tls.key") }}
 {{- /* That certificate is not for loopback, and its authority is not known here. The connection does not leave the pod. */}}
 {{- $trust = "tlsInsecure=true" }}
+{{- else }}
+{{- $names := .Values.tls.names | default list }}
+{{- with include "psdb.clientService" . }}
+{{- $inNamespace := printf "%s.%s" . $.Release.Namespace }}
+{{- $names = concat (list . $inNamespace (printf "%s.svc" $inNamespace) (include "psdb.clientHost" $)) $names }}
+{{- end }}
+{{- with $names }}{{ $_ := set $env "PSDB_TLS_NAMES" (join "," .) }}{{ end }}
 {{- end }}
 {{- /* With PSDB_PASSWORD, for commands such as: kubectl exec psdb-0 -- psdb status */}}
 {{- $_ := set $env "PSDB_URI" (printf "mongodb://%s@127.0.0.1/?tls=true&%s" .Values.auth.username $trust) }}
+{{- $reserved := list "PSDB_PASSWORD" "PSDB_FIRST_PASSWORD" "POD_NAME" "POD_INDEX" }}
+{{- if .Values.zonesFromMachines }}{{ $reserved = concat $reserved (list "PSDB_ZONE" "PSDB_REGION") }}{{ end }}
+{{- $annotations := dict }}
+{{- with .Values.zones }}
+{{- $reserved = append $reserved "PSDB_ZONE" }}
+{{- /* A node reads its zone from the ConfigMap when it starts, so other zones must outdate its pod. */}}
+{{- $_ := set $annotations "psdb/zones" (join "," .) }}
+{{- end }}
 {{- range $name, $value := .Values.env }}
-{{- if or (hasKey $env $name) (has $name (list "PSDB_PASSWORD" "PSDB_FIRST_PASSWORD" "POD_NAME" "POD_INDEX")) (and $.Values.zonesFromMachines (has $name (list "PSDB_ZONE" "PSDB_REGION"))) }}
+{{- if or (hasKey $env $name) (has $name $reserved) }}
 {{- fail (printf "env.%s is set by the chart itself" $name) }}
 {{- end }}
 {{- /* Helm reads all numbers as floats, and would print 1e+09. */}}
@@ -43,7 +61,7 @@ spec:
     metadata:
       labels:
         {{- merge (include "psdb.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+      {{- with merge $annotations (.Values.podAnnotations | default dict) }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -128,6 +146,12 @@ spec:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 2
             timeoutSeconds: 2
+          {{- if and (include "psdb.clientService" .) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+          # The node accepts connections until all machines have taken it out of the Service for clients.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
+          {{- end }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

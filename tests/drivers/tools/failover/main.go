@@ -1,4 +1,4 @@
-// The worker of tests/replica_set/test_failover.py for the Go driver.
+// The worker of tests/replica_set/workers.py for the Go driver.
 package main
 
 import (

@@ -2,7 +2,8 @@
 //! change.
 //!
 //! Every node describes itself as a router (`mongos`), so drivers distribute their commands over all nodes. With
-//! `--replica-set`, it describes itself as a member of one (`crate::replica_set`).
+//! `--replica-set`, it describes itself as a member of one (`crate::replica_set`). To a driver behind a load balancer it is always a
+//! router, with a `serviceId` by which the driver tells the nodes apart.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ const FIELDS: &[Field] = &[
     field("helloOk", Accepts::BoolOrNumber),
     ignored("hostInfo", Accepts::Any, "informational"),
     ignored("internalClient", Accepts::Any, "only for communication between MongoDB servers"),
-    ignored("loadBalanced", Accepts::BoolOrNumber, "load balancers are not supported"),
+    field("loadBalanced", Accepts::BoolOrNumber),
     field("maxAwaitTimeMS", Accepts::Integer),
     field("saslSupportedMechs", Accepts::StringOrObject),
     field("speculativeAuthenticate", Accepts::Object),
@@ -63,6 +64,9 @@ pub(crate) const SPEC: Spec = Spec {
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         note_client(call);
+        if call.fields.bool("loadBalanced") == Some(true) {
+            call.client.set_load_balanced();
+        }
         let awaited = awaited(call)?;
         let topology = match awaited {
             Some((counter, await_ms)) => wait_for_change(call, counter, await_ms).await,
@@ -137,17 +141,19 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     if call.fields.bool("helloOk") == Some(true) {
         reply.bool("helloOk", true);
     }
-    reply.bool(
-        if legacy { "ismaster" } else { "isWritablePrimary" },
-        topology.set.as_ref().is_none_or(|set| set.is_primary()),
-    );
-    match &topology.set {
+    let is_load_balanced = call.client.is_load_balanced();
+    let set = topology.set.as_ref().filter(|_| !is_load_balanced);
+    reply.bool(if legacy { "ismaster" } else { "isWritablePrimary" }, set.is_none_or(|set| set.is_primary()));
+    match set {
         Some(set) => {
             reply.fields(&set.describe(call.state.backend.operation_time()));
             // The command line stays with the node that it was given, also while there is no primary.
             reply.bool("psdbRouter", true);
         }
         None => reply.str("msg", "isdbgrid"),
+    }
+    if is_load_balanced {
+        reply.value("serviceId", &bson::Bson::ObjectId(call.state.process_id));
     }
     reply.begin_document("topologyVersion");
     reply.value("processId", &bson::Bson::ObjectId(call.state.process_id));
