@@ -71,6 +71,8 @@ impl Code {
     /// An evaluation exceeded the limit of its [`crate::StepCounter`]. Internal: the code that set the limit continues
     /// the operation in another way, and clients never see this error.
     pub const STEP_LIMIT_EXCEEDED: Code = Code(-1);
+    /// Other shards may have documents with the value of a placement key. Internal: the router asks all shards.
+    pub const HAS_STRAYS: Code = Code(-2);
 }
 
 macro_rules! codes {

@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(17));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(18));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,6 +134,10 @@ pub enum Feature {
     SlowNodes,
     /// Nodes relay the connections of others.
     Relays,
+    /// Collections can have a placement key.
+    PlacementKeys,
+    /// The target of a reshard takes the pieces of a scan in any order.
+    UnorderedScans,
 }
 
 impl Feature {
@@ -183,6 +187,7 @@ impl Feature {
             | Feature::ProfiledStatements => 15,
             Feature::CollectionSnapshots | Feature::FinalRefusals | Feature::CatalogPositions => 16,
             Feature::CatalogPromises | Feature::Regions | Feature::SlowNodes | Feature::Relays => 17,
+            Feature::PlacementKeys | Feature::UnorderedScans => 18,
         })
     }
 }

@@ -118,6 +118,11 @@ pub enum Action {
         /// The shards, in the order of their hash ranges, at least two.
         shards: Vec<ShardId>,
     },
+    /// Give a collection the placement key that was chosen for it, or take that back.
+    ChangeKey {
+        /// All of its shards.
+        shards: Vec<ShardId>,
+    },
 }
 
 impl Action {
@@ -129,7 +134,10 @@ impl Action {
                 Some(Command::MoveReplica { shard, from, to, cancels_seen: catalog.cancels(shard) })
             }
             Action::RetireReplica { shard, node } => Some(Command::RetireReplica { shard, node }),
-            Action::TransferPrimary { .. } | Action::Split { .. } | Action::Merge { .. } => None,
+            Action::TransferPrimary { .. }
+            | Action::Split { .. }
+            | Action::Merge { .. }
+            | Action::ChangeKey { .. } => None,
         }
     }
 }

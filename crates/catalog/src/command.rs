@@ -160,6 +160,14 @@ pub enum Command {
         /// `None` if it is well again.
         slow: Option<crate::Slowness>,
     },
+    /// Chooses a placement key or `_id`, which a reshard must then apply. Fails with `IllegalOperation` (20) if the collection can have
+    /// none, and with `WriteConflict` unless the choice has the next number. Since the cluster's version 18.
+    ChooseKey {
+        /// The collection.
+        collection: CollectionId,
+        /// The catalog sets the generation of its key, and the number of reshards.
+        choice: crate::KeyChoice,
+    },
     /// Changes the number of replicas of each shard. Fails with `BadValue` (2) if it is out of range, and with `WriteConflict` if
     /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas.
     SetReplicationFactor {

@@ -6,6 +6,7 @@
 mod implicit;
 mod index_rules;
 mod indexes;
+mod key_choice;
 mod legacy;
 mod log;
 mod nodes;
@@ -100,6 +101,7 @@ impl Catalog {
             Command::BeginReshard { collection, reshards_seen, plan } => {
                 self.begin_reshard(&mut batch, *collection, *reshards_seen, plan)?
             }
+            Command::ChooseKey { collection, choice } => self.choose_key(&mut batch, *collection, choice)?,
             Command::StepReshard { collection, reshard, step } => {
                 self.step_reshard(&mut batch, *collection, *reshard, step)
             }
@@ -137,7 +139,9 @@ impl Catalog {
             return Reply::Node(Box::new(first.as_ref().clone()));
         }
         let (name, version) = (name.to_owned(), facts.versions.max);
-        let cluster = ClusterRecord { name, replication_factor, version, ..ClusterRecord::default() };
+        let balancer = crate::BalancerSettings::first(version);
+        let cluster =
+            ClusterRecord { name, replication_factor, version, balancer, ..ClusterRecord::default() };
         batch.put(CLUSTER_KEY, encode(&cluster));
         let node = NodeRecord::new(NodeId(1), self.with_name(NodeId(1), facts), String::new());
         put_node(batch, &node);
@@ -279,6 +283,7 @@ impl Catalog {
             closed: Vec::new(),
             search_indexes: Vec::new(),
             search_index_changes: 0,
+            key_choice: None,
             log: crate::CollectionLog::default(),
         };
         record.log = self.first_log(&record);

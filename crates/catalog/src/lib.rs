@@ -46,9 +46,9 @@ pub use options::{
 };
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
-    IndexFailure, IndexState, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId, ReplicaPlacement,
-    Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement, SlowCause,
-    Slowness,
+    IndexFailure, IndexState, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
+    ReplicaPlacement, Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
+    SlowCause, Slowness,
 };
 pub use search_index::{SearchIndexKind, SearchIndexRecord};
 pub use settings::{SettingChange, Settings};

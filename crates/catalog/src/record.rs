@@ -4,6 +4,7 @@
 //! field's name must never be reused.
 
 mod balancer;
+mod key_choice;
 mod log;
 mod reshard;
 mod slowness;
@@ -20,6 +21,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::balancer::BalancerSettings;
+pub use self::key_choice::KeyChoice;
+pub(crate) use self::key_choice::key_names;
 pub use self::log::{CollectionLog, LogSwitch};
 pub(crate) use self::log::{archive_area, archive_name};
 pub use self::reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
@@ -250,8 +253,11 @@ pub struct CollectionRecord {
     /// Why indexes could not be built. Kept until these indexes are dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<IndexFailure>,
-    /// The fields whose hash determines the shard.
+    /// The fields whose hash determines the shard, as `document::ShardKey` lists them.
     pub shard_key: Vec<String>,
+    /// The last choice for or against a placement key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_choice: Option<KeyChoice>,
     /// The number of shards that the user requested. Merges keep at least this many.
     #[serde(default)]
     pub shards_min: u32,
@@ -323,7 +329,9 @@ impl CollectionRecord {
 
     /// The index for the option `uniqueIds`, if it is ready or being built.
     pub fn unique_ids_index(&self) -> Option<&(IndexSpec, IndexState)> {
-        self.indexes.iter().find(|(spec, state)| spec.is_unique_ids_index() && state.is_live())
+        self.indexes.iter().find(|(spec, state)| {
+            spec.is_unique_ids_index() && !spec.is_placed_ids_index() && state.is_live()
+        })
     }
 
     /// Whether the option `uniqueIds` is in effect: no two documents have the same `_id`, whatever the shard key is.

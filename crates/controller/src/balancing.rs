@@ -267,6 +267,17 @@ impl Balancer {
             }
             Action::Split { shard, into } => self.begin_reshard(catalog, &[shard], into as usize).await,
             Action::Merge { shards } => self.begin_reshard(catalog, &shards, 1).await,
+            Action::ChangeKey { shards } => {
+                let Some((record, _)) = shards.first().and_then(|shard| catalog.placement(*shard)) else {
+                    return Ok(());
+                };
+                let Some(plan) = ReshardPlan::of_pending_key(record) else { return Ok(()) };
+                let (collection, reshards_seen) = (record.id, record.reshards);
+                self.cluster
+                    .change_catalog(Command::BeginReshard { collection, reshards_seen, plan })
+                    .await
+                    .map(drop)
+            }
             Action::PlaceReplica { .. } | Action::MoveReplica { .. } | Action::RetireReplica { .. } => {
                 unreachable!("the catalog has commands for these")
             }

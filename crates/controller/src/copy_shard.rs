@@ -8,32 +8,36 @@
 //! 4. When all sources have caught up, the catalog starts the sealing phase, and the source commits that it is sealed.
 //! 5. Transactions on several shards that the source takes part in are completed. The last changes are sent, and this source is reported to the catalog as complete.
 //!
-//! Always holds: each target receives its batches in order. A source is complete in the catalog only after every
+//! Always holds: each target has committed the whole scan before it receives changes, and those in order. A source is complete in the catalog only after every
 //! target has committed all of its documents.
 
+mod delivery;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::histogram::DurationHistogram;
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
-use bytes::Bytes;
 use catalog::{
     Catalog, CollectionRecord, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep,
 };
-use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::ShardRef;
-use cluster::retry::{Attempt, Retries, ends_command};
-use cluster::{Cluster, OperationContext, ShardHandle};
+use cluster::resolve::{ShardRef, mapped_shards};
+use cluster::retry::ends_command;
+use cluster::{Cluster, ShardHandle};
 use document::ShardKey;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use query::copy::{Copy, Pairs, Piece, PieceSize, has_notes_after};
-use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
+use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use query::staged::Area;
-use query::state::{Driver, Origin, Reached, ShardState};
+use query::state::{Driver, Reached, ShardState};
 use replica::bugs::Bug;
-use shard::client::{ShardCall, ShardClient, unexpected};
+use shard::client::ShardClient;
 use storage::{DiskReservation, Purpose};
 
+use self::delivery::bytes_of;
 use crate::background::{PENDING_INTERVAL, Transfers};
 use crate::disk_space::reshard_bytes;
 use crate::loads::replica_size;
@@ -41,13 +45,15 @@ use crate::transactions::Resolver;
 
 /// The size of a piece, which is normally sent as one batch.
 const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1024 * 1024 };
-/// A piece with more bytes for one target is sent in several batches. One note may cover many documents, and they may
-/// have grown.
-const COPY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// A source has caught up if all its notes fit into one piece, and are at most this many.
+/// The pieces of a scan grow with the number of targets, each of which needs an entry for it.
+const PIECE_TIMES_MAX: usize = 4;
+const TINY_PIECE_KEYS: usize = 8;
+/// An idle node has so many pieces under way. They keep the network, the disks and the cores busy together.
+const PIECES_UNDER_WAY: usize = 4;
+/// A source has caught up if all its notes fit into one piece, and are at most this many. They wait for others or for the seal, because
+/// each piece costs an entry in every target.
 const TAIL_NOTES_MAX: usize = 64;
-/// How long a source that has caught up waits before it looks for new notes.
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
+const TAIL_BYTES_MAX: u64 = 256 * 1024;
 /// How long it lets the targets build their search indexes. Under heavy writes, they may need the reshard to catch up.
 const BUILD_WAIT: Duration = Duration::from_secs(10 * 60);
 /// The pause before the next attempt if a source has not converted its time series yet.
@@ -73,6 +79,8 @@ pub struct ReshardCopies {
     resolver: Arc<Resolver>,
     transfers: Arc<Transfers>,
     counts: CopyCounts,
+    /// See [`ReshardCopies::use_tiny_pieces`].
+    has_tiny_pieces: AtomicBool,
 }
 
 impl ReshardCopies {
@@ -88,12 +96,22 @@ impl ReshardCopies {
             resolver: Arc::clone(resolver),
             transfers: Arc::clone(transfers),
             counts: CopyCounts::default(),
+            has_tiny_pieces: AtomicBool::new(false),
         }
     }
 
     /// See [`CopyCounts`].
     pub fn counts(&self) -> &CopyCounts {
         &self.counts
+    }
+
+    /// Lets even small shards be scanned in several pieces, which overlap also beside clients. For tests.
+    pub fn use_tiny_pieces(&self) {
+        self.has_tiny_pieces.store(true, Ordering::Relaxed);
+    }
+
+    fn has_tiny_pieces(&self) -> bool {
+        self.has_tiny_pieces.load(Ordering::Relaxed)
     }
 
     /// Copies a source of the reshard in the background, unless this is already in progress.
@@ -215,7 +233,12 @@ impl<'a> Copier<'a> {
             reshard.targets.iter().map(|placement| ShardRef::of_placement(record, placement)).collect();
         let ranges = reshard.targets.iter().map(|target| target.hashes).collect();
         let shard_key = ShardKey::from(reshard.shard_key.clone());
-        let copy = Copy::new(source.shard(), &state, shard_key, ranges);
+        let mut copy = Copy::new(source.shard(), &state, shard_key, ranges);
+        if reshard.sources.len() > 1 {
+            let mut sources = mapped_shards(record);
+            sources.retain(|shard| reshard.sources.contains(&shard.shard));
+            copy.newest = copies.client.service().directory.newest_transactions(sources).await;
+        }
         let numbers = vec![0; targets.len()];
         let reached = Reached::default();
         let mut copier =
@@ -226,9 +249,7 @@ impl<'a> Copier<'a> {
 
     /// Registers with every target, and continues where the target with the least progress stopped.
     async fn ask_targets(&mut self, state: &ShardState) -> Result<()> {
-        let nothing = vec![Pairs::new(); self.targets.len()];
-        let origins = (0..self.targets.len()).map(|at| self.copy.origins(state, at)).collect();
-        let reached = self.deliver(nothing, Reached::default(), origins).await?;
+        let reached = self.begin_run(state).await?;
         let least = reached.into_iter().filter(|reached| !reached.complete).min_by(|a, b| {
             (a.all_scanned, &a.scanned, a.followed).cmp(&(b.all_scanned, &b.scanned, b.followed))
         });
@@ -268,20 +289,27 @@ impl<'a> Copier<'a> {
             if !self.should_continue() {
                 return Ok(());
             }
-            let view = self.source.read_internal().await?.0;
-            let piece = self.copy.scan(view.as_ref(), &self.reached, PIECE);
-            drop(view);
-            let piece = self.copies.cluster.step(self.source.shard(), piece)?;
-            // It goes to the Raft log and to the store.
-            space.give_back(2 * bytes_of(&piece.pairs));
-            self.send_at_pace(piece).await?;
+            if !self.reached.scanned.is_empty() && self.may_overlap() {
+                let reached = self.scan_overlapping(&mut space).await?;
+                self.send(vec![Pairs::new(); self.targets.len()], reached).await?;
+                continue;
+            }
+            let piece = self.scan_at_pace(&self.reached, &mut space).await?;
+            let started = self.copies.cluster.clock.monotonic();
+            self.send(piece.pairs, piece.reached).await?;
+            let taken = self.copies.cluster.clock.monotonic().since(started);
+            tokio::time::sleep(self.copies.transfers.pace.rest(taken)).await;
         }
         drop(space);
         // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
         let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
         loop {
-            let Followed { notes, is_last } = self.follow().await?;
+            let (piece, is_last) = self.changes().await?;
+            let notes = piece.examined;
+            if notes > TAIL_NOTES_MAX || !is_last || bytes_of(&piece.pairs) > TAIL_BYTES_MAX {
+                self.send(piece.pairs, piece.reached).await?;
+            }
             // A sealed source would stop all its clients until such a commit is complete.
             let is_committing = self.source.state().staged.iter().any(Area::is_locking);
             let is_awaited = is_committing
@@ -292,7 +320,7 @@ impl<'a> Copier<'a> {
                 Some(ReshardPhase::Sealing) if notes <= TAIL_NOTES_MAX && !is_committing => break,
                 Some(ReshardPhase::Copying) if !self.should_continue() => return Ok(()),
                 Some(_) if notes > TAIL_NOTES_MAX || !is_last => {}
-                Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
+                Some(_) if is_awaited => tokio::time::sleep(PENDING_INTERVAL).await,
                 Some(_) if tokio::time::Instant::now() < builds_end && self.are_targets_building().await => {
                     tokio::time::sleep(PENDING_INTERVAL).await
                 }
@@ -301,7 +329,7 @@ impl<'a> Copier<'a> {
                     let changed = replica.changed(replica.applied_index(), replica.leader());
                     self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
                     // There may be new notes, whether or not the catalog has changed.
-                    let _ = tokio::time::timeout(FOLLOW_INTERVAL, changed).await;
+                    let _ = tokio::time::timeout(PENDING_INTERVAL, changed).await;
                 }
             }
         }
@@ -327,10 +355,8 @@ impl<'a> Copier<'a> {
         let sealed_at = self.copies.cluster.clock.monotonic();
         self.seal().await?;
         self.await_transactions().await?;
-        self.follow_to_end().await?;
-        let nothing = vec![Pairs::new(); self.targets.len()];
-        let reached = Reached { complete: true, ..self.reached.clone() };
-        self.send(nothing, reached).await?;
+        let last = self.last_changes().await?;
+        self.send(last.pairs, Reached { complete: true, ..last.reached }).await?;
         let step = ReshardStep::Complete { source: self.source.shard() };
         let (collection, reshard) = (self.collection, self.reshard.id);
         self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await?;
@@ -370,82 +396,87 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    async fn follow_to_end(&mut self) -> Result<()> {
-        if self.copies.cluster.has_bug(Bug::TailNotSent) {
-            return Ok(());
+    /// Sends all pieces of changes but the last one.
+    async fn last_changes(&mut self) -> Result<Piece> {
+        loop {
+            let (mut piece, is_last) = self.changes().await?;
+            if self.copies.cluster.has_bug(Bug::TailNotSent) {
+                piece.pairs.iter_mut().for_each(Vec::clear);
+            }
+            if is_last {
+                return Ok(piece);
+            }
+            self.send(piece.pairs, piece.reached).await?;
         }
-        while self.follow().await?.notes > 0 {}
-        Ok(())
     }
 
-    /// Sends one piece of the changes.
-    async fn follow(&mut self) -> Result<Followed> {
+    /// The next piece of changes, and whether the source has no further notes. A single note of a bulk write can fill a piece.
+    async fn changes(&self) -> Result<(Piece, bool)> {
         let view = self.source.read_internal().await?.0;
         let piece = self.copy.follow(view.as_ref(), &self.reached, PIECE);
         let piece =
             piece.and_then(|piece| Ok((!has_notes_after(view.as_ref(), piece.reached.followed)?, piece)));
-        drop(view);
-        let (is_last, piece) = self.copies.cluster.step(self.source.shard(), piece)?;
-        let notes = piece.examined;
-        if notes > 0 {
-            self.send(piece.pairs, piece.reached).await?;
-        }
-        Ok(Followed { notes, is_last })
+        self.copies.cluster.step(self.source.shard(), piece).map(|(is_last, piece)| (piece, is_last))
     }
 
-    async fn send_at_pace(&mut self, piece: Piece) -> Result<()> {
-        let (bytes, now) = (bytes_of(&piece.pairs), self.copies.cluster.clock.monotonic());
-        let wait = self.copies.transfers.pace.wait(bytes, self.copies.cluster.host.operations(), now);
+    /// The piece after `reached`, as soon as it may be sent.
+    async fn scan_at_pace(&self, reached: &Reached, space: &mut DiskReservation) -> Result<Piece> {
+        let (cluster, view) = (&self.copies.cluster, self.source.read_internal().await?.0);
+        let times = (self.targets.len() / 2).clamp(1, PIECE_TIMES_MAX);
+        let keys_max = if self.copies.has_tiny_pieces() { TINY_PIECE_KEYS } else { times * PIECE.keys_max };
+        let size = PieceSize { keys_max, bytes_wanted: times * PIECE.bytes_wanted };
+        let piece = self.copy.scan(view.as_ref(), reached, size);
+        drop(view);
+        let piece = cluster.step(self.source.shard(), piece)?;
+        let bytes = bytes_of(&piece.pairs);
+        // It goes to the Raft log and to the store.
+        space.give_back(2 * bytes);
+        let wait =
+            self.copies.transfers.pace.wait(bytes, cluster.host.operations(), cluster.clock.monotonic());
         // The timer would round a shorter wait up. The pace adds it to the next one.
         if wait >= Duration::from_millis(1) {
             tokio::time::sleep(wait).await;
         }
-        let started = self.copies.cluster.clock.monotonic();
-        self.send(piece.pairs, piece.reached).await?;
-        let taken = self.copies.cluster.clock.monotonic().since(started);
-        tokio::time::sleep(self.copies.transfers.pace.rest(taken)).await;
-        Ok(())
+        Ok(piece)
     }
 
-    async fn send(&mut self, mut pairs: Vec<Pairs>, reached: Reached) -> Result<()> {
-        while let Some(part) = take_part(&mut pairs) {
-            // If another primary continues from here, it sends the whole piece again, which does no harm.
-            self.send_batch(part, self.reached.clone()).await?;
+    /// Whether several pieces may be under way. Capped collections and buckets keep the order in which their documents arrive.
+    fn may_overlap(&self) -> bool {
+        let state = self.source.state();
+        let is_capped = state
+            .options
+            .capped
+            .or(self.reshard.options.as_ref().and_then(|options| options.capped))
+            .is_some();
+        (self.copies.transfers.pace.is_alone() || self.copies.has_tiny_pieces())
+            && !is_capped
+            && !state.has_buckets()
+            && self.copies.cluster.has(Feature::UnorderedScans)
+    }
+
+    /// Scans while pieces may overlap. Returns how far, when the targets have committed all of them.
+    async fn scan_overlapping(&self, space: &mut DiskReservation) -> Result<Reached> {
+        let (mut scanned, mut committed) = (self.reached.clone(), self.reached.clone());
+        let mut under_way = FuturesOrdered::new();
+        loop {
+            while let Some(Some(done)) = under_way.next().now_or_never() {
+                committed = done?;
+            }
+            if under_way.len() < PIECES_UNDER_WAY
+                && !scanned.all_scanned
+                && self.may_overlap()
+                && self.should_continue()
+            {
+                let Piece { pairs, reached, .. } = self.scan_at_pace(&scanned, space).await?;
+                scanned = reached.clone();
+                under_way.push_back(self.send_unordered(pairs, committed.clone()).map_ok(|()| reached));
+                continue;
+            }
+            match under_way.next().await {
+                Some(done) => committed = done?,
+                None => return Ok(committed),
+            }
         }
-        self.send_batch(pairs, reached).await
-    }
-
-    async fn send_batch(&mut self, pairs: Vec<Pairs>, reached: Reached) -> Result<()> {
-        self.numbers.iter_mut().for_each(|number| *number += 1);
-        self.copies.counts.bytes.fetch_add(bytes_of(&pairs), Ordering::Relaxed);
-        let origins = vec![Vec::new(); self.targets.len()];
-        let pairs = self.copies.cluster.pairs_to_copy(pairs);
-        self.deliver(pairs, reached.clone(), origins).await?;
-        self.reached = reached;
-        Ok(())
-    }
-
-    /// Sends each target its batch, and repeats this until all have committed theirs. Returns their progress. A batch
-    /// that is too large for its target is sent in halves.
-    async fn deliver(
-        &mut self,
-        pairs: Vec<Pairs>,
-        reached: Reached,
-        origins: Vec<Vec<Origin>>,
-    ) -> Result<Vec<Reached>> {
-        let batches =
-            pairs.into_iter().zip(origins).zip(&self.numbers).map(|((pairs, origins), number)| Batch {
-                source: self.source.shard(),
-                driver: self.driver,
-                number: *number,
-                pairs,
-                reached: reached.clone(),
-                origins,
-            });
-        let (waiting, targets) = (batches.enumerate().collect(), self.targets.len());
-        let (cluster, cx) = (Arc::clone(&self.copies.cluster), &OperationContext::default());
-        let (arrived, halves) = (vec![Reached::default(); targets], vec![Vec::new(); targets]);
-        cluster.retry(cx, Retries::of_write(), Delivery { copier: self, cx, waiting, arrived, halves }).await
     }
 
     async fn tell(&self, step: ReshardStep) -> Result<()> {
@@ -474,119 +505,5 @@ impl<'a> Copier<'a> {
     /// Whether to continue: the reshard is neither over nor paused, and this node still leads the source.
     fn should_continue(&self) -> bool {
         self.now().is_some_and(|reshard| !reshard.paused) && self.source.term() == self.driver.term
-    }
-}
-
-/// A piece of changes that was sent.
-struct Followed {
-    notes: usize,
-    /// Whether the source had no further notes. A single note of a bulk write can fill a piece.
-    is_last: bool,
-}
-
-/// Takes out the first pairs of each target if some target has more than fit into one batch.
-fn take_part(pairs: &mut [Pairs]) -> Option<Vec<Pairs>> {
-    let take_first = |pairs: &mut Pairs| -> Pairs {
-        let mut bytes = 0;
-        let is_full = |pair: &Pair| {
-            bytes += bytes_of_pair(pair);
-            bytes > COPY_BATCH_BYTES_MAX
-        };
-        match pairs.iter().position(is_full) {
-            Some(end) if pairs.len() > 1 => pairs.drain(..end.max(1)).collect(),
-            _ => Pairs::new(),
-        }
-    };
-    let part: Vec<Pairs> = pairs.iter_mut().map(take_first).collect();
-    part.iter().any(|pairs| !pairs.is_empty()).then_some(part)
-}
-
-type Pair = (Bytes, Option<Bytes>);
-
-fn bytes_of_pair((key, value): &Pair) -> usize {
-    key.len() + value.as_ref().map_or(0, Bytes::len)
-}
-
-fn bytes_of(pairs: &[Pairs]) -> u64 {
-    pairs.iter().flatten().map(|pair| bytes_of_pair(pair) as u64).sum()
-}
-
-/// The batches that the targets of a copy have not committed yet.
-struct Delivery<'a, 'c> {
-    copier: &'a mut Copier<'c>,
-    cx: &'a OperationContext,
-    waiting: Vec<(usize, Batch)>,
-    arrived: Vec<Reached>,
-    /// For each target: the later halves, of which the last one is sent next.
-    halves: Vec<Vec<Batch>>,
-}
-
-impl Attempt for Delivery<'_, '_> {
-    type Output = Vec<Reached>;
-
-    async fn attempt(&mut self) -> Result<Vec<Reached>> {
-        let Delivery { copier, cx, waiting, arrived, halves } = self;
-        while !waiting.is_empty() {
-            let ask = |(at, batch): &(usize, Batch)| {
-                let shard_ref = copier.targets.get(*at).cloned()?;
-                Some(ShardCall::new(shard_ref, Operation::Receive(batch.clone())))
-            };
-            let asked = waiting.iter().filter_map(ask).collect();
-            let answers = copier.copies.client.attempt_all(cx, asked).await;
-            let (mut left, mut failed) = (Vec::new(), None);
-            for ((at, mut batch), answer) in std::mem::take(waiting).into_iter().zip(answers) {
-                let target = (arrived.get_mut(at).zip(halves.get_mut(at))).zip(copier.numbers.get_mut(at));
-                match (answer, target) {
-                    (Ok((_, OperationReply::Received(source))), Some(((slot, later), number))) => {
-                        *slot = source.reached;
-                        if let Some(next) = later.pop() {
-                            *number += 1;
-                            left.push((at, Batch { number: *number, ..next }));
-                        }
-                    }
-                    (Err(error), Some(((_, later), _)))
-                        if error.code == BATCH_TOO_LARGE && batch.pairs.len() > 1 =>
-                    {
-                        let mut first = std::mem::take(&mut batch.pairs);
-                        later.push(Batch { pairs: first.split_off(first.len() / 2), ..batch.clone() });
-                        left.push((at, Batch { pairs: first, reached: copier.reached.clone(), ..batch }));
-                    }
-                    (Ok((_, other)), _) => return Err(unexpected(&other)),
-                    (Err(error), _) => {
-                        left.push((at, batch));
-                        failed = Some(error);
-                    }
-                }
-            }
-            *waiting = left;
-            if let Some(error) = failed {
-                if copier.phase().is_none() {
-                    return Err(Error::new(Code::ILLEGAL_OPERATION, "the reshard is over"));
-                }
-                return Err(error);
-            }
-        }
-        Ok(std::mem::take(arrived))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_piece_that_is_too_large_for_one_batch_is_sent_in_several_in_order() {
-        let pair = |number: u8, bytes: usize| (Bytes::from(vec![number]), Some(Bytes::from(vec![0; bytes])));
-        let large = COPY_BATCH_BYTES_MAX - 1;
-        let mut pairs = vec![vec![pair(1, large + 9), pair(2, 10), pair(3, large)], vec![pair(4, 10)]];
-        let mut sent: Vec<Vec<u8>> = Vec::new();
-        let keys =
-            |pairs: &[Pairs]| pairs.iter().flatten().filter_map(|(key, _)| key.first().copied()).collect();
-        while let Some(part) = take_part(&mut pairs) {
-            sent.push(keys(&part));
-        }
-        sent.push(keys(&pairs));
-        assert_eq!(sent, [vec![1], vec![2], vec![3, 4]]);
-        assert_eq!(take_part(&mut [vec![pair(1, 3 * large)]]), None, "a document is never divided");
     }
 }

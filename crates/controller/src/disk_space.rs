@@ -120,6 +120,9 @@ impl DiskSpace {
             let (kind, shard, why) = match action {
                 Action::Split { shard, into } => ("split", Some(shard), of_reshard(&[*shard], *into)),
                 Action::Merge { shards } => ("merge", shards.first(), of_reshard(shards, 1)),
+                Action::ChangeKey { shards } => {
+                    ("new key", shards.first(), of_reshard(shards, shards.len() as u32))
+                }
                 Action::MoveReplica { shard, to, .. } => (
                     "move",
                     Some(shard),

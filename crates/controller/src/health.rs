@@ -432,6 +432,8 @@ impl<'c> Picture<'c> {
             "name": record.namespace.to_string(),
             "key": record.shown_key(),
             "uniqueIds": record.has_unique_ids(),
+            "placementKey": record.placement_key(),
+            "keyChoice": record.explain_key(),
             "unlogged": record.options.skips_change_log,
             "shards": shards,
         }

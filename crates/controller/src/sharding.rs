@@ -3,6 +3,8 @@
 //! Each command plans a reshard, starts it in the catalog, and waits for its end. The reshard continues if the client
 //! does not wait. Always holds: a plan applies to the shards that the catalog has when the reshard begins.
 
+mod placement_keys;
+
 use std::sync::Arc;
 
 use base::versions::Feature;
@@ -17,6 +19,7 @@ use cluster::{Cluster, OperationContext};
 use document::HashRange;
 use document::shard_key::SHARD_KEY_FIELDS_MAX;
 
+pub use self::placement_keys::{KeyCandidates, KeyRequest};
 use crate::definition::Definitions;
 use crate::disk_space::check_space_for_shards;
 use crate::indexes::Indexes;
@@ -188,6 +191,33 @@ impl Resharding {
         })
         .await?;
         self.waive_unique_ids(cx, &request, &record).await
+    }
+
+    /// Divides a collection evenly, and sets no shard key. Creates it if it does not exist.
+    pub async fn set_shard_count(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        count: u32,
+    ) -> Result<()> {
+        check_count(Some(count))?;
+        self.definitions.collection_or_create(namespace).await?;
+        self.reshard(cx, namespace, &|_, record| {
+            let (shards, targets) = (&record.shard_map.shards, HashRange::WHOLE.split(count as usize));
+            let plan = match shards.iter().map(|shard| shard.hashes).eq(targets.iter().copied()) {
+                // This changes only their least number.
+                true => ReshardPlan::of_key(
+                    record,
+                    vec![record.shard_map.owner(0).shard],
+                    targets.into_iter().take(1).collect(),
+                ),
+                false => {
+                    ReshardPlan::of_key(record, shards.iter().map(|shard| shard.shard).collect(), targets)
+                }
+            };
+            Ok(ReshardPlan { shards_min: Some(count), ..plan })
+        })
+        .await
     }
 
     /// `convertToCapped`: copies the documents into a new shard, in the order in which they were last written. Like MongoDB, drops all
@@ -497,7 +527,7 @@ pub fn select<'a>(record: &'a CollectionRecord, selector: &ShardSelector) -> Res
         }
         ShardSelector::Hash(hash) => Ok(record.shard_map.owner(*hash)),
         ShardSelector::Owner(values) => {
-            if let Some(missing) = record.shard_key.iter().find(|field| !has_path(values, field)) {
+            if let Some(missing) = record.shown_fields().iter().find(|field| !has_path(values, field)) {
                 let message = format!("'{missing}' is a field of the shard key and has no value in {values}");
                 return Err(Error::new(Code::SHARD_KEY_NOT_FOUND, message));
             }

@@ -98,13 +98,22 @@ impl BsonField for Bson {
     }
 }
 
+/// `{v: []}`, which each find has in place of a pipeline.
+const EMPTY_ARRAY: &[u8] = b"\x0d\0\0\0\x04v\0\x05\0\0\0\0\0";
+
 impl BsonField for Vec<Bson> {
     /// As `{v: [...]}`.
     fn write<W: Write>(&self, encoder: &mut Encoder<W>) -> Result<(), minicbor::encode::Error<W::Error>> {
-        bson::doc! { "v": self.clone() }.write(encoder)
+        match self.is_empty() {
+            true => encoder.bytes(EMPTY_ARRAY).map(drop),
+            false => bson::doc! { "v": self.clone() }.write(encoder),
+        }
     }
 
     fn read(decoder: &mut Decoder<'_>) -> Result<Vec<Bson>, minicbor::decode::Error> {
+        if decoder.probe().bytes()? == EMPTY_ARRAY {
+            return decoder.skip().map(|()| Vec::new());
+        }
         match Bson::read(decoder)? {
             Bson::Array(values) => Ok(values),
             other => {

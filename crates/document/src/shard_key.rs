@@ -3,10 +3,14 @@
 //! They are used by `query` (whether a shard owns a document or a read concerns it) and `router` (which shards a filter
 //! can match).
 //!
+//! A *placement key* only says where a new document goes, and forbids nothing (`docs/decisions/095-placement-keys.md`).
+//!
 //! Invariants: if a filter matches a document and yields a list of hashes, the document's hash is in the list. A
-//! missing field counts as null.
+//! missing field counts as null. Under a placement key, no filter yields such a list.
 
-use base::{Code, Error, Result};
+use std::ops::ControlFlow;
+
+use base::{Code, Epoch, Error, Result};
 use bson::Bson;
 use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder};
@@ -16,19 +20,23 @@ use crate::cbor;
 use crate::collation::Collation;
 use crate::filter::{Filter, Node, Predicate};
 use crate::key;
-use crate::path::{Part, Path};
+use crate::path::{Leaf, Part, Path, walk};
 use crate::value::{DocBuf, DocRef, DocWriter, RawDoc, RawElement, Value};
 
 /// Most fields of a shard key.
 pub const SHARD_KEY_FIELDS_MAX: usize = 32;
 /// Most hashes that a filter yields. A filter with more is sent to every shard.
 const HASHES_MAX: usize = 10_000;
+/// As a list of names, a placement key begins with this and its generation. No field of a key begins with a dollar sign.
+const PLACEMENT_MARK: &str = "$placement";
 
 /// The fields that determine the shard, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<String>", into = "Vec<String>")]
 pub struct ShardKey {
     paths: Vec<Path>,
+    /// Only of a placement key. It rises whenever all documents are placed anew.
+    generation: Option<Epoch>,
 }
 
 impl ShardKey {
@@ -36,7 +44,38 @@ impl ShardKey {
     pub fn new<'a>(paths: impl IntoIterator<Item = &'a str>) -> ShardKey {
         let paths: Vec<Path> = paths.into_iter().map(Path::parse).collect();
         assert!(!paths.is_empty(), "a shard key has a field");
-        ShardKey { paths }
+        ShardKey { paths, generation: None }
+    }
+
+    /// The placement key on a dotted path.
+    pub fn placing_by(path: &str, generation: Epoch) -> ShardKey {
+        ShardKey { generation: Some(generation), ..ShardKey::new([path]) }
+    }
+
+    /// The key with this list of names, which [`Vec::from`] has made.
+    pub fn of_names(names: &[String]) -> ShardKey {
+        match ShardKey::placement_in(names) {
+            Some((path, generation)) => ShardKey::placing_by(path, generation),
+            None => ShardKey::new(names.iter().map(String::as_str)),
+        }
+    }
+
+    /// The path and the generation, if these names are those of a placement key.
+    #[inline]
+    pub fn placement_in(names: &[String]) -> Option<(&str, Epoch)> {
+        let [mark, path] = names else { return None };
+        Some((path, Epoch(mark.strip_prefix(PLACEMENT_MARK)?.parse().ok()?)))
+    }
+
+    /// `None` unless it is a placement key.
+    #[inline]
+    pub fn generation(&self) -> Option<Epoch> {
+        self.generation
+    }
+
+    /// Whether clients see the key `_id`, so that no write changes the shard of a document.
+    pub fn acts_as_id(&self) -> bool {
+        self.generation.is_some() || self.is_id()
     }
 
     /// The default shard key: `_id`.
@@ -51,12 +90,16 @@ impl ShardKey {
 
     /// Whether the key is `_id` alone.
     pub fn is_id(&self) -> bool {
-        matches!(self.paths.as_slice(), [path] if is_id(path))
+        matches!(self.paths.as_slice(), [path] if is_id(path)) && self.generation.is_none()
     }
 
     /// The key hash of a document. Fails with `ShardKeyNotFound` (61) when the value of a field, or a value above it,
-    /// is an array.
+    /// is an array. A placement key takes `_id` then, and for null.
     pub fn hash(&self, document: DocRef<'_>) -> Result<u64> {
+        if self.generation.is_some() {
+            let value = self.paths.first().and_then(|path| value_at(document, path.parts())).filter(places);
+            return Ok(hash_of(&value.or_else(|| document.get("_id")).unwrap_or(Value::Null)));
+        }
         let mut encoded = Vec::with_capacity(32);
         for path in &self.paths {
             let value = value_at(document, path.parts()).ok_or_else(|| has_array(path))?;
@@ -65,10 +108,24 @@ impl ShardKey {
         Ok(key::hash(&encoded))
     }
 
+    /// Visits the hashes of all values by which a filter can find a document under a placement key. They may repeat.
+    pub fn visit_placed(&self, document: DocRef<'_>, visit: &mut dyn FnMut(u64)) {
+        let Some(path) = self.generation.and(self.paths.first()) else { return };
+        let _ = walk(document, path.parts(), Leaf::Traverse, None, &mut |value, _| {
+            value.filter(places).inspect(|value| visit(hash_of(value)));
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Under a placement key: hashes of which [`ShardKey::visit_placed`] has one for each document that matches a filter.
+    pub fn placed_hashes(&self, filter: &Filter) -> Option<Vec<u64>> {
+        self.generation.and_then(|_| self.named_hashes(filter))
+    }
+
     /// The `documentKey` of a change event: the fields of the key that a document has, and its `_id`.
     pub fn document_key(&self, document: RawDoc<'_>) -> DocBuf {
         let mut key = DocWriter::with_capacity(48);
-        let others = if self.is_id() { &[] } else { self.paths.as_slice() };
+        let others = if self.acts_as_id() { &[] } else { self.paths.as_slice() };
         for path in others {
             if let Some(value) = element_at(document, path.parts().iter().map(|part| part.name.as_str())) {
                 key.element(&RawElement { name: path.to_string().as_bytes(), ..value });
@@ -84,6 +141,10 @@ impl ShardKey {
     /// every field of the key to equal a value or one of a list of values: then the documents may be in any shard. The
     /// hash is that of the bytes of a string, so a string does not determine it under a collation.
     pub fn hashes(&self, filter: &Filter) -> Option<Vec<u64>> {
+        self.generation.is_none().then(|| self.named_hashes(filter))?
+    }
+
+    fn named_hashes(&self, filter: &Filter) -> Option<Vec<u64>> {
         let mut hashes = self.node_hashes(filter.root(), filter.collation())?;
         hashes.sort_unstable();
         hashes.dedup();
@@ -138,7 +199,8 @@ impl ShardKey {
         let mut encoded = vec![Vec::new()];
         for path in &self.paths {
             let values = nodes.iter().find_map(|node| values_of(node, path))?;
-            if values.iter().any(|value| collation.affects(value)) {
+            let is_unplaced = |value: &Bson| self.generation.is_some() && !places(&Value::from(value));
+            if values.iter().any(|value| collation.affects(value) || is_unplaced(value)) {
                 return None;
             }
             if encoded.len().saturating_mul(values.len()) > HASHES_MAX {
@@ -186,14 +248,26 @@ impl<'b, C> Decode<'b, C> for ShardKey {
 
 impl From<Vec<String>> for ShardKey {
     fn from(paths: Vec<String>) -> ShardKey {
-        ShardKey::new(paths.iter().map(String::as_str))
+        ShardKey::of_names(&paths)
     }
 }
 
 impl From<ShardKey> for Vec<String> {
     fn from(key: ShardKey) -> Vec<String> {
-        key.paths.iter().map(Path::to_string).collect()
+        let mark = key.generation.map(|generation| format!("{PLACEMENT_MARK}{}", generation.get()));
+        mark.into_iter().chain(key.paths.iter().map(Path::to_string)).collect()
     }
+}
+
+/// Whether a value of a placement key names a shard.
+fn places(value: &Value<'_>) -> bool {
+    !matches!(value, Value::Null | Value::Undefined | Value::Array(_))
+}
+
+fn hash_of(value: &Value<'_>) -> u64 {
+    let mut encoded = Vec::with_capacity(32);
+    key::encode(value, &mut encoded);
+    key::hash(&encoded)
 }
 
 fn only_field<'a>(document: DocRef<'a>, name: &str) -> Option<Value<'a>> {
@@ -333,6 +407,36 @@ mod tests {
             assert_eq!(hash(&key, &document), null);
         }
         assert_eq!(hashes(&key, doc! { "a.b": null }), Some(vec![null]));
+    }
+
+    #[test]
+    fn a_placement_key_takes_any_document_and_names_each_value_that_finds_it() {
+        let key = ShardKey::from(Vec::from(ShardKey::placing_by("a.b", Epoch(7))));
+        assert_eq!((key.generation(), key.is_id(), key.acts_as_id()), (Some(Epoch(7)), false, true));
+        let values = [
+            bson::bson!(1),
+            bson::bson!(1.0),
+            "x".into(),
+            doc! { "c": 1 }.into(),
+            Bson::Null,
+            bson::bson!([1]),
+        ];
+        for value in &values {
+            let inner = doc! { "b": value };
+            for a in
+                [bson::bson!(&inner), bson::bson!([&inner, { "b": 9 }]), bson::bson!({ "b": [value, 9] })]
+            {
+                let (document, mut visited) = (doc! { "_id": 5, "a": a }, Vec::new());
+                key.visit_placed(DocRef::Tree(&document), &mut |hash| visited.push(hash));
+                let filter = Filter::parse(DocRef::Tree(&doc! { "a.b": value }), &Variables::default())
+                    .expect("parses");
+                let (named, own) = (key.placed_hashes(&filter), hash(&key, &document));
+                assert_eq!(named.is_some(), places(&Value::from(value)), "{value}");
+                assert!(named.iter().flatten().all(|hash| visited.contains(hash)), "{document}");
+                assert!(visited == [own] || own == hash(&ShardKey::on_id(), &document), "{document}");
+                assert_eq!(key.hashes(&filter), None);
+            }
+        }
     }
 
     #[test]

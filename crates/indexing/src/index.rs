@@ -26,6 +26,7 @@ use crate::partial::PartialFilter;
 
 /// The name of the index on `_id`. No other index can have it.
 const ID_INDEX: &str = "_id_";
+const PLACED_IDS_INDEX: &str = "(implicit) placed _id_";
 
 /// A field of a key: its dotted path, and how it is indexed.
 pub type KeyField = (String, KeyKind);
@@ -195,6 +196,11 @@ impl IndexSpec<()> {
         let options = IndexOptions { is_implicit: true, hidden: true, ..IndexOptions::unique(true) };
         IndexSpec { name: format!("(implicit) {ID_INDEX}"), options, ..IndexSpec::id_index().without_id() }
     }
+
+    /// The same for a placement key. Its entries have room for the longest `_id`.
+    pub fn placed_ids_index() -> IndexSpec<()> {
+        IndexSpec { name: PLACED_IDS_INDEX.to_owned(), ..IndexSpec::unique_ids_index() }
+    }
 }
 
 impl<Id> IndexSpec<Id> {
@@ -209,7 +215,13 @@ impl<Id> IndexSpec<Id> {
         IndexSpec { id: (), name: self.name.clone(), key: self.key.clone(), options: self.options.clone() }
     }
 
-    /// Whether this is [`IndexSpec::unique_ids_index`]. No other implicit index is unique.
+    /// Whether this is [`IndexSpec::placed_ids_index`].
+    #[inline]
+    pub fn is_placed_ids_index(&self) -> bool {
+        self.options.is_implicit && self.name == PLACED_IDS_INDEX
+    }
+
+    /// Whether this is that one or [`IndexSpec::unique_ids_index`]. No other implicit index is unique.
     pub fn is_unique_ids_index(&self) -> bool {
         self.options.is_implicit && self.options.unique
     }

@@ -5,15 +5,19 @@
 //! scan that began when the shard was already writing change notes, and after all of these notes in order, each target
 //! has what it owns as of the last view. A piece may be sent again if all later pieces are sent again too.
 
-use base::{ShardId, Timestamp};
+use std::collections::BTreeMap;
+
+use base::{SessionId, ShardId, Timestamp};
 use bytes::Bytes;
-use document::{HashRange, ShardKey};
+use document::{HashRange, ShardKey, key};
 use storage::{Direction, KeyRange, View};
 
 use crate::Failure;
 use crate::encoding;
+use crate::evaluate::retried_number;
 use crate::series::{self, Lookup, Span};
 use crate::state::{Origin, Reached, ShardState};
+use crate::strays::{self, Former};
 
 /// Keys with their current values. `None` for keys that do not exist any more.
 pub type Pairs = Vec<(Bytes, Option<Bytes>)>;
@@ -30,6 +34,13 @@ pub struct Copy {
     may_change_owner: bool,
     /// Whether the source and the targets have buckets. Measurements are then sent one by one, under their addresses.
     has_buckets: bool,
+    /// The hashes of the source, if it is split under a placement key. Its strays and its notes of them then stay.
+    split: Option<HashRange>,
+    /// Whether the targets get the source's records of where documents were. After another placement key, they write their own.
+    passes_formers: bool,
+    /// For each session, a transaction number of which some source has a retry record. All targets get that one and then refuse older
+    /// numbers, so the scan leaves their records out. Otherwise each target would get a record of each session from each source.
+    pub newest: BTreeMap<SessionId, i64>,
 }
 
 /// The maximum size of a piece.
@@ -57,7 +68,19 @@ impl Copy {
     pub fn new(source: ShardId, state: &ShardState, shard_key: ShardKey, targets: Vec<HashRange>) -> Copy {
         // An update gives a measurement another address.
         let may_change_owner = !(state.has_buckets() || shard_key.is_id() && state.shard_key.is_id());
-        Copy { source, shard_key, targets, may_change_owner, has_buckets: state.has_buckets() }
+        let is_placed = state.shard_key.generation().is_some();
+        let split = (is_placed && state.shard_key == shard_key).then_some(state.hash_range);
+        let (has_buckets, passes_formers) = (state.has_buckets(), !is_placed || split.is_some());
+        Copy {
+            source,
+            shard_key,
+            targets,
+            may_change_owner,
+            has_buckets,
+            split,
+            passes_formers,
+            newest: BTreeMap::new(),
+        }
     }
 
     /// The shards whose retry records the target at `position` receives: the source, and those whose records the source
@@ -80,7 +103,8 @@ impl Copy {
         let mut piece = self.piece(reached);
         let mut bytes = 0;
         let documents = if self.has_buckets { encoding::TAG_LOOSE } else { encoding::TAG_DOCUMENT };
-        for tag in [documents, encoding::TAG_RETRY] {
+        let formers = self.formers(view)?;
+        for tag in [documents, encoding::TAG_RETRY, encoding::TAG_STRAYS] {
             let Some(range) = rest_of(tag, &reached.scanned) else { continue };
             let pairs: Box<dyn Iterator<Item = _>> = match tag {
                 encoding::TAG_LOOSE => {
@@ -92,9 +116,11 @@ impl Copy {
             for pair in pairs {
                 let (key, value) = pair?;
                 bytes += value.len();
-                piece.examined += 1;
                 piece.reached.scanned = series::place::of_address(&key).unwrap_or_else(|| key.clone());
-                self.put(&mut piece.pairs, key, value, false)?;
+                if tag != encoding::TAG_RETRY || !self.is_superseded(&key, &value)? {
+                    piece.examined += 1;
+                    self.put(&mut piece.pairs, (key, value), formers, false)?;
+                }
                 if piece.examined >= size.keys_max || bytes >= size.bytes_wanted {
                     return Ok(piece);
                 }
@@ -109,6 +135,7 @@ impl Copy {
         let mut piece = self.piece(reached);
         let mut bytes = 0;
         let (mut sent, mut lookup) = (std::collections::BTreeSet::new(), Lookup::default());
+        let formers = self.formers(view)?;
         for pair in view.scan(encoding::notes_after(reached.followed), Direction::Forward) {
             let (key, value) = pair?;
             let (commit, changed) = encoding::decode_note(&key, &value)?;
@@ -117,7 +144,7 @@ impl Copy {
                 match lookup.get(&view, &key)? {
                     Some(value) => {
                         bytes += value.len();
-                        self.put(&mut piece.pairs, key, value, self.may_change_owner)?;
+                        self.put(&mut piece.pairs, (key, value), formers, self.may_change_owner)?;
                     }
                     None => self.delete(&mut piece.pairs, &key)?,
                 }
@@ -131,8 +158,22 @@ impl Copy {
         Ok(piece)
     }
 
+    fn is_superseded(&self, key: &[u8], record: &[u8]) -> Result<bool, Failure> {
+        let Some(newest) = self.newest.get(&encoding::parse_retry_key(key)?.session) else {
+            return Ok(false);
+        };
+        Ok(retried_number(key, record)? < *newest)
+    }
+
     fn piece(&self, reached: &Reached) -> Piece {
         Piece { pairs: vec![Vec::new(); self.targets.len()], reached: reached.clone(), examined: 0 }
+    }
+
+    /// The view, if it has records of where documents were that the targets need.
+    fn formers<'v>(&self, view: &'v dyn View) -> Result<Option<&'v dyn View>, Failure> {
+        let first =
+            view.scan(KeyRange::prefix(vec![encoding::TAG_FORMER]), Direction::Forward).next().transpose()?;
+        Ok(first.filter(|_| self.passes_formers).map(|_| view))
     }
 
     /// Sends a document to its owner, and deletes it from the other targets if one of them may have it. Retry records
@@ -140,23 +181,43 @@ impl Copy {
     fn put(
         &self,
         pairs: &mut [Pairs],
-        key: Bytes,
-        value: Bytes,
+        (key, value): (Bytes, Bytes),
+        formers: Option<&dyn View>,
         may_have_moved: bool,
     ) -> Result<(), Failure> {
-        if key.first() != Some(&encoding::TAG_DOCUMENT) {
-            let key = self.taken_key(key)?;
+        let for_all = match key.first() {
+            Some(&encoding::TAG_DOCUMENT) => None,
+            Some(&encoding::TAG_STRAYS) if self.split.is_none() => return Ok(()),
+            Some(&encoding::TAG_STRAYS) => Some(key.clone()),
+            _ => Some(self.taken_key(key.clone())?),
+        };
+        if let Some(key) = for_all {
             pairs.iter_mut().for_each(|pairs| pairs.push((key.clone(), Some(value.clone()))));
             return Ok(());
         }
         let document = encoding::decode_document(&key, &value)?.document;
-        let hash = self.shard_key.hash(document.as_doc())?;
+        let hash = match (self.shard_key.hash(document.as_doc())?, self.split) {
+            (hash, Some(source)) if !source.contains(hash) => {
+                source.first + key::hash(&key) % (source.last - source.first).max(1)
+            }
+            (hash, _) => hash,
+        };
+        let own = self.targets.iter().find(|range| range.contains(hash));
+        let strays = own
+            .map(|own| strays::values_outside(&self.shard_key, *own, document.as_doc()))
+            .unwrap_or_default();
         for (range, pairs) in self.targets.iter().zip(pairs) {
             if range.contains(hash) {
                 pairs.push((key.clone(), Some(value.clone())));
-            } else if may_have_moved {
-                pairs.push((key.clone(), None));
+                if let Some(view) = formers {
+                    let key = Former::key(&key);
+                    pairs.extend(view.get(&key)?.map(|former| (key, Some(former))));
+                }
+                continue;
             }
+            pairs.extend(may_have_moved.then(|| (key.clone(), None)));
+            let notes = strays.iter().filter(|hash| range.contains(**hash)).map(|hash| strays::note(*hash));
+            pairs.extend(notes.map(|(key, value)| (key, Some(value))));
         }
         Ok(())
     }

@@ -50,7 +50,7 @@ impl Keys {
         indexes(record).filter(|spec| has_key_for_each_match(spec)).find_map(|spec| {
             let prefix = encoding::index_prefix(spec.id);
             let key = |mut fields: Vec<u8>| {
-                cut(&mut fields);
+                cut(spec, &mut fields);
                 Bytes::from([prefix.as_slice(), &fields].concat())
             };
             let mut keys = Vec::from_iter(named(spec, &conditions)?.into_iter().map(key));
@@ -73,7 +73,7 @@ pub fn indexes(record: &CollectionRecord) -> impl Iterator<Item = &IndexSpec> {
     let specs = ready.map(|(spec, _)| spec);
     let global =
         specs.clone().filter(|spec| spec.options.unique && !spec.is_unique_by_shard(&record.shard_key));
-    global.chain(specs.filter(|spec| spec.id == HINTED && record.shard_key != ["_id"]))
+    global.chain(specs.filter(|spec| spec.id == HINTED && record.moves_documents()))
 }
 
 /// The index of a key, and the hash of its fields.

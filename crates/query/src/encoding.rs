@@ -26,6 +26,11 @@ pub const TAG_CHANGE: u8 = b'c';
 /// Tag of the insertion order of a capped collection.
 pub const TAG_ORDER: u8 = b'o';
 
+/// Under a placement key: tag of the notes about values that other shards may have too.
+pub const TAG_STRAYS: u8 = b'y';
+/// Tag of where documents were under a former placement key.
+pub const TAG_FORMER: u8 = b'f';
+
 /// Tag of the records of the change log.
 pub const TAG_EVENT: u8 = b'e';
 /// In the archive: tag of the records of the change logs of ended shards.

@@ -29,6 +29,8 @@ pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece};
 const FIELDS_BYTES_MAX: usize = KEY_BYTES_MAX - crate::encoding::INDEX_PREFIX_BYTES - 1;
 /// The bytes that stay of them.
 pub(crate) const CUT_FIELDS_BYTES: usize = 1_024;
+/// The same for an `_id` under a placement key, which the whole `_id` follows in its entry.
+const CUT_ID_BYTES: usize = 256;
 
 /// A document's keys in one index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,7 +100,7 @@ fn keys_with(spec: &IndexSpec, source: (DocRef<'_>, Others), admit: &mut Admit<'
         admit(&fields)?;
         found.generated += 1;
         found.generated_bytes += fields.len();
-        found.has_cut |= cut(&mut fields);
+        found.has_cut |= cut(spec, &mut fields);
         if !entry.payload.is_empty() {
             found.own_payloads.insert(fields.clone(), SmallVec::from_slice(entry.payload));
         }
@@ -124,7 +126,7 @@ pub fn values_of_key(spec: &IndexSpec, document: DocRef<'_>, fields: &[u8]) -> O
     let mut found = None;
     visit_entries(spec, (document, Others::Documents), &mut |entry| {
         let mut own = encode(entry, spec.options.collation());
-        cut(&mut own);
+        cut(spec, &mut own);
         if own == fields {
             found = Some(
                 entry.values.iter().map(|value| value.map_or(Bson::Null, |value| value.to_bson())).collect(),
@@ -155,10 +157,14 @@ fn encode(entry: &Entry<'_>, collation: &Collation) -> Vec<u8> {
 }
 
 /// Cuts the encoded fields of a key if they are too long. Returns whether they were.
-pub(crate) fn cut(fields: &mut Vec<u8>) -> bool {
-    let is_long = fields.len() > FIELDS_BYTES_MAX;
+pub(crate) fn cut(spec: &IndexSpec, fields: &mut Vec<u8>) -> bool {
+    let (bytes_max, kept) = match spec.is_placed_ids_index() {
+        true => (CUT_ID_BYTES, CUT_ID_BYTES),
+        false => (FIELDS_BYTES_MAX, CUT_FIELDS_BYTES),
+    };
+    let is_long = fields.len() > bytes_max;
     if is_long {
-        *fields = [&fields[..CUT_FIELDS_BYTES], &key::wide_hash(fields)].concat();
+        *fields = [&fields[..kept], &key::wide_hash(fields)].concat();
     }
     is_long
 }

@@ -12,6 +12,7 @@ pub mod place;
 pub mod cbor;
 mod reader;
 pub mod layered;
+pub mod strays;
 
 // What a shard stores: index entries, events, transactions and its state.
 pub mod index;

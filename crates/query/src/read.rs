@@ -74,6 +74,9 @@ pub struct ReadSpec {
     /// What the reader does with the documents, if it does not need all of them. A node may ignore it.
     #[n(21)]
     pub demand: Option<Demand>,
+    /// The hashes of the values of a placement key, if the read goes only to their shard. Since the cluster's version 18.
+    #[n(22)]
+    pub placed: Option<Vec<u64>>,
 }
 
 /// `min` and `max` of a find: a range of keys of the hinted index. The default is the whole index.

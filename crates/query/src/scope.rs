@@ -6,6 +6,10 @@
 use document::{DocRef, HashRange, ShardKey};
 use minicbor::{Decode, Encode};
 
+use crate::Failure;
+use crate::reader::Reader;
+use crate::strays::former_hash;
+
 /// The documents whose shard-key hash lies in a range.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
@@ -22,10 +26,32 @@ impl HashScope {
     /// Whether the document is in the scope. A document with an array in its shard key counts as one without the fields
     /// of the key, so that it is in exactly one of the scopes that cover all hashes. No document of a collection has
     /// such an array.
-    pub fn contains(&self, document: DocRef<'_>) -> bool {
-        let without_fields = || self.key.hash(DocRef::Tree(&bson::Document::new())).unwrap_or_default();
-        self.range == HashRange::WHOLE
-            || self.range.contains(self.key.hash(document).unwrap_or_else(|_| without_fields()))
+    pub(crate) fn contains(&self, reader: &dyn Reader, document: DocRef<'_>) -> Result<bool, Failure> {
+        if self.range == HashRange::WHOLE {
+            return Ok(true);
+        }
+        let hash = match former_hash(reader, &self.key, document) {
+            Err(_) if self.key.generation().is_none() => {
+                self.key.hash(DocRef::Tree(&bson::Document::new()))?
+            }
+            hash => hash?,
+        };
+        Ok(self.range.contains(hash))
+    }
+
+    /// Whether the document is in all of these scopes.
+    #[inline]
+    pub(crate) fn all_contain(
+        scopes: &[HashScope],
+        reader: &dyn Reader,
+        document: DocRef<'_>,
+    ) -> Result<bool, Failure> {
+        for scope in scopes {
+            if !scope.contains(reader, document)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -39,12 +65,14 @@ mod tests {
     fn every_document_is_in_one_of_two_halves_also_with_an_array_in_its_key() {
         let half = u64::MAX / 2;
         let key = ShardKey::new(["a"]);
-        let scope = |first, last| HashScope { key: key.clone(), range: HashRange { first, last } };
+        let view: &dyn storage::View = &crate::layered::EmptyView;
+        let is_in = |first, last, document: &bson::Document| {
+            let scope = HashScope { key: key.clone(), range: HashRange { first, last } };
+            scope.contains(&view, DocRef::Tree(document)).expect("an answer")
+        };
         for document in [doc! {}, doc! { "a": [1, 2] }, doc! { "a": 5 }, doc! { "a": "x" }] {
-            let tree = DocRef::Tree(&document);
-            assert_ne!(scope(0, half).contains(tree), scope(half + 1, u64::MAX).contains(tree));
+            assert_ne!(is_in(0, half, &document), is_in(half + 1, u64::MAX, &document));
         }
-        let is_low = |document| scope(0, half).contains(DocRef::Tree(&document));
-        assert_eq!(is_low(doc! { "a": [1, 2] }), is_low(doc! {}));
+        assert_eq!(is_in(0, half, &doc! { "a": [1, 2] }), is_in(0, half, &doc! {}));
     }
 }

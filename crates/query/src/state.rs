@@ -12,12 +12,15 @@ use base::{CollectionId, Epoch, IndexId, ReshardId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use catalog::{CollectionOptions, IndexSpec, IndexState, LogSwitch};
 use document::collation::SORT_KEYS;
-use document::{HashRange, ShardKey};
+use document::{DocRef, HashRange, ShardKey};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use self::stored::{serde_areas, serde_key, serde_list};
+use crate::Failure;
+use crate::reader::Reader;
 use crate::staged::{Area, Layer, Phase};
+use crate::strays::former_hash;
 use crate::transaction::{Committed, Prepared, TransactionId};
 
 /// The replicated state of one shard. Its copies share the long lists, because each commit on several shards makes some.
@@ -173,9 +176,21 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether the document belonged to that shard.
-    pub(crate) fn had(&self, document: document::DocRef<'_>) -> bool {
-        self.shard_key.hash(document).is_ok_and(|hash| self.range.contains(hash))
+    /// Whether a document of a shard with this key belonged to that shard.
+    pub(crate) fn had(
+        &self,
+        reader: &dyn Reader,
+        key: &ShardKey,
+        document: DocRef<'_>,
+    ) -> Result<bool, Failure> {
+        // Under one placement key, shards are only split.
+        if key.generation().is_some() && *key == self.shard_key {
+            return Ok(true);
+        }
+        match former_hash(reader, &self.shard_key, document) {
+            Err(_) if self.shard_key.generation().is_none() => Ok(false),
+            hash => Ok(self.range.contains(hash?)),
+        }
     }
 }
 
@@ -329,14 +344,18 @@ impl ShardState {
         }
     }
 
-    /// Whether the shard owns every possible document, so that no hash has to be checked.
+    /// Whether the shard may have every possible document, so that no hash has to be checked.
     pub(crate) fn owns_everything(&self) -> bool {
-        self.hash_range == HashRange::WHOLE && self.shard_key.is_id()
+        self.hash_range == HashRange::WHOLE && self.shard_key.is_id() || self.shard_key.generation().is_some()
     }
 
     /// Whether the index is unique, and other shards may have the same keys as this one.
     pub fn is_global(&self, index: &IndexSpec) -> bool {
-        self.hash_range != HashRange::WHOLE && !index.is_unique_by_shard(&Vec::from(self.shard_key.clone()))
+        let is_local = || match self.shard_key.generation() {
+            Some(_) => !index.options.refuses_duplicates(),
+            None => index.is_unique_by_shard(&Vec::from(self.shard_key.clone())),
+        };
+        self.hash_range != HashRange::WHOLE && !is_local()
     }
 
     /// A source of this shard, to record its progress.

@@ -27,6 +27,8 @@ pub(crate) struct Driver {
     copy: Copy,
     reached: Reached,
     numbers: Vec<u64>,
+    /// The unordered batches so far, with the positions of their targets, and how many of them were delivered.
+    unordered: (Vec<(usize, Batch)>, usize),
 }
 
 impl Driver {
@@ -35,17 +37,36 @@ impl Driver {
         from.run(&ShardCommand::Configure(ConfigChange::Note(RESHARD))).reply.expect("notes");
         let ranges = targets.iter().map(|target| target.state().hash_range).collect();
         let copy = Copy::new(source, from.state(), key.clone(), ranges);
-        let driver = Driver { source, copy, reached: Reached::default(), numbers: vec![0; targets.len()] };
+        let driver = Driver {
+            source,
+            copy,
+            reached: Reached::default(),
+            numbers: vec![0; targets.len()],
+            unordered: Default::default(),
+        };
         for (position, target) in targets.iter_mut().enumerate() {
             let origins = driver.copy.origins(from.state(), position);
             let reached = driver.reached.clone();
-            let begin = Batch { source, driver: FIRST, number: 0, pairs: Vec::new(), reached, origins };
+            let begin = Batch {
+                source,
+                driver: FIRST,
+                number: 0,
+                pairs: Vec::new(),
+                reached,
+                origins,
+                is_unordered: false,
+            };
             target.run(&ShardCommand::Receive(begin)).reply.expect("the run starts");
         }
         driver
     }
 
     fn send(&mut self, piece: Piece, targets: &mut [Shard]) {
+        // The last ones arrive first.
+        let (unordered, delivered) = &mut self.unordered;
+        for (position, batch) in unordered[std::mem::replace(delivered, unordered.len())..].iter().rev() {
+            targets[*position].run(&ShardCommand::Receive(batch.clone())).reply.expect("taken");
+        }
         self.reached = piece.reached;
         for (position, pairs) in piece.pairs.into_iter().enumerate() {
             self.numbers[position] += 1;
@@ -56,11 +77,37 @@ impl Driver {
                 pairs,
                 reached: self.reached.clone(),
                 origins: Vec::new(),
+                is_unordered: false,
             };
             let again = batch.clone();
             targets[position].run(&ShardCommand::Receive(batch)).reply.expect("taken");
             let repeat = targets[position].run(&ShardCommand::Receive(again));
             assert!(repeat.reply.is_ok() && repeat.batch.is_empty(), "a duplicate batch has no effect");
+        }
+    }
+
+    /// Scans the next piece for an unordered batch, and delivers a duplicate of an earlier one.
+    fn step_unordered(&mut self, from: &Shard, targets: &mut [Shard], duplicate: usize) {
+        if let Some((position, batch)) = self.unordered.0.get(duplicate) {
+            targets[*position].run(&ShardCommand::Receive(batch.clone())).reply.expect("taken or ignored");
+        }
+        if self.reached.all_scanned {
+            return;
+        }
+        let piece = self.copy.scan(from.view().as_ref(), &self.reached, SMALL).expect("no arrays in the key");
+        self.reached = piece.reached;
+        for (position, pairs) in piece.pairs.into_iter().enumerate() {
+            let (number, reached, origins) = (self.numbers[position] + 1, Reached::default(), Vec::new());
+            let batch = Batch {
+                source: self.source,
+                driver: FIRST,
+                number,
+                pairs,
+                reached,
+                origins,
+                is_unordered: true,
+            };
+            self.unordered.0.push((position, batch));
         }
     }
 
@@ -130,6 +177,7 @@ enum Step {
     Change(i32, i32),
     Delete(i32),
     Copy,
+    CopyUnordered(usize),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -138,6 +186,7 @@ fn step() -> impl Strategy<Value = Step> {
         (0..40, 0..9).prop_map(|(id, group)| Step::Change(id, group)),
         (0..40).prop_map(Step::Delete),
         Just(Step::Copy),
+        (0..8_usize).prop_map(Step::CopyUnordered),
     ]
 }
 
@@ -152,7 +201,7 @@ fn op(shard: &Shard, step: &Step) -> Option<WriteOp> {
             shard.update_op(&filter, &update, false, None, ReturnDocument::None).ok()
         }
         Step::Delete(id) => shard.delete_op(&doc! { "_id": id }, false, ReturnDocument::None).ok(),
-        Step::Copy => None,
+        Step::Copy | Step::CopyUnordered(_) => None,
     }
 }
 
@@ -181,9 +230,10 @@ proptest! {
         }
         let mut driver = Driver::begin(ShardId(100), &mut source, &key, &mut targets);
         for step in &during {
-            match op(&source, step) {
-                Some(op) => drop(source.write(request(vec![op]))),
-                None => drop(driver.step(&source, &mut targets)),
+            match (op(&source, step), step) {
+                (Some(op), _) => drop(source.write(request(vec![op]))),
+                (None, Step::CopyUnordered(duplicate)) => driver.step_unordered(&source, &mut targets, *duplicate),
+                (None, _) => drop(driver.step(&source, &mut targets)),
             }
         }
         driver.finish(&mut source, &mut targets);
@@ -391,6 +441,7 @@ fn batches_of_an_earlier_copy_run_are_refused() {
             pairs,
             reached,
             origins,
+            is_unordered: false,
         })
     };
     waiting.run(&batch((3, 9), 0)).reply.expect("the run starts");
@@ -522,4 +573,28 @@ proptest! {
         sources.into_iter().for_each(|(mut shard, driver, _)| driver.finish(&mut shard, &mut merged));
         prop_assert_eq!(merged[0].documents(), [expected]);
     }
+}
+
+#[test]
+fn a_record_that_another_source_supersedes_is_not_copied_and_its_retry_is_refused() {
+    let (mut sources, mut merged) = merging();
+    let insert = |txn: i64, own: &Document| {
+        identified(txn, insert_op(&doc! { "_id": txn, "group": own.get("group") }))
+    };
+    let older = insert(1, &sources[0].2);
+    for (txn, (shard, _, own)) in (1..).zip(&mut sources) {
+        shard.write(insert(txn, own));
+    }
+    let newer = insert(2, &sources[1].2);
+    for (at, (mut shard, mut driver, _)) in sources.into_iter().enumerate() {
+        driver.copy.newest = BTreeMap::from([(SESSION, 2)]);
+        let piece = driver.copy.scan(shard.view().as_ref(), &Reached::default(), SMALL).expect("no arrays");
+        assert_eq!(piece.pairs[0].len(), 1 + at, "the document, and the newer record");
+        driver.finish(&mut shard, &mut merged);
+    }
+    assert!(only(merged[0].write(newer)).repeated);
+    assert_eq!(
+        merged[0].run(&ShardCommand::Write(older)).reply.expect_err("old").code,
+        Code::TRANSACTION_TOO_OLD
+    );
 }

@@ -32,9 +32,7 @@ pub(crate) fn choose_shards(record: &mut CollectionRecord, copies: &Copies<'_>, 
         {
             let replaced: Vec<ShardId> = targets.iter().map(|target| target.shard).collect();
             if record.shard_key != birth.shard_key {
-                record.shard_key = birth.shard_key.clone();
-                record.key_pattern =
-                    record.shard_key.iter().map(|path| (path.clone(), "hashed".into())).collect();
+                set_key(record, birth.shard_key.clone());
             }
             let state = sources.first().and_then(|source| copies.get(&source.shard)?.state.as_ref());
             if let Some(state) = state.filter(|state| state.options.capped != record.options.capped) {
@@ -45,6 +43,18 @@ pub(crate) fn choose_shards(record: &mut CollectionRecord, copies: &Copies<'_>, 
         }
     }
     record.retired.clear();
+    record.doubt_placement();
+    record.drop_needless_ids();
+}
+
+/// Gives the collection the key that its shards have.
+pub(crate) fn set_key(record: &mut CollectionRecord, key: Vec<String>) {
+    let shown = record.shown_fields();
+    record.shard_key = key;
+    record.doubt_placement();
+    if record.shown_fields() != shown {
+        record.key_pattern = record.shown_fields().into_iter().map(|path| (path, "hashed".into())).collect();
+    }
 }
 
 fn is_whole(copies: &Copies<'_>, shard: ShardId) -> bool {

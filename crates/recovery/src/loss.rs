@@ -27,6 +27,8 @@ pub enum Loss {
     Note(NodeId, String),
     /// The unique index with this name is built from documents of different ages.
     MaybeDuplicates(Namespace, String),
+    /// The same for the `_id`s of a collection with a placement key.
+    MaybeDuplicateIds(Namespace),
     /// Its newest copy had not received all documents of a reshard.
     Incomplete(Namespace, ShardId),
     /// The Raft log of its newest copy cannot be read to its end. The namespace is `None` for the catalog.
@@ -90,6 +92,11 @@ impl fmt::Display for Loss {
                 f,
                 "Older documents may repeat a key of the unique index {index} of {namespace}. It is then not built: remove \
                  the duplicates, and create it again."
+            ),
+            Loss::MaybeDuplicateIds(namespace) => write!(
+                f,
+                "Older documents of {namespace} may repeat an _id in another shard. The reshard that gives up its placement key \
+                 then fails and names it: remove one of the documents."
             ),
             Loss::Incomplete(namespace, shard) => write!(
                 f,

@@ -73,11 +73,7 @@ pub(crate) fn adopt(
             (None, None) if documents == 0 => continue,
             (None, definition) => new_record(catalog, newest, definition.copied().flatten()),
         };
-        let shard_key = Vec::from(newest.shard_key.clone());
-        if record.shard_key != shard_key {
-            record.key_pattern = shard_key.iter().map(|path| (path.clone(), "hashed".into())).collect();
-            record.shard_key = shard_key;
-        }
+        crate::collection::set_key(&mut record, newest.shard_key.clone().into());
         let epoch = newest.epoch.max(record.shard_map.epoch);
         let same_key = shards.iter().filter(|(_, state)| state.shard_key == newest.shard_key);
         let owners =
@@ -158,6 +154,7 @@ fn new_record(catalog: &Catalog, state: &ShardState, definition: Option<&Definit
         closed: Vec::new(),
         search_indexes: Vec::new(),
         search_index_changes: 0,
+        key_choice: None,
         log: Default::default(),
     }
 }

@@ -270,9 +270,10 @@ impl Planner<'_> {
         let copies = self.shards.iter().skip(first).filter_map(|shard| shard.copy.as_ref());
         if copies.flat_map(|copy| &copy.ranges).any(|range| range.may_be_outdated) {
             let unique = record.indexes.iter().skip(1).filter(|(spec, _)| spec.options.refuses_duplicates());
-            self.losses.extend(
-                unique.map(|(spec, _)| Loss::MaybeDuplicates(record.namespace.clone(), spec.name.clone())),
-            );
+            self.losses.extend(unique.map(|(spec, _)| match spec.is_placed_ids_index() {
+                true => Loss::MaybeDuplicateIds(record.namespace.clone()),
+                false => Loss::MaybeDuplicates(record.namespace.clone(), spec.name.clone()),
+            }));
         }
         if self.purpose == Purpose::Read {
             // Their entries would have to be in memory.

@@ -163,6 +163,10 @@ pub enum Bug {
     AbsentNameNotConfirmed,
     /// A slow node keeps the leadership of the catalog.
     SlowNodeLeadsCatalog,
+    /// No third node relays a broken link.
+    LinkNotRelayed,
+    /// A document becomes a stray, and the shard of its value is not told.
+    StrayNotNoted,
     /// The catalog's voters stay where they are, whatever their zones.
     VotersIgnoreZones,
     /// The log of an ended shard goes to the general archive, although its database must stay in an area.
@@ -243,7 +247,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 110] = [
+    pub const ALL: [(&'static str, Bug); 112] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -293,6 +297,8 @@ impl Bug {
         ("catalog-changed-while-closed", Bug::CatalogChangedWhileClosed),
         ("absent-name-not-confirmed", Bug::AbsentNameNotConfirmed),
         ("slow-node-leads-catalog", Bug::SlowNodeLeadsCatalog),
+        ("link-not-relayed", Bug::LinkNotRelayed),
+        ("stray-not-noted", Bug::StrayNotNoted),
         ("voters-ignore-zones", Bug::VotersIgnoreZones),
         ("archived-outside-area", Bug::ArchivedOutsideArea),
         ("promise-not-kept", Bug::PromiseNotKept),
@@ -374,6 +380,8 @@ impl Bug {
                 | Bug::CatalogChangedWhileClosed
                 | Bug::AbsentNameNotConfirmed
                 | Bug::SlowNodeLeadsCatalog
+                | Bug::LinkNotRelayed
+                | Bug::StrayNotNoted
                 | Bug::VotersIgnoreZones
                 | Bug::ArchivedOutsideArea
                 | Bug::CloseWithoutLease

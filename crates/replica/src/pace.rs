@@ -55,9 +55,14 @@ impl Pace {
         start.since(now)
     }
 
+    /// Whether the node served no clients at the last [`Pace::wait`].
+    pub fn is_alone(&self) -> bool {
+        self.state.lock().is_alone
+    }
+
     /// How long to pause after a batch that took this time.
     pub fn rest(&self, taken: Duration) -> Duration {
-        if self.state.lock().is_alone { Duration::ZERO } else { taken.saturating_mul(REST_TIMES) }
+        if self.is_alone() { Duration::ZERO } else { taken.saturating_mul(REST_TIMES) }
     }
 }
 

@@ -32,6 +32,9 @@ const HANDSHAKES_PER_MACHINE_MAX: usize = 64;
 /// The delay after a failed accept, usually because there are no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// Maximum bytes of an HTTP/2 frame. Each takes a system call, and TLS writes no more at once.
+pub(crate) const HTTP_FRAME_BYTES: u32 = 64 * 1024;
+
 /// Maximum bytes on one stream that were sent and not yet processed by the receiver.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
@@ -99,6 +102,7 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|error| format!("{address} is not an address: {error}"))?;
     Ok(endpoint
+        .max_frame_size(HTTP_FRAME_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }

@@ -25,7 +25,8 @@ use tonic::{Status, Streaming};
 use self::dispatch::PeerServer;
 use crate::clock::{greet, hear};
 use crate::connection::{
-    BULK_PATIENCE, CONNECTION_WINDOW_BYTES, PeerStream, STREAM_WINDOW_BYTES, accepted, dial, innermost,
+    BULK_PATIENCE, CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, PeerStream, STREAM_WINDOW_BYTES, accepted,
+    dial, innermost,
 };
 use crate::incoming::{Answers, Incoming, stopping};
 use crate::link::ROOM_UNIT_BYTES;
@@ -96,6 +97,7 @@ fn serve_connection(node: Arc<Node>, stream: PeerStream, open: watch::Receiver<(
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(BULK_PATIENCE)
+        .max_frame_size(HTTP_FRAME_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_MAX)

@@ -190,6 +190,14 @@ impl ShardService {
                 }
             }
             Operation::CheckKeys(check) => self.participant.check_keys_here(cx, existing()?, check).await?,
+            Operation::NoteStrays(hashes) => {
+                self.cluster
+                    .shard_of(existing()?)?
+                    .write_internal(ShardCommand::NoteStrays(hashes))
+                    .boxed()
+                    .await?;
+                OperationReply::Reconciled
+            }
             Operation::Directory(command) => OperationReply::Directory(
                 self.directory.directory_here(cx, existing()?, command).boxed().await?,
             ),

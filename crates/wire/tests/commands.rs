@@ -290,7 +290,7 @@ fn packed_payload(compressor: &str, payload: &[u8]) -> Result<Vec<u8>, Box<dyn E
 
 /// Replaces the values of fields that differ between runs.
 fn hide_variable_fields(body: &mut Document) {
-    for name in ["you", "pid", "uptime", "metrics", "network", "psdb"] {
+    for name in ["you", "pid", "uptime", "metrics", "network", "psdb", "serviceId"] {
         if body.contains_key(name) {
             body.insert(name, "...");
         }

@@ -1,6 +1,6 @@
 """Sends the same random commands to PSDB and to a reference server, and compares their answers.
 
-    differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 [--cases 1000] [--seed 1] [--shards 12]
+    differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 [--cases 1000] [--seed 1] [--shards 12 [--placement-keys]]
     differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 --suite orders|dates|places
     differ.py --coverage docs/reference/COMPATIBILITY.md
 
@@ -20,6 +20,7 @@ import json
 import multiprocessing
 import os
 import pathlib
+import random
 import re
 import signal
 import sys
@@ -38,11 +39,12 @@ from servers import (COLLECTION, GENERATED, Server, equal, kind, sort_arrays, wi
                      writes)
 from shrink import shrink
 from suites import SUITES
+from values import FIELDS
 
 # What an entry of `explained.json` can name as the only difference, and the function that removes it from an answer.
 WITHOUT = {"order of fields": without_field_order, "order of documents": sort_arrays,
            "zeros of decimals": without_zeros, "seconds of dates": without_seconds}
-Difference = collections.namedtuple("Difference", "group case answers reason")
+Difference = collections.namedtuple("Difference", "group case answers reason keys", defaults=[None])
 
 
 class Comparison:
@@ -51,14 +53,15 @@ class Comparison:
     def __init__(self, options, database):
         self.servers = Server(options.uri, database, options.shards), Server(options.reference, database, is_reference=True)
         self.generate = SUITES[options.suite][0]
-        self.prepared = None
+        self.prepared, self.has_keys = None, options.placement_keys
         self.explained = [known for path in options.explained for known in json.loads(pathlib.Path(path).read_text())]
 
     def run(self, seed, number):
         """Compares a group of cases. Returns their number, and the differences, as small as possible."""
         group, commands = self.generate(seed, number)
-        for server in self.servers:
-            server.renew()
+        keys = placement_keys(seed, number, group) if self.has_keys else None
+        self.servers[0].renew(keys)
+        self.servers[1].renew()
         found, stale, self.prepared = [], True, None
         for command in [group.command, *commands]:
             if stale:
@@ -79,7 +82,7 @@ class Comparison:
                 # The order of the documents in a collection is defined only after it was filled again.
                 stale = "pipeline" in command or inserts(group.documents, documents)
                 group = group._replace(documents=documents, other=other)
-        return len(commands), found
+        return len(commands), [difference._replace(keys=keys) for difference in found]
 
     def prepare(self, case):
         """Replaces the documents and indexes on both servers, unless they are there already."""
@@ -130,6 +133,20 @@ class Comparison:
         return next((known["reason"] for known in self.explained if explains(known, case, answers)), None)
 
 
+def placement_keys(seed, number, case):
+    """For each collection, a path that one of its documents has. It has its own random numbers, so the cases stay the same."""
+    draw = random.Random(f"keys {seed} {number}")
+    return {name: draw.choice([path for document in documents for path in paths(document) if path != "_id"] or FIELDS)
+            for name, documents in ((COLLECTION, case.documents), (OTHER, case.other))}
+
+
+def paths(value):
+    """The dotted paths of all fields in a value, also through arrays."""
+    if isinstance(value, dict):
+        return [path for name, part in value.items() for path in (name, *(f"{name}.{rest}" for rest in paths(part)))]
+    return [path for part in value for path in paths(part)] if isinstance(value, list) else []
+
+
 def is_exact(known):
     """Whether an explanation is certain without a smaller case: it names what alone may differ, or two rare error codes."""
     return "differs_in" in known or all(re.search(r"\d{4}", pattern) for pattern in known["answers"])
@@ -168,7 +185,8 @@ def script(case):
 
 def show(difference, number):
     tested, reference = map(literal, difference.answers)
-    print(f"--- difference {number}, in group {difference.group}\n{script(difference.case)}")
+    keys = f", with the placement keys {literal(difference.keys)}" if difference.keys else ""
+    print(f"--- difference {number}, in group {difference.group}{keys}\n{script(difference.case)}")
     print(f"// PSDB:      {tested}\n// reference: {reference}", flush=True)
 
 
@@ -206,10 +224,14 @@ def parse_arguments():
     arguments.add_argument("--group", type=int, help="run only the group of cases with this number")
     arguments.add_argument("--processes", type=int, default=6)
     arguments.add_argument("--shards", type=int, help="shard the collections of the tested server")
+    arguments.add_argument("--placement-keys", action="store_true", help="place these shards by a random field, not by a shard key")
     arguments.add_argument("--differences", type=int, default=20, help="stop after this many kinds")
     arguments.add_argument("--explained", nargs="+", metavar="FILE", default=[pathlib.Path(__file__).parent / "explained.json"])
     arguments.add_argument("--coverage", metavar="DOCUMENT")
-    return arguments.parse_args()
+    options = arguments.parse_args()
+    if options.placement_keys and (options.shards or 0) < 2:
+        arguments.error("--placement-keys needs --shards with at least 2")
+    return options
 
 
 def compare(options):

@@ -37,12 +37,17 @@ class Server:
         self.is_reference = is_reference
         self.renew()
 
-    def renew(self):
-        """Replaces the collections with new ones, which have no old versions of documents that slow scans down."""
+    def renew(self, placement_keys=None):
+        """Replaces the collections with new ones, which have no old versions of documents that slow scans down.
+
+        `placement_keys` has a path for the name of each collection."""
         database, shards, self.indexes = self.database.name, self.shards, []
         self.client.drop_database(database)
         for name in (COLLECTION, OTHER):
-            if shards:
+            if placement_keys:
+                self.client.admin.command("psdbReshard", f"{database}.{name}", shards=shards)
+                self.client.admin.command("psdbReshard", f"{database}.{name}", placementKey=placement_keys[name])
+            elif shards:
                 key = {"shardCollection": f"{database}.{name}", "key": {"_id": "hashed"}, "numInitialChunks": shards}
                 self.client.admin.command(key)
             else:

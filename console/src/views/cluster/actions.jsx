@@ -133,6 +133,8 @@ export function ReshardDialog({ collection, onClose }) {
   const [uniqueIds, setUniqueIds] = useState(Boolean(collection.uniqueIds));
   const changesIds = uniqueIds !== Boolean(collection.uniqueIds);
   const idWords = changesIds ? [uniqueIds ? "--unique-ids" : "--unique-ids=false"] : [];
+  // A number of shards alone sets no shard key, so that PSDB may choose a placement key.
+  const keepsKey = key === print(collection.key) && !changesIds;
   const change = {
     verb: "Reshard",
     about:
@@ -155,9 +157,12 @@ export function ReshardDialog({ collection, onClose }) {
         </label>
       </>
     ),
-    words: ["reshard", name, "--key", key, "--shards", shards, ...idWords],
+    words: ["reshard", name, ...(keepsKey ? [] : ["--key", key]), "--shards", shards, ...idWords],
     needs: "reshardCollection",
-    perform: () => reshard(name, key, { numInitialChunks: Number(shards), ...(changesIds && { uniqueIds }) }),
+    perform: () =>
+      keepsKey
+        ? admin({ psdbReshard: name, shards: Number(shards) })
+        : reshard(name, key, { numInitialChunks: Number(shards), ...(changesIds && { uniqueIds }) }),
   };
   return <ChangeDialog title={`Reshard ${name}`} namespace={name} changes={[change]} onClose={onClose} />;
 }

@@ -51,10 +51,11 @@ function Collections({ collections, open }) {
     },
     {
       title: "Shard key",
-      cell: ({ key, uniqueIds }) => (
+      cell: ({ key, uniqueIds, keyChoice }) => (
         <>
           <code>{print(key)}</code>
           {uniqueIds && <div class="muted">unique _id</div>}
+          {keyChoice && <div class="muted">{keyChoice}</div>}
         </>
       ),
     },

@@ -1,4 +1,4 @@
-//! Splits shards that are too large or too busy, and merges small neighbours.
+//! Splits shards that are too large or too busy, merges small neighbours, and applies chosen keys.
 //!
 //! Invariants: a collection has one reshard at a time. The parts of a split are too large to be merged again unless
 //! they shrink, and a merged shard is far too small to be split. A collection keeps at least as many shards as its user
@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use super::{Action, Model, Proposal};
-use crate::CollectionRecord;
+use crate::{CollectionRecord, ReshardPlan};
 
 /// Neighbours are merged if their total size is below this fraction of the split size.
 const MERGE_PART: u64 = 4;
@@ -30,10 +30,20 @@ pub(super) fn plan(model: &mut Model<'_>) -> Vec<Proposal> {
             // The order of insertion of a capped collection is that of one shard.
             let may_split = record.options.capped.is_none();
             let split = may_split.then(|| split(model, shards.clone())).flatten();
-            proposals.extend(split.or_else(|| merge(model, record, shards)));
+            proposals.extend(
+                change_key(model, record, shards.clone()).or(split).or_else(|| merge(model, record, shards)),
+            );
         }
     }
     proposals
+}
+
+/// It copies the whole collection, so it waits for all other reshards.
+fn change_key(model: &Model<'_>, record: &CollectionRecord, mut shards: Range<usize>) -> Option<Proposal> {
+    let plan = ReshardPlan::of_pending_key(record).filter(|_| !record.has_failed_since_choice())?;
+    let reason = record.explain_key()?;
+    (model.resharding.is_empty() && shards.all(|shard| is_settled(model, shard)))
+        .then_some(Proposal { action: Action::ChangeKey { shards: plan.sources }, reason })
 }
 
 /// Whether a shard is not changing, and its size and load are known.
@@ -81,7 +91,8 @@ fn split(model: &Model<'_>, shards: Range<usize>) -> Option<Proposal> {
 
 fn merge(model: &Model<'_>, record: &CollectionRecord, shards: Range<usize>) -> Option<Proposal> {
     let kept = usize::try_from(record.shards_min).unwrap_or(usize::MAX).max(1);
-    if shards.len() <= kept {
+    // Under a placement key, a merge would copy all shards.
+    if shards.len() <= kept || record.placement_key().is_some() {
         return None;
     }
     let together = |first: &usize| {

@@ -265,6 +265,7 @@ fn collection(
         closed: Vec::new(),
         search_indexes: Vec::new(),
         search_index_changes: 0,
+        key_choice: None,
         log: crate::CollectionLog::default(),
     }
 }

@@ -430,6 +430,9 @@ impl Catalog {
 
     fn change_balancer(&self, batch: &mut KvBatch, settings: BalancerSettings) -> Result<()> {
         settings.check()?;
+        if settings.automatic_keys {
+            self.check_placement_keys()?;
+        }
         if settings != self.cluster.balancer {
             let cluster = ClusterRecord { balancer: settings, ..self.cluster.as_ref().clone() };
             batch.put(CLUSTER_KEY, encode(&cluster));

@@ -18,6 +18,7 @@ use base::{Code, CollectionId, Epoch, Error, IndexId, ReplicaId, ReshardId, Resu
 use document::HashRange;
 use storage::KvBatch;
 
+use super::key_choice;
 use super::nodes::forget_retired;
 use crate::state::{Counters, put_collection, put_counters};
 use crate::{
@@ -43,7 +44,11 @@ impl Catalog {
             return Err(Error::new(Code::WRITE_CONFLICT, message));
         }
         check_plan(self, &record, plan)?;
+        key_choice::check_plan(&record, plan)?;
         if changes_nothing(&record, plan) {
+            if record.key_pattern != plan.key_pattern {
+                key_choice::forget(&mut record);
+            }
             record.key_pattern = plan.key_pattern.clone();
             record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
             super::implicit::drop_needless(self, &mut record);
@@ -201,6 +206,7 @@ fn complete(record: &mut CollectionRecord, source: ShardId) {
 fn abort(record: &mut CollectionRecord, failure: &Failure) {
     let reshard = record.reshard.take().expect("the collection was found by its reshard");
     let unused: Vec<ShardId> = reshard.targets.iter().map(|target| target.shard).collect();
+    key_choice::end_reshard(record, &record.shard_key.clone(), &reshard, Some(&failure.error().message));
     record.retired.extend(reshard.targets);
     record.note_archived(unused);
     record.last_reshard =
@@ -218,6 +224,11 @@ fn pause(record: &mut CollectionRecord, paused: bool) {
 /// Replaces the sources by the targets in the shard map.
 fn swap(record: &mut CollectionRecord) {
     let reshard = record.reshard.take().expect("a reshard that is complete is there");
+    let before = std::mem::replace(&mut record.shard_key, reshard.shard_key.clone());
+    key_choice::end_reshard(record, &before, &reshard, None);
+    if record.key_pattern != reshard.key_pattern {
+        key_choice::forget(record);
+    }
     let map = &mut record.shard_map;
     let is_source = |shard: &mut ShardPlacement| reshard.sources.contains(&shard.shard);
     record.retired.extend(map.shards.extract_if(.., is_source));
@@ -226,9 +237,9 @@ fn swap(record: &mut CollectionRecord) {
     map.epoch = map.epoch.next();
     assert!(map.covers_every_hash_once(), "a reshard keeps every hash owned by exactly one shard");
     record.shards_min = reshard.shards_min.unwrap_or(record.shards_min);
-    record.shard_key = reshard.shard_key;
     record.key_pattern = reshard.key_pattern;
     record.options = reshard.options.unwrap_or_else(|| std::mem::take(&mut record.options));
+    key_choice::forget_if_excluded(record);
     record.last_reshard = Some(ReshardOutcome { id: reshard.id, failure: None, token: reshard.token });
 }
 

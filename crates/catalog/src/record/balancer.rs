@@ -3,6 +3,7 @@
 //! They are stored in the cluster's record, and commands of the catalog change them. Invariant: stored settings have
 //! passed `check`.
 
+use base::versions::{ClusterVersion, Feature};
 use base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,9 @@ pub struct BalancerSettings {
     pub moves_per_node_max: u32,
     /// Time without an answer after which a node's replicas are rebuilt on other nodes, in seconds.
     pub node_dead_after_s: u32,
+    /// Whether PSDB chooses placement keys. A cluster that is founded with cluster version 18 or a later one begins with it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub automatic_keys: bool,
 }
 
 impl Default for BalancerSettings {
@@ -34,6 +38,7 @@ impl Default for BalancerSettings {
             split_operations_per_s: 20_000,
             moves_per_node_max: 2,
             node_dead_after_s: 300,
+            automatic_keys: false,
         }
     }
 }
@@ -47,6 +52,14 @@ impl BalancerSettings {
 
     /// By default, how many times larger shards may grow once every node can lead one. It bounds the time of a rebuild.
     const SPREAD_FACTOR: u64 = 8;
+
+    /// Those of a cluster that is founded with this version.
+    pub fn first(version: ClusterVersion) -> BalancerSettings {
+        BalancerSettings {
+            automatic_keys: version.has(Feature::PlacementKeys),
+            ..BalancerSettings::default()
+        }
+    }
 
     /// The size above which a shard is split, if its collection has this many shards for this many nodes with data. Every read
     /// without the shard key asks all shards, so by default a collection gets no more of them than the cluster can use.

@@ -28,6 +28,15 @@ enum Action {
     /// Show what the balancer would do, and why.
     #[command(after_help = "Examples:\n  psdb balancer explain")]
     Explain(Shown),
+    /// Let PSDB choose placement keys for collections without a shard key, or stop that.
+    #[command(after_help = "Examples:\n  psdb balancer automatic-keys on")]
+    AutomaticKeys {
+        #[command(flatten)]
+        target: Target,
+        /// With off, collections keep the keys that they have.
+        #[arg(value_parser = ["on", "off"])]
+        switch: String,
+    },
 }
 
 #[derive(clap::Args)]
@@ -43,6 +52,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.action {
         Action::Status(shown) => show(&shown, doc! { "psdbBalancer": 1 }, status).await,
         Action::Explain(shown) => show(&shown, doc! { "psdbBalancer": 1, "explain": true }, explained).await,
+        Action::AutomaticKeys { target, switch } => {
+            ask(&target, doc! { "psdbBalancer": 1, "automaticKeys": switch == "on" }).await?;
+            output::say(format!("automatic keys are {switch}"))
+        }
         Action::Start(target) => {
             ask(&target, doc! { "balancerStart": 1 }).await?;
             output::say("the balancer is on")
@@ -70,20 +83,22 @@ async fn ask(target: &Target, command: Document) -> Result<Document, Failure> {
 fn status(answer: &Document) -> String {
     let count = |name| output::grouped(u64::try_from(execute::number(answer, name)).unwrap_or(0));
     format!(
-        "balancer        {}\nsplits above    {} bytes or {} operations per second\nmoves per node  {} at a time\ndead after      {} seconds without an answer",
+        "balancer        {}\nsplits above    {} bytes or {} operations per second\nmoves per node  {} at a time\ndead after      {} seconds without an answer\nautomatic keys  {}",
         if answer.get_bool("enabled").unwrap_or(false) { "on" } else { "off" },
         count("splitBytes"),
         count("splitOperationsPerSecond"),
         count("movesPerNodeMax"),
         count("nodeDeadAfterSeconds"),
+        if answer.get_bool("automaticKeys").unwrap_or(false) { "on" } else { "off" },
     )
 }
 
 fn explained(answer: &Document) -> String {
-    let reasons: Vec<&str> =
-        answer.get_array("proposals").into_iter().flatten().filter_map(Bson::as_str).collect();
-    match reasons.is_empty() {
-        true => "the balancer has nothing to do".to_owned(),
-        false => reasons.join("\n"),
+    let sentences = |name| answer.get_array(name).into_iter().flatten().filter_map(Bson::as_str);
+    let mut lines = Vec::from_iter(sentences("proposals"));
+    if lines.is_empty() {
+        lines.push("the balancer has nothing to do");
     }
+    lines.extend(sentences("keys").filter(|key| sentences("proposals").all(|proposal| proposal != *key)));
+    lines.join("\n")
 }

@@ -33,6 +33,9 @@ pub(super) struct Arguments {
     /// Keep _id unique over all shards under any key; =false ends that [default: the current rule].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     unique_ids: Option<bool>,
+    /// Place documents by this field, which applications cannot notice. With _id by none, and with auto as PSDB chooses.
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["key", "shards", "unique_ids", "abort", "pause", "resume", "suggest"])]
+    place_by: Option<String>,
     /// Abort the current reshard: the collection keeps its shards.
     #[arg(long, conflicts_with_all = ["key", "shards", "unique_ids", "pause", "resume"])]
     abort: bool,
@@ -60,6 +63,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     if arguments.suggest {
         return reshard_suggestion::show(&client, namespace, arguments.minutes, arguments.json).await;
     }
+    if let Some(field) = &arguments.place_by {
+        return place(&client, namespace, field).await;
+    }
     let (command, outcome) = match (arguments.abort, arguments.pause, arguments.resume) {
         (true, _, _) => (doc! { "abortReshardCollection": namespace }, "keeps its shards"),
         (_, true, _) => (doc! { "psdbReshard": namespace, "pause": true }, "is paused until --resume"),
@@ -73,6 +79,17 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     running_reshard(&reshard_progress::status(&client).await?, namespace)?;
     client.run_command("admin", command).await?;
     output::say(format!("{namespace} {outcome}"))
+}
+
+async fn place(client: &Client, namespace: &str, field: &str) -> Result<(), Failure> {
+    if field == "auto" {
+        client.run_command("admin", doc! { "psdbReshard": namespace, "automaticKey": true }).await?;
+        return output::say(format!("PSDB chooses how {namespace} is placed"));
+    }
+    warn_of_missing_fields(client, namespace, &doc! { field: 1 }).await?;
+    reshard_progress::run(client, namespace, doc! { "psdbReshard": namespace, "placementKey": field })
+        .await?;
+    output::say(format!("{namespace} is placed by {field}"))
 }
 
 async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
@@ -98,7 +115,16 @@ async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> 
         }
         command
     };
-    match reshard_progress::run(client, namespace, command("reshardCollection")).await {
+    let first = match arguments.shards.filter(|_| arguments.key.is_none() && arguments.unique_ids.is_none()) {
+        Some(shards) => doc! { "psdbReshard": namespace, "shards": i64::from(shards) },
+        None => command("reshardCollection"),
+    };
+    let mut outcome = reshard_progress::run(client, namespace, first).await;
+    // An older release can only set a key together with the number.
+    if outcome.as_ref().is_err_and(|error| error.code() == Some(base::Code::UNKNOWN_FIELD)) {
+        outcome = reshard_progress::run(client, namespace, command("reshardCollection")).await;
+    }
+    match outcome {
         Err(error) if error.code() == Some(base::Code::NAMESPACE_NOT_SHARDED) => {
             reshard_progress::run(client, namespace, command("shardCollection")).await
         }

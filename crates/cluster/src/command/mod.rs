@@ -450,6 +450,14 @@ pub enum ExplainCommand {
 }
 
 impl ExplainCommand {
+    /// The read of a query, or the options of a pipeline.
+    pub fn options(&self) -> Option<&ReadSpec> {
+        match self {
+            ExplainCommand::Aggregate(command) => Some(&command.read),
+            other => other.read(),
+        }
+    }
+
     /// The collection of the command.
     pub fn namespace(&self) -> &Namespace {
         match self {

@@ -29,6 +29,8 @@ pub enum PlanStage {
     Sort = 16,
     /// The segments of a search index.
     SearchIndex = 32,
+    /// All shards, because a value of the placement key has strays.
+    Strays = 64,
 }
 
 /// The plans of an operation, summed over its statements and its shards.
@@ -72,6 +74,11 @@ impl PlanStatistics {
     /// Whether a collection was read without an index.
     pub fn has_collection_scan(&self) -> bool {
         self.has(PlanStage::CollectionScan)
+    }
+
+    /// Whether a placement key has failed to name the only shard.
+    pub fn has_met_strays(&self) -> bool {
+        self.has(PlanStage::Strays)
     }
 
     fn has(&self, stage: PlanStage) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Epoch, Error, IndexId, Namespace, Result, ShardId};
-use catalog::{Catalog, CollectionRecord, IndexSpec, IndexState, ShardPlacement};
+use catalog::{Catalog, CollectionRecord, IndexSpec, IndexState, ReshardPhase, ShardPlacement};
 use document::ShardKey;
 use document::filter::Filter;
 use document::geo::Grid;
@@ -17,6 +17,8 @@ use crate::command::ReadSource;
 use crate::command::buckets::check_not_buckets;
 use crate::{OperationContext, ShardHandle};
 
+/// How long an attempt waits for [`Cluster::after_seal`].
+const SEAL_WAIT: Duration = Duration::from_secs(20);
 /// How long a write concern waits for a node of the configuration file to join.
 const JOIN_WAIT: Duration = Duration::from_secs(30);
 
@@ -67,11 +69,32 @@ impl Cluster {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Option<Arc<CollectionRecord>>> {
-        if let Some(record) = self.catalog_copy().find(namespace) {
-            return Ok(Some(Arc::clone(record)));
+        if let Some(record) = self.catalog_copy().find(namespace).cloned() {
+            return Ok(Some(self.after_seal(cx, record).await));
         }
         // Rare, and a large future.
         Ok(self.catalog_to_read(cx).boxed().await?.find(namespace).cloned())
+    }
+
+    /// The record, or a newer one once many sealed shards were replaced. Their refusals of attempt after attempt would delay that.
+    #[inline]
+    pub async fn after_seal(
+        &self,
+        cx: &OperationContext,
+        record: Arc<CollectionRecord>,
+    ) -> Arc<CollectionRecord> {
+        if !is_all_sealing(&record) || cx.at.chosen().is_some() {
+            return record;
+        }
+        let find = |catalog: &Catalog| match catalog.find(&record.namespace).filter(|now| now.id == record.id)
+        {
+            Some(now) => (!is_all_sealing(now)).then(|| Arc::clone(now)),
+            None => Some(Arc::clone(&record)),
+        };
+        let waited =
+            async { tokio::time::timeout(SEAL_WAIT, self.await_catalog(cx, find)).await }.boxed().await;
+        // The attempt reports what has gone wrong.
+        waited.ok().and_then(Result::ok).unwrap_or(record)
     }
 
     /// The collection, with every definition that was acknowledged before. Fails with `NamespaceNotFound` (26), and with
@@ -188,6 +211,22 @@ pub fn owner_of(record: &Arc<CollectionRecord>, hash: u64) -> ShardRef {
     ShardRef::at(record, record.shard_map.owner_position(hash))
 }
 
+/// Whether it has many shards, and all of them are being sealed.
+#[inline]
+fn is_all_sealing(record: &CollectionRecord) -> bool {
+    record.reshard.as_ref().is_some_and(|reshard| {
+        reshard.phase == ReshardPhase::Sealing
+            && reshard.sources.len() == record.shard_map.shards.len()
+            && has_many_shards(record)
+    })
+}
+
+/// Whether it has so many shards that operations should rather wait a little than ask all of them in vain.
+#[inline]
+pub fn has_many_shards(record: &CollectionRecord) -> bool {
+    record.shard_map.shards.len() > 8
+}
+
 /// The collection's only shard. `None` if it has several.
 pub fn sole_shard(record: &Arc<CollectionRecord>) -> Option<ShardRef> {
     (record.shard_map.shards.len() == 1).then(|| ShardRef::at(record, 0))
@@ -195,7 +234,7 @@ pub fn sole_shard(record: &Arc<CollectionRecord>) -> Option<ShardRef> {
 
 /// The shard key of a collection.
 pub fn shard_key(record: &CollectionRecord) -> ShardKey {
-    ShardKey::new(record.shard_key.iter().map(String::as_str))
+    ShardKey::of_names(&record.shard_key)
 }
 
 /// The shards that may have documents of a read, if that is known without parsing its filter. At least one.
@@ -212,7 +251,18 @@ pub fn shards_matching(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<S
     if let Some(sole) = sole_shard(record) {
         return vec![sole];
     }
+    if record.placement_key().is_some() {
+        return mapped_shards(record);
+    }
     shard_key(record).hashes(filter).map_or_else(|| mapped_shards(record), |hashes| owners(record, hashes))
+}
+
+/// The shard that a placement key gives to all documents of a filter, and the hashes of their values. It must confirm that there are no
+/// strays (`query::strays`).
+pub fn placed_shard(record: &Arc<CollectionRecord>, filter: &Filter) -> Option<(ShardRef, Vec<u64>)> {
+    let hashes = record.has_settled_placement().then(|| shard_key(record).placed_hashes(filter))??;
+    let shard_ref = owner_of(record, *hashes.first()?);
+    hashes.iter().all(|hash| shard_ref.placement().hashes.contains(*hash)).then_some((shard_ref, hashes))
 }
 
 fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<ShardRef> {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use query::directory::Keys;
 use query::read::ReadSpec;
 
-use super::resolve::shards_matching;
+use super::resolve::{placed_shard, shards_matching};
 
 /// One of this many operations is looked at.
 const SAMPLED: u64 = 16;
@@ -46,6 +46,7 @@ impl WorkCounters {
         let scatters = filter.is_some_and(|filter| {
             shards_matching(record, &filter).len() == record.shard_map.shards.len()
                 && Keys::of_filter(record, &filter).is_none()
+                && placed_shard(record, &filter).is_none()
         });
         let mut collections = self.collections.lock();
         let work = collections.entry(record.id).or_default();

@@ -329,6 +329,9 @@ pub enum Operation {
     /// Since the cluster's version 13.
     #[n(70)]
     Search(#[n(0)] Box<SearchCommand>),
+    /// The hashes of values of a placement key that another shard is about to have. Since the cluster's version 18.
+    #[n(71)]
+    NoteStrays(#[n(0)] Vec<u64>),
 }
 
 impl Operation {

@@ -2,9 +2,11 @@
 //!
 //! Always holds: a recommendation is no problem, and does not change the verdict.
 
+use std::sync::Arc;
+
 use base::versions::Feature;
 use bson::{Document, doc};
-use catalog::{CollectionRecord, SearchIndexRecord};
+use catalog::{Catalog, CollectionRecord, SearchIndexRecord};
 
 use super::Picture;
 use crate::number::number;
@@ -15,8 +17,31 @@ const LARGE_ELEMENTS: u64 = 20_000_000;
 /// Only the largest indexes are named.
 const NAMED_MAX: usize = 10;
 
-/// `recommendations` of `psdbHealth`: approximation, for large vector indexes that are exact only by default.
+/// `recommendations` of `psdbHealth`.
 pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
+    approximations(picture).into_iter().chain(automatic_keys(picture.catalog)).collect()
+}
+
+/// Offers placement keys to a cluster in which one could pay.
+fn automatic_keys(catalog: &Catalog) -> Option<Document> {
+    let cluster = catalog.cluster();
+    let is_wide =
+        catalog.nodes().filter(|node| node.is_in_use()).count() > cluster.replication_factor as usize;
+    let is_open = |record: &&Arc<CollectionRecord>| {
+        record.key_pattern.is_empty() && record.key_choice.is_none() && record.placement_obstacle().is_none()
+    };
+    let is_offered = is_wide && catalog.has(Feature::PlacementKeys) && !cluster.balancer.automatic_keys;
+    let record = catalog.active().take_while(|_| is_offered).find(is_open)?;
+    Some(doc! {
+        "setting": "automaticKeys",
+        "what": format!("{} has no shard key, so a read by anything but a unique key asks all of its shards.", record.namespace),
+        "advice": "PSDB can place documents by the field that most reads use. Applications cannot notice that, and each change copies the collection:",
+        "command": "psdb balancer automatic-keys on",
+    })
+}
+
+/// Approximation, for large vector indexes that are exact only by default.
+fn approximations(picture: &Picture<'_>) -> Vec<Document> {
     let (catalog, mut large) = (picture.catalog, Vec::new());
     let is_exact_by_default = |index: &&SearchIndexRecord| {
         index.kind.is_vector() && index.approximate().is_none() && !catalog.is_approximate(index)

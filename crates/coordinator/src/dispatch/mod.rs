@@ -3,6 +3,7 @@
 //! An attempt at an operation is [`Dispatcher::route`], [`Dispatcher::send`] and [`Dispatcher::next`]. Attempts that fail as stale are
 //! repeated by `Cluster::retry`. Always holds: a result for one unique key is linearizable (`docs/decisions/070-checking-unique-keys.md`).
 
+mod guesses;
 mod lookup;
 pub(crate) mod observed;
 mod topology;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use base::{Code, Error, Namespace, NodeId, Result};
 use catalog::CollectionRecord;
 use cluster::command::buckets::check_not_buckets;
+use cluster::context::plan_statistics::PlanStage;
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Intent, Operation, OperationReply};
 use cluster::resolve::ShardRef;
@@ -22,6 +24,7 @@ use futures::future::BoxFuture;
 use replica::bugs::Bug;
 use shard::client::ShardClient;
 
+use self::guesses::Guesses;
 pub(crate) use self::lookup::Located;
 use self::observed::{Moment, Observed};
 pub(crate) use self::topology::Live;
@@ -34,6 +37,7 @@ pub struct Dispatcher {
     read_times: Arc<ReadTimes>,
     /// The complete tables of the key directory that have answered, by their directory shards and indexes.
     tables: Observed<(base::ShardId, base::IndexId), base::RequestId>,
+    guesses: Guesses,
 }
 
 /// A route that is ready to be sent.
@@ -42,6 +46,8 @@ pub(crate) struct Routed {
     /// The lookup that has chosen its shards.
     pub(crate) located: Option<Box<Located>>,
     began: Moment,
+    /// Whether its only target is where the key was last found. Nothing but a document counts then.
+    pub(crate) is_guess: bool,
 }
 
 /// What the shards of a target have replied.
@@ -60,6 +66,7 @@ impl Dispatcher {
             client: Arc::clone(client),
             read_times: Arc::clone(read_times),
             tables: Observed::default(),
+            guesses: Guesses::default(),
         }
     }
 
@@ -88,18 +95,35 @@ impl Dispatcher {
     /// The route of a request, after a lookup if that pays.
     pub(crate) async fn route(&self, cx: &OperationContext, request: Request) -> Routed {
         let (began, route) = (self.tables.now(), self.plan(cx, request));
+        let guess = route
+            .keys
+            .as_ref()
+            .filter(|_| route.may_guess)
+            .and_then(|keys| self.guesses.get(&route.record, keys));
+        if let Some(position) = guess {
+            let request = Request::of_shards(route.kind, vec![ShardRef::at(&route.record, position)]);
+            let route = Route { targets: self.plan(cx, request).targets, ..route };
+            return Routed { route, located: None, began, is_guess: true };
+        }
         let located = match route.looks_up {
             true => self.look_up(cx, &route, Intent::Read).await,
             false => None,
         };
-        let Some(located) = located else { return Routed { route, located: None, began } };
+        let Some(located) = located else { return Routed { route, located: None, began, is_guess: false } };
         let shards = match &located.shards[..] {
             [] if route.is_by_unique_key() => vec![located.any_shard()],
-            [] => return Routed { route, located: Some(located), began },
+            [] => return Routed { route, located: Some(located), began, is_guess: false },
             listed => listed.to_vec(),
         };
         let targets = self.plan(cx, Request::of_shards(route.kind, shards)).targets;
-        Routed { route: Route { targets, ..route }, located: Some(located), began }
+        Routed { route: Route { targets, ..route }, located: Some(located), began, is_guess: false }
+    }
+
+    /// Remembers where the document of a route was found, or that it was not.
+    pub(crate) fn note_place(&self, route: &Route, shard: Option<&ShardRef>) {
+        if let Some(keys) = route.keys.as_ref().filter(|_| route.may_guess) {
+            self.guesses.set(&route.record, keys, shard.and_then(ShardRef::position));
+        }
     }
 
     /// One attempt at an operation in each target. The replies are in the order of the targets, except after detours. If several
@@ -126,8 +150,8 @@ impl Dispatcher {
                         Ok((node, reply)) => {
                             replies.push(Reply { target, node, reply: Target::unwrap_reply(reply) })
                         }
-                        Err(error) => match target.detour(kind, &error) {
-                            Some(request) => targets.extend(self.plan(cx, request).targets),
+                        Err(error) => match self.detour(cx, &target, kind, &error) {
+                            Some(instead) => targets.extend(instead),
                             None => failed = Some(graver(failed, error)),
                         },
                     }
@@ -138,18 +162,33 @@ impl Dispatcher {
         })
     }
 
+    /// The targets to try at once after one has failed with this error.
+    pub(crate) fn detour(
+        &self,
+        cx: &OperationContext,
+        target: &Target,
+        kind: Kind,
+        error: &Error,
+    ) -> Option<Vec<Target>> {
+        if error.code == Code::HAS_STRAYS {
+            cx.offload.record(|plans| plans.add_stage(PlanStage::Strays));
+        }
+        Some(self.plan(cx, target.detour(kind, error)?).targets)
+    }
+
     /// A route that needs neither a lookup nor a second look at its result.
     pub(crate) fn without_keys(&self, cx: &OperationContext, kind: Kind, shards: Vec<ShardRef>) -> Routed {
         Routed {
             route: self.plan(cx, Request::of_shards(kind, shards)),
             located: None,
             began: Moment::default(),
+            is_guess: false,
         }
     }
 
     /// What follows if the targets have `found` this many documents. Never [`Next::LookUp`], which it does itself.
     pub(crate) async fn next(&self, cx: &OperationContext, routed: &Routed, found: Option<usize>) -> Next {
-        let Routed { route, located, began } = routed;
+        let Routed { route, located, began, .. } = routed;
         let is_confirmed = match route.next(located.as_deref().map(Located::listed), found) {
             Next::Snapshot if self.cluster().has_bug(Bug::MovingKeyNotRepeated) => true,
             Next::LookUp => match located {

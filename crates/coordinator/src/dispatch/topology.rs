@@ -59,6 +59,10 @@ impl Topology for Live<'_> {
         self.client.cluster().has_snapshot_here(self.cx, shard)
     }
 
+    fn has_written(&self, shard: base::ShardId) -> bool {
+        self.cx.at.writes().is_some_and(|writes| writes.changes_of(shard).is_some())
+    }
+
     fn is_new(&self, record: &CollectionRecord) -> bool {
         self.cx.at.writes().is_some_and(|writes| writes.is_new(record.id))
     }

@@ -148,13 +148,14 @@ async fn explain_on_shards(
     let Operation::Explain(command, verbosity) = operation else {
         unreachable!("{operation:?} explains nothing")
     };
-    let Routed { route, located, .. } = dispatcher.route(cx, request_of(&record, &command)?).await;
+    let Routed { route, located, .. } =
+        dispatcher.route(cx, Request { takes_any: false, ..request_of(&record, &command)? }).await;
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
     let operation = Operation::Explain(part_of(command), verbosity);
-    let replies = dispatcher
-        .scatter(cx, Request::of_shards(Kind::Each, route.shards()), &|_| operation.clone())
-        .await?;
+    let placed = route.targets.first().and_then(|only| only.placed.clone());
+    let request = Request { placed, ..Request::of_shards(Kind::Each, route.shards()) };
+    let replies = dispatcher.scatter(cx, request, &|_| operation.clone()).await?;
     let (catalog, mut shards) = (reads.cluster.catalog_copy(), Vec::new());
     // Requests to the primaries of one node share a call.
     let calls = match route.guarantee {

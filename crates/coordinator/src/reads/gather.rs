@@ -37,7 +37,7 @@ use shard::client::{ShardCall, unexpected};
 use super::buffer::Buffer;
 use super::context::RouterContext;
 use crate::dispatch::{Dispatcher, Routed, without_snapshot};
-use crate::route::{Kind, Next, Target};
+use crate::route::{Kind, Next, Request, Target};
 
 /// Minimum bytes of a part's batch, however many parts there are.
 const PART_BYTES_MIN: usize = 256 * 1024;
@@ -60,6 +60,8 @@ pub(crate) struct Gather {
     at: ReadAt,
     /// Whether any shard has returned a document.
     has_begun: bool,
+    /// Whether the first replies are complete. Until then nothing was passed on, and the read can begin again.
+    has_replies: bool,
     /// Whether it reads only a range of hashes, which means nothing in another collection.
     is_chunk: bool,
     /// Whether `scan` no longer shares the memory of the client's message.
@@ -154,7 +156,7 @@ impl Part {
     fn take(&mut self, node: NodeId, reply: ScanReply) -> Result<()> {
         let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
         self.buffer.extend(ranks.zip(reply.documents));
-        self.is_done = reply.is_done;
+        (self.is_done, self.target.placed) = (reply.is_done, None);
         self.cursor = reply.cursor.map(|cursor| (node, cursor));
         self.position = (!reply.position.is_empty()).then_some(reply.position);
         if self.is_done { self.buffer.finish() } else { Ok(()) }
@@ -182,6 +184,7 @@ impl Gather {
             reads: cx.reads.clone(),
             at: cx.at.for_cursor(),
             has_begun: false,
+            has_replies: false,
             is_chunk: false,
             is_detached: false,
             losses: 0,
@@ -193,8 +196,9 @@ impl Gather {
     /// The read of only the documents in a range of hashes.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
         self.is_chunk = true;
-        self.parts = Part::whole(Target::of_primary(owner_of(&self.record, hashes.first)))
-            .relocated_range(hashes, &self.record);
+        let owner = Part::whole(Target::of_primary(owner_of(&self.record, hashes.first)));
+        self.parts =
+            Part { shard_key: self.record.shown_fields(), ..owner }.relocated_range(hashes, &self.record);
         self
     }
 
@@ -205,7 +209,7 @@ impl Gather {
         wanted: usize,
     ) -> Result<(Vec<DocBuf>, Flow)> {
         if let Some(routed) = self.by_keys.take() {
-            self.ask_by_keys(cx, &routed, wanted).boxed().await?;
+            self.ask_by_keys(cx, *routed, wanted).boxed().await?;
         }
         // A client that wants an empty first batch still learns whether its read is valid.
         if wanted == 0 && self.parts.len() == 1 {
@@ -218,15 +222,27 @@ impl Gather {
     }
 
     /// Gets the first documents of a read by unique keys. Begins again if a key may have changed its shard meanwhile.
-    async fn ask_by_keys(&mut self, cx: &OperationContext, routed: &Routed, wanted: usize) -> Result<()> {
+    async fn ask_by_keys(&mut self, cx: &OperationContext, mut routed: Routed, wanted: usize) -> Result<()> {
         // The second row shows that the first is not the only one.
         let wanted = wanted.max(2);
+        // A shard that does not answer is no reason to wait, because the key may be elsewhere.
+        if routed.is_guess && self.refill(&self.own_context(cx), wanted).await.is_ok() && self.has_begun {
+            return Ok(());
+        }
+        if routed.is_guess {
+            self.dispatcher.note_place(&routed.route, None);
+            let request = Request { keys: routed.route.keys, ..Request::of_all(self.kind, &self.record) };
+            routed = self.dispatcher.route(&self.own_context(cx), request).await;
+            (routed.route.may_guess, self.has_replies) = (true, false);
+            self.end();
+            self.parts.extend(routed.route.targets.drain(..).map(Part::whole));
+        }
         self.ask_parts(cx, wanted).await?;
         let rows = self.parts.iter().map(|part| part.buffer.len()).sum();
         // Groups and a skip hide their documents, and other stages may make several rows of one.
         let is_count = !self.grouped && self.scan.read.skip == 0 && (rows < 2 || self.scan.stages.is_none());
         let (cx, dispatcher) = (&self.own_context(cx), Arc::clone(&self.dispatcher));
-        match dispatcher.next(cx, routed, is_count.then_some(rows)).await {
+        match dispatcher.next(cx, &routed, is_count.then_some(rows)).await {
             Next::Done | Next::LookUp => {}
             next => {
                 let again = Again { gather: self, cx, wanted, in_snapshot: next == Next::Snapshot };
@@ -235,6 +251,9 @@ impl Gather {
             }
         }
         let found = self.parts.iter().find(|part| !part.buffer.is_empty());
+        found
+            .filter(|part| part.target.others.is_empty())
+            .inspect(|part| dispatcher.note_place(&routed.route, Some(&part.target.first)));
         found
             .zip(routed.located.as_deref())
             .inspect(|(part, located)| dispatcher.note_found(located, &part.target.first));
@@ -307,7 +326,7 @@ impl Gather {
     /// One attempt at that. Parts that have failed are lost.
     async fn refill(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
         while self.needs_more() {
-            self.locate_parts().await?;
+            self.locate_parts(cx).await?;
             let size = self.part_size(documents);
             let asked = self.parts_to_request();
             let calls = asked.iter().filter_map(|at| self.call(*at, size)).collect();
@@ -315,14 +334,15 @@ impl Gather {
             let (mut failed, mut detours) = (None, Vec::new());
             for (at, answer) in asked.into_iter().zip(answers) {
                 let detour = |error| {
-                    self.parts.get(at).filter(|part| part.is_at_start())?.target.detour(self.kind, error)
+                    let part = self.parts.get(at).filter(|part| part.is_at_start())?;
+                    self.dispatcher.detour(cx, &part.target, self.kind, error)
                 };
                 match answer {
                     Ok((node, OperationReply::Scan(reply))) => self.take(at, node, reply)?,
                     Ok((_, other)) => return Err(unexpected(&other)),
                     Err(error) if !is_lost(&error) => return Err(error),
                     Err(error) => match detour(&error) {
-                        Some(request) => detours.push((at, request)),
+                        Some(targets) => detours.push((at, targets)),
                         None => {
                             self.forget_cursor(at);
                             failed = Some(graver(failed, as_stale(error)));
@@ -331,9 +351,9 @@ impl Gather {
                 }
             }
             let has_detours = !detours.is_empty();
-            for (at, request) in detours.into_iter().rev() {
+            for (at, targets) in detours.into_iter().rev() {
                 self.parts.remove(at);
-                self.parts.extend(self.dispatcher.plan(cx, request).targets.into_iter().map(Part::whole));
+                self.parts.extend(targets.into_iter().map(Part::whole));
             }
             if self.must_spill()? {
                 self.dispatcher.cluster().offload(cx).await;
@@ -348,11 +368,12 @@ impl Gather {
                 break;
             }
         }
+        self.has_replies = true;
         Ok(())
     }
 
     /// Looks up the shards of parts that have lost theirs.
-    async fn locate_parts(&mut self) -> Result<()> {
+    async fn locate_parts(&mut self, cx: &OperationContext) -> Result<()> {
         if self.parts.iter().all(|part| part.is_done || !part.is_lost) {
             return Ok(());
         }
@@ -372,7 +393,13 @@ impl Gather {
             }
             return self.restart(catalog.find(&self.record.namespace));
         };
+        let record = &self.dispatcher.cluster().after_seal(cx, Arc::clone(record)).await;
+        // Under another key, each part would be divided among all shards. And a part cannot tell that there are no strays.
+        let has_new_key = !self.has_replies && !self.is_chunk && record.shard_key != self.record.shard_key;
         self.record = Arc::clone(record);
+        if has_new_key || self.parts.iter().any(|part| part.target.placed.is_some()) {
+            return self.plan_again(cx);
+        }
         let mut parts = Vec::with_capacity(self.parts.len());
         for part in self.parts.drain(..) {
             if part.is_done || !part.is_lost {
@@ -383,6 +410,19 @@ impl Gather {
             }
         }
         self.parts = parts;
+        Ok(())
+    }
+
+    /// Forgets all replies, and chooses the primaries to ask anew.
+    fn plan_again(&mut self, cx: &OperationContext) -> Result<()> {
+        let request = match self.record.placement_key() {
+            Some(_) => Request::of_read(self.kind, &self.record, &self.scan.read, None)?,
+            None => Request::of_all(self.kind, &self.record),
+        };
+        let request = Request { may_look_up: false, may_lease: false, may_group: false, ..request };
+        self.end();
+        (self.has_begun, self.skip) = (false, self.scan.read.skip);
+        self.parts.extend(self.dispatcher.plan(cx, request).targets.into_iter().map(Part::whole));
         Ok(())
     }
 
@@ -614,9 +654,9 @@ pub(super) fn exceed_batch(documents: &[DocBuf]) -> bool {
     documents.len() > 1 && bytes.sum::<usize>() + array_overhead(documents.len() - 1) > BATCH_BYTES_MAX
 }
 
-/// Whether a part can continue elsewhere: its shard has moved or was replaced, or its cursor is gone.
+/// Whether a part can continue elsewhere: its shard has moved or was replaced, its cursor is gone, or there are strays.
 fn is_lost(error: &Error) -> bool {
-    is_stale(error) || error.code == Code::CURSOR_NOT_FOUND
+    is_stale(error) || matches!(error.code, Code::CURSOR_NOT_FOUND | Code::HAS_STRAYS)
 }
 
 /// A lost cursor is retried like a stale shard.

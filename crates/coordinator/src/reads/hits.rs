@@ -14,7 +14,7 @@ use cluster::command::ScanSize;
 use cluster::peer::{
     Operation, OperationReply, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
-use cluster::resolve::{mapped_shards, shard_key, shards_matching};
+use cluster::resolve::{mapped_shards, shards_matching};
 use document::batch::Batch;
 use document::filter::Filter;
 use document::metadata::{Metadata, MetadataField};
@@ -135,7 +135,7 @@ impl Hits {
         eval: &EvalContext,
     ) -> Hits {
         Hits {
-            shard_key: shard_key(&shards.record),
+            shard_key: shards.record.shown_fields().into(),
             shards,
             query,
             wanted,

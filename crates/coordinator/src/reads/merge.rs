@@ -116,8 +116,8 @@ fn unique_fields(
     collation: &Collation,
 ) -> Result<OnFields> {
     let mut default = vec![Path::parse("_id")];
-    for field in record.iter().flat_map(|record| &record.shard_key) {
-        let path = Path::parse(field);
+    for field in record.iter().flat_map(|record| record.shown_fields()) {
+        let path = Path::parse(&field);
         if !default.contains(&path) {
             default.push(path);
         }

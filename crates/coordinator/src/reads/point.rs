@@ -36,6 +36,7 @@ pub(super) async fn find(
     use_default(&mut scan.read, record);
     let shard_ref = match sole_shard(record) {
         Some(shard_ref) => shard_ref,
+        None if record.placement_key().is_some() => return Ok(None),
         None => match <[_; 1]>::try_from(Request::of_read(Kind::Find, record, &scan.read, None)?.shards) {
             Ok([shard_ref]) => shard_ref,
             Err(_) => return Ok(None),

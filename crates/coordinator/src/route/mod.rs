@@ -15,11 +15,11 @@ pub(crate) mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::NodeId;
 use base::versions::Feature;
+use base::{NodeId, ShardId};
 use bson::{Document, doc};
-use catalog::CollectionRecord;
-use cluster::resolve::ShardRef;
+use catalog::{CollectionRecord, ShardPlacement};
+use cluster::resolve::{ShardRef, mapped_shards};
 use query::directory::{HINTED, Keys};
 
 pub(crate) use self::request::{Kind, Request};
@@ -42,6 +42,8 @@ pub(crate) trait Topology {
     fn has_lease(&self, shard: &ShardRef) -> Option<bool>;
     /// Whether this node's replica has the snapshot of the transaction.
     fn has_snapshot(&self, shard: &ShardRef) -> bool;
+    /// Whether the transaction has written to a shard.
+    fn has_written(&self, shard: ShardId) -> bool;
     /// Whether the transaction has created the collection.
     fn is_new(&self, record: &CollectionRecord) -> bool;
     /// Whether reads use the key directory even where it does not pay.
@@ -73,6 +75,8 @@ pub(crate) struct Route {
     pub(crate) keys: Option<Keys>,
     /// Whether the key directory should first narrow the shards.
     pub(crate) looks_up: bool,
+    /// Whether a shard in which the key was found before may be asked instead.
+    pub(crate) may_guess: bool,
     /// Whether read leases would have saved calls.
     pub(crate) wants_leases: bool,
 }
@@ -102,7 +106,15 @@ pub(crate) struct Listed {
 /// The route of a request.
 pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     let (record, guarantee) = (Arc::clone(request.record()), topology.guarantee());
-    let Request { kind, mut shards, keys, may_look_up, may_lease, may_group } = request;
+    let Request { kind, mut shards, keys, mut placed, takes_any, may_look_up, may_lease, may_group } =
+        request;
+    // The notes of a transaction's own strays are newer than its snapshot.
+    let is_other = |shard: &ShardPlacement| shards.iter().all(|asked| asked.shard != shard.shard);
+    let has_written_others =
+        || record.shard_map.shards.iter().any(|shard| is_other(shard) && topology.has_written(shard.shard));
+    if placed.take_if(|_| has_written_others()).is_some() {
+        shards = mapped_shards(&record);
+    }
     let has_union = shards.len() > 1 && has_union(&record, guarantee, topology);
     let can_group = has_union
         && may_group
@@ -135,7 +147,8 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
         _ => (None, Replica::Primary),
     };
     add_targets(&mut targets, shards, can_group, choose);
-    Route { record, kind, guarantee, targets, keys, looks_up, wants_leases }
+    targets.first_mut().into_iter().for_each(|only| only.placed = placed.take());
+    Route { record, kind, guarantee, targets, keys, looks_up, may_guess: looks_up && takes_any, wants_leases }
 }
 
 /// Whether the shards of one node can be read as one (`query::union`).
@@ -209,7 +222,7 @@ fn add_targets(
         let at = node.filter(|_| can_group).map(|node| *of_node.entry(node).or_insert(targets.len()));
         match at.and_then(|at| targets.get_mut(at)) {
             Some(target) => target.others.push(shard),
-            None => targets.push(Target { first: shard, others: Vec::new(), node, replica }),
+            None => targets.push(Target { first: shard, others: Vec::new(), node, replica, placed: None }),
         }
     }
 }

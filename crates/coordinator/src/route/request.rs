@@ -1,6 +1,7 @@
 //! What an operation asks for, as far as its route depends on it.
 //!
 //! Always holds: a request has at least one shard, which reports an invalid operation, and all shards that may have its documents.
+//! The shard of a placement key checks that itself.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use base::Result;
 use base::versions::Feature;
 use catalog::CollectionRecord;
 use cluster::command::ReadSpec;
-use cluster::resolve::{ShardRef, mapped_shards, shards_matching, shards_of_plain_filter};
+use cluster::resolve::{ShardRef, mapped_shards, placed_shard, shards_matching, shards_of_plain_filter};
 use document::filter::Filter;
 use query::directory::{HINTED, Keys};
 
@@ -66,6 +67,10 @@ pub(crate) struct Request {
     pub(crate) shards: Vec<ShardRef>,
     /// The unique keys that the filter names, if it does not narrow the shards.
     pub(crate) keys: Option<Keys>,
+    /// The hashes of the values of a placement key, if it has narrowed the shards.
+    pub(crate) placed: Option<Vec<u64>>,
+    /// Whether it is a find to which one document with its key is the whole answer, even if the key's index has just been dropped.
+    pub(crate) takes_any: bool,
     pub(crate) may_look_up: bool,
     pub(crate) may_lease: bool,
     pub(crate) may_group: bool,
@@ -73,7 +78,16 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn of_shards(kind: Kind, shards: Vec<ShardRef>) -> Request {
-        Request { kind, shards, keys: None, may_look_up: true, may_lease: true, may_group: true }
+        Request {
+            kind,
+            shards,
+            keys: None,
+            placed: None,
+            takes_any: false,
+            may_look_up: true,
+            may_lease: true,
+            may_group: true,
+        }
     }
 
     /// For all shards of a collection.
@@ -99,6 +113,11 @@ impl Request {
                 }
             },
         };
+        if matches!(kind, Kind::Find | Kind::Aggregate | Kind::Summary)
+            && let Some((shard, hashes)) = placed_shard(record, filter)
+        {
+            return Ok(Request { placed: Some(hashes), ..Request::of_shards(kind, vec![shard]) });
+        }
         let shards = shards_matching(record, filter);
         let is_narrowed = shards.len() < record.shard_map.shards.len();
         let has_indexes = query::directory::indexes(record).next().is_some();
@@ -115,7 +134,20 @@ impl Request {
         let may_be_worse = kind == Kind::Probe
             && read.sort.is_some()
             && keys.as_ref().is_some_and(|keys| keys.keys.len() > 1);
-        Ok(Request { keys, may_look_up: !lacks_hint && !may_be_worse, ..Request::of_shards(kind, shards) })
+        let is_placed_id = |keys: &Keys| {
+            keys.keys.len() == 1
+                && record.indexes.iter().any(|(spec, _)| spec.id == keys.index && spec.is_placed_ids_index())
+        };
+        let takes_any = kind == Kind::Find
+            && keys
+                .as_ref()
+                .is_some_and(|keys| keys.index != HINTED && takes_any(keys) || is_placed_id(keys));
+        Ok(Request {
+            keys,
+            takes_any,
+            may_look_up: !lacks_hint && !may_be_worse,
+            ..Request::of_shards(kind, shards)
+        })
     }
 
     /// The collection.

@@ -1,8 +1,8 @@
 //! One request of a route: its shards, the replicas that execute it, its message, and what follows a refusal.
 
-use base::{Error, NodeId};
+use base::{Code, Error, NodeId};
 use bson::{Document, doc};
-use cluster::command::{JointCommand, JointOutcome, JointWork, ReadSource};
+use cluster::command::{ExplainCommand, JointCommand, JointOutcome, JointWork, ReadSource, ReadSpec};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use cluster::retry::{is_refusal, is_stale};
@@ -19,6 +19,8 @@ pub(crate) struct Target {
     /// Where the replicas are expected.
     pub(crate) node: Option<NodeId>,
     pub(crate) replica: Replica,
+    /// The hashes of the values of a placement key, if no other shard is asked.
+    pub(crate) placed: Option<Vec<u64>>,
 }
 
 /// Which replica of a shard executes a request.
@@ -35,7 +37,7 @@ pub(crate) enum Replica {
 impl Target {
     /// The primary of one shard.
     pub(crate) fn of_primary(shard: ShardRef) -> Target {
-        Target { first: shard, others: Vec::new(), node: None, replica: Replica::Primary }
+        Target { first: shard, others: Vec::new(), node: None, replica: Replica::Primary, placed: None }
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = &ShardRef> {
@@ -54,7 +56,10 @@ impl Target {
     }
 
     /// The call that executes an operation in all of its shards.
-    pub(crate) fn call(&self, operation: Operation) -> ShardCall {
+    pub(crate) fn call(&self, mut operation: Operation) -> ShardCall {
+        if let Some((hashes, read)) = self.placed.as_ref().zip(first_read(&mut operation)) {
+            read.placed = Some(hashes.clone());
+        }
         let joint = |work| Operation::Joint(Box::new(JointCommand { others: self.other_versions(), work }));
         let operation = match operation {
             operation if self.others.is_empty() => operation,
@@ -87,15 +92,24 @@ impl Target {
     }
 
     /// What to try at once after this error. Without a lease, the primaries answer. And on its own, each shard of a group finds its
-    /// primary or reports its fault.
+    /// primary or reports its fault. If the shard of a placement key knows of strays, all shards answer.
     pub(crate) fn detour(&self, kind: Kind, error: &Error) -> Option<Request> {
         let may_group = match self.replica {
             Replica::Leased if is_stale(error) => true,
+            _ if self.placed.is_some() && error.code == Code::HAS_STRAYS => {
+                return Some(Request { may_look_up: false, ..Request::of_all(kind, &self.first.record) });
+            }
             _ if !self.others.is_empty() && is_stale(error) && is_refusal(error) => false,
             _ => return None,
         };
         let request = Request::of_shards(kind, self.shards().cloned().collect());
-        Some(Request { may_look_up: false, may_lease: false, may_group, ..request })
+        Some(Request {
+            may_look_up: false,
+            may_lease: false,
+            may_group,
+            placed: self.placed.clone(),
+            ..request
+        })
     }
 
     pub(super) fn describe(&self, guarantee: Guarantee, name_of: &dyn Fn(NodeId) -> String) -> Document {
@@ -108,5 +122,19 @@ impl Target {
         let shards = Vec::from_iter(self.shards().map(|shard| shard.shard.to_string()));
         let node = self.node.filter(|_| guarantee != Guarantee::ReadPreference).map(name_of);
         doc! { "shards": shards, "replica": replica, "node": node }
+    }
+}
+
+/// The read of an operation, unless it continues one that has begun.
+fn first_read(operation: &mut Operation) -> Option<&mut ReadSpec> {
+    match operation {
+        Operation::Scan(scan) if scan.after.is_none() => Some(&mut scan.read),
+        Operation::Count(count) | Operation::Explain(ExplainCommand::Count(count), _) => {
+            Some(&mut count.read)
+        }
+        Operation::Distinct(distinct) => Some(&mut distinct.read),
+        Operation::Explain(ExplainCommand::Read { read, .. }, _) => Some(read),
+        Operation::Explain(ExplainCommand::Aggregate(command), _) => Some(&mut command.read),
+        _ => None,
     }
 }

@@ -75,6 +75,11 @@ impl Described {
             options: IndexSpec::new::<KeyKind>(Vec::new(), true).options,
         };
         let indexes = std::iter::once(IndexSpec::id_index()).chain(self.0.get_str("unique").ok().map(unique));
+        let placed = self
+            .0
+            .get_str("placedBy")
+            .ok()
+            .map(|path| Vec::from(document::ShardKey::placing_by(path, Epoch(1))));
         Arc::new(CollectionRecord {
             id: CollectionId(1),
             uuid: [0; 16],
@@ -86,7 +91,8 @@ impl Described {
             next_index: IndexId(2),
             index_drops: 0,
             failures: Vec::new(),
-            shard_key: vec![self.0.get_str("key").unwrap_or("_id").to_owned()],
+            key_choice: placed.clone().map(|key| catalog::KeyChoice { key, ..Default::default() }),
+            shard_key: placed.unwrap_or_else(|| vec![self.0.get_str("key").unwrap_or("_id").to_owned()]),
             shards_min: 1,
             key_pattern: Document::new(),
             shard_map: ShardMap { epoch: Epoch(1), shards },
@@ -131,7 +137,12 @@ impl Described {
             if !matches!(kind, Kind::Search | Kind::Join | Kind::WriteMany) {
                 write!(out, ": {}", message(&target.call(operation.clone()).operation))?;
             }
-            if let Some(detour) = target.detour(kind, &base::Error::new(Code::STALE_CONFIG, "refused")) {
+            let code = if target.placed.is_some() && target.replica != super::target::Replica::Leased {
+                Code::HAS_STRAYS
+            } else {
+                Code::STALE_CONFIG
+            };
+            if let Some(detour) = target.detour(kind, &base::Error::new(code, "refused")) {
                 let targets =
                     Vec::from_iter(plan(detour, self).targets.iter().map(|target| shards(target.shards())));
                 write!(out, "; if refused: {}", targets.join(" "))?;
@@ -227,6 +238,10 @@ impl Topology for Described {
 
     fn has_snapshot(&self, shard: &ShardRef) -> bool {
         self.lists("snapshots", shard)
+    }
+
+    fn has_written(&self, shard: ShardId) -> bool {
+        self.0.get_array("written").is_ok_and(|shards| shards.contains(&Bson::Int32(shard.get() as i32)))
     }
 
     fn is_new(&self, _: &CollectionRecord) -> bool {

@@ -7,10 +7,13 @@ use std::sync::Arc;
 
 use base::Result;
 use base::versions::Feature;
-use catalog::CollectionRecord;
+use catalog::{CollectionRecord, ShardPlacement};
 use cluster::command::{FindAndModifyCommand, WriteCommand, WriteStatement};
+use cluster::context::transaction::WriteBuffer;
 use cluster::peer::Operation;
 use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
+use document::DocBuf;
+use query::encoding::document_key;
 
 use super::{Kind, Request, Topology};
 
@@ -116,9 +119,24 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
     })
 }
 
+/// The shard in which a transaction has written the `_id` of a new document. Under a placement key, the document must take the place of the
+/// deleted one, or a scan of several shards could miss both or return both.
+pub(crate) fn former_shard(
+    record: &Arc<CollectionRecord>,
+    writes: &WriteBuffer,
+    document: &DocBuf,
+) -> Option<ShardRef> {
+    record.placement_key()?;
+    let key = document_key(&document.as_doc().get("_id")?);
+    let has_key = |placement: &ShardPlacement| {
+        writes.changes_of(placement.shard).is_some_and(|changes| changes.contains_key(&key[..]))
+    };
+    Some(ShardRef::at(record, record.shard_map.shards.iter().position(has_key)?))
+}
+
 /// Whether a statement may move a document to another shard.
 pub(crate) fn may_move(record: &CollectionRecord, statements: &[WriteStatement]) -> bool {
-    record.shard_key != ["_id"]
+    record.moves_documents()
         && statements.iter().any(|statement| matches!(statement, WriteStatement::Update(_)))
 }
 

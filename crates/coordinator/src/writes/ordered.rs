@@ -96,7 +96,7 @@ impl OrderedWrite<'_> {
             false => CHANGES_MAX,
         };
         // After each statement that moves its document, the rest of the command begins here again.
-        let mut length = if inserts || self.routed.shard_key == ["_id"] { length_max } else { TRIAL_MAX };
+        let mut length = if inserts || !self.routed.moves_documents() { length_max } else { TRIAL_MAX };
         // The statements in `done..start` are sent without a transaction.
         let (mut done, mut start, mut backoff) = (0, 0, SAVED_REQUESTS_MIN);
         while start < count {

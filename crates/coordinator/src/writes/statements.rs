@@ -21,7 +21,7 @@ use super::duplicates::Rivals;
 use super::reply::{merge, not_as_refused};
 use super::seek::Seeker;
 use crate::dispatch::{Dispatcher, Routed};
-use crate::route::writes::{Destination, Destinations};
+use crate::route::writes::{Destination, Destinations, former_shard};
 use crate::route::{Kind, Next, Request};
 
 /// One attempt at a command on a collection with several shards.
@@ -57,7 +57,7 @@ impl Sender<'_> {
         reply: &mut WriteReply,
     ) -> Result<()> {
         let mut together: Option<(ShardRef, Vec<usize>)> = None;
-        for (at, destination) in destinations {
+        for (at, destination) in self.in_place(destinations) {
             if let (Ok(Destination::One(shard_ref)), Some((shard, run))) = (&destination, &mut together)
                 && shard_ref.shard == shard.shard
             {
@@ -85,11 +85,24 @@ impl Sender<'_> {
         }
     }
 
+    /// The destinations, with the inserts of a transaction where it has deleted their `_id`.
+    fn in_place(&self, destinations: Destinations<'_>) -> impl Iterator<Item = (usize, Result<Destination>)> {
+        let record = destinations.record;
+        destinations.map(move |(at, destination)| {
+            match (self.cx.at.writes(), self.command.statements.get(at)) {
+                (Some(writes), Some(WriteStatement::Insert(document))) => {
+                    (at, former_shard(record, writes, document).map(Destination::One).map_or(destination, Ok))
+                }
+                _ => (at, destination),
+            }
+        })
+    }
+
     /// Sends each shard its statements at once. Those that may affect several shards follow.
     async fn run_unordered(&self, destinations: Destinations<'_>, reply: &mut WriteReply) -> Result<()> {
         let (record, is_plain) = (destinations.record, self.cx.at.writes().is_none());
         let (mut targeted, mut alone) = (Vec::new(), Vec::new());
-        for (at, destination) in destinations {
+        for (at, destination) in self.in_place(destinations) {
             match destination {
                 Ok(Destination::One(shard)) => targeted.push((at, shard)),
                 Ok(Destination::Several(request)) => alone.push((at, request)),
@@ -276,7 +289,8 @@ impl Sender<'_> {
         let is_plain = |statement: &UpdateStatement| {
             let (update, key) =
                 (statement.parse_update(&statement.target.parse_variables()), shard_key(request.record()));
-            update.is_ok_and(|update| key.is_id() || !key.paths().iter().any(|path| update.touches(path)))
+            update
+                .is_ok_and(|update| key.acts_as_id() || !key.paths().iter().any(|path| update.touches(path)))
         };
         self.cx.at.writes().is_none()
             && request.keys.as_ref().is_some_and(|keys| keys.keys.len() == 1)

@@ -139,7 +139,7 @@ impl Events {
 }
 
 fn inserted(state: &ShardState, document: &DocBuf) -> Event {
-    let key = (!state.shard_key.is_id()).then(|| state.shard_key.document_key(document.as_raw()));
+    let key = (!state.shard_key.acts_as_id()).then(|| state.shard_key.document_key(document.as_raw()));
     Event { change: Change::Insert(document.clone()), key, before: None }
 }
 

@@ -67,7 +67,9 @@ impl Maintainer<'_> {
         staged.put(document_key.to_vec(), encoding::encode_document(document.bytes(), self.commit));
         staged.count(None, Some(document.bytes().len()));
         let mut allowance = Allowance::new(document_key);
-        for index in self.maintained() {
+        // As under the key `_id`, a duplicate `_id` is reported before any other.
+        let ids = self.maintained().filter(|index| index.spec.is_placed_ids_index());
+        for index in ids.chain(self.maintained().filter(|index| !index.spec.is_placed_ids_index())) {
             if !index.spec.options.refuses_duplicates() && self.unique.is_some_and(NewKeys::only_reserves) {
                 continue;
             }
@@ -78,6 +80,7 @@ impl Maintainer<'_> {
             self.append(scratch, &mut staged, document_key)?;
         }
         self.mirror(scratch, &mut staged, document_key, None, Some(document))?;
+        self.unique.inspect(|unique| unique.add_strays(self.state, None, document));
         scratch.keep(staged);
         Ok(())
     }
@@ -145,6 +148,7 @@ impl Maintainer<'_> {
             }
         }
         self.mirror(scratch, &mut staged, document_key, Some(old), Some(new))?;
+        self.unique.inspect(|unique| unique.add_strays(self.state, Some(old), new));
         scratch.keep(staged);
         Ok(())
     }

@@ -91,6 +91,8 @@ pub enum ShardCommand {
     Reserved(Box<ReservedCommand>),
     /// Another shard's question for keys of global unique indexes.
     CheckKeys(Arc<KeyCheck>),
+    /// Notes that other shards are about to have documents with the values of these hashes (`strays`).
+    NoteStrays(Vec<u64>),
     /// Cancels all reservations of keys, so that their commands register them again.
     CancelReservations,
     /// Invalidates all fences, so that their attempts probe again.
@@ -506,6 +508,7 @@ fn evaluate(
         ShardCommand::CheckKeys(check) => {
             unique::check(state, &mut records.reservations, derived.locks, reader, check)
         }
+        ShardCommand::NoteStrays(hashes) => unique::note_strays(state, reader, hashes),
         ShardCommand::CancelReservations => {
             records.reservations = Default::default();
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
@@ -574,6 +577,15 @@ pub(crate) enum Stop {
 impl From<base::Error> for Stop {
     fn from(error: base::Error) -> Stop {
         Stop::Error(error)
+    }
+}
+
+impl From<crate::Failure> for Stop {
+    fn from(failure: crate::Failure) -> Stop {
+        match failure {
+            crate::Failure::Error(error) => Stop::Error(error),
+            crate::Failure::Fault(fault) => Stop::Fault(fault),
+        }
     }
 }
 

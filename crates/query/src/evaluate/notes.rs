@@ -24,9 +24,9 @@ pub(super) struct Changed {
 }
 
 impl Changed {
-    /// Adds the keys of documents and retry records that a command changes.
+    /// Adds the keys of documents, retry records and notes of strays that a command changes.
     pub(super) fn add(&mut self, batch: &KvBatch, commit: Timestamp) {
-        let tags = [encoding::TAG_DOCUMENT, encoding::TAG_RETRY];
+        let tags = [encoding::TAG_DOCUMENT, encoding::TAG_RETRY, encoding::TAG_STRAYS];
         let is_copied = |key: &[u8]| key.first().is_some_and(|tag| tags.contains(tag));
         self.commit = commit;
         self.keys.extend(batch.ops.iter().map(|op| op.key()).filter(|key| is_copied(key)).cloned());

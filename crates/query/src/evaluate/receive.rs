@@ -1,7 +1,7 @@
 //! Receives the documents and retry records of the shards that this one replaces.
 //!
-//! Always holds: the batches of a source are accepted in the order of their numbers, each once, and only from its
-//! latest copy run. A batch has the newest values of the source, so a key that is sent again gets a newer value.
+//! Always holds: the batches of a source are accepted in the order of their numbers, and only from its latest copy run. An ordered
+//! one is accepted once. A batch has the newest values of the source, so a key that is sent again gets a newer value.
 //!
 //! Unless the shard key is `_id`, several sources may send the same `_id`, in any order: the document has moved between them, or
 //! there are two. The newer version stays, and the other one is noted as *displaced* until its source deletes it. If it never does,
@@ -25,6 +25,7 @@ use super::{Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding::{self, Count, StoredDocument};
 use crate::series::place;
 use crate::state::{Driver, Origin, Reached, ShardState, Source};
+use crate::strays::{Former, former_hash};
 
 /// The refusal of a batch whose index entries do not fit into one Raft entry. Its sender divides it.
 pub const BATCH_TOO_LARGE: Code = Code::TRANSACTION_TOO_LARGE;
@@ -58,6 +59,10 @@ pub struct Batch {
     /// In batch 0: the shards whose retry records the source has, including itself.
     #[n(5)]
     pub origins: Vec<Origin>,
+    /// Whether it leaves its number to further batches. Pieces of one scan have different keys, so their order does not matter, and
+    /// neither does a duplicate. The next ordered batch must be sent after all of them were committed.
+    #[cbor(n(6), default)]
+    pub is_unordered: bool,
 }
 
 impl Batch {
@@ -123,7 +128,10 @@ fn begin(state: &ShardState, batch: &Batch) -> Evaluation {
 fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) -> Result<Evaluation, Fault> {
     let mut scratch = Scratch::new(reader, true);
     let source = state.origins.iter().find(|origin| origin.shard == batch.source);
-    let shares_ids = source.filter(|source| !source.shard_key.is_id());
+    // Under one placement key, a target has one source.
+    let is_split =
+        |source: &Origin| source.shard_key.generation().is_some() && source.shard_key == state.shard_key;
+    let shares_ids = source.filter(|source| !source.shard_key.is_id() && !is_split(source));
     let mut put_all = || {
         for (key, value) in &batch.pairs {
             if scratch.changed_bytes() > CHANGES_BYTES_MAX || scratch.has_decoded_enough() {
@@ -150,7 +158,7 @@ fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) ->
     }
     let mut new = scratch.state_with_novelties(state);
     let source = new.source_mut(batch.source).expect("the caller has checked the source");
-    source.number = batch.number;
+    source.number = batch.number - u64::from(batch.is_unordered);
     source.reached = batch.reached.clone();
     let source = source.clone();
     new.receiving.retain(|source| !source.reached.complete);
@@ -181,7 +189,7 @@ fn put(
     let old = old.map(|old| encoding::decode_document(key, &old)).transpose()?;
     let new = value.map(|new| encoding::decode_document(key, new).map_err(damaged)).transpose()?;
     if let Some(source) = shares_ids
-        && !arbitrate(scratch, source, key, old.as_ref(), new.as_ref())?
+        && !arbitrate(state, scratch, source, key, old.as_ref(), new.as_ref())?
     {
         return Ok(());
     }
@@ -200,8 +208,9 @@ fn put(
     }
 }
 
-/// Whether what a source sends replaces the document that the shard has. Notes which versions are displaced.
+/// Whether what a source sends replaces the document that the shard has. Notes which versions are displaced, and under a placement key the source.
 fn arbitrate(
+    state: &ShardState,
     scratch: &mut Scratch<'_>,
     source: &Origin,
     key: &Bytes,
@@ -212,17 +221,31 @@ fn arbitrate(
     let noted = scratch.get(&note_key)?.map(|value| Displaced::decode(&note_key, &value)).transpose()?;
     let mut note = noted.clone().unwrap_or_default();
     note.hashes.retain(|hash| !source.range.contains(*hash));
-    let replaces = match (old.filter(|old| !source.had(old.document.as_doc())), new) {
+    let (reader, mut staged) = (scratch.reader(), Staged::default());
+    let own_former =
+        source.shard_key.generation().map(|generation| Former { generation, hash: source.range.first });
+    let other = match old {
+        Some(old) if !source.had(reader, &state.shard_key, old.document.as_doc())? => Some(old),
+        _ => None,
+    };
+    let replaces = match (other, new) {
         (None, _) => true,
         (Some(_), None) => false,
         (Some(other), Some(new)) => {
             let displaced = if other.commit < new.commit { other } else { new }.document.as_doc();
-            note.hashes.push(source.shard_key.hash(displaced)?);
+            note.hashes.push(match &own_former {
+                Some(own) if other.commit >= new.commit => own.hash,
+                _ => former_hash(reader, &source.shard_key, displaced)?,
+            });
             note.id = displaced.get("_id").map(|id| show_value(&id).to_string()).unwrap_or_default();
             other.commit < new.commit
         }
     };
-    let mut staged = Staged::default();
+    match (own_former.filter(|_| replaces), new) {
+        (Some(former), Some(_)) => staged.put(Former::key(key), former.encode()),
+        (Some(_), None) if old.is_some() => staged.delete(Former::key(key)),
+        _ => {}
+    }
     if !note.hashes.is_empty() {
         staged.put(note_key, encoding::encode_record(&base::cbor::encode(&note)?));
     } else if noted.is_some() {

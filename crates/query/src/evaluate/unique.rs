@@ -7,15 +7,18 @@
 //!    (Rosenkrantz, Stearns and Lewis, "System Level Concurrency Control for Distributed Database Systems", 1978).
 //! 3. The leader evaluates the command again. It keeps the changes if it still has the reservation, and otherwise begins again.
 //!
+//! A command that makes a document a stray takes the same steps. In the second, the caller has its values noted (`strays`).
+//!
 //! Always holds: of two shards that add the same key, the one that has reserved it later meets the reservation, the lock or the
 //! entry of the other. A new leader has no reservations.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use base::Timestamp;
 use bytes::Bytes;
+use document::DocBuf;
 use minicbor::{Decode, Encode};
 use storage::{Direction, Fault, KeyRange, KvBatch};
 
@@ -23,9 +26,9 @@ use super::ascending::AscendingLookup;
 use super::locks::{Locks, busy};
 use super::write::check_serves;
 use super::{Evaluation, Reader, ShardCommand, ShardReply, Stop, WriteContext, split};
-use crate::encoding;
 use crate::staged::{self, Layer};
 use crate::state::ShardState;
+use crate::{encoding, strays};
 
 /// Keys that a command is about to add. The reservation ends when its last reference is dropped.
 #[derive(Debug)]
@@ -34,6 +37,7 @@ pub struct KeyReservation {
     /// The wall clock of the first evaluation.
     now: bson::DateTime,
     keys: BTreeSet<Bytes>,
+    strays: BTreeSet<u64>,
 }
 
 /// Orders the reservations of different shards. The lower one wins.
@@ -93,6 +97,11 @@ impl KeyReservation {
         &self.keys
     }
 
+    /// The hashes of the values of a placement key that other shards must note.
+    pub fn strays(&self) -> &BTreeSet<u64> {
+        &self.strays
+    }
+
     /// Its age.
     pub fn age(&self) -> ReservationAge {
         self.age
@@ -108,11 +117,12 @@ impl KeyReservation {
 pub(super) struct NewKeys<'a> {
     reserved: Option<&'a ReservedCommand>,
     keys: RefCell<Vec<Bytes>>,
+    strays: RefCell<BTreeSet<u64>>,
 }
 
 impl<'a> NewKeys<'a> {
     pub(super) fn new(reserved: Option<&'a ReservedCommand>) -> NewKeys<'a> {
-        NewKeys { reserved, keys: RefCell::default() }
+        NewKeys { reserved, keys: RefCell::default(), strays: RefCell::default() }
     }
 
     /// Notes a key. Returns false if another shard is known to have it.
@@ -122,13 +132,24 @@ impl<'a> NewKeys<'a> {
         is_free
     }
 
+    /// Notes the values by which a new version of a document is a stray, unless the old one was a stray by them.
+    pub(super) fn add_strays(&self, state: &ShardState, old: Option<&DocBuf>, new: &DocBuf) {
+        let outside =
+            |document: &DocBuf| strays::values_outside(&state.shard_key, state.hash_range, document.as_doc());
+        let added = outside(new);
+        if !added.is_empty() {
+            let noted = BTreeSet::from_iter(old.into_iter().flat_map(outside));
+            self.strays.borrow_mut().extend(added.into_iter().filter(|hash| !noted.contains(hash)));
+        }
+    }
+
     /// Whether the changes of this evaluation will be discarded, because it has a new key and no reservation.
     pub(super) fn only_reserves(&self) -> bool {
         self.reserved.is_none() && !self.is_empty()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.keys.borrow().is_empty()
+        self.keys.borrow().is_empty() && self.strays.borrow().is_empty()
     }
 }
 
@@ -146,7 +167,9 @@ impl Reservations {
     pub(super) fn redeem(&mut self, new: &NewKeys<'_>) -> bool {
         let Some(ReservedCommand { reservation, .. }) = new.reserved else { return false };
         let own = self.0.extract_if(.., |known| known.as_ptr() == Arc::as_ptr(reservation)).count();
-        own > 0 && new.keys.borrow().iter().all(|key| reservation.keys.contains(key))
+        own > 0
+            && new.keys.borrow().iter().all(|key| reservation.keys.contains(key))
+            && new.strays.borrow().is_subset(&reservation.strays)
     }
 
     /// Reserves the keys of an evaluation whose changes are discarded.
@@ -159,7 +182,8 @@ impl Reservations {
     ) -> ShardReply {
         let age = ReservationAge { time: cx.command_timestamp, hash: state.hash_range.first };
         let keys = new.keys.into_inner().into_iter().collect();
-        let reservation = Arc::new(KeyReservation { age, now: cx.now, keys });
+        let reservation =
+            Arc::new(KeyReservation { age, now: cx.now, keys, strays: new.strays.into_inner() });
         self.add(&reservation);
         let command = command.clone();
         ShardReply::Reserved(Box::new(ReservedCommand { command, reservation, taken: BTreeSet::new() }))
@@ -205,6 +229,24 @@ pub(super) fn check(
         Ok(ShardReply::Taken(taken))
     };
     Ok(Evaluation::new(KvBatch::default(), split(find())?))
+}
+
+/// Adds the missing notes about the values of these hashes.
+pub(super) fn note_strays(
+    state: &ShardState,
+    reader: &dyn Reader,
+    hashes: &[u64],
+) -> Result<Evaluation, Fault> {
+    if let Err(error) = check_serves(state) {
+        return Ok(Evaluation::refused(error));
+    }
+    let mut batch = KvBatch::default();
+    for (key, value) in BTreeMap::from_iter(hashes.iter().copied().map(strays::note)) {
+        if reader.get(&key)?.is_none() {
+            batch.put(key, value);
+        }
+    }
+    Ok(Evaluation::new(batch, Ok(ShardReply::Done)))
 }
 
 /// A lookup for these keys, if they are so many that one scan pays.

@@ -287,9 +287,21 @@ impl Walk<'_> {
     }
 
     /// Whether the document was processed by the shard that it was copied from.
-    fn has_passed(&self, key: &Bytes, document: &DocBuf) -> bool {
-        let upto = |upto: &Option<Bytes>| upto.as_ref().is_none_or(|upto| place::is_reached(key, upto));
-        self.elsewhere.iter().any(|(origin, reached)| upto(reached) && origin.had(document.as_doc()))
+    fn has_passed(
+        &self,
+        reader: &dyn Reader,
+        state: &ShardState,
+        key: &Bytes,
+        document: &DocBuf,
+    ) -> Result<bool, Stop> {
+        for (origin, reached) in &self.elsewhere {
+            if reached.as_ref().is_none_or(|upto| place::is_reached(key, upto))
+                && origin.had(reader, &state.shard_key, document.as_doc())?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn record(self, stmt_id: i32, recorded: Option<Outcome>, record: &mut RetryRecord) {
@@ -409,7 +421,9 @@ impl Writer<'_> {
             }
             self.maintainer.locks.check_document(scratch.reader(), key)?;
             let Some(StoredDocument { document: old, commit }) = read(scratch, key)? else { continue };
-            if walk.as_ref().is_some_and(|walk| walk.has_passed(key, &old)) {
+            if let Some(walk) = &walk
+                && walk.has_passed(scratch.reader(), self.maintainer.state, key, &old)?
+            {
                 continue;
             }
             let new = match self.prepared_effect(position, commit) {
@@ -478,10 +492,10 @@ impl Writer<'_> {
         Err(Error::new(Code::WOULD_CHANGE_OWNING_SHARD, message))
     }
 
-    /// Fails if a new document belongs to another shard.
+    /// Fails if a new document belongs to another shard. Under a placement key, it is a stray then.
     fn check_owned(&self, document: &DocBuf) -> base::Result<()> {
         let state = self.maintainer.state;
-        if state.owns_everything() {
+        if state.owns_everything() || state.shard_key.generation().is_some() {
             return Ok(());
         }
         let hash = state.shard_key.hash(document.as_doc())?;
@@ -555,7 +569,9 @@ impl Writer<'_> {
             }
             self.maintainer.locks.check_document(scratch.reader(), key)?;
             let Some(StoredDocument { document: old, commit }) = read(scratch, key)? else { continue };
-            if walk.as_ref().is_some_and(|walk| walk.has_passed(key, &old)) {
+            if let Some(walk) = &walk
+                && walk.has_passed(scratch.reader(), self.maintainer.state, key, &old)?
+            {
                 continue;
             }
             let effect = match self.prepared_effect(position, commit) {

@@ -6,13 +6,14 @@ use base::{Code, Result};
 use document::batch::Batch;
 use document::pipeline::Row;
 use document::pipeline::operator::{Context, Input};
-use document::{DocBuf, EvalContext};
+use document::{DocBuf, DocRef, EvalContext};
 use storage::View;
 
 use super::keys::{BatchKeys, RowKeys};
 use crate::Failure;
 use crate::plan::Plan;
 use crate::read::ReadRequest;
+use crate::scope::HashScope;
 
 /// The steps for fetching a document, in addition to those for its bytes.
 const FETCH_STEPS: usize = 8;
@@ -165,13 +166,26 @@ impl ShardContext {
 
     /// Whether a document is in all scopes of the read, and matches its filter. `None` like [`ShardContext::within_steps`].
     #[inline]
-    pub(super) fn is_wanted(&mut self, document: &DocBuf, is_known_to_match: bool) -> Result<Option<bool>> {
-        let ReadRequest { filter, scopes, context, .. } = &*self.request;
+    pub(super) fn is_wanted(
+        &mut self,
+        document: &DocBuf,
+        is_known_to_match: bool,
+    ) -> Result<Option<bool>, Failure> {
+        let (is_in_scopes, ReadRequest { filter, context, .. }) =
+            (self.is_in_scopes(document.as_doc())?, &*self.request);
         let outcome = context.step(fetch_steps(1, document.bytes().len())).and_then(|()| {
-            Ok(scopes.iter().all(|scope| scope.contains(document.as_doc()))
-                && (is_known_to_match || filter.matches(document.as_doc(), context)?))
+            Ok(is_in_scopes && (is_known_to_match || filter.matches(document.as_doc(), context)?))
         });
-        self.within_steps(outcome)
+        Ok(self.within_steps(outcome)?)
+    }
+
+    /// Whether a document is in all scopes of the read.
+    #[inline]
+    pub(super) fn is_in_scopes(&self, document: DocRef<'_>) -> Result<bool, Failure> {
+        match &self.request.scopes[..] {
+            [] => Ok(true),
+            scopes => HashScope::all_contain(scopes, self.view(), document),
+        }
     }
 }
 

@@ -270,7 +270,7 @@ impl Scan {
                 repeats.pass_over(pairs, consumed..row)?;
                 (consumed, *misses) = (row + 1, *misses + row + 1 - consumed);
                 if repeats.is_new(pair.key.get(1..).unwrap_or_default())?
-                    && cx.request.scopes.iter().all(|scope| scope.contains(DocRef::Raw(*document)))
+                    && cx.is_in_scopes(DocRef::Raw(*document))?
                     && !repeats.came_earlier(pair.key, DocRef::Raw(*document))
                 {
                     let keys = RowKeys { document: pair.key, branch, ..RowKeys::default() };
@@ -292,14 +292,11 @@ impl Scan {
             repeats.pass_over(pairs, consumed..decided)?;
             (consumed, *misses) = (decided, *misses + decided - consumed);
             // The filter never applies to a document outside of the scopes.
-            let is_outside = |document: &RawDoc<'_>| {
-                cx.request.scopes.iter().any(|scope| !scope.contains(DocRef::Raw(*document)))
-            };
-            let failure = failure.filter(|_| {
-                let is_ignored = documents.get(decided).is_some_and(is_outside);
-                consumed += usize::from(is_ignored);
-                !is_ignored
-            });
+            let failed = documents.get(decided).filter(|_| failure.is_some());
+            let is_ignored =
+                failed.map(|document| cx.is_in_scopes(DocRef::Raw(*document))).transpose()? == Some(false);
+            consumed += usize::from(is_ignored);
+            let failure = failure.filter(|_| !is_ignored);
             cx.counters.count_documents(consumed as u64, through_index);
             cx.within_steps(failure.map_or(Ok(()), |failure| Err(failure.error)))?;
             Ok(consumed)

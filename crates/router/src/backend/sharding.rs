@@ -4,7 +4,7 @@ use base::{Namespace, Result};
 use cluster::command::OperationContext;
 use futures::future::BoxFuture;
 
-use crate::{Router, ShardRequest, ShardSelector};
+use crate::{KeyCandidates, KeyRequest, Router, ShardRequest, ShardSelector};
 
 /// The part of [`Backend`](super::Backend) for sharding.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -44,6 +44,19 @@ pub trait ShardingBackend: Send + Sync + 'static {
         first: &'a ShardSelector,
         last: &'a ShardSelector,
     ) -> BoxFuture<'a, Result<()>>;
+    /// Sets no shard key.
+    fn set_shard_count<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        count: u32,
+    ) -> BoxFuture<'a, Result<()>>;
+    /// Chooses a placement key.
+    fn choose_key<'a>(&'a self, cx: &'a OperationContext, request: KeyRequest) -> BoxFuture<'a, Result<()>>;
+    /// The collections for which this node may choose one by itself.
+    fn key_candidates(&self) -> KeyCandidates;
+    /// The last choice for each collection, as a sentence.
+    fn explain_keys(&self) -> Vec<String>;
     /// `to` is the name of a node.
     fn move_shard<'a>(
         &'a self,
@@ -61,6 +74,27 @@ pub trait ShardingBackend: Send + Sync + 'static {
 }
 
 impl ShardingBackend for Router {
+    fn set_shard_count<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        count: u32,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.resharding.set_shard_count(cx, namespace, count))
+    }
+
+    fn choose_key<'a>(&'a self, cx: &'a OperationContext, request: KeyRequest) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.resharding.choose_key(cx, request))
+    }
+
+    fn key_candidates(&self) -> KeyCandidates {
+        self.controller.resharding.key_candidates()
+    }
+
+    fn explain_keys(&self) -> Vec<String> {
+        self.cluster.catalog_copy().active().filter_map(|record| record.explain_key()).collect()
+    }
+
     fn shard_collection<'a>(
         &'a self,
         cx: &'a OperationContext,

@@ -29,5 +29,6 @@ fn is_unused(catalog: &Catalog) -> bool {
         && catalog.drops() == 0
         && catalog.access().version == 0
         && catalog.settings().with_prefix("").next().is_none()
-        && catalog.cluster().balancer == BalancerSettings::default()
+        && [BalancerSettings::default(), BalancerSettings::first(catalog.cluster().version)]
+            .contains(&catalog.cluster().balancer)
 }

@@ -85,6 +85,11 @@ impl Router {
         self.shards.directory.set_eager();
     }
 
+    /// Lets reshards copy small shards as they do large ones. For tests.
+    pub fn copy_in_tiny_pieces(&self) {
+        self.controller.reshard_copies.use_tiny_pieces();
+    }
+
     /// Sets where the operations of this node's clients are found. Call it before clients are served.
     pub fn set_client_operations(&self, clients: Weak<dyn ClientOperations>) {
         assert!(self.cluster.clients.set(clients).is_ok(), "a node has one list of clients");

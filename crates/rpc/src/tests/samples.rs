@@ -94,6 +94,7 @@ fn read() -> ReadSpec {
         memory_only: true,
         allowed_indexes: vec![Hint::Name("a_1".to_owned())],
         demand: Some(query::demand::Demand::FirstOfEach("a.b".to_owned())),
+        placed: Some(vec![0, u64::MAX]),
     }
 }
 
@@ -267,8 +268,10 @@ pub(super) fn batches() -> [Batch; 2] {
         pairs,
         reached: reached(),
         origins: Vec::new(),
+        is_unordered: true,
     };
     let begins = Batch {
+        is_unordered: false,
         number: 0,
         pairs: Vec::new(),
         reached: Reached::default(),
@@ -317,6 +320,7 @@ fn operations() -> Vec<Operation> {
     operations.extend(seeks().map(Operation::Seek));
     operations.extend(batches().map(Operation::Receive));
     operations.extend(explained());
+    operations.push(Operation::NoteStrays(vec![0, u64::MAX]));
     let age = query::evaluate::ReservationAge { time: Timestamp { seconds: 5, counter: 6 }, hash: u64::MAX };
     operations.push(Operation::CheckKeys(query::evaluate::KeyCheck {
         age,
@@ -461,6 +465,17 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         catalog::Command::MarkSlow {
             node: base::NodeId(2),
             slow: Some(catalog::Slowness { cause: catalog::SlowCause::Disk, ms: u32::MAX, usual_ms: 1 }),
+        },
+        catalog::Command::ChooseKey {
+            collection: base::CollectionId(7),
+            choice: catalog::KeyChoice {
+                key: document::ShardKey::placing_by("a.b", base::Epoch(3)).into(),
+                reason: "it pays".to_owned(),
+                at_ms: 5,
+                number: 2,
+                reshards: 1,
+                is_pinned: true,
+            },
         },
         catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },
     ];

@@ -56,6 +56,7 @@ async fn record(state: Arc<WireState>, directory: Arc<DataDirectory>, stopped: o
     };
     tokio::select! {
         () = sample => {}
+        () = state.choose_keys() => {}
         () = measure_and_save(&state, &directory, &space, stopped) => {}
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! Always holds: a table that was discarded meanwhile is not completed.
 
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,9 +17,13 @@ use bytes::Bytes;
 use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::peer::{DirectoryCommand, DirectoryPage, DirectoryReply, Layout};
-use cluster::resolve::{ShardRef, mapped_shards};
-use futures::future::try_join_all;
+use cluster::resolve::{ShardRef, has_many_shards, mapped_shards};
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture, Shared, try_join_all};
+use parking_lot::Mutex;
+use query::directory::HINTED;
 use replica::bugs::Bug;
+use tokio::sync::oneshot;
 
 use super::Directory;
 use super::entries::Entries;
@@ -26,7 +31,7 @@ use super::lookup::{malformed, to_all};
 use super::partition::{Partition, Table, serving};
 
 /// The shards that are scanned at a time.
-const SCANS_MAX: usize = 8;
+pub(super) const SCANS_MAX: usize = 8;
 /// The entries that are added before lookups have their turn.
 const SLICE_ENTRIES: usize = 512;
 /// The pause after a build, and the first one before a request is repeated.
@@ -39,6 +44,14 @@ const ATTEMPTS_MAX: u32 = 64;
 const PAUSE_WITHOUT_MEMORY: Duration = Duration::from_secs(10 * 60);
 /// So many entries beyond twice those of its build are never a reason to build a table again.
 const GARBAGE_MIN: usize = 4_096;
+/// Lookups wait for a build for this long after its start, and until it has needed this many pages beyond the first of each shard.
+const AWAITED: Duration = Duration::from_secs(10);
+const AWAITED_PAGES_MAX: usize = 32;
+/// They also stop waiting when a request has failed this often.
+const AWAITED_ATTEMPTS_MAX: u32 = 4;
+
+/// Is ready when lookups should no longer wait for a build.
+pub(super) type Awaited = Shared<BoxFuture<'static, ()>>;
 
 struct Build<'a> {
     directory: &'a Directory,
@@ -47,20 +60,26 @@ struct Build<'a> {
     index: IndexId,
     /// In the order of their hashes.
     partitions: Vec<ShardRef>,
+    /// Dropped when it turns out to be slow.
+    awaited: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 impl Directory {
     /// Begins a build in the background, unless one is running or has just ended.
     pub(super) fn start_build(self: &Arc<Self>, collection: CollectionId, index: IndexId) {
         let Some(record) = self.cluster.catalog_copy().collection(collection).cloned() else { return };
-        if !self.building.lock().insert((collection, index)) {
-            return;
-        }
+        let (awaited, ended) = oneshot::channel();
+        match self.building.lock().entry((collection, index)) {
+            Entry::Occupied(_) => return,
+            Entry::Vacant(entry) => {
+                entry.insert(tokio::time::timeout(AWAITED, ended).map(drop).boxed().shared())
+            }
+        };
         let directory = Arc::clone(self);
         self.cluster.spawn_query(Box::pin(async move {
             let (id, namespace) = (directory.cluster.next_request(), record.namespace.clone());
-            let built =
-                Build { directory: &directory, id, record, index, partitions: Vec::new() }.run().await;
+            let (partitions, awaited) = (Vec::new(), Mutex::new(Some(awaited)));
+            let built = Build { directory: &directory, id, record, index, partitions, awaited }.run().await;
             let pause = match built {
                 Ok(()) => PAUSE,
                 Err(error) if error.code == Code::EXCEEDED_MEMORY_LIMIT => {
@@ -75,6 +94,24 @@ impl Directory {
             tokio::time::sleep(pause).await;
             directory.building.lock().remove(&(collection, index));
         }));
+    }
+
+    /// Waits for the tables of an index, if their build is short. With many shards, operations that ask all of them would take the CPU from it.
+    pub(super) async fn await_build(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        record: &CollectionRecord,
+        index: IndexId,
+    ) {
+        if has_many_shards(record) && index != HINTED {
+            self.start_build(record.id, index);
+            let awaited = self.building.lock().get(&(record.id, index)).cloned();
+            let _ = tokio::time::timeout(
+                cx.at_most(AWAITED, self.cluster.clock.monotonic()),
+                OptionFuture::from(awaited),
+            )
+            .await;
+        }
     }
 }
 
@@ -161,7 +198,11 @@ impl Build<'_> {
         loop {
             self.check_wanted()?;
             match self.directory.ask(&OperationContext::default(), commands).await {
-                Err(_) if attempts < ATTEMPTS_MAX => {
+                Err(error) if attempts < ATTEMPTS_MAX => {
+                    // Right after a reshard, some nodes do not know its shards yet.
+                    self.awaited
+                        .lock()
+                        .take_if(|_| error.code != Code::STALE_CONFIG || attempts > AWAITED_ATTEMPTS_MAX);
                     tokio::time::sleep(LONG_PAUSE.min(PAUSE * attempts)).await
                 }
                 replies => return replies,
@@ -174,13 +215,18 @@ impl Build<'_> {
     async fn scan(&self, page_from: &(dyn Fn(Bytes) -> DirectoryCommand + Sync)) -> Result<()> {
         let (mut waiting, clock) =
             (to_all(&self.record, &page_from(Bytes::new())), &self.directory.cluster.clock);
+        let mut further_pages = 0;
         while !waiting.is_empty() {
+            if further_pages > AWAITED_PAGES_MAX {
+                self.awaited.lock().take();
+            }
             let (others, began) = (waiting.len().saturating_sub(SCANS_MAX), clock.monotonic());
             let asked = waiting.split_off(others);
             for (reply, (shard_ref, _)) in self.ask(&asked).await?.into_iter().zip(asked) {
                 let DirectoryReply::Page(mut page) = reply else { return Err(malformed()) };
                 self.add(shard_ref.position().ok_or_else(malformed)?, &mut page).await?;
                 if !page.rest.is_empty() {
+                    further_pages += 1;
                     waiting.push((shard_ref, page_from(page.rest)));
                 }
             }

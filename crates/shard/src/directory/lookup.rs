@@ -76,7 +76,7 @@ impl Directory {
 
     /// Whether this node's clients have lately looked for documents of the collection by hints.
     pub fn uses_hints(&self, record: &CollectionRecord) -> bool {
-        record.shard_key != ["_id"] && self.hinted.lock().contains(&record.id)
+        record.moves_documents() && self.hinted.lock().contains(&record.id)
     }
 
     /// Tells the directory shards in the background which shards have the documents with these hashes. A lost hint only costs a search.

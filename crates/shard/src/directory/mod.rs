@@ -18,6 +18,7 @@ mod partition;
 mod commands;
 mod lookup;
 mod build;
+mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,7 +62,7 @@ pub struct Directory {
     views: Arc<Views>,
     partitions: Mutex<BTreeMap<ShardId, Partition>>,
     /// The indexes whose tables are being built, or were a moment ago.
-    building: Mutex<BTreeSet<(CollectionId, IndexId)>>,
+    building: Mutex<BTreeMap<(CollectionId, IndexId), build::Awaited>>,
     /// The collections in which this node has looked for hints since the last sweep.
     hinted: Mutex<BTreeSet<CollectionId>>,
     table_memory: Arc<Quota>,

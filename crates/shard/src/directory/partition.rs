@@ -114,6 +114,13 @@ impl Directory {
         if lookup.hashes.len() > SERVING_KEYS_MAX {
             self.cluster.offload(cx).await;
         }
+        // A build waits for prepared transactions, which may be registering. And its table is too new for a snapshot.
+        if !matches!(lookup.intent, Intent::Register(_))
+            && cx.at.chosen().is_none()
+            && self.lacks_table(&replica, lookup)
+        {
+            self.await_build(cx, &shard_ref.record, lookup.index).boxed().await;
+        }
         // Once the directory shard is closed, keys that it or its successors register are written after the time of the read.
         if let Some(at) = cx.at.chosen() {
             self.cluster.read_at(cx, &replica, at).boxed().await?;
@@ -163,6 +170,17 @@ impl Directory {
         }
         if listing.is_some() { &self.answered } else { &self.unanswered }.fetch_add(1, Ordering::Relaxed);
         Ok(listing)
+    }
+
+    /// Whether the replica leads, and could have a complete table for the lookup but has none.
+    fn lacks_table(&self, replica: &ShardHandle, lookup: &KeyLookup) -> bool {
+        let is_complete = |partition: &Partition| {
+            let table = partition.tables.get(&lookup.index);
+            partition.term == replica.term()
+                && table.is_some_and(|table| table.since.is_some() && table.layout == lookup.layout)
+        };
+        let has_table = self.partitions.lock().get(&replica.shard()).is_some_and(is_complete);
+        !has_table && lookup.layout.indexes.contains(&lookup.index) && self.cluster.is_here(replica)
     }
 
     /// Discards those tables of a shard that fail a test.

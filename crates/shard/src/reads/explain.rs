@@ -36,6 +36,13 @@ impl Reader {
         command: &ExplainCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
+        if let Some((shard_ref, read)) =
+            shard_ref.zip(command.options()).filter(|(_, read)| read.placed.is_some())
+        {
+            self.views
+                .view_for(cx, &mut Members::new(shard_ref, None), (read, Footprint::Everything))
+                .await?;
+        }
         let mut explanation = match command {
             ExplainCommand::Aggregate(command) => {
                 self.explain_aggregate(cx, shard_ref, command, verbosity).await

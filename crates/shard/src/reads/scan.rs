@@ -114,7 +114,9 @@ impl Reader {
         let mut members = shard_ref.map(|shard_ref| Members::new(shard_ref, command.others.as_deref()));
         let parse = || Ok(vec![*self.parse_scan(cx, shard_ref, command)?.0]);
         let view = match &mut members {
-            Some(members) => self.views.view_of(cx, members, Footprint::Reads(&parse)).await?,
+            Some(members) => {
+                self.views.view_for(cx, members, (&command.read, Footprint::Reads(&parse))).await?
+            }
             None => None,
         };
         // What was parsed never waits for anything, so that the callers' futures stay small.

@@ -37,7 +37,8 @@ impl Reader {
             self.cluster.parse_read(cx, members.as_ref().map(|members| &members.first), &command.read)?;
         request.demand = Demand::Number;
         let Some(members) = members else { return Ok(0) };
-        let Some(view) = self.views.view_of(cx, members, Footprint::Read(&request)).await? else {
+        let Some(view) = self.views.view_for(cx, members, (&command.read, Footprint::Read(&request))).await?
+        else {
             return Ok(0);
         };
         if matches!(request.filter.root(), Node::True) && request.hint.is_none() {
@@ -83,7 +84,11 @@ impl Reader {
         let mut distinct = Distinct::new(path);
         let Some(members) = members else { return Ok(Vec::new()) };
         let context = request.context.clone();
-        if let Some(mut read) = self.executor.start_read(cx, members, request, Output::default()).await? {
+        if let Some(view) =
+            self.views.view_for(cx, members, (&command.read, Footprint::Read(&request))).await?
+        {
+            let mut read = self.executor.start_on(cx, members, &view, request, Output::default())?;
+            drop(view);
             let mut take = |found: Found<'_>| distinct.add(found.document.as_doc(), &context);
             self.executor.drain(cx, members, &mut read, &mut take).await?;
         }

@@ -4,13 +4,14 @@
 //! Always holds: a command has no reservation while it waits for another write. A transaction never waits, because it may have
 //! prepared other shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
 use base::{Code, Error, Result};
 use bytes::Bytes;
+use catalog::CollectionRecord;
 use cluster::context::read_time::ReadAt;
 use cluster::context::transaction::WriteBuffer;
 use cluster::peer::{Intent, Operation, OperationReply};
@@ -85,8 +86,12 @@ impl Participant {
         shard: &ShardHandle,
         reserved: &mut ReservedCommand,
     ) -> Result<()> {
-        if self.cluster.has_bug(Bug::UniqueCheckedAtSnapshot)
-            && matches!(reserved.command, ShardCommand::Transaction(_))
+        if !reserved.reservation.strays().is_empty() {
+            self.note_strays(cx, shard, reserved.reservation.strays()).boxed().await?;
+        }
+        if reserved.reservation.keys().is_empty()
+            || self.cluster.has_bug(Bug::UniqueCheckedAtSnapshot)
+                && matches!(reserved.command, ShardCommand::Transaction(_))
         {
             return Ok(());
         }
@@ -95,7 +100,33 @@ impl Participant {
         Ok(())
     }
 
-    /// The same for any keys.
+    /// On return, the shards of the values with these hashes have committed that another shard may have them too.
+    async fn note_strays(
+        &self,
+        cx: &OperationContext,
+        shard: &ShardHandle,
+        hashes: &BTreeSet<u64>,
+    ) -> Result<()> {
+        let catalog = self.cluster.catalog_copy();
+        // Only then does the shard map have the shard's key.
+        let is_mapped = |record: &&Arc<CollectionRecord>| {
+            record.shard_map.shards.iter().any(|mapped| mapped.shard == shard.shard())
+        };
+        let record = catalog.placement(shard.shard()).map(|(record, _)| record).filter(is_mapped);
+        let record = record.ok_or_else(|| unchecked("the collection is being resharded"))?;
+        let mut by_owner = BTreeMap::<usize, Vec<u64>>::new();
+        for hash in hashes.iter().filter(|_| !self.cluster.has_bug(Bug::StrayNotNoted)) {
+            by_owner.entry(record.shard_map.owner_position(*hash)).or_default().push(*hash);
+        }
+        let notes = by_owner
+            .into_iter()
+            .map(|(at, hashes)| (ShardRef::at(record, at), Operation::NoteStrays(hashes)));
+        let client = self.others.upgrade().ok_or_else(|| unchecked("the node is stopping"))?;
+        let cx = OperationContext { at: ReadAt::Now, reads: Default::default(), ..cx.clone() };
+        client.execute(&cx, notes.collect()).await.map(drop).map_err(as_refusal)
+    }
+
+    /// Which of some keys the other shards have, like [`Participant::find_taken`].
     pub(crate) async fn taken_elsewhere(
         &self,
         cx: &OperationContext,

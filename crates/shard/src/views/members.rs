@@ -11,9 +11,10 @@ use cluster::OperationContext;
 use cluster::resolve::ShardRef;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use query::Failure;
+use query::read::ReadSpec;
 use query::state::ShardState;
 use query::union::Union;
+use query::{Failure, strays};
 use replica::ReadView;
 
 use super::Views;
@@ -91,6 +92,20 @@ impl Views {
         }
         let views = self.views_with_others(cx, members, first, footprint).boxed().await?;
         Ok(Some(self.unions.of(members.first.shard, &views).ok_or_else(not_together)?.view(views)))
+    }
+
+    /// The same for the start of a read. Fails with [`Code::HAS_STRAYS`] if the router has wrongly asked only this shard.
+    pub(crate) async fn view_for(
+        &self,
+        cx: &OperationContext,
+        members: &mut Members,
+        (read, footprint): (&ReadSpec, Footprint<'_>),
+    ) -> Result<Option<ReadView<ShardState>>> {
+        let view = self.view_of(cx, members, footprint).await?;
+        if let Some((hashes, (view, _))) = read.placed.as_ref().zip(view.as_ref()) {
+            self.step_of(members, strays::check_none(view.as_ref(), hashes))?;
+        }
+        Ok(view)
     }
 
     /// The views of all shards, given that of the first.

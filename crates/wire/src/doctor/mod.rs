@@ -27,7 +27,7 @@ use self::finding::{Finding, State, counted};
 
 type Check = fn(&Evidence) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 10] = [
+const CHECKS: [(&str, Check); 11] = [
     ("health", health),
     ("copies", redundancy::copies),
     ("machines", redundancy::machines),
@@ -38,6 +38,7 @@ const CHECKS: [(&str, Check); 10] = [
     ("certificates", security::certificates),
     ("disk", disk::check),
     ("clocks", clocks::check),
+    ("settings", settings),
 ];
 
 /// The reply to `psdbDoctor`.
@@ -81,4 +82,20 @@ fn health(evidence: &Evidence) -> Vec<Finding> {
         findings.push(Finding::ok("All nodes answer, and none has a warning."));
     }
     findings
+}
+
+/// The settings that health offers to a cluster which was founded without them. They do not change the verdict.
+fn settings(evidence: &Evidence) -> Vec<Finding> {
+    let offered =
+        documents(&evidence.health, "recommendations").filter(|offer| offer.contains_key("setting"));
+    let finding = |offer| {
+        let remedy = format!(
+            "{} `{}` sets {}.",
+            text(offer, "advice"),
+            text(offer, "command"),
+            text(offer, "setting")
+        );
+        Finding::new(State::Ok, text(offer, "what"), &remedy)
+    };
+    offered.map(finding).collect()
 }

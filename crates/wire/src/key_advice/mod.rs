@@ -3,14 +3,17 @@
 //! The candidates are the present key, `_id`, and the fields to which filters most often give one value. Each is rated by the
 //! operations that it would send to one shard, by its skew in a sample of documents, and by the writes that it would forbid.
 //!
-//! Always holds: a key with a drawback is never suggested, and a report has no values of documents. Nothing here does I/O.
+//! Always holds: a key with a drawback is never suggested, and a report has no values of documents. Only `sample` and `watch` do I/O.
 
 mod command_line;
+mod cost;
 mod pattern;
+pub(crate) mod sample;
 mod skew;
+pub(crate) mod watch;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document, doc};
 use catalog::{CollectionRecord, IndexState};
@@ -24,7 +27,7 @@ use crate::profiler::shape_totals::ShapeTotals;
 use crate::summary::long;
 
 /// The least evidence for a verdict. A search is any operation except an insert, which reaches one shard under any key.
-pub(crate) const DOCUMENTS_MIN: u64 = 100;
+const DOCUMENTS_MIN: u64 = 100;
 const SEARCHES_MIN: u64 = 100;
 /// Most candidates that come from filters, and most fields of one.
 const CANDIDATES_MAX: usize = 12;
@@ -44,6 +47,8 @@ pub(crate) struct Layout {
     namespace: String,
     key: Key,
     shards: u64,
+    /// The number of nodes with its replicas.
+    nodes: u64,
     /// The fields of the unique indexes that a filter with equalities on them can use, except that on `_id`.
     unique_keys: Vec<Vec<String>>,
     is_time_series: bool,
@@ -62,11 +67,15 @@ impl Layout {
         Layout {
             namespace: record.namespace.full_name(),
             key: Key {
-                fields: record.shard_key.clone(),
+                fields: record.shown_fields(),
                 pattern: record.shown_key(),
                 unique_ids: record.has_unique_ids(),
             },
             shards: record.shard_map.shards.len() as u64,
+            nodes: BTreeSet::from_iter(
+                record.shard_map.shards.iter().flat_map(|shard| &shard.replicas).map(|replica| replica.node),
+            )
+            .len() as u64,
             unique_keys: unique
                 .map(|(spec, _)| spec.key.iter().map(|(path, _)| path.clone()).collect())
                 .collect(),

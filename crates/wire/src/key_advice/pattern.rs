@@ -15,6 +15,7 @@ pub(super) struct AccessPattern {
     pub(super) text: String,
     pub(super) totals: ShapeTotals,
     pub(super) is_insert: bool,
+    pub(super) is_read: bool,
     /// The paths that have the same value in all documents that it matches.
     pub(super) equal: BTreeSet<String>,
     pub(super) has_collation: bool,
@@ -33,6 +34,9 @@ impl AccessPattern {
             text: shape.text(),
             totals,
             is_insert: statement.contains_key("insert"),
+            is_read: ["find", "aggregate", "count", "distinct"]
+                .iter()
+                .any(|name| statement.contains_key(name)),
             has_collation: statement.get_document("collation").is_ok_and(|collation| !collation.is_empty()),
             is_multi: statement.get_bool("multi").unwrap_or(false),
             ..AccessPattern::default()
@@ -104,6 +108,11 @@ impl AccessPattern {
     /// Whether it may give one document another shard key, which takes a transaction.
     pub(super) fn moves_under(&self, key: &[String]) -> bool {
         self.changes(key) && self.forbidden_by(key).is_none()
+    }
+
+    /// Whether it may make a document a stray under a placement key with this field.
+    pub(super) fn makes_strays(&self, key: &[String]) -> bool {
+        self.changes(key) || self.forbidden_by(key).is_some()
     }
 
     fn changes(&self, key: &[String]) -> bool {

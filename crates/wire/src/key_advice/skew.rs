@@ -8,6 +8,7 @@ use document::{DocRef, ShardKey, Value};
 #[derive(Default)]
 pub(super) struct Skew {
     by_hash: BTreeMap<u64, u64>,
+    most_with_value: u64,
     /// Documents in which a field of the key is missing or null.
     pub(super) missing: u64,
     /// Documents with an array in the key, which no shard can own.
@@ -22,7 +23,8 @@ impl Skew {
             self.arrays += 1;
             return;
         };
-        *self.by_hash.entry(hash).or_default() += 1;
+        let count = self.by_hash.entry(hash).or_default();
+        *count += 1;
         let mut is_missing = false;
         for path in key.paths() {
             let value = path.parts().iter().try_fold(Value::Document(document), |outer, part| match outer {
@@ -33,13 +35,19 @@ impl Skew {
             self.has_strings |= matches!(value, Some(Value::String(_) | Value::Document(_)));
         }
         self.missing += u64::from(is_missing);
+        self.most_with_value = self.most_with_value.max(if is_missing { 0 } else { *count });
     }
 
     pub(super) fn distinct(&self) -> u64 {
         self.by_hash.len() as u64
     }
 
-    /// The number of documents with the most frequent value, which may be null.
+    /// The number of documents with the most frequent value other than null.
+    pub(super) fn most_with_value(&self) -> u64 {
+        self.most_with_value
+    }
+
+    /// The same for any value.
     pub(super) fn most_frequent(&self) -> u64 {
         self.by_hash.values().copied().max().unwrap_or(0)
     }

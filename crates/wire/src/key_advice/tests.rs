@@ -11,6 +11,7 @@ fn sharded_by(field: &str) -> Layout {
         namespace: "shop.c".to_owned(),
         key: Key { fields: vec![field.to_owned()], pattern: doc! { field: 1 }, unique_ids: false },
         shards: 6,
+        nodes: 3,
         unique_keys: vec![vec!["mail".to_owned()]],
         is_time_series: false,
         has_collation: false,

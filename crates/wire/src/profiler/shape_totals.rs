@@ -65,6 +65,8 @@ pub(crate) struct ShapeTotals {
     /// How many of them have scanned a collection, and how many have sorted without an index.
     pub(crate) scans: u64,
     pub(crate) sorts: u64,
+    /// How many have asked all shards, because their value of the placement key has strays.
+    pub(crate) strays: u64,
     pub(crate) micros: Measure,
     /// Without `getMore`.
     pub(crate) first_micros: Measure,
@@ -79,6 +81,7 @@ impl AddAssign for ShapeTotals {
         self.count = self.count.saturating_add(other.count);
         self.scans = self.scans.saturating_add(other.scans);
         self.sorts = self.sorts.saturating_add(other.sorts);
+        self.strays = self.strays.saturating_add(other.strays);
         self.measures().into_iter().zip(other.measures()).for_each(|(own, other)| *own += *other);
     }
 }
@@ -102,6 +105,7 @@ impl ShapeTotals {
         self.count += 1;
         self.scans += u64::from(plans.has_collection_scan());
         self.sorts += u64::from(plans.has_sort_stage());
+        self.strays += u64::from(plans.has_met_strays());
         self.first_micros += Measure::of_batch(0, micros, true);
     }
 
@@ -140,6 +144,7 @@ impl ShapeTotals {
         let bytes = words.into_iter().flatten().flat_map(u64::to_le_bytes).collect();
         let mut encoded = self.to_document();
         encoded.insert("measures", Binary { subtype: BinarySubtype::Generic, bytes });
+        encoded.insert("strays", long(self.strays));
         encoded
     }
 
@@ -150,6 +155,7 @@ impl ShapeTotals {
             count: number("count"),
             scans: number("collectionScans"),
             sorts: number("sorts"),
+            strays: number("strays"),
             micros: Measure { sum: number("totalMicros"), max: number("maxMicros"), ..Measure::default() },
             documents: Measure { sum: number("documents"), ..Measure::default() },
             ..ShapeTotals::default()

@@ -5,17 +5,21 @@
 //! to such an attempt. Always holds: at any time, the lowest ballot can execute a statement in at most one shard. A shard
 //! in which it has missed refuses a delayed duplicate of that search.
 
+use std::time::Duration;
+
 use base::versions::Feature;
 use base::{Code, Result};
 use cluster::OperationContext;
 use cluster::command::Found;
 use cluster::peer::{Attempt, Intent, Operation, OperationReply};
-use cluster::resolve::ShardRef;
+use cluster::resolve::{ShardRef, has_many_shards};
 use query::evaluate::{Ballot, Tentative};
+use tokio::sync::MutexGuard;
 
 use super::{Seeker, Wanted, first_update, is_duplicate};
 use crate::dispatch::Located;
 use crate::dispatch::observed::Moment;
+use crate::route::Route;
 
 /// The right to the first attempt at a statement, and where its document may be.
 pub(super) struct Claim {
@@ -23,7 +27,25 @@ pub(super) struct Claim {
     began: Moment,
 }
 
+/// How long a write waits for another one to learn the fences.
+const LINE_WAIT: Duration = Duration::from_secs(10);
+
 impl Seeker {
+    /// Without their fences, a write probes all shards. If they are many, one write does that, and holds this until it has. The others wait.
+    pub(super) async fn first_in_line(
+        &self,
+        cx: &OperationContext,
+        route: &Route,
+    ) -> Option<MutexGuard<'_, ()>> {
+        let shard = route.record.shard_map.owner(0).shard;
+        let must_probe = || self.first_fence(self.fences.now(), shard).is_none();
+        if !(route.looks_up && has_many_shards(&route.record) && cx.at.writes().is_none() && must_probe()) {
+            return None;
+        }
+        let wait = cx.at_most(LINE_WAIT, self.cluster.clock.monotonic());
+        Box::pin(tokio::time::timeout(wait, self.line.lock())).await.ok().filter(|_| must_probe())
+    }
+
     /// `None` if the statement names no unique key, if the directory has no answer, or if there may have been another attempt.
     pub(super) async fn claim(&self, cx: &OperationContext, wanted: &Wanted<'_>) -> Option<Claim> {
         wanted.route.looks_up.then_some(())?;

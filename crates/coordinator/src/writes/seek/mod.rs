@@ -31,6 +31,7 @@ use shard::client::ShardCall;
 use self::batch::joint_outcome;
 use crate::dispatch::observed::{Moment, Observed};
 use crate::dispatch::{Dispatcher, Reply};
+use crate::route::writes::former_shard;
 use crate::route::{Kind, Request, Route};
 
 pub(super) use self::queue::queue_of_seek;
@@ -96,6 +97,8 @@ pub(super) struct Seeker {
     fences: Observed<ShardId, Timestamp>,
     /// The highest ballot round that this node has used.
     ballots: AtomicU64,
+    /// See [`Seeker::first_in_line`].
+    line: tokio::sync::Mutex<()>,
 }
 
 impl Seeker {
@@ -110,6 +113,7 @@ impl Seeker {
             transactions: Arc::clone(transactions),
             fences: Observed::default(),
             ballots: AtomicU64::new(0),
+            line: tokio::sync::Mutex::default(),
         }
     }
 
@@ -144,6 +148,7 @@ impl Seeker {
         let target = statement.target().expect("the document of an insert determines its shard");
         let id = if let Operation::Write(command) = operation { command.statement_id(0) } else { 0 };
         let wanted = Wanted { route: &route, id, statement, target, operation };
+        let mut first = self.first_in_line(cx, &route).await;
         let claim = self.claim(cx, &wanted).await;
         if let Some(claim) = &claim
             && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
@@ -160,6 +165,7 @@ impl Seeker {
             let Round { best, executed, outranked, fences } =
                 self.search(cx, &request.shards, &seek(ballot)).await?;
             let counts = self.round_counts(cx, began, &fences);
+            drop(first.take());
             if let Some(shard_ref) = executed {
                 // This shard recognises the retry and returns the recorded result.
                 return self.send_found(cx, &shard_ref, None, operation.clone()).await;
@@ -311,7 +317,7 @@ impl Seeker {
         shards: &[ShardRef],
         probe: &Operation,
     ) -> Result<bool> {
-        let may_move = route.record.shard_key != ["_id"]
+        let may_move = route.record.moves_documents()
             || route.is_by_unique_key() && !self.cluster.has_bug(Bug::MovingKeyNotRepeated);
         if !may_move || cx.at.writes().is_some() || !self.cluster.has(Feature::SnapshotReads) {
             return Ok(true);
@@ -368,7 +374,8 @@ impl Seeker {
         let id = self.cluster.upsert_id(statement);
         let document = update.upsert_document(&filter, id.clone(), &context)?;
         let hash = shard_key(record).hash(document.as_doc())?;
-        Ok(Some((owner_of(record, hash), id)))
+        let former = cx.at.writes().and_then(|writes| former_shard(record, writes, &document));
+        Ok(Some((former.unwrap_or_else(|| owner_of(record, hash)), id)))
     }
 
     /// A ballot that is higher than all earlier ones of this router, and higher than `higher`.

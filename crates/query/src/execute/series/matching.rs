@@ -141,7 +141,8 @@ impl Matcher {
                 Ok(Some(true)) => matching.push(row),
                 Ok(Some(false)) => rejected += 1,
                 Ok(None) => return Ok(None),
-                Err(error) => {
+                Err(fault @ Failure::Fault(_)) => return Err(fault),
+                Err(Failure::Error(error)) => {
                     self.failure = Some(error);
                     break;
                 }

@@ -11,6 +11,7 @@ use crate::command::rules;
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
+    field("automaticKeys", Accepts::Bool),
     field("explain", Accepts::BoolOrNumber),
     field("movesPerNodeMax", Accepts::Integer),
     field("nodeDeadAfterSeconds", Accepts::Integer),
@@ -39,6 +40,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         change(call, "splitOperationsPerSecond", &mut settings.split_operations_per_s)?;
         change_small(call, "movesPerNodeMax", &mut settings.moves_per_node_max)?;
         change_small(call, "nodeDeadAfterSeconds", &mut settings.node_dead_after_s)?;
+        settings.automatic_keys = call.fields.bool("automaticKeys").unwrap_or(settings.automatic_keys);
         if settings != known {
             backend.change_balancer_settings(settings).await?;
         }
@@ -48,7 +50,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         reply.count("splitOperationsPerSecond", settings.split_operations_per_s);
         reply.count("movesPerNodeMax", u64::from(settings.moves_per_node_max));
         reply.count("nodeDeadAfterSeconds", u64::from(settings.node_dead_after_s));
+        reply.bool("automaticKeys", settings.automatic_keys);
         if call.fields.bool("explain") == Some(true) {
+            reply.strings("keys", backend.explain_keys().iter().map(String::as_str));
             reply.strings("proposals", backend.explain_balancer().await?.iter().map(String::as_str));
         }
         Ok(reply.ok())

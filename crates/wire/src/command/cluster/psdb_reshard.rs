@@ -1,36 +1,60 @@
-//! `psdbReshard`: pauses or resumes a reshard. For `psdb reshard`.
+//! `psdbReshard`: pauses or resumes a reshard, or sets the number of shards or the placement key. For `psdb reshard`.
 
 use access::action;
 use base::{Code, Error, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
+use router::KeyRequest;
 
 use super::full_namespace::full_namespace;
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
-const FIELDS: &[Field] = &[field("pause", Accepts::Bool), field("resume", Accepts::Bool)];
+const FIELDS: &[Field] = &[
+    field("automaticKey", Accepts::Bool),
+    field("pause", Accepts::Bool),
+    field("placementKey", Accepts::String),
+    field("resume", Accepts::Bool),
+    field("shards", Accepts::Integer),
+];
 
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::FullNamespace(action("reshardCollection")),
-    ..Spec::asynchronous("psdbReshard", "Pauses or resumes a `reshardCollection`. Specific to PSDB.", run)
+    ..Spec::asynchronous(
+        "psdbReshard",
+        "Pauses or resumes a reshard, or sets the number of shards or the placement key. Specific to PSDB.",
+        run,
+    )
 };
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
-        let wanted = |name| call.fields.bool(name) == Some(true);
-        let paused = match (wanted("pause"), wanted("resume")) {
-            (true, false) => true,
-            (false, true) => false,
-            _ => {
-                let message = "psdbReshard requires exactly one of: pause, resume";
-                return Err(Error::new(Code::INVALID_OPTIONS, message));
-            }
-        };
-        call.state.backend.pause_reshard(&call.context, &full_namespace(call)?, paused).await?;
+        let (backend, cx, wanted) =
+            (&call.state.backend, &call.context, |name| call.fields.bool(name) == Some(true));
+        let (path, shards) = (call.fields.str("placementKey"), call.fields.non_negative("shards")?);
+        let actions =
+            [wanted("pause"), wanted("resume"), wanted("automaticKey"), path.is_some(), shards.is_some()];
+        if actions.into_iter().filter(|is_wanted| *is_wanted).count() != 1 {
+            let message =
+                "psdbReshard requires exactly one of: pause, resume, shards, placementKey, automaticKey";
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        }
+        let namespace = full_namespace(call)?;
+        if let Some(shards) = shards {
+            backend.set_shard_count(cx, &namespace, u32::try_from(shards).unwrap_or(u32::MAX)).await?;
+        } else if let Some(path) = path {
+            let (path, reason) = (Some(path.to_owned()), "an administrator has chosen that".to_owned());
+            backend.choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true }).await?;
+        } else if wanted("automaticKey") {
+            let path = backend.collection_record(&namespace).await?.placement_key().map(str::to_owned);
+            let reason = "an administrator has left the choice to PSDB".to_owned();
+            backend.choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: false }).await?;
+        } else {
+            backend.pause_reshard(cx, &namespace, wanted("pause")).await?;
+        }
         Ok(Reply::new().ok())
     }
     .boxed()

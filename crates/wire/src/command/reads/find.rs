@@ -102,6 +102,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<FindCommand> {
         namespace,
         read: Box::new(ReadSpec {
             demand: None,
+            placed: None,
             filter: call.document("filter"),
             sort: call.document("sort"),
             projection: call.document("projection"),

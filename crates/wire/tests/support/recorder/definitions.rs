@@ -205,6 +205,36 @@ impl DefinitionBackend for Recorder {
 }
 
 impl ShardingBackend for Recorder {
+    fn set_shard_count<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        count: u32,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.record(cx, format!("{count} shards of {namespace}")) })
+    }
+
+    fn choose_key<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        request: router::KeyRequest,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.record(
+                cx,
+                format!("place {} by {:?}, pinned: {}", request.namespace, request.path, request.is_pinned),
+            )
+        })
+    }
+
+    fn key_candidates(&self) -> router::KeyCandidates {
+        router::KeyCandidates::default()
+    }
+
+    fn explain_keys(&self) -> Vec<String> {
+        vec!["a.b is placed by user: an administrator has chosen that".to_owned()]
+    }
+
     fn shard_collection<'a>(
         &'a self,
         cx: &'a OperationContext,

@@ -1,0 +1,118 @@
+//! Chooses placement keys, and keeps the choice in step with the reshards of a collection.
+//!
+//! Always holds: a collection has the index that keeps `_id` unique from before its first reshard to a placement key, until it neither
+//! has nor is about to get one.
+
+use base::versions::Feature;
+use base::{Code, CollectionId, Error, Result};
+use document::ShardKey;
+use storage::KvBatch;
+
+use crate::record::key_names;
+use crate::state::put_collection;
+use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyChoice, Reply, Reshard, ReshardPlan};
+
+impl Catalog {
+    /// Fails with `IllegalOperation` (20) while a node does not know placement keys.
+    pub fn check_placement_keys(&self) -> Result<()> {
+        let message = "placement keys need all nodes to run this release: upgrade the others first";
+        self.has(Feature::PlacementKeys)
+            .then_some(())
+            .ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
+    }
+
+    pub(super) fn choose_key(
+        &self,
+        batch: &mut KvBatch,
+        collection: CollectionId,
+        choice: &KeyChoice,
+    ) -> Result<Reply> {
+        self.check_placement_keys()?;
+        let mut record = self.active_collection(collection)?;
+        let last = record.key_choice.as_ref();
+        if last.is_some_and(|last| {
+            (last.number, last.at_ms, last.path()) == (choice.number, choice.at_ms, choice.path())
+        }) {
+            return Ok(Reply::Done);
+        }
+        if choice.number != last.map_or(0, |last| last.number).saturating_add(1) {
+            return Err(super::moved_on("another key was chosen"));
+        }
+        let obstacle =
+            record.placement_obstacle().filter(|_| choice.path().is_some() || record.moves_documents());
+        if let Some(obstacle) = obstacle {
+            let message = format!("{} can have no placement key, because it {obstacle}", record.namespace);
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        if record.reshard.is_some() {
+            let message =
+                format!("{} is being resharded; wait for that reshard, or abort it", record.namespace);
+            return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+        }
+        let key = match record.has_settled_placement() && record.placement_key() == choice.path() {
+            true => record.shard_key.clone(),
+            false => key_names(choice.path(), record.shard_map.epoch.next()),
+        };
+        if choice.path().is_some() && record.placed_ids().is_none() {
+            record
+                .indexes
+                .push((IndexSpec::placed_ids_index().with_id(record.next_index), IndexState::Building));
+            record.next_index = record.next_index.next();
+        }
+        record.key_choice = Some(KeyChoice { key, reshards: record.reshards, ..choice.clone() });
+        record.drop_needless_ids();
+        put_collection(batch, &record);
+        Ok(Reply::Done)
+    }
+}
+
+/// Fails with `CannotSplit` (147) if a plan would break a rule of placement keys.
+pub(super) fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
+    let is_split = plan.shard_key == record.shard_key && plan.sources.len() == 1;
+    let is_anew = plan.shard_key != record.shard_key
+        && plan.targets.len() > 1
+        && record.placed_ids() == Some(IndexState::Ready);
+    match is_split || is_anew || ShardKey::placement_in(&plan.shard_key).is_none() {
+        true => Ok(()),
+        false => Err(Error::new(Code::CANNOT_SPLIT, "the placement key of the collection has changed")),
+    }
+}
+
+/// Called when a client sets a shard key, also if it is `_id`.
+pub(super) fn forget(record: &mut CollectionRecord) {
+    record.key_choice = None;
+    record.drop_needless_ids();
+}
+
+/// Called when the collection has got new shards or options, which may exclude the key that it was about to get.
+pub(super) fn forget_if_excluded(record: &mut CollectionRecord) {
+    let is_pending = record.placement_key().is_none()
+        && record.key_choice.as_ref().is_some_and(|choice| choice.path().is_some());
+    if is_pending && record.placement_obstacle().is_some() {
+        forget(record);
+    }
+}
+
+/// Called when a reshard has succeeded or failed, after the record has got its key. `before` is the key that it had.
+pub(super) fn end_reshard(
+    record: &mut CollectionRecord,
+    before: &[String],
+    reshard: &Reshard,
+    failure: Option<&str>,
+) {
+    let is_placed = ShardKey::placement_in(&reshard.shard_key).is_some();
+    let Some(choice) = record.key_choice.as_mut().filter(|_| reshard.shard_key != before) else {
+        return record.drop_needless_ids();
+    };
+    match failure {
+        Some(failure) if is_placed && choice.key == reshard.shard_key => {
+            (choice.key, choice.reason) =
+                (ShardKey::on_id().into(), format!("the reshard has failed: {failure}"));
+        }
+        Some(_) => {}
+        None if is_placed => choice.key.clone_from(&reshard.shard_key),
+        None if choice.key == reshard.shard_key => {}
+        None => record.key_choice = None,
+    }
+    record.drop_needless_ids();
+}

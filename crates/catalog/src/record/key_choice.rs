@@ -1,0 +1,132 @@
+//! The placement key of a collection, and the choice that has led to it (`docs/decisions/095-placement-keys.md`).
+//!
+//! Always holds: reads rely on a placement key only while it is the chosen one. So whoever doubts its notes of strays chooses `_id`.
+
+use base::Epoch;
+use document::ShardKey;
+use serde::{Deserialize, Serialize};
+
+use super::{CollectionRecord, IndexState};
+
+/// The key that a collection has or is about to get, although its clients see the key `_id`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct KeyChoice {
+    /// A placement key, or `_id`.
+    pub key: Vec<String>,
+    /// Why, as a clause.
+    pub reason: String,
+    /// The wall clock at that time, in milliseconds.
+    pub at_ms: i64,
+    /// The number of choices so far.
+    pub number: u32,
+    /// The number of the collection's reshards at that time.
+    pub reshards: u64,
+    /// Whether an administrator has made it, so that PSDB makes no other.
+    pub is_pinned: bool,
+}
+
+impl KeyChoice {
+    /// The path of its placement key. `None` for `_id`.
+    pub fn path(&self) -> Option<&str> {
+        ShardKey::placement_in(&self.key).map(|(path, _)| path)
+    }
+}
+
+/// The names of the placement key on a path, or else of the key `_id`.
+pub(crate) fn key_names(path: Option<&str>, generation: Epoch) -> Vec<String> {
+    path.map_or_else(ShardKey::on_id, |path| ShardKey::placing_by(path, generation)).into()
+}
+
+impl CollectionRecord {
+    /// The path of its placement key, if it has one.
+    #[inline]
+    pub fn placement_key(&self) -> Option<&str> {
+        ShardKey::placement_in(&self.shard_key).map(|(path, _)| path)
+    }
+
+    /// Whether it has a placement key on which reads may rely.
+    #[inline]
+    pub fn has_settled_placement(&self) -> bool {
+        self.key_choice.as_ref().is_some_and(|choice| choice.key == self.shard_key && choice.path().is_some())
+    }
+
+    /// The key that it has yet to get by a reshard.
+    pub fn pending_key(&self) -> Option<&[String]> {
+        self.key_choice.as_ref().map(|choice| &choice.key[..]).filter(|key| *key != self.shard_key)
+    }
+
+    /// Whether a reshard has failed since its last choice. The balancer then leaves it to a new one.
+    pub fn has_failed_since_choice(&self) -> bool {
+        let failed = self.last_reshard.as_ref().filter(|last| last.failure.is_some());
+        self.key_choice.as_ref().zip(failed).is_some_and(|(choice, failed)| failed.id.get() > choice.reshards)
+    }
+
+    /// Gives up its placement key, because its shards may have lost notes of strays.
+    pub fn doubt_placement(&mut self) {
+        let is_chosen = self.key_choice.as_ref().is_some_and(|choice| choice.path().is_some());
+        if is_chosen || self.placement_key().is_some() {
+            let (last, reason) =
+                (self.key_choice.take().unwrap_or_default(), "the cluster was recovered".to_owned());
+            let key = ShardKey::on_id().into();
+            self.key_choice =
+                Some(KeyChoice { key, reason, reshards: self.reshards, is_pinned: false, ..last });
+        }
+        if self.moves_documents() {
+            self.key_choice = None;
+        }
+    }
+
+    /// Drops the index that keeps `_id` unique, unless it has a placement key or is about to get one.
+    pub fn drop_needless_ids(&mut self) {
+        let is_chosen = self.key_choice.as_ref().is_some_and(|choice| choice.path().is_some());
+        if is_chosen || self.placement_key().is_some() || self.reshard.is_some() {
+            return;
+        }
+        for (spec, state) in self.indexes.iter_mut().filter(|(spec, _)| spec.is_placed_ids_index()) {
+            *state = IndexState::Dropping;
+            self.built.retain(|(index, _)| *index != spec.id);
+        }
+    }
+
+    /// The fields of the shard key that clients see.
+    pub fn shown_fields(&self) -> Vec<String> {
+        self.placement_key().map_or_else(|| self.shard_key.clone(), |_| ShardKey::on_id().into())
+    }
+
+    /// Whether an update can give a document another shard.
+    #[inline]
+    pub fn moves_documents(&self) -> bool {
+        self.shard_key != ["_id"] && self.placement_key().is_none()
+    }
+
+    /// The state of the index that keeps `_id` unique under a placement key, if it is ready or being built.
+    pub fn placed_ids(&self) -> Option<IndexState> {
+        self.indexes
+            .iter()
+            .find(|(spec, state)| spec.is_placed_ids_index() && state.is_live())
+            .map(|(_, state)| *state)
+    }
+
+    /// Why it can have no placement key, as the rest of a sentence about it.
+    pub fn placement_obstacle(&self) -> Option<&'static str> {
+        match () {
+            () if self.moves_documents() => Some("has a shard key"),
+            () if self.options.time_series.is_some() => Some("is a time series"),
+            () if !self.collation().is_simple() => Some("has a collation"),
+            () if self.shard_map.shards.len() == 1 || self.is_archive() => Some("has only one shard"),
+            () => None,
+        }
+    }
+
+    /// Its last choice as a sentence.
+    pub fn explain_key(&self) -> Option<String> {
+        let choice = self.key_choice.as_ref()?;
+        let verb = if self.pending_key().is_some() { "will be" } else { "is" };
+        Some(format!(
+            "{} {verb} placed by {}: {}",
+            self.namespace,
+            choice.path().unwrap_or("_id"),
+            choice.reason
+        ))
+    }
+}

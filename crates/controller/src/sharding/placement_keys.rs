@@ -1,0 +1,123 @@
+//! Records the choice of a placement key (`docs/decisions/095-placement-keys.md`). The balancer applies it, and an administrator's
+//! command does so itself.
+
+use std::sync::Arc;
+
+use base::{Code, Epoch, Error, Namespace, Result};
+use bson::doc;
+use catalog::{Catalog, CollectionRecord, Command, IndexState, KeyChoice, ReshardPlan};
+use cluster::OperationContext;
+use document::ShardKey;
+
+use super::{Resharding, key_fields};
+use crate::disk_space::check_space_for_shards;
+
+/// A choice for or against a placement key.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KeyRequest {
+    /// The collection.
+    pub namespace: Namespace,
+    /// The path of the key. `None` for `_id`.
+    pub path: Option<String>,
+    /// Why, as a clause.
+    pub reason: String,
+    /// Whether it holds until an administrator makes another.
+    pub is_pinned: bool,
+}
+
+/// The collections for which PSDB may choose a key right now.
+#[derive(Default)]
+pub struct KeyCandidates {
+    /// None has a key of its user's, or is being resharded.
+    pub records: Vec<Arc<CollectionRecord>>,
+    /// The number of replicas of a shard.
+    pub replicas: usize,
+}
+
+impl Resharding {
+    /// Empty unless this node leads the catalog, and the balancer may choose keys.
+    pub fn key_candidates(&self) -> KeyCandidates {
+        let catalog = self.cluster.catalog_copy();
+        let settings = catalog.cluster().balancer;
+        if !(settings.enabled
+            && settings.automatic_keys
+            && self.cluster.is_here(&self.cluster.catalog_replica()))
+        {
+            return KeyCandidates::default();
+        }
+        let is_open = |record: &&Arc<CollectionRecord>| {
+            let is_free = match &record.key_choice {
+                Some(choice) => {
+                    !choice.is_pinned && (record.key_pattern.is_empty() || record.placement_key().is_some())
+                }
+                None => record.key_pattern.is_empty(),
+            };
+            is_free && record.placement_obstacle().is_none() && record.reshard.is_none()
+        };
+        let records = catalog.active().filter(is_open).cloned().collect();
+        KeyCandidates { records, replicas: catalog.cluster().replication_factor as usize }
+    }
+
+    /// Records a choice. If it is pinned, the collection has that key on return. Fails with `IllegalOperation` (20) if it can have none.
+    pub async fn choose_key(&self, cx: &OperationContext, request: KeyRequest) -> Result<()> {
+        let KeyRequest { namespace, path, reason, is_pinned } = request;
+        let path = path.filter(|path| path != "_id");
+        path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
+        self.cluster.catalog_now().await?.check_placement_keys()?;
+        let record = self.cluster.existing_collection(&namespace).await?;
+        if is_pinned {
+            check_space_for_shards(&self.cluster)?;
+            self.await_balancer(cx, &record).await?;
+        }
+        let record = self.cluster.existing_collection(&namespace).await?;
+        let choice = KeyChoice {
+            key: path
+                .as_deref()
+                .map_or_else(ShardKey::on_id, |path| ShardKey::placing_by(path, Epoch(0)))
+                .into(),
+            reason,
+            at_ms: self.cluster.clock.now().millis(),
+            number: record.key_choice.as_ref().map_or(0, |last| last.number).saturating_add(1),
+            is_pinned,
+            ..KeyChoice::default()
+        };
+        tracing::info!(
+            "{namespace} is to be placed by {}: {}",
+            path.as_deref().unwrap_or("_id"),
+            choice.reason
+        );
+        self.cluster.change_catalog(Command::ChooseKey { collection: record.id, choice }).await?;
+        if is_pinned { self.apply_key(cx, &record, path.as_deref()).await } else { Ok(()) }
+    }
+
+    /// Waits for the index of the collection, and reshards it unless the balancer has done that.
+    async fn apply_key(
+        &self,
+        cx: &OperationContext,
+        record: &CollectionRecord,
+        path: Option<&str>,
+    ) -> Result<()> {
+        let namespace = &record.namespace;
+        self.cluster.catalog_now().await?;
+        let is_built = |catalog: &Catalog| {
+            let mut indexes = catalog.find(namespace).into_iter().flat_map(|now| &now.indexes);
+            indexes.all(|(_, state)| *state != IndexState::Building).then_some(())
+        };
+        self.cluster.await_catalog(cx, is_built).await?;
+        let plan = |_: &Catalog, now: &CollectionRecord| {
+            let first = now.shard_map.owner(0);
+            Ok(ReshardPlan::of_pending_key(now)
+                .unwrap_or_else(|| ReshardPlan::of_key(now, vec![first.shard], vec![first.hashes])))
+        };
+        self.reshard(cx, namespace, &plan).await?;
+        let now = self.cluster.existing_collection(namespace).await?;
+        if now.placement_key() == path && now.pending_key().is_none() {
+            return Ok(());
+        }
+        let why = now.explain_key().unwrap_or_else(|| format!("{namespace} has got a shard key"));
+        Err(Error::new(
+            Code::CONFLICTING_OPERATION_IN_PROGRESS,
+            format!("the key could not be applied: {why}"),
+        ))
+    }
+}
