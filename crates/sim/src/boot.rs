@@ -139,6 +139,9 @@ pub(crate) fn router(
     if !world.options.seed.is_multiple_of(3) && !matches!(world.options.kind(), Kind::Calls(_)) {
         router.use_directory_eagerly();
     }
+    if world.options.seed % 7 < 2 {
+        router.copy_in_tiny_pieces();
+    }
     router
 }
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
+use base::versions::Feature;
+use replica::bugs::Bug;
 use storage::memory::DiskPart;
 
 use crate::world::network::NetworkConditions;
@@ -174,6 +176,49 @@ pub(crate) async fn block_for(world: &World, directions: BTreeSet<(NodeId, NodeI
     sleep_ms(blocked_ms).await;
     world.trace(&format!("mended: {directions:?}"));
     world.network.unblock(&directions);
+}
+
+/// Breaks the link between two nodes until `mended` ends. As in `rpc::link::detour`, its ends soon use a node that reaches both.
+pub(crate) async fn break_link<T>(
+    world: &World,
+    (a, b): (NodeId, NodeId),
+    mended: impl Future<Output = T>,
+) -> T {
+    let (network, directions) = (&world.network, [(a, b), (b, a)].into());
+    let running = |node| world.node(node).process().filter(|process| !process.is_silent());
+    let reaches_both = |node: &NodeId| {
+        ![a, b].contains(node)
+            && running(*node).is_some()
+            && network.has_link(a, *node)
+            && network.has_link(*node, b)
+    };
+    let relay = async {
+        loop {
+            sleep_ms(1_000).await;
+            world.pause(2_000).await;
+            let has_relays = running(a)
+                .and_then(|process| process.host.catalog_state())
+                .is_some_and(|catalog| catalog.has(Feature::Relays));
+            let found = world.members().into_iter().find(reaches_both);
+            let found = found.filter(|_| has_relays && !world.options.bug.is(Bug::LinkNotRelayed));
+            network.set_relay((a, b), found);
+            while found.as_ref().is_some_and(reaches_both) {
+                sleep_ms(50).await;
+            }
+            network.set_relay((a, b), None);
+        }
+    };
+    world.schedule(&format!("the link between {a} and {b} breaks"));
+    network.block(&directions);
+    let outcome = tokio::select! {
+        biased;
+        outcome = mended => outcome,
+        never = relay => never,
+    };
+    world.trace(&format!("mended: {directions:?}"));
+    network.set_relay((a, b), None);
+    network.unblock(&directions);
+    outcome
 }
 
 pub(crate) fn others(world: &World, node: NodeId) -> Vec<NodeId> {

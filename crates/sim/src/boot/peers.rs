@@ -46,6 +46,10 @@ impl Peers for PeerConnections {
     fn longest_round_trip(&self) -> Duration {
         self.world.network.longest_round_trip(self.from)
     }
+
+    fn relay(&self, to: NodeId) -> Option<NodeId> {
+        self.world.network.relay(self.from, to)
+    }
 }
 
 /// Whether a router may send the request more than once.
@@ -158,8 +162,8 @@ impl PeerConnections {
         let network = &self.world.network;
         loop {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            let paused = self.world.node(to).process().is_none_or(|process| process.is_paused());
-            if paused || network.is_blocked(self.from, to) || network.is_blocked(to, self.from) {
+            let is_silent = self.world.node(to).process().is_none_or(|process| process.is_silent());
+            if is_silent || network.is_blocked(self.from, to) || network.is_blocked(to, self.from) {
                 return;
             }
         }

@@ -313,7 +313,7 @@ fn check_owned(
     if !state.serves() || state.noting.is_some() || state.hash_range != range || state.shard_key != key {
         world.violation(format!("{shard} is {state:?}, and the shard map has {placement:?} by {key:?}"));
     }
-    for document in documents {
+    for document in documents.iter().filter(|_| key.generation().is_none()) {
         let hash = key.hash(document::DocRef::Tree(document));
         if !hash.as_ref().is_ok_and(|hash| range.contains(*hash)) {
             world.violation(format!("{document} is in {shard}, which does not own {hash:?}"));

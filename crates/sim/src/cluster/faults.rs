@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use router::{ClusterBackend, Router};
 
 use super::{check, drain, nodes};
-use crate::faults::{Ending, block_for};
+use crate::faults::{Ending, block_for, break_link, others};
 use crate::faults::{
     degrade_network, isolation, partition, pause, random_span_ms, restart_after, restart_node,
     restart_several_nodes, set_wrong_clock, stall,
@@ -43,7 +43,8 @@ pub(super) async fn inject(world: Arc<World>) {
         5 => restart_several_nodes(world).await,
         6..=7 => pause(world, target(world)).await,
         8 => stall(world, target(world)).await,
-        9..=12 => partition(world, target(world)).await,
+        9..=11 => partition(world, target(world)).await,
+        12 => lose_link(world, target(world)).await,
         13 => degrade_network(world).await,
         14 => set_wrong_clock(world, target(world)),
         15..=16 => transfer_leadership(world).await,
@@ -82,6 +83,14 @@ async fn transfer_leadership(world: &World) {
     let Some(leader) = groups::leader(world, shard) else { return };
     let voters = leader.membership().voters.clone();
     groups::transfer(world, shard, world.pick(&voters)).await;
+}
+
+/// Breaks a link, mostly for long enough that it is relayed.
+async fn lose_link(world: &World, node: NodeId) {
+    let others = others(world, node);
+    if !others.is_empty() {
+        break_link(world, (node, world.pick(&others)), world.pause(AWAY_MS_MAX)).await;
+    }
 }
 
 /// Isolates a node with a leader, and then cuts its power while the leader may still have its lease.

@@ -38,7 +38,14 @@ pub(crate) async fn run(world: &Arc<World>) {
         false => ("_id", [HOME, HOME, HOME, HOME, LOGIN, "_id"]),
     };
     let keys = shard_keys.map(|field| doc! { field: "hashed" }).to_vec();
-    let choices = ReshardChoices { keys, shards: 2..=6, pauses_ms: [1_000, 4_000, 8_000], commands_min: 0 };
+    let choices = ReshardChoices {
+        keys,
+        shards: 2..=6,
+        pauses_ms: [1_000, 4_000, 8_000],
+        commands_min: 0,
+        placements: &[],
+    };
+    let choices = choices.or_placed(world, &["_id", HOME, LOGIN, LOGIN]);
     let records = KeyRecords::default();
     let client = |number| {
         let client = Client::new(world.clone(), Layout { unique_seats: false }, number);
@@ -56,7 +63,8 @@ pub(crate) async fn run(world: &Arc<World>) {
     let all = async {
         let mut first = client(0);
         let has_unique_ids = field == "_id" && boot::older_versions(world).is_none() && world.chance(50);
-        set_up(&mut first.client, world.pick(&shard_keys[..5]), has_unique_ids).await;
+        let shard_key = if choices.placements.is_empty() { world.pick(&shard_keys[..5]) } else { "_id" };
+        set_up(&mut first.client, shard_key, has_unique_ids).await;
         futures::join!(
             end_in_time(world, working),
             run_faults(world, |world| Box::pin(faults::inject(world)))

@@ -40,7 +40,13 @@ pub(crate) async fn run(world: &Arc<World>) {
         faults::shorten_dead_timeout(world).await;
     }
     let keys = ["_id", "_id", "owner"].map(|field| doc! { field: "hashed" }).to_vec();
-    let choices = ReshardChoices { keys, shards: 2..=5, pauses_ms: [1_000, 4_000, 8_000], commands_min: 0 };
+    let choices = ReshardChoices {
+        keys,
+        shards: 2..=5,
+        pauses_ms: [1_000, 4_000, 8_000],
+        commands_min: 0,
+        placements: &[],
+    };
     // An older cluster has only a vector index, which gets its segments with the upgrade.
     let has_text = boot::older_versions(world).is_none();
     let model = Mutex::default();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::{Clock, Code, MonoTime, NodeId, Result};
 use bson::{Document, doc};
 use futures::future::BoxFuture;
-use router::{OperationContext, Router, ShardRequest, ShardSelector, ShardingBackend};
+use router::{KeyRequest, OperationContext, Router, ShardRequest, ShardSelector, ShardingBackend};
 
 use super::check;
 use super::client::{THINGS, namespace};
@@ -34,6 +34,8 @@ pub(super) struct Layout {
 pub(super) struct ReshardChoices {
     /// The shard keys. Likelier ones occur several times.
     pub(super) keys: Vec<Document>,
+    /// The placement keys. `_id` stands for none.
+    pub(super) placements: &'static [&'static str],
     /// The numbers of shards in a request.
     pub(super) shards: RangeInclusive<u32>,
     /// One of these is the longest pause between two commands.
@@ -49,6 +51,8 @@ enum ReshardCommand {
     Reshard(ShardRequest),
     Split(u64, u32),
     Merge(u64, u64),
+    Place(&'static str),
+    Count(u32),
 }
 
 impl Layout {
@@ -71,6 +75,19 @@ impl ReshardChoices {
             shards: 1..=4,
             pauses_ms: [100, 1_000, 4_000],
             commands_min: world.options.operations / 5,
+            placements: &[],
+        }
+        // Updates of many documents change `n`, and `items` is an array.
+        .or_placed(world, &["_id", "alias", "tag", "tag", "seat", "n", "n", "items"])
+    }
+
+    /// In every third run of its kind, the collection has these placement keys instead.
+    pub(super) fn or_placed(self, world: &World, placements: &'static [&'static str]) -> ReshardChoices {
+        match world.options.seed / 40 % 3 == 2 && world.options.bug.0.is_none() {
+            true => {
+                ReshardChoices { keys: vec![doc! { "_id": "hashed" }], shards: 2..=5, placements, ..self }
+            }
+            false => self,
         }
     }
 }
@@ -127,6 +144,13 @@ fn random_command(world: &World, choices: &ReshardChoices) -> ReshardCommand {
         ShardRequest { namespace: namespace(THINGS), key, shards: Some(shards), unique_ids: None }
     };
     let hash = || world.choose(u64::MAX);
+    if !choices.placements.is_empty() {
+        match world.choose(8) {
+            0..=3 => return ReshardCommand::Place(world.pick(choices.placements)),
+            4 => return ReshardCommand::Count(world.pick(&[2, 3, 5])),
+            _ => {}
+        }
+    }
     match world.choose(8) {
         0..=1 => ReshardCommand::Shard(request()),
         2..=3 => ReshardCommand::Reshard(request()),
@@ -151,6 +175,11 @@ async fn run_command(
             match command {
                 ReshardCommand::Shard(request) => router.shard_collection(&cx, request).await,
                 ReshardCommand::Reshard(request) => router.reshard_collection(&cx, request).await,
+                ReshardCommand::Place(path) => {
+                    let (path, reason) = (Some(path.to_owned()), String::new());
+                    router.choose_key(&cx, KeyRequest { namespace, path, reason, is_pinned: true }).await
+                }
+                ReshardCommand::Count(count) => router.set_shard_count(&cx, &namespace, count).await,
                 ReshardCommand::Split(hash, into) => {
                     router.split_shard(&cx, &namespace, &ShardSelector::Hash(hash), into).await
                 }

@@ -34,6 +34,8 @@ pub(crate) struct Network {
     conditions: Mutex<NetworkConditions>,
     /// Blocked directions. A direction occurs once for each fault that blocks it.
     blocked: Mutex<Vec<(NodeId, NodeId)>>,
+    /// The directions that lead through a third node.
+    relays: Mutex<BTreeMap<(NodeId, NodeId), NodeId>>,
     /// The node that gets no Raft messages of the catalog, but all others.
     without_catalog: Mutex<Option<NodeId>>,
     /// Directions with an additional delay, in milliseconds.
@@ -126,7 +128,20 @@ impl Network {
     }
 
     fn distance(&self, from: NodeId, to: NodeId) -> Duration {
-        self.distances.lock().get(&(from, to)).copied().unwrap_or_default()
+        let distances = self.distances.lock();
+        let direct = |from, to| distances.get(&(from, to)).copied().unwrap_or_default();
+        self.relay(from, to).map_or(direct(from, to), |relay| direct(from, relay) + direct(relay, to))
+    }
+
+    /// Leads both directions between two nodes through a third one, or directly again.
+    pub(crate) fn set_relay(&self, (a, b): (NodeId, NodeId), relay: Option<NodeId>) {
+        let mut relays = self.relays.lock();
+        relays.retain(|way, _| ![(a, b), (b, a)].contains(way));
+        relays.extend(relay.into_iter().flat_map(|relay| [((a, b), relay), ((b, a), relay)]));
+    }
+
+    pub(crate) fn relay(&self, from: NodeId, to: NodeId) -> Option<NodeId> {
+        self.relays.lock().get(&(from, to)).copied()
     }
 
     /// What two nodes measure.
@@ -143,6 +158,7 @@ impl Network {
     /// Removes all blocks and additional delays.
     pub(crate) fn heal(&self) {
         self.blocked.lock().clear();
+        self.relays.lock().clear();
         self.late.lock().clear();
         self.distances.lock().clear();
     }
@@ -168,7 +184,15 @@ impl Network {
     }
 
     pub(crate) fn is_blocked(&self, from: NodeId, to: NodeId) -> bool {
-        self.blocked.lock().contains(&(from, to))
+        match self.relay(from, to) {
+            Some(relay) => !self.has_link(from, relay) || !self.has_link(relay, to),
+            None => self.blocked.lock().contains(&(from, to)),
+        }
+    }
+
+    /// Whether the direct link works in both directions.
+    pub(crate) fn has_link(&self, a: NodeId, b: NodeId) -> bool {
+        !self.blocked.lock().iter().any(|way| [(a, b), (b, a)].contains(way))
     }
 
     /// How long a message waits for others, to be sent with them.

@@ -85,6 +85,8 @@ struct Environment {
 #[derive(Default)]
 struct PauseGate {
     is_closed: AtomicBool,
+    /// Whether its pauses are too short to break a connection.
+    is_starved: AtomicBool,
     waiting: Mutex<Vec<Waker>>,
 }
 
@@ -229,7 +231,7 @@ impl Process {
             loop {
                 world.pause(PEER_LOOK_MS_MAX).await;
                 for other in world.nodes.keys().filter(|other| *other != node) {
-                    let process = world.node(*other).process().filter(|process| !process.is_paused());
+                    let process = world.node(*other).process().filter(|process| !process.is_silent());
                     let boot = process.map(|process| process.boot);
                     let is_blocked =
                         world.network.is_blocked(*node, *other) || world.network.is_blocked(*other, *node);
@@ -296,6 +298,22 @@ impl Process {
         let gate = &self.environment.gate;
         gate.is_closed.store(false, Ordering::SeqCst);
         gate.waiting.lock().drain(..).for_each(Waker::wake);
+    }
+
+    /// Lets it run for a tenth of each period. Does not end. If this is dropped, the process may stay paused.
+    pub(crate) async fn starve(&self, period_ms: u64) {
+        self.environment.gate.is_starved.store(true, Ordering::SeqCst);
+        loop {
+            self.pause();
+            super::sleep_ms(period_ms - period_ms / 10).await;
+            self.resume();
+            super::sleep_ms(period_ms / 10).await;
+        }
+    }
+
+    /// Whether other nodes may take it for lost.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.is_paused() && !self.environment.gate.is_starved.load(Ordering::SeqCst)
     }
 
     /// Whether it is paused.

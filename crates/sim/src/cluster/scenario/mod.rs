@@ -10,6 +10,8 @@ mod directories;
 mod drops;
 mod fixture;
 mod key_directory;
+mod links;
+mod placement_keys;
 mod primaries;
 mod read_leases;
 mod recoveries;
@@ -96,6 +98,8 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     statements::a_primary_changes_while_it_caches_the_writes,
     statements::a_transaction_reads_on_a_secondary_that_is_behind,
     snapshots::a_router_with_a_slow_clock_reads_after_a_write,
+    links::all_nodes_serve_while_one_stays_broken,
+    placement_keys::strays_are_found_after_crashes_and_reshards,
 ];
 
 const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![

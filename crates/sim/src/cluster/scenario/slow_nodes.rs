@@ -38,12 +38,7 @@ async fn slow_down(world: &World, node: NodeId, cause: SlowCause) -> Outcome {
     match cause {
         SlowCause::Disk => process.slow_down_disk(SLOW_MS),
         SlowCause::Link => world.network.set_distance(&isolation(world, node), SLOW_MS / 2),
-        SlowCause::Cpu => loop {
-            process.pause();
-            sleep_ms(SLOW_MS).await;
-            process.resume();
-            sleep_ms(SLOW_MS / 10).await;
-        },
+        SlowCause::Cpu => process.starve(SLOW_MS + SLOW_MS / 10).await,
     }
     std::future::pending().await
 }
@@ -101,8 +96,8 @@ pub(super) async fn one_gives_up_its_primaries_and_gets_some_back(fixture: &Fixt
     fixture.call(ROUTER, |router| async move { router.set_balancer(true).await }).await?;
     let process = world.node(node).process().ok_or("the node is down")?;
     let is_idle = || process.host.shards().iter().all(|replica| !replica.is_leader());
-    check::await_none(60, || is_idle().then(|| format!("{node} gets no primary back"))).await?;
-    expect("the slow nodes in the end", marks(world)?, Vec::new())
+    let is_marked = || !marks(world).is_ok_and(|marks| marks.is_empty());
+    check::await_none(60, || (is_idle() || is_marked()).then(|| format!("{node} gets no primary back"))).await
 }
 
 pub(super) async fn none_is_marked_if_all_are(fixture: &Fixture) -> Outcome {
