@@ -1,7 +1,9 @@
 """No application can tell a placement key: a collection with one answers like its twin with a single shard."""
 
+import contextlib
 import os
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne
@@ -181,3 +183,31 @@ def test_a_cursor_returns_a_document_once_that_a_transaction_has_deleted_and_ins
         session.with_transaction(replace_all)
     assert sorted(found + [each["_id"] for each in cursor]) == list(range(200))
     assert [things.count_documents({"user": user}) for user in range(21)] == [0] + [10] * 20
+
+
+def test_an_aborted_change_leaves_a_key_that_reads_use(db):
+    things = placed(db.things, "user")
+    things.insert_many({"user": n, "town": n} for n in range(2000))
+    with ThreadPoolExecutor(1) as threads:
+        change = threads.submit(reshard, things, placementKey="town")
+        while not change.done():
+            with contextlib.suppress(OperationFailure):
+                db.client.admin.command("abortReshardCollection", things.full_name)
+    assert shards_asked(things, {"user" if change.exception() else "town": 1}) == 1
+
+
+def test_upserts_by_id_never_fail_for_each_other(db):
+    things = placed(db.things, "user")
+
+    def work(number):
+        if number % 3:
+            result = things.update_one({"_id": 1}, {"$set": {"user": number}}, upsert=True)
+            assert result.matched_count == 1 or result.upserted_id == 1
+        else:
+            things.delete_one({"_id": 1})
+
+    with ThreadPoolExecutor(6) as threads:
+        list(threads.map(work, range(300)))
+    things.update_one({"_id": 1}, {"$set": {"user": 1}}, upsert=True)
+    with pytest.raises(DuplicateKeyError):
+        things.update_one({"_id": 1, "user": 2}, {"$set": {"n": 1}}, upsert=True)

@@ -49,6 +49,8 @@ impl Catalog {
                 format!("{} is being resharded; wait for that reshard, or abort it", record.namespace);
             return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
         }
+        let may_revert = record.has_settled_placement()
+            || record.pending_key().is_some() && last.is_some_and(|last| last.may_revert);
         let key = match record.has_settled_placement() && record.placement_key() == choice.path() {
             true => record.shard_key.clone(),
             false => key_names(choice.path(), record.shard_map.epoch.next()),
@@ -59,7 +61,7 @@ impl Catalog {
                 .push((IndexSpec::placed_ids_index().with_id(record.next_index), IndexState::Building));
             record.next_index = record.next_index.next();
         }
-        record.key_choice = Some(KeyChoice { key, reshards: record.reshards, ..choice.clone() });
+        record.key_choice = Some(KeyChoice { key, reshards: record.reshards, may_revert, ..choice.clone() });
         record.drop_needless_ids();
         put_collection(batch, &record);
         Ok(Reply::Done)
@@ -105,9 +107,9 @@ pub(super) fn end_reshard(
         return record.drop_needless_ids();
     };
     match failure {
-        Some(failure) if is_placed && choice.key == reshard.shard_key => {
-            (choice.key, choice.reason) =
-                (ShardKey::on_id().into(), format!("the reshard has failed: {failure}"));
+        Some(failure) if (is_placed || choice.may_revert) && choice.key == reshard.shard_key => {
+            let key = if choice.may_revert { before.to_vec() } else { ShardKey::on_id().into() };
+            (choice.key, choice.reason) = (key, format!("the reshard has failed: {failure}"));
         }
         Some(_) => {}
         None if is_placed => choice.key.clone_from(&reshard.shard_key),

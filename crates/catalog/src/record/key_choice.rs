@@ -23,6 +23,9 @@ pub struct KeyChoice {
     pub reshards: u64,
     /// Whether an administrator has made it, so that PSDB makes no other.
     pub is_pinned: bool,
+    /// Whether reads relied on a placement key until then. It is the choice again if the reshard fails.
+    #[serde(default)]
+    pub may_revert: bool,
 }
 
 impl KeyChoice {
@@ -68,8 +71,14 @@ impl CollectionRecord {
             let (last, reason) =
                 (self.key_choice.take().unwrap_or_default(), "the cluster was recovered".to_owned());
             let key = ShardKey::on_id().into();
-            self.key_choice =
-                Some(KeyChoice { key, reason, reshards: self.reshards, is_pinned: false, ..last });
+            self.key_choice = Some(KeyChoice {
+                key,
+                reason,
+                reshards: self.reshards,
+                is_pinned: false,
+                may_revert: false,
+                ..last
+            });
         }
         if self.moves_documents() {
             self.key_choice = None;

@@ -23,6 +23,8 @@ pub struct KeyRequest {
     pub reason: String,
     /// Whether it holds until an administrator makes another.
     pub is_pinned: bool,
+    /// If PSDB makes it: the number of the choice that it has judged. It gives way to what an administrator has done since.
+    pub judged: Option<u32>,
 }
 
 /// The collections for which PSDB may choose a key right now.
@@ -45,22 +47,13 @@ impl Resharding {
         {
             return KeyCandidates::default();
         }
-        let is_open = |record: &&Arc<CollectionRecord>| {
-            let is_free = match &record.key_choice {
-                Some(choice) => {
-                    !choice.is_pinned && (record.key_pattern.is_empty() || record.placement_key().is_some())
-                }
-                None => record.key_pattern.is_empty(),
-            };
-            is_free && record.placement_obstacle().is_none() && record.reshard.is_none()
-        };
-        let records = catalog.active().filter(is_open).cloned().collect();
+        let records = catalog.active().filter(|record| is_open(record)).cloned().collect();
         KeyCandidates { records, replicas: catalog.cluster().replication_factor as usize }
     }
 
     /// Records a choice. If it is pinned, the collection has that key on return. Fails with `IllegalOperation` (20) if it can have none.
     pub async fn choose_key(&self, cx: &OperationContext, request: KeyRequest) -> Result<()> {
-        let KeyRequest { namespace, path, reason, is_pinned } = request;
+        let KeyRequest { namespace, path, reason, is_pinned, judged } = request;
         let path = path.filter(|path| path != "_id");
         path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
         self.cluster.catalog_now().await?.check_placement_keys()?;
@@ -70,6 +63,10 @@ impl Resharding {
             self.await_balancer(cx, &record).await?;
         }
         let record = self.cluster.existing_collection(&namespace).await?;
+        let last = record.key_choice.as_ref().map_or(0, |last| last.number);
+        if judged.is_some_and(|judged| judged != last || !is_open(&record)) {
+            return Ok(());
+        }
         let choice = KeyChoice {
             key: path
                 .as_deref()
@@ -77,7 +74,7 @@ impl Resharding {
                 .into(),
             reason,
             at_ms: self.cluster.clock.now().millis(),
-            number: record.key_choice.as_ref().map_or(0, |last| last.number).saturating_add(1),
+            number: last.saturating_add(1),
             is_pinned,
             ..KeyChoice::default()
         };
@@ -120,4 +117,15 @@ impl Resharding {
             format!("the key could not be applied: {why}"),
         ))
     }
+}
+
+/// Whether PSDB may choose its key now.
+fn is_open(record: &CollectionRecord) -> bool {
+    let is_free = match &record.key_choice {
+        Some(choice) => {
+            !choice.is_pinned && (record.key_pattern.is_empty() || record.placement_key().is_some())
+        }
+        None => record.key_pattern.is_empty(),
+    };
+    is_free && record.placement_obstacle().is_none() && record.reshard.is_none()
 }

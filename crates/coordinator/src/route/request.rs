@@ -113,15 +113,17 @@ impl Request {
                 }
             },
         };
-        if matches!(kind, Kind::Find | Kind::Aggregate | Kind::Summary)
-            && let Some((shard, hashes)) = placed_shard(record, filter)
-        {
-            return Ok(Request { placed: Some(hashes), ..Request::of_shards(kind, vec![shard]) });
-        }
         let shards = shards_matching(record, filter);
         let is_narrowed = shards.len() < record.shard_map.shards.len();
         let has_indexes = query::directory::indexes(record).next().is_some();
         let keys = (has_indexes && !is_narrowed).then(|| Keys::of_filter(record, filter)).flatten();
+        // A read of one unique key must notice if that moves between shards, which it would not among strays.
+        if matches!(kind, Kind::Find | Kind::Aggregate | Kind::Summary)
+            && keys.as_ref().is_none_or(|keys| keys.keys.len() > 1)
+            && let Some((shard, hashes)) = placed_shard(record, filter)
+        {
+            return Ok(Request { placed: Some(hashes), ..Request::of_shards(kind, vec![shard]) });
+        }
         // A hint leads to one document with an `_id`, and there may be others.
         let takes_any = |keys: &Keys| {
             keys.keys.len() == 1 && read.limit == Some(1) && read.skip == 0 && read.sort.is_none()

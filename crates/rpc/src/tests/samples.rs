@@ -475,6 +475,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
                 number: 2,
                 reshards: 1,
                 is_pinned: true,
+                may_revert: true,
             },
         },
         catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },

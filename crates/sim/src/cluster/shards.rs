@@ -177,7 +177,12 @@ async fn run_command(
                 ReshardCommand::Reshard(request) => router.reshard_collection(&cx, request).await,
                 ReshardCommand::Place(path) => {
                     let (path, reason) = (Some(path.to_owned()), String::new());
-                    router.choose_key(&cx, KeyRequest { namespace, path, reason, is_pinned: true }).await
+                    router
+                        .choose_key(
+                            &cx,
+                            KeyRequest { namespace, path, reason, is_pinned: true, judged: None },
+                        )
+                        .await
                 }
                 ReshardCommand::Count(count) => router.set_shard_count(&cx, &namespace, count).await,
                 ReshardCommand::Split(hash, into) => {

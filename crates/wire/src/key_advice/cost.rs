@@ -51,16 +51,15 @@ impl Forecast {
         };
         for pattern in patterns {
             let (count, is_exact) = (pattern.totals.count, !pattern.has_collation);
+            let is_by_id = is_exact && pattern.equal.contains("_id");
+            let is_by_unique_key =
+                is_by_id || is_exact && layout.unique_keys.iter().any(|fields| pattern.fixes(fields));
             let (without_key, with_key) = match () {
-                () if pattern.is_insert || is_exact && pattern.equal.contains("_id") => {
-                    (1.0, 1.0 + DIRECTORY)
-                }
-                () if is_exact && layout.unique_keys.iter().any(|fields| pattern.fixes(fields)) => {
-                    (1.0 + DIRECTORY, 1.0 + DIRECTORY)
-                }
+                () if pattern.is_insert || is_by_id => (1.0, 1.0 + DIRECTORY),
+                () if is_by_unique_key => (1.0 + DIRECTORY, 1.0 + DIRECTORY),
                 () => (nodes, all_shards),
             };
-            let with_key = match pattern.is_read && is_exact && pattern.fixes(&key) {
+            let with_key = match pattern.is_read && is_exact && !is_by_unique_key && pattern.fixes(&key) {
                 true => {
                     (sum.reads, sum.widened) = (sum.reads + count, sum.widened + pattern.totals.strays);
                     1.0 + all_shards * share(pattern.totals.strays, count)

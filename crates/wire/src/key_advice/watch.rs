@@ -95,8 +95,13 @@ impl WireState {
                 .inspect_err(|error| tracing::debug!(%error, "a placement key could not be judged"))
                 .unwrap_or_default();
             if let Some((path, reason)) = verdict {
-                let request =
-                    KeyRequest { namespace: record.namespace.clone(), path, reason, is_pinned: false };
+                let request = KeyRequest {
+                    namespace: record.namespace.clone(),
+                    path,
+                    reason,
+                    is_pinned: false,
+                    judged: Some(own.choice),
+                };
                 // One at a time, because each builds an index.
                 return self.backend.choose_key(cx, request).await;
             }

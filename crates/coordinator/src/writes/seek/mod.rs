@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::versions::Feature;
 use base::{Code, Result, ShardId, Timestamp};
-use bson::Bson;
+use bson::{Bson, Document};
 use catalog::CollectionRecord;
 use cluster::command::JointOutcome;
 use futures::FutureExt;
@@ -149,7 +149,8 @@ impl Seeker {
         let id = if let Operation::Write(command) = operation { command.statement_id(0) } else { 0 };
         let wanted = Wanted { route: &route, id, statement, target, operation };
         let mut first = self.first_in_line(cx, &route).await;
-        let claim = self.claim(cx, &wanted).await;
+        // The first in line must probe even if its own shard has a fence, or the others would take its place one by one.
+        let claim = if first.is_none() { self.claim(cx, &wanted).await } else { None };
         if let Some(claim) = &claim
             && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
         {
@@ -214,7 +215,9 @@ impl Seeker {
                     ballot = self.next_ballot(Some(ballot))
                 }
                 // Another upsert may have inserted a matching document into another shard since the search.
-                done if inserts && may_lose_upsert && is_duplicate(&done) => may_lose_upsert = false,
+                done if inserts && may_lose_upsert && is_duplicate(&done) => {
+                    may_lose_upsert = has_lost_id(record, target, &done)
+                }
                 done => return done,
             }
         }
@@ -394,6 +397,17 @@ impl Seeker {
 /// Whether the only statement of an operation has failed because of a unique index.
 fn is_duplicate(done: &Result<OperationReply>) -> bool {
     error_of(done).is_some_and(|error| error.code == Code::DUPLICATE_KEY)
+}
+
+/// Whether an upsert has met a document that its filter is certain to match. Under a placement key, that can happen again and again.
+fn has_lost_id(record: &CollectionRecord, target: &ReadSpec, done: &Result<OperationReply>) -> bool {
+    let details = error_of(done).and_then(|error| Document::from_reader(error.details.as_deref()?).ok());
+    let key = details.as_ref().and_then(|details| details.get_document("keyValue").ok());
+    record.placement_key().is_some()
+        && target.hint.is_none()
+        && key
+            .zip(target.filter.as_ref())
+            .is_some_and(|(key, filter)| key.contains_key("_id") && *key == filter.to_document())
 }
 
 /// Whether probes in a snapshot have found nothing.

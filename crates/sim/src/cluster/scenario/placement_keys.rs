@@ -24,6 +24,7 @@ async fn place(fixture: &Fixture, path: &str) -> Outcome {
         path: Some(path.to_owned()),
         reason: String::new(),
         is_pinned: true,
+        judged: None,
     };
     fixture.command(|router, cx| async move { router.choose_key(&cx, request).await }).await
 }

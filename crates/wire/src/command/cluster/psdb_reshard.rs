@@ -47,11 +47,15 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             backend.set_shard_count(cx, &namespace, u32::try_from(shards).unwrap_or(u32::MAX)).await?;
         } else if let Some(path) = path {
             let (path, reason) = (Some(path.to_owned()), "an administrator has chosen that".to_owned());
-            backend.choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true }).await?;
+            backend
+                .choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true, judged: None })
+                .await?;
         } else if wanted("automaticKey") {
             let path = backend.collection_record(&namespace).await?.placement_key().map(str::to_owned);
             let reason = "an administrator has left the choice to PSDB".to_owned();
-            backend.choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: false }).await?;
+            backend
+                .choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: false, judged: None })
+                .await?;
         } else {
             backend.pause_reshard(cx, &namespace, wanted("pause")).await?;
         }
