@@ -11,5 +11,8 @@ quotas      a control group with a CPU quota for each node
 clusters    sharded clusters of PSDB and MongoDB
 rounds      one measurement, and the tables
 capacity    bench/capacity: what clusters of several sizes serve under equal quotas
+load        saturated clusters, for the next two
+networks    bench/networks: lost zones, regions, slow nodes and broken links
+placement_keys  bench/placement_keys: automatic keys against none
 keys        bench/unique_keys: memory and restarts with millions of unique keys
 """

@@ -11,7 +11,7 @@ from tests.faults.cluster import primaries, status
 from tests.harness import Processes
 
 from .clients import Clients
-from .clusters import Psdb
+from .clusters import NO_KEY, Psdb
 from .operations import COLLECTION, NAMESPACE, OPERATIONS, Accounts
 from .quotas import Quotas, quotas
 
@@ -24,14 +24,14 @@ MEASURED_S = 4
 
 
 @contextlib.contextmanager
-def limited(program: str, percent: int = QUOTA_PERCENT) -> Iterator[tuple[Psdb, Accounts, Quotas]]:
-    with quotas(None, NODES, percent) as groups, tempfile.TemporaryDirectory() as directory, Processes(Path(directory)) as processes:
-        cluster = Psdb(processes, program, NODES)
+def limited(program: str, percent: int = QUOTA_PERCENT, nodes: int = NODES, documents: int = DOCUMENTS) -> Iterator[tuple[Psdb, Accounts, Quotas]]:
+    with quotas(None, nodes, percent) as groups, tempfile.TemporaryDirectory() as directory, Processes(Path(directory)) as processes:
+        cluster = Psdb(processes, program, nodes)
         with cluster.client:
             for node, pids in enumerate(cluster.pids):
                 groups.assign(node, pids)
-            cluster.shard("_id")
-            accounts = Accounts(cluster.client[DATABASE][COLLECTION], DOCUMENTS, is_zipf=False, has_global_indexes=True)
+            cluster.shard(NO_KEY)
+            accounts = Accounts(cluster.client[DATABASE][COLLECTION], documents, is_zipf=False, has_global_indexes=True)
             accounts.load()
             cluster.settle()
             yield cluster, accounts, groups
