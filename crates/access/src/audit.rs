@@ -1,7 +1,8 @@
-//! The audit log: who signed in, failed to, changed users, dropped data, or was refused. One JSON object for each line.
+//! The audit log: who signed in, was refused, or ran an audited command. One JSON object for each line.
 //!
 //! A thread of its own writes the file, and its queue is limited, so a slow or full disk never delays clients. Lines
-//! that cannot be written are counted, and a line in the log says how many are missing.
+//! that cannot be written are counted, and a line in the log says how many are missing. A required log keeps
+//! them in the queue instead, and tells `wire` to refuse further commands until they are written.
 //!
 //! Always holds: lines have no document contents and no secrets. Callers pass only names.
 
@@ -11,7 +12,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -30,12 +31,23 @@ const QUEUE_LINES: usize = 4_096;
 const TEXT_CHARACTERS_MAX: usize = 500;
 /// How long [`AuditLog::flush`] waits for the disk.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often a required log tries to write a line again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An audit log. Clones write to the same file.
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     queue: SyncSender<Message>,
     lost: Arc<LostLines>,
+    backlog: Arc<Backlog>,
+}
+
+#[derive(Debug, Default)]
+struct Backlog {
+    is_required: bool,
+    lines: AtomicUsize,
+    /// Whether the last line could not be written, or only a part of it.
+    is_failing: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -67,13 +79,14 @@ struct Line {
 
 impl AuditLog {
     /// Opens the file, to which lines are appended, and starts the thread that writes it.
-    pub fn open(path: &Path) -> io::Result<AuditLog> {
+    pub fn open(path: &Path, is_required: bool) -> io::Result<AuditLog> {
         let (queue, messages) = sync_channel(QUEUE_LINES);
         let lost = Arc::new(LostLines::default());
+        let backlog = Arc::new(Backlog { is_required, ..Backlog::default() });
         let writer =
-            Writer { path: path.to_owned(), file: open(path)?, is_failing: false, lost: lost.clone() };
+            Writer { path: path.to_owned(), file: open(path)?, backlog: backlog.clone(), lost: lost.clone() };
         std::thread::Builder::new().name("audit log".to_owned()).spawn(move || writer.run(&messages))?;
-        Ok(AuditLog { queue, lost })
+        Ok(AuditLog { queue, lost, backlog })
     }
 
     /// Opens the file again, after a log rotation has renamed it.
@@ -90,6 +103,13 @@ impl AuditLog {
             // Fails if the disk is stalled.
             let _ = done.recv_timeout(FLUSH_WAIT_MAX);
         }
+    }
+
+    /// Whether the log is required and cannot take more. Half of the queue is left for the commands that are running.
+    pub fn is_blocking(&self) -> bool {
+        let Backlog { is_required, lines, is_failing } = &*self.backlog;
+        *is_required
+            && (is_failing.load(Ordering::Relaxed) || lines.load(Ordering::Relaxed) > QUEUE_LINES / 2)
     }
 
     /// The number of lines that could not be written.
@@ -147,7 +167,12 @@ impl AuditLog {
 
     fn send(&self, line: &Line) -> bool {
         let Ok(text) = serde_json::to_string(line) else { return false };
-        self.queue.try_send(Message::Line(text + "\n")).is_ok()
+        self.backlog.lines.fetch_add(1, Ordering::Relaxed);
+        let is_sent = self.queue.try_send(Message::Line(text + "\n")).is_ok();
+        if !is_sent {
+            self.backlog.lines.fetch_sub(1, Ordering::Relaxed);
+        }
+        is_sent
     }
 }
 
@@ -162,8 +187,7 @@ impl LostLines {
 struct Writer {
     path: PathBuf,
     file: File,
-    /// Whether the last line could not be written, or only a part of it.
-    is_failing: bool,
+    backlog: Arc<Backlog>,
     lost: Arc<LostLines>,
 }
 
@@ -191,15 +215,32 @@ impl Writer {
     }
 
     fn write(&mut self, line: &str) {
-        let end_of_broken_line = if self.is_failing { "\n" } else { "" };
-        let written = self.file.write_all([end_of_broken_line, line].concat().as_bytes());
-        if let Err(error) = &written {
-            self.lost.add();
-            if !self.is_failing {
-                error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot write the audit log");
+        while !self.try_write(line) {
+            let is_dropped = Arc::strong_count(&self.backlog) == 1;
+            if !self.backlog.is_required || is_dropped {
+                self.lost.add();
+                break;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+            // The operator may have replaced the file, and a request to reopen it would wait behind this line.
+            if let Ok(file) = open(&self.path) {
+                self.file = file;
             }
         }
-        self.is_failing = written.is_err();
+        self.backlog.lines.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    fn try_write(&mut self, line: &str) -> bool {
+        let was_failing = self.backlog.is_failing.load(Ordering::Relaxed);
+        let end_of_broken_line = if was_failing { "\n" } else { "" };
+        let written = self.file.write_all([end_of_broken_line, line].concat().as_bytes());
+        if let Err(error) = &written
+            && !was_failing
+        {
+            error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot write the audit log");
+        }
+        self.backlog.is_failing.store(written.is_err(), Ordering::Relaxed);
+        written.is_ok()
     }
 }
 
@@ -259,7 +300,7 @@ mod tests {
     fn after_a_rotation_lines_are_written_to_a_new_file() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (path, old) = (directory.path().join("audit.log"), directory.path().join("audit.log.1"));
-        let log = AuditLog::open(&path).expect("opens");
+        let log = AuditLog::open(&path, false).expect("opens");
         log.write(&line("first"));
         log.flush();
         std::fs::rename(&path, &old).expect("renamed");
@@ -274,7 +315,7 @@ mod tests {
     #[test]
     fn lines_that_do_not_fit_into_the_queue_are_counted_and_reported() {
         let (queue, messages) = sync_channel(2);
-        let log = AuditLog { queue, lost: Arc::default() };
+        let log = AuditLog { queue, lost: Arc::default(), backlog: Arc::default() };
         (0..5).for_each(|_| log.write(&line("event")));
         assert_eq!(log.lost_lines(), 3);
         let next = |messages: &Receiver<Message>| match messages.try_recv() {
@@ -290,10 +331,11 @@ mod tests {
 
     #[test]
     fn a_full_disk_loses_lines_but_does_not_stop_the_log() {
-        let log = AuditLog::open(Path::new("/dev/full")).expect("opens");
+        let log = AuditLog::open(Path::new("/dev/full"), false).expect("opens");
         log.write(&line("event"));
         log.flush();
         assert_eq!(log.lost_lines(), 1);
+        assert!(!log.is_blocking());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::{Code, Error, Result, SessionId, UserId};
+use base::{Clock, Code, Error, Result, SessionId, UserId};
 use catalog::{Access, AccessName, UserRecord};
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256, digest};
@@ -57,11 +57,7 @@ impl AuthorityCache {
 
 impl Authority {
     fn new(access: &Access, signed_in: Arc<SignedIn>, peer: IpAddr, server_address: IpAddr) -> Authority {
-        let current = |user: &Arc<UserRecord>| {
-            // A user who was dropped and created again has to sign in again.
-            access.users.get(&user.name).filter(|found| found.id == user.id).cloned()
-        };
-        let users: Vec<Arc<UserRecord>> = signed_in.users.iter().filter_map(current).collect();
+        let users: Vec<Arc<UserRecord>> = signed_in.existing(access).cloned().collect();
         let roles = Arc::new(roles::with_inherited(access, users.iter().flat_map(|user| &user.roles)));
         let mut privileges = roles::privileges(access, &*roles);
         let is_excepted = users.is_empty() && localhost_exception(peer, server_address, access);
@@ -76,6 +72,12 @@ impl Authority {
     #[inline]
     pub fn is_known(&self) -> bool {
         !self.users.is_empty() || self.is_excepted
+    }
+
+    /// Whether the client has signed in with a token that is no longer valid.
+    #[inline]
+    pub fn needs_new_token(&self, clock: &dyn Clock) -> bool {
+        self.signed_in.token.as_ref().is_some_and(|token| !token.is_valid(clock.wall_ms()))
     }
 
     /// Whether this user is signed in.

@@ -82,13 +82,11 @@ impl Payload {
     }
 
     /// The fields of the reply to this payload.
-    pub fn reply(&self, message: String, done: bool) -> bson::Document {
+    pub fn reply(&self, message: impl Into<Vec<u8>>, done: bool) -> bson::Document {
+        let message = message.into();
         let payload = match self.is_text {
             true => Bson::String(STANDARD.encode(message)),
-            false => Bson::Binary(Binary {
-                subtype: bson::spec::BinarySubtype::Generic,
-                bytes: message.into_bytes(),
-            }),
+            false => Bson::Binary(Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: message }),
         };
         doc! { "conversationId": CONVERSATION_ID, "done": done, "payload": payload }
     }

@@ -6,8 +6,13 @@
 //!
 //! Always holds: secrets are never logged, and the server stores only keys by which it can check a password.
 
+#[cfg(test)]
+extern crate self as access; // The checks of the fuzz target are used here, too.
+
 // Who a client is.
 pub mod credentials;
+pub mod passwords;
+pub mod oidc;
 pub mod conversation;
 pub mod certificate;
 pub mod restrictions;
@@ -23,6 +28,7 @@ mod authority;
 
 // What it has done.
 pub mod audit;
+pub mod audit_filter;
 
 pub use action::{Action, ActionSet, action, actions};
 pub use authority::{Authority, AuthorityCache, user_digest};

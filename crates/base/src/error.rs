@@ -220,6 +220,7 @@ codes! {
     NO_QUERY_EXECUTION_PLANS = 291, "NoQueryExecutionPlans";
     MECHANISM_UNAVAILABLE = 334, "MechanismUnavailable";
     COLLECTION_UUID_MISMATCH = 361, "CollectionUUIDMismatch";
+    REAUTHENTICATION_REQUIRED = 391, "ReauthenticationRequired";
 }
 
 impl fmt::Display for Code {

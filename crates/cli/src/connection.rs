@@ -7,17 +7,21 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
-use client::{Client, ClientError, ConnectionString};
+use client::{Client, ClientError, ConnectionString, TokenSource};
 use console::Term;
+use protocol::sasl::OIDC;
 
 use crate::address::{AddressArguments, encode};
 use crate::failure::Failure;
-use crate::waiting;
+use crate::{secrets, waiting};
 
 /// The variable with the server, if no argument names one.
 const URI_VARIABLE: &str = "PSDB_URI";
 /// The variable with the password of the user.
 const PASSWORD_VARIABLE: &str = "PSDB_PASSWORD";
+/// The variables with a token for `MONGODB-OIDC`, and with the name of a file that has one.
+const TOKEN_VARIABLE: &str = "PSDB_OIDC_TOKEN";
+const TOKEN_FILE_VARIABLE: &str = "PSDB_OIDC_TOKEN_FILE";
 /// The variable with the name server for the records of `mongodb+srv://`, if that is not the system's.
 const NAME_SERVER_VARIABLE: &str = "PSDB_NAME_SERVER";
 const DNS_PORT: u16 = 53;
@@ -41,15 +45,19 @@ struct SignInArguments {
     /// Sign in as this user. The password is read from PSDB_PASSWORD, or you are asked for it.
     #[arg(long, short, value_name = "NAME")]
     username: Option<String>,
-    /// The password for signing in. Other users of the machine can see it here, so prefer PSDB_PASSWORD.
+    /// The password for signing in. Other users of the machine can see it while the command starts, so prefer PSDB_PASSWORD.
     #[arg(long = "password", short = 'p', value_name = "PASSWORD")]
     sign_in_password: Option<Option<String>>,
     /// The database of the user [default: that of the connection string, or admin].
     #[arg(long, visible_alias = "authenticationDatabase", value_name = "NAME")]
     authentication_database: Option<String>,
-    /// SCRAM-SHA-256, SCRAM-SHA-1 or MONGODB-X509 [default: the best one for the user's password].
+    /// SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509, or MONGODB-OIDC with PSDB_OIDC_TOKEN
+    /// [default: the best one for the user's password].
     #[arg(long, alias = "authenticationMechanism", value_name = "NAME")]
     authentication_mechanism: Option<String>,
+    /// Sign in with the identity provider's token in this file. It is read again when the token has expired.
+    #[arg(long, value_name = "FILE", conflicts_with = "sign_in_password")]
+    oidc_token_file: Option<PathBuf>,
 }
 
 impl Target {
@@ -97,6 +105,7 @@ impl Target {
         argument: Option<&str>,
         is_host: &dyn Fn(&str) -> bool,
     ) -> Result<ConnectionString, Failure> {
+        self.tls.tls_cert_key.as_deref().inspect(|path| secrets::check_file(path));
         let variable = std::env::var(URI_VARIABLE).ok();
         let address = self.address.resolve(argument, variable.as_deref(), is_host)?;
         let mut options = self.user.sign_in_to(&self.tls.add_to(&address.uri))?;
@@ -111,13 +120,19 @@ impl SignInArguments {
     fn sign_in_to(&self, uri: &str) -> Result<ConnectionString, Failure> {
         let option =
             |name, value: &Option<String>| Some(format!("{name}={}", encode(value.as_ref()?.as_bytes())));
-        let added = [
-            option("authSource", &self.authentication_database),
-            option("authMechanism", &self.authentication_mechanism),
-        ];
+        let mechanism =
+            self.authentication_mechanism.clone().or(self.oidc_token_file.as_ref().map(|_| OIDC.to_owned()));
+        let added =
+            [option("authSource", &self.authentication_database), option("authMechanism", &mechanism)];
         let mut options = parse_uri(&with_options(uri, &added))?;
         // A person gets an answer at once. A script that has just started a node can ask to wait.
         options.waits_for_start = uri.to_lowercase().contains("serverselectiontimeoutms=");
+        if let Some(path) = &self.oidc_token_file {
+            if !options.uses_token() {
+                return Err(Failure::usage(format!("--oidc-token-file is only for the mechanism {OIDC}")));
+            }
+            options.set_token(token_file(path.clone()));
+        }
         if let Some(name) = &self.username {
             options.set_user(name.clone());
         }
@@ -235,7 +250,24 @@ fn parse_uri(uri: &str) -> Result<ConnectionString, Failure> {
         .iter()
         .for_each(|warning| crate::output::warn(format!("psdb: in the connection string, {warning}")));
     redirect_init_script(&mut options);
+    if options.uses_token()
+        && let Some(token) = token_of_environment()
+    {
+        options.set_token(token);
+    }
     Ok(options)
+}
+
+fn token_of_environment() -> Option<TokenSource> {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    variable(TOKEN_FILE_VARIABLE)
+        .map(|path| token_file(path.into()))
+        .or_else(|| variable(TOKEN_VARIABLE).map(TokenSource::Text))
+}
+
+fn token_file(path: PathBuf) -> TokenSource {
+    secrets::check_file(&path);
+    TokenSource::File(path)
 }
 
 fn redirect_init_script(options: &mut ConnectionString) {

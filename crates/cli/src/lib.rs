@@ -11,6 +11,7 @@ pub mod failure;
 pub mod literal;
 pub mod output;
 pub mod table;
+mod secrets;
 
 // Requests to servers.
 pub mod request;

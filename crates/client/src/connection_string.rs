@@ -17,7 +17,7 @@ use protocol::sasl::EXTERNAL_DATABASE;
 
 use self::tls_options::TlsOptions;
 use crate::error::ClientError;
-use crate::sign_in_options::{Method, SignInOptions};
+use crate::sign_in_options::{Method, SignInOptions, TokenSource};
 use crate::waiting::WaitObserver;
 
 /// The default port.
@@ -142,12 +142,23 @@ impl ConnectionString {
         self.sign_in.password = Some(password);
     }
 
+    /// Whether it has `authMechanism=MONGODB-OIDC`.
+    pub fn uses_token(&self) -> bool {
+        self.sign_in.method == Some(Method::Token)
+    }
+
+    /// Sets the token for that mechanism.
+    pub fn set_token(&mut self, token: TokenSource) {
+        self.sign_in.token = Some(token);
+    }
+
     /// Replaces the user by one of `database` who signs in with a password.
     pub fn set_credentials(&mut self, database: String, user: String, password: String) {
         self.sign_in = SignInOptions {
             user: Some(user),
             password: Some(password),
             source: Some(database),
+            token: None,
             method: None,
         };
     }
@@ -280,7 +291,7 @@ impl Parts {
         if let Some((user, password)) = self.user {
             (parsed.sign_in.user, parsed.sign_in.password) = (Some(user), password);
         }
-        if parsed.sign_in.method == Some(Method::Certificate) {
+        if parsed.sign_in.is_external() {
             parsed.sign_in.source = Some(EXTERNAL_DATABASE.to_owned());
         } else if parsed.sign_in.source.is_none() {
             parsed.sign_in.source.clone_from(&parsed.database);

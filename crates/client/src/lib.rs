@@ -38,8 +38,8 @@ mod connection_string;
 // One connection.
 mod invalid_batch;
 mod socket;
-mod sign_in;
 mod message;
+mod sign_in;
 mod probe;
 
 // The servers, and the commands that run on them.
@@ -57,5 +57,6 @@ pub use connection_string::{ConnectionString, HostPort};
 pub use cursor::DocumentCursor;
 pub use error::{ClientError, ServerError};
 pub use invalid_batch::INVALID_DOCUMENT;
+pub use sign_in_options::TokenSource;
 pub use transaction::ClientTransaction;
 pub use waiting::{SlowCommand, WaitObserver};

@@ -208,6 +208,25 @@ impl Servers {
         command: &Command<'_>,
         session: Option<&WriteSession>,
     ) -> Result<DocBuf, ClientError> {
+        match self.send_once(server, socket, command, session).await {
+            // The server has not run the command, so any command can be sent again.
+            Err(ClientError::Refused(error)) if error.code == base::Code::REAUTHENTICATION_REQUIRED => {
+                let renewal = Box::pin(sign_in(socket, &self.options.sign_in, &self.keys));
+                let renewed = timeout(self.options.connect_timeout, renewal).await;
+                renewed.map_err(|_| ClientError::Lost(NO_ANSWER.to_owned()))??;
+                self.send_once(server, socket, command, session).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn send_once(
+        self: &Arc<Self>,
+        server: usize,
+        socket: &mut Socket,
+        command: &Command<'_>,
+        session: Option<&WriteSession>,
+    ) -> Result<DocBuf, ClientError> {
         let cluster_time = self.options.gossips_time.then(|| self.cluster_time.field()).flatten();
         let message = command.write(&self.options, &socket.server, session, cluster_time.as_ref())?;
         let reply = match self.options.socket_timeout {

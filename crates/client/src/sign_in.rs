@@ -1,4 +1,4 @@
-//! Signs a connection in, with a password (SCRAM) or with the client's certificate.
+//! Signs a connection in, with a password (SCRAM), with the client's certificate or with a token.
 //!
 //! Deriving keys from a password takes several milliseconds, so it runs on a thread for blocking work, and all
 //! connections of a client share the result. The server must prove that it knows the user, too. The password is never
@@ -10,13 +10,17 @@ use bson::{Document, doc};
 use document::{DocBuf, Value};
 use parking_lot::Mutex;
 use protocol::reply::Reply;
-use protocol::sasl::{EXTERNAL_DATABASE, X509, binary, payload};
+use protocol::sasl::{EXTERNAL_DATABASE, OIDC, X509, binary, payload};
 use protocol::scram::{Keys, Mechanism, ServerChallenge, first_message, last_message, prepare};
+use tokio::io::AsyncReadExt;
 use uuid::Uuid;
 
 use crate::error::{ClientError, ServerError};
-use crate::sign_in_options::{Method, SignInOptions};
+use crate::sign_in_options::{Method, SignInOptions, TokenSource};
 use crate::socket::Socket;
+
+/// No more is read of the file of a token. Servers refuse a token of this size.
+const TOKEN_FILE_BYTES_MAX: u64 = 128 * 1024;
 
 /// The keys of the password that were derived last.
 #[derive(Default)]
@@ -62,7 +66,31 @@ pub(crate) async fn sign_in(
             }
             send(socket, EXTERNAL_DATABASE, command).await.map(drop)
         }
+        Method::Token => {
+            let step = crate::message::encode(&doc! { "jwt": token(options).await?.trim() })?;
+            let payload =
+                bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: step.bytes().to_vec() };
+            send(socket, EXTERNAL_DATABASE, doc! { "saslStart": 1, "mechanism": OIDC, "payload": payload })
+                .await
+                .map(drop)
+        }
         Method::Password(mechanism) => with_password(socket, options, mechanism, cache).await,
+    }
+}
+
+async fn token(options: &SignInOptions) -> Result<String, ClientError> {
+    match &options.token {
+        None => Err(ClientError::Invalid(format!(
+            "{OIDC} needs a token: set PSDB_OIDC_TOKEN_FILE or PSDB_OIDC_TOKEN"
+        ))),
+        Some(TokenSource::Text(token)) => Ok(token.clone()),
+        Some(TokenSource::File(path)) => {
+            let unreadable =
+                |error| ClientError::Invalid(format!("cannot read the token in {}: {error}", path.display()));
+            let (file, mut token) = (tokio::fs::File::open(path).await.map_err(unreadable)?, String::new());
+            file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut token).await.map_err(unreadable)?;
+            Ok(token)
+        }
     }
 }
 

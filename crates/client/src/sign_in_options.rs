@@ -1,9 +1,10 @@
-//! The user of a connection string, and how it signs in. The password is never part of the debug output.
+//! The user of a connection string, and how it signs in. Passwords and tokens are never part of the debug output.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use document::{DocRef, Value};
-use protocol::sasl::X509;
+use protocol::sasl::{OIDC, X509};
 use protocol::scram::Mechanism;
 
 /// The user of a connection string, if it has one.
@@ -15,6 +16,16 @@ pub(crate) struct SignInOptions {
     pub(crate) source: Option<String>,
     /// `authMechanism`.
     pub(crate) method: Option<Method>,
+    pub(crate) token: Option<TokenSource>,
+}
+
+/// Where the token of an identity provider comes from.
+#[derive(Clone, PartialEq, Eq)]
+pub enum TokenSource {
+    /// The token itself.
+    Text(String),
+    /// A file, which is read for each sign-in. So another program can renew the token.
+    File(PathBuf),
 }
 
 /// How to sign in.
@@ -22,6 +33,7 @@ pub(crate) struct SignInOptions {
 pub(crate) enum Method {
     Password(Mechanism),
     Certificate,
+    Token,
 }
 
 impl Method {
@@ -29,6 +41,7 @@ impl Method {
     pub(crate) fn named(name: &str) -> Option<Method> {
         match name {
             X509 => Some(Method::Certificate),
+            OIDC => Some(Method::Token),
             name => Mechanism::named(name).map(Method::Password),
         }
     }
@@ -36,7 +49,7 @@ impl Method {
 
 impl fmt::Debug for SignInOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SignInOptions { user, password, source, method } = self;
+        let SignInOptions { user, password, source, method, token: _ } = self;
         let password = password.as_ref().map(|_| "...");
         write!(f, "user {user:?}, password {password:?}, source {source:?}, method {method:?}")
     }
@@ -45,12 +58,17 @@ impl fmt::Debug for SignInOptions {
 impl SignInOptions {
     /// Whether connections must sign in.
     pub(crate) fn is_given(&self) -> bool {
-        self.user.is_some() || self.method == Some(Method::Certificate)
+        self.user.is_some() || self.is_external()
+    }
+
+    /// Whether the user is in `$external`, and has no password.
+    pub(crate) fn is_external(&self) -> bool {
+        matches!(self.method, Some(Method::Certificate | Method::Token))
     }
 
     /// Whether there is a user who needs a password and has none.
     pub(crate) fn lacks_password(&self) -> bool {
-        self.user.is_some() && self.password.is_none() && self.method != Some(Method::Certificate)
+        self.user.is_some() && self.password.is_none() && !self.is_external()
     }
 
     pub(crate) fn source(&self) -> &str {

@@ -5,6 +5,8 @@ use document::{DocBuf, Value};
 
 /// The mechanism for certificates.
 pub const X509: &str = "MONGODB-X509";
+/// The mechanism for the tokens of an identity provider.
+pub const OIDC: &str = "MONGODB-OIDC";
 pub use base::namespace::EXTERNAL_DATABASE;
 
 /// The SASL message in a reply.

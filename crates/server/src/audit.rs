@@ -1,16 +1,15 @@
 //! Opens the audit log, and opens it again on SIGHUP, so that log rotation can rename it.
 
-use std::path::Path;
-
 use access::audit::AuditLog;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Failure;
+use crate::options::Settings;
 
 /// Opens the audit log, if there is one.
-pub(crate) fn open(path: Option<&Path>) -> Result<Option<AuditLog>, Failure> {
-    let Some(path) = path else { return Ok(None) };
-    let opened = AuditLog::open(path);
+pub(crate) fn open(settings: &Settings) -> Result<Option<AuditLog>, Failure> {
+    let Some(path) = &settings.audit_log else { return Ok(None) };
+    let opened = AuditLog::open(path, settings.access.is_audit_required);
     opened.map(Some).map_err(|error| {
         Failure::Options(format!("the audit log {} cannot be written: {error}", path.display()))
     })

@@ -19,10 +19,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use access::audit_filter::AuditFilter;
 use catalog::placement::REPLICATION_FACTOR_MAX;
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::access_options::{AccessOptions, providers};
 use crate::address::{address, admin_address, peer_port};
 use crate::advertise::Advertise;
 use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
@@ -57,6 +59,10 @@ pub(crate) struct ConfigFile {
     peer_key: Option<PathBuf>,
     peer_ca: Option<PathBuf>,
     pub(crate) audit_log: Option<PathBuf>,
+    audit_filter: Option<Spanned<String>>,
+    audit_required: Option<bool>,
+    oidc_identity_providers: Option<Spanned<String>>,
+    password_min_length: Option<u16>,
     #[serde(default)]
     pub(crate) cluster: ClusterSection,
     #[serde(default)]
@@ -163,6 +169,15 @@ impl ConfigFile {
         }
     }
 
+    pub(crate) fn access(&self) -> AccessOptions {
+        AccessOptions {
+            oidc_identity_providers: self.oidc_identity_providers.clone().map(Spanned::into_inner),
+            audit_filter: self.audit_filter.clone().map(Spanned::into_inner),
+            audit_required: self.audit_required.unwrap_or(false),
+            password_min_length: self.password_min_length,
+        }
+    }
+
     pub(crate) fn replica_set(&self) -> Option<&str> {
         self.cluster.replica_set.as_ref().map(|name| name.get_ref().as_str())
     }
@@ -204,6 +219,16 @@ fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> 
         && let Err(sentence) = check_name(name.get_ref(), "replica set")
     {
         check.wrong(name, sentence);
+    }
+    if let Some(json) = &file.oidc_identity_providers
+        && let Err(mistake) = providers(json.get_ref())
+    {
+        check.wrong(json, format!("oidc_identity_providers: {mistake}"));
+    }
+    if let Some(json) = &file.audit_filter
+        && let Err(mistake) = AuditFilter::parse(json.get_ref())
+    {
+        check.wrong(json, format!("audit_filter: {mistake}"));
     }
     check.loopback(&file, &nodes);
     match check.mistakes.is_empty() {

@@ -219,7 +219,7 @@ fn times(stat: &str) -> Option<(u64, u64)> {
 }
 
 /// A field of `/proc/self/stat` after the third one. The first is number 1.
-fn stat_field(stat: &str, number: usize) -> Option<u64> {
+pub(crate) fn stat_field(stat: &str, number: usize) -> Option<u64> {
     // The name in parentheses may contain anything. The third field comes after it.
     let (_, after_name) = stat.rsplit_once(')')?;
     after_name.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()

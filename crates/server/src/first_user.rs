@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use access::audit::AuditLog;
+use access::passwords;
 use base::Code;
 use bson::doc;
 use catalog::access::{Credentials, role_documents};
@@ -51,11 +52,13 @@ impl fmt::Debug for FirstUserOptions {
 pub struct FirstUser {
     name: AccessName,
     credentials: Credentials,
+    is_trivial: bool,
+    pub(crate) password_file: Option<PathBuf>,
 }
 
 impl FirstUserOptions {
     /// Checks the options, and derives the keys.
-    pub(crate) fn resolve(&self) -> Result<Option<FirstUser>, Failure> {
+    pub(crate) fn resolve(&self, length_min: u16) -> Result<Option<FirstUser>, Failure> {
         let wrong = |message: &str| Err(Failure::Options(message.to_owned()));
         let (name, password) = match (&self.name, &self.password, &self.password_file) {
             (None, None, None) => return Ok(None),
@@ -81,9 +84,16 @@ impl FirstUserOptions {
         if password.is_empty() {
             return wrong("the password of the first user is empty");
         }
+        passwords::check_length(passwords::characters(password), length_min)
+            .map_err(|error| Failure::Options(format!("--first-user: {}", error.message)))?;
         let mechanisms = ["SCRAM-SHA-1", "SCRAM-SHA-256"];
         match access::credentials::for_password(name, password, &mechanisms, true, &OsEntropy) {
-            Ok(credentials) => Ok(Some(FirstUser { name: AccessName::new(DATABASE, name), credentials })),
+            Ok(credentials) => Ok(Some(FirstUser {
+                name: AccessName::new(DATABASE, name),
+                credentials,
+                is_trivial: passwords::is_trivial(name, password),
+                password_file: self.password_file.clone(),
+            })),
             Err(_) => wrong(
                 "the password of the first user must be one line, with characters that SCRAM allows (no emoji)",
             ),
@@ -137,6 +147,9 @@ impl FirstUser {
             return Ok(());
         }
         info!(user = %self.name, "created the first user");
+        if self.is_trivial {
+            warn!("{}", passwords::TRIVIAL_WARNING);
+        }
         if let Some(log) = audit_log {
             let detail =
                 doc! { "user": &self.name.name, "db": DATABASE, "roles": role_documents(&user.roles) };

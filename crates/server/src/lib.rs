@@ -23,6 +23,8 @@ mod address;
 mod roles;
 mod advertise;
 mod security_options;
+mod identity_providers;
+mod access_options;
 mod first_user;
 mod config;
 mod options;
@@ -34,6 +36,7 @@ mod engines;
 mod legacy;
 mod stopped;
 mod audit;
+mod secret_files;
 mod password_reset;
 mod authorities_file;
 
@@ -47,6 +50,7 @@ mod place;
 
 // What operators see of the node.
 mod facts;
+pub mod command_line;
 mod setup;
 mod startup;
 mod admin;
@@ -58,6 +62,7 @@ mod initialisation;
 mod read_only;
 mod recover;
 
+pub use access_options::AccessOptions;
 pub use address::address as client_address;
 pub use advertise::Advertise;
 pub use config::check_config;
@@ -72,6 +77,7 @@ pub use process::{check_not_mongodb, directory_holder, main, main_with};
 pub use read_only::read_only_main;
 pub use recover::Recovery;
 pub use recovery::{Member, Plan, ShardPlan};
+pub use secret_files::open_secret_warning;
 pub use security_options::{
     AdmissionFiles, ClientTls, SecurityOptions, SecuritySettings, TlsMode, create_secret,
 };

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 use catalog::locality::Domain;
 
+use crate::access_options::AccessOptions;
 use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
 use crate::advertise::Advertise;
 use crate::config::{ConfigFile, check_name, node_called};
@@ -69,6 +70,8 @@ pub struct Options {
     pub authorities_file: Option<PathBuf>,
     /// The file for the audit log. Default: none.
     pub audit_log: Option<PathBuf>,
+    /// Single sign-on, what is audited, and the length of passwords.
+    pub access: AccessOptions,
     /// Enables `configureFailPoint`.
     pub test_commands: bool,
     /// The configuration file.
@@ -149,6 +152,8 @@ pub struct Settings {
     pub max_connections: usize,
     /// The file for the audit log, if there is one.
     pub audit_log: Option<PathBuf>,
+    /// Single sign-on, what is audited, and the length of passwords.
+    pub access: wire::AccessPolicy,
     /// Whether `configureFailPoint` is enabled.
     pub test_commands: bool,
     /// Additional duration of every fsync of the Raft log.
@@ -211,7 +216,9 @@ impl Options {
             labels.insert(wire::REPLICA_SET_LABEL.to_owned(), name.to_owned());
         }
         let insecure = self.insecure || file.insecure.unwrap_or(false);
-        let first_user = self.first_user.resolve()?;
+        let audit_log = self.audit_log.clone().or_else(|| file.audit_log.clone());
+        let access = self.access.resolve(&file.access(), audit_log.is_some())?;
+        let first_user = self.first_user.resolve(access.password_length_min)?;
         let auth = self.auth || first_user.is_some() || file.auth.unwrap_or(false);
         let configured_admin = node.and_then(|node| node.admin);
         let admin = match self.admin.as_deref() {
@@ -264,7 +271,8 @@ impl Options {
                 .or(file.request_memory)
                 .unwrap_or_else(|| default_request_memory(machine_memory_bytes())),
             max_connections: self.max_connections.or(file.max_connections).unwrap_or(CONNECTIONS_MAX),
-            audit_log: self.audit_log.clone().or_else(|| file.audit_log.clone()),
+            audit_log,
+            access,
             test_commands: self.test_commands,
             fsync_delay_us: self.fsync_delay_us.unwrap_or(0),
             disk_reserve_bytes: self

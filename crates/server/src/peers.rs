@@ -99,7 +99,10 @@ impl PeerService {
             let message = format!("only invited nodes can join this cluster: {advice}");
             return Err(Error::new(Code::UNAUTHORIZED, message));
         }
-        if !router.current_access().await?.users.is_empty() {
+        let access = router.current_access().await?;
+        // The users of tokens have roles, but no records.
+        let has_token_users = !access.roles.is_empty() && !self.settings.access.providers.all().is_empty();
+        if !access.users.is_empty() || has_token_users {
             let message = format!("this cluster has users, so only invited nodes can join it: {advice}");
             return Err(Error::new(Code::UNAUTHORIZED, message));
         }

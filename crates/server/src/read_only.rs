@@ -23,7 +23,7 @@ use crate::logging::{self, RecentLog};
 use crate::runtime::run_until_exit;
 use crate::security_options::ClientTls;
 use crate::stopped::StoppedNode;
-use crate::{Failure, Options, OsEntropy, Settings, SystemClock, audit};
+use crate::{Failure, Options, OsEntropy, Settings, SystemClock, audit, identity_providers, secret_files};
 
 /// The interval for removing idle cursors.
 const CURSOR_SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
@@ -86,13 +86,15 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         cluster_secret: access::conversation::ClusterSecret(
             [OsEntropy.next_u64(), OsEntropy.next_u64()].map(u64::to_be_bytes).concat(),
         ),
-        audit_log: audit::open(settings.audit_log.as_deref())?,
+        audit_log: audit::open(&settings)?,
+        access: settings.access.clone(),
         memory,
         tls: client_tls(&settings, &host)?,
         ..wire::Settings::default()
     };
     wire_settings.tls.iter().for_each(|tls| drop(tokio::spawn(certificates::follow_files(tls.clone()))));
     wire_settings.audit_log.iter().for_each(|log| drop(tokio::spawn(audit::reopen_on_hangup(log.clone()))));
+    tokio::spawn(secret_files::watch(&settings, Arc::default()));
     let (port_file, log_statistics) = (settings.port_file.clone(), Box::new(move || writer.statistics()));
     let facts = Arc::new(ProcessFacts { settings, host: host.clone(), log_statistics, recent });
     let clock = host.clock().clone();
@@ -101,6 +103,9 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let clients: Weak<wire::WireState> = Arc::downgrade(&state);
     router.set_client_operations(clients);
     state.follow_settings();
+    for keys in state.issuer_keys() {
+        tokio::spawn(identity_providers::follow(keys.clone(), None, Arc::default()));
+    }
     // It completes the transactions that were being committed.
     tokio::spawn(router.keep_reconciled());
     let serving = tokio::spawn(wire::serve(state.clone(), listener));

@@ -4,6 +4,7 @@ use access::audit::{shortened, user_names};
 use bson::Document;
 use tracing::info;
 
+use crate::call::Call;
 use crate::clients::Client;
 use crate::state::WireState;
 
@@ -11,6 +12,11 @@ use crate::state::WireState;
 pub(crate) fn record(state: &WireState, client: &Client, kind: &'static str, detail: Document) {
     let Some(log) = &state.settings.audit_log else { return };
     log.record(state.clock.wall_ms(), client.id, client.peer, &client.identity, kind, detail);
+}
+
+/// Gives the line of an audited command another kind than its name, or more detail. The same rules apply to that.
+pub(crate) fn describe(call: &Call<'_>, kind: &'static str, detail: Document) {
+    call.audit_event.get_or_init(|| Box::new((kind, detail)));
 }
 
 /// Records an event that no client has caused.

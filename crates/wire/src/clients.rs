@@ -27,7 +27,9 @@ pub(crate) struct Client {
     /// The users who have signed in.
     pub(crate) identity: Identity,
     /// The conversation in which a user is signing in.
-    pub(crate) conversation: Mutex<Option<Conversation>>,
+    pub(crate) conversation: Mutex<Option<Awaited>>,
+    /// The first statement of a transaction, if it was refused because a token had expired.
+    pub(crate) refused_start: Mutex<Option<ring::digest::Digest>>,
     /// `client.application.name` from `hello`.
     pub(crate) application: Mutex<Option<String>>,
     /// The counter of the topology in the last reply of a stream of `hello` replies. Its request has the first one.
@@ -38,6 +40,13 @@ pub(crate) struct Client {
     pub(crate) authority: AuthorityCache,
     /// The running command.
     pub(crate) running: Mutex<Running>,
+}
+
+/// What the next `saslContinue` of a connection must bring.
+#[derive(Debug)]
+pub(crate) enum Awaited {
+    Password(Box<Conversation>),
+    Token,
 }
 
 /// The running command of a connection, if any.
@@ -71,6 +80,7 @@ impl Client {
             peer,
             server_address,
             certificate: None,
+            refused_start: Mutex::default(),
             identity: Identity::default(),
             authority: AuthorityCache::default(),
             conversation: Mutex::default(),

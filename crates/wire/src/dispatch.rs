@@ -1,7 +1,7 @@
 //! Executes requests: finds the command, checks its fields, runs it, and converts errors to replies.
 //!
-//! The connection task calls [`start`] for each request. Every request results in a reply, unless a fail point closes the
-//! connection. Commands that may take long to parse run on the query threads.
+//! The connection task calls [`start`] for each request. Every request results in a reply, unless the connection
+//! is closed. Commands that may take long to parse run on the query threads.
 
 mod stream_labels;
 
@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Interrupt, MemoryAccount, Reservation, Result};
-use document::Value;
 use document::memory::decoded_bytes;
+use document::{DocRef, Value};
 use protocol::message::Request;
 use protocol::reply::{Effects, Reply, is_retryable_write_error};
 use protocol::value::is_truthy;
 use router::offload;
 
 use crate::acknowledgement;
+use crate::audited_command::AuditedCommand;
 use crate::authorization;
 use crate::call::{Call, Control, HELP, OpCounter, Run, Spec, transaction};
 use crate::clients::Client;
@@ -93,6 +94,19 @@ pub(crate) async fn run(
     let mut authorized = None;
     let outcome =
         run_with_fail_point(state, client, spec, request, default_database, control, &mut authorized).await;
+    let failure = match &outcome {
+        Outcome::Reply(reply) => reply.effects.failure,
+        Outcome::Close => None,
+    };
+    if failure == Some(Code::UNAUTHORIZED) {
+        let body = DocRef::Raw(request.body.as_raw());
+        let database = body.get("$db").and_then(|name| name.as_str()).unwrap_or(default_database);
+        authorization::record_refusal(state, client, spec, database, body);
+    }
+    if failure == Some(Code::REAUTHENTICATION_REQUIRED) && request.more_to_come {
+        // The client reads no reply, so it would never sign in again, and lose all further writes.
+        return Outcome::Close;
+    }
     let now = state.clock.monotonic();
     let mut elapsed = now.since(started);
     match offload.data_wait() {
@@ -187,7 +201,11 @@ async fn execute<'r>(
     }
     let renew = || call.context.session.inspect(|id| state.cursor_sessions.renew(*id, state.clock.as_ref()));
     renew();
-    let result = check_and_run(&call, authorized).await;
+    let mut audited = None;
+    let result = check_and_run(&call, authorized, &mut audited).await;
+    if let Some(mut audited) = audited {
+        audited.set_outcome(&result);
+    }
     renew();
     if call.is_in_transaction()
         && spec.transactional
@@ -258,12 +276,17 @@ fn may_take_long(call: &Call<'_>) -> bool {
     }
 }
 
-async fn check_and_run<'r>(call: &Call<'r>, authorized: &mut Authorized<'r>) -> Result<Reply> {
+async fn check_and_run<'c, 'r>(
+    call: &'c Call<'r>,
+    authorized: &mut Authorized<'r>,
+    audited: &mut Option<Box<AuditedCommand<'c, 'r>>>,
+) -> Result<Reply> {
     if may_take_long(call) {
         call.state.backend.offload(&call.context).await;
     }
     authorization::check(call)?;
     *authorized = Some(call.database);
+    *audited = AuditedCommand::begin(call)?;
     crate::read_only::check(call)?;
     config_writes::check(call.spec, call.database)?;
     if call.fields.element("collectionUUID").is_some()

@@ -31,6 +31,9 @@ mod usage;
 mod profiler;
 mod settings;
 mod replica_set;
+mod issuer_keys;
+mod access_policy;
+mod password_guesses;
 mod state;
 
 // One command, and the checks and services that commands share.
@@ -38,6 +41,8 @@ mod call;
 mod audit;
 mod authentication;
 mod authorization;
+mod audited_command;
+mod encrypted_fields;
 mod collection_uuid;
 mod read_only;
 mod query_settings;
@@ -63,9 +68,11 @@ mod password_reset;
 mod startup_parameters;
 mod service;
 
-pub use doctor::{CertificateExpiry, NodeSetup};
+pub use access_policy::AccessPolicy;
+pub use doctor::{AccessSetup, CertificateExpiry, NodeSetup};
 pub use facts::{Effort, Facts, LogEntry, Machine, ProcessRequest};
 pub use history::{DiskSpace, SAMPLE_INTERVAL};
+pub use issuer_keys::IssuerKeys;
 pub use listener::serve;
 pub use password_reset::PasswordReset;
 pub use replica_set::{OwnNode, REPLICA_SET_LABEL};

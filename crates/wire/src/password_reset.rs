@@ -2,7 +2,7 @@
 //!
 //! `server` calls it for a request in its data directory. Invariant: no command of a client leads here.
 
-use access::credentials;
+use access::{credentials, passwords};
 use base::{Code, Entropy, Error, Result};
 use bson::doc;
 use catalog::access::{Credentials, EXTERNAL_DATABASE};
@@ -16,6 +16,9 @@ use crate::{WireState, audit};
 pub struct PasswordReset {
     user: AccessName,
     credentials: Credentials,
+    /// The length of the password. Older programs do not tell it.
+    #[serde(default)]
+    characters: u16,
 }
 
 impl PasswordReset {
@@ -28,12 +31,14 @@ impl PasswordReset {
         }
         let mechanisms = ["SCRAM-SHA-1", "SCRAM-SHA-256"];
         let credentials = credentials::for_password(&user.name, password, &mechanisms, true, entropy)?;
-        Ok(PasswordReset { user, credentials })
+        let characters = u16::try_from(passwords::characters(password)).unwrap_or(u16::MAX);
+        Ok(PasswordReset { user, credentials, characters })
     }
 
     /// Changes the user in the whole cluster, and records that. The user keeps its roles and its mechanisms. Fails with
     /// `UserNotFound` (11).
     pub async fn apply(&self, state: &WireState) -> Result<()> {
+        passwords::check_length(self.characters.into(), state.settings.access.password_length_min)?;
         state.backend.change_access(&|access| self.change(access)).await?;
         tracing::warn!(user = %self.user, "a password was reset through the data directory");
         audit::record_of_node(state, "resetPassword", doc! { "user": self.user.to_string() });

@@ -3,6 +3,7 @@
 //!
 //! `server` creates it, and calls [`WireState::stop`] to shut down. No lock in this module is held across an await.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -17,12 +18,15 @@ use router::{Backend, ExpiryMetrics, TransactionMetrics};
 use tokio::sync::watch;
 use tracing::warn;
 
+use crate::access_policy::AccessPolicy;
 use crate::clients::{Client, Clients};
 use crate::cursor_sessions::CursorSessions;
 use crate::facts::Facts;
 use crate::fail_point::FailPoints;
 use crate::history::History;
+use crate::issuer_keys::IssuerKeys;
 use crate::metrics::{CommandCounts, Metrics};
+use crate::password_guesses::PasswordGuesses;
 use crate::profiler::Profiler;
 use crate::refusals::Refusals;
 use crate::replica_set::{OwnNode, ReplicaSet, Topologies, Topology};
@@ -49,6 +53,8 @@ pub struct Settings {
     pub cluster_secret: ClusterSecret,
     /// The audit log, if there is one.
     pub audit_log: Option<AuditLog>,
+    /// The rules for tokens, passwords and the audit log.
+    pub access: AccessPolicy,
     /// This node. `None` if it only reads a copy of a directory: it must not send clients to the nodes of the original.
     pub node: Option<OwnNode>,
 }
@@ -76,6 +82,7 @@ impl Default for Settings {
             authorization: false,
             cluster_secret: ClusterSecret::default(),
             audit_log: None,
+            access: AccessPolicy::default(),
             node: None,
         }
     }
@@ -101,6 +108,9 @@ pub struct WireState {
     pub(crate) cursor_sessions: CursorSessions,
     /// The recent failures to sign in.
     pub(crate) throttle: Throttle,
+    /// The keys of each issuer of tokens.
+    pub(crate) issuers: BTreeMap<String, Arc<IssuerKeys>>,
+    pub(crate) password_guesses: PasswordGuesses,
     /// Identifies this process in `topologyVersion`, and as `serviceId`.
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
@@ -125,6 +135,8 @@ impl WireState {
         WireState {
             process_id: ObjectId::from_bytes([s0, s1, s2, s3, a, b, c, d, e, f, g, h]),
             started: clock.monotonic(),
+            issuers: IssuerKeys::of(&settings.access.providers),
+            password_guesses: PasswordGuesses::default(),
             backend,
             facts,
             clock,
@@ -204,6 +216,11 @@ impl WireState {
     /// The audit log, if there is one.
     pub fn audit_log(&self) -> Option<&AuditLog> {
         self.settings.audit_log.as_ref()
+    }
+
+    /// The caches that `server` must fill with the keys of identity providers.
+    pub fn issuer_keys(&self) -> impl Iterator<Item = &Arc<IssuerKeys>> {
+        self.issuers.values()
     }
 
     /// Changes settings of the cluster, and uses them on this node.

@@ -52,7 +52,7 @@ pub(crate) fn kind(command: &str) -> &str {
 
 /// A command as lists of operations show it, without secrets.
 pub(crate) fn shown(name: &str, body: RawDoc<'_>) -> Document {
-    if is_secret(name) {
+    if is_secret(name) || body.get("speculativeAuthenticate").is_some() {
         return doc! { name: 1 };
     }
     shown_within(body, SHOWN_BYTES_MAX)

@@ -26,7 +26,7 @@ struct Fixture {
 impl Fixture {
     fn start() -> Fixture {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let log = AuditLog::open(&directory.path().join("audit.log")).expect("opens");
+        let log = AuditLog::open(&directory.path().join("audit.log"), false).expect("opens");
         let settings = Settings {
             authorization: true,
             cluster_secret: ClusterSecret(b"one cluster".to_vec()),

@@ -14,7 +14,7 @@ const INDENT: usize = 26;
 /// List what stands between a cluster and production. Each finding has its remedy.
 #[derive(clap::Args)]
 #[command(
-    after_help = "It checks copies and machines, backups, users, TLS, certificates, disks and clocks, and changes nothing.\n\n\
+    after_help = "It checks copies and machines, backups, users, passwords, auditing, TLS, certificates, disks and clocks, and changes nothing.\n\n\
     Examples:\n  psdb doctor\n  psdb doctor --uri 127.0.0.1:27018 --json\n\n\
     Exit codes: 0 ready, perhaps with warnings; 1 a problem, or something could not be checked; 2 wrong usage; 3 no server answered."
 )]
@@ -24,10 +24,19 @@ pub(super) struct Arguments {
     /// Print one JSON document.
     #[arg(long)]
     json: bool,
+    /// For a security review: count warnings as problems, and require an audit log and a least length of passwords.
+    #[arg(long)]
+    strict: bool,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let reply = match arguments.target.connect()?.run_command("admin", doc! { "psdbDoctor": 1 }).await {
+    // Older releases refuse the field.
+    let command = if arguments.strict {
+        doc! { "psdbDoctor": 1, "strict": true }
+    } else {
+        doc! { "psdbDoctor": 1 }
+    };
+    let reply = match arguments.target.connect()?.run_command("admin", command).await {
         Err(ClientError::Refused(refusal)) if refusal.message.starts_with("no such command") => {
             return Err(Failure::refused(
                 "nothing was checked: this server is not PSDB, or needs an upgrade",

@@ -125,7 +125,8 @@ enum Command {
 
 /// Runs the program that its name stands for, and returns the exit code.
 pub fn main() -> ExitCode {
-    let mut words = Vec::from_iter(std::env::args_os());
+    crate::secrets::hide_arguments();
+    let mut words = Vec::from_iter(server::command_line::arguments());
     let name = words.first().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or_default();
     // Launchers keep their programs under names such as `mongod-x64-debian-8.0.16`.
     match name.split('-').next() {
@@ -138,7 +139,8 @@ pub fn main() -> ExitCode {
 
 /// Parses the command line, and runs the subcommand.
 fn psdb() -> ExitCode {
-    let matches = manual::with_overview(CommandLine::command()).try_get_matches();
+    let matches =
+        manual::with_overview(CommandLine::command()).try_get_matches_from(server::command_line::arguments());
     let matches = matches.unwrap_or_else(|error| start::with_environment_note(error).exit());
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let Command::Mongosh(forwarded) = line.command {

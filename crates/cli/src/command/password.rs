@@ -3,8 +3,11 @@
 
 use std::io::{BufRead, IsTerminal, Stdin};
 
+use access::passwords;
+
 use crate::connection::ask_secret;
 use crate::failure::Failure;
+use crate::output;
 
 /// How the password is given.
 #[derive(clap::Args)]
@@ -25,10 +28,13 @@ impl Source {
                 return Err(Failure::usage(message));
             }
         };
-        match password.is_empty() {
-            true => Err(Failure::usage("the password is empty")),
-            false => Ok(password),
+        if password.is_empty() {
+            return Err(Failure::usage("the password is empty"));
         }
+        if passwords::is_trivial(user, &password) {
+            output::warn(format!("psdb: warning: {}", passwords::TRIVIAL_WARNING));
+        }
+        Ok(password)
     }
 }
 

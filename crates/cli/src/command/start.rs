@@ -120,9 +120,22 @@ pub(super) struct Arguments {
     /// directory. Several nodes may share the file.
     #[arg(long, env = "PSDB_AUTHORITIES_FILE", value_name = "FILE")]
     authorities_file: Option<PathBuf>,
-    /// Record who signs in, changes users, drops data or is refused, as JSON lines. SIGHUP reopens the file.
+    /// Record who signs in, is refused, administers the cluster or changes a definition, as JSON lines. SIGHUP reopens the file.
     #[arg(long, env = "PSDB_AUDIT_LOG", value_name = "FILE")]
     audit_log: Option<PathBuf>,
+    /// Also record the reads and writes that match one of these rules, without values:
+    /// [{"users": ["ada@admin"], "collections": ["hr.*"], "operations": ["read", "write"]}].
+    #[arg(long, env = "PSDB_AUDIT_FILTER", value_name = "JSON")]
+    audit_filter: Option<String>,
+    /// Refuse audited commands while the audit log cannot be written [default: their lines are lost, and counted].
+    #[arg(long, env = "PSDB_AUDIT_REQUIRED")]
+    audit_required: bool,
+    /// Single sign-on: accept the tokens of these OpenID Connect providers. The same as MongoDB's oidcIdentityProviders.
+    #[arg(long, env = "PSDB_OIDC_IDENTITY_PROVIDERS", value_name = "JSON")]
+    oidc_identity_providers: Option<String>,
+    /// Refuse new passwords with fewer characters.
+    #[arg(long, env = "PSDB_PASSWORD_MIN_LENGTH", value_name = "NUMBER")]
+    password_min_length: Option<u16>,
     /// Size of the cache in bytes [default: a quarter of the machine's memory, at most 4 GiB].
     #[arg(long, env = "PSDB_CACHE_BYTES", value_name = "BYTES")]
     cache_bytes: Option<u64>,
@@ -261,6 +274,12 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         },
         authorities_file: arguments.authorities_file,
         audit_log: arguments.audit_log,
+        access: server::AccessOptions {
+            oidc_identity_providers: arguments.oidc_identity_providers,
+            audit_filter: arguments.audit_filter,
+            audit_required: arguments.audit_required,
+            password_min_length: arguments.password_min_length,
+        },
         test_commands: arguments.enable_test_commands,
         config: arguments.config,
         node: arguments.node,

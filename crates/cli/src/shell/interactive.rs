@@ -25,7 +25,7 @@ use super::session::{Flow, Origin, Session};
 use crate::connection::{collection_names, database_names};
 use crate::failure::Failure;
 use crate::literal::print::printable;
-use crate::output;
+use crate::{output, secrets};
 
 const HISTORY_LINES_MAX: usize = 10_000;
 const COMPLETION_MENU: &str = "completions";
@@ -35,9 +35,6 @@ const SAMPLE_DOCUMENTS: i32 = 20;
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(100);
 /// The same for the names of databases and collections, which cannot be read without a majority.
 const NAMES_TIME_MAX: Duration = Duration::from_secs(1);
-/// A line with one of these may have a password, and is not written to the history's file.
-const SECRET_MARKS: [&str; 7] =
-    ["pwd", "connect(", "newMongo(", "mongodb://", ".auth(", "changeUserPassword", "psdbCredentials"];
 
 /// Reads and runs statements until the user exits.
 pub fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure> {
@@ -49,8 +46,9 @@ pub fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure> {
         runtime.block_on(greet(&client))?;
     }
     cancel_on_interrupt(session)?;
-    let mut saved =
-        history_file().and_then(|path| FileBackedHistory::with_file(HISTORY_LINES_MAX, path).ok());
+    let mut saved = history_file()
+        .filter(|path| secrets::make_private(path).is_ok())
+        .and_then(|path| FileBackedHistory::with_file(HISTORY_LINES_MAX, path).ok());
     let mut editor =
         editor(names.clone(), saved.as_ref()).with_validator(Box::new(EndValidator(session.dialect())));
     loop {
@@ -65,9 +63,7 @@ pub fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure> {
             Signal::CtrlD => return Ok(Flow::Exit(0)),
             _ => continue,
         };
-        let packed: String = line.split_whitespace().collect();
-        if let Some(saved) = saved.as_mut().filter(|_| !SECRET_MARKS.iter().any(|mark| packed.contains(mark)))
-        {
+        if let Some(saved) = saved.as_mut().filter(|_| !secrets::is_in_statement(&line)) {
             // The shell also works without a history.
             let _ = saved.save(HistoryItem::from_command_line(&line));
             let _ = saved.sync();

@@ -100,7 +100,7 @@ fn process() -> Document {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_str()?.into())));
     doc! {
         "env": Document::from_iter(variables),
-        "argv": Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned())),
+        "argv": Vec::from_iter(::server::command_line::arguments().map(|word| word.to_string_lossy().into_owned())),
         "pid": from_integer(std::process::id().into()),
         "platform": std::env::consts::OS.replace("macos", "darwin"),
         "directory": std::env::current_dir().unwrap_or_default().display().to_string(),

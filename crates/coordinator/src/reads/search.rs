@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use access::{ActionSet, Target, actions};
 use base::versions::Feature;
-use base::{Code, Error, Result};
+use base::{Code, Error, Namespace, Result};
 use bson::Document;
 use catalog::{Catalog, CollectionRecord, SearchIndexKind, SearchIndexRecord};
 use cluster::peer::SearchQuery;
@@ -116,6 +117,7 @@ async fn synonyms(
     for mapping in search.synonym_mappings() {
         let Some(collection) = definition.synonym_collection(&mapping) else { continue };
         let (query, mut documents) = (Query::of_stage(scope, Some(collection), Vec::new()), 0);
+        check_may_read(cx, &mapping, &query.namespace)?;
         // A view could search with these synonyms in turn.
         let relation = Relation::named(&cx.reads.cluster, &cx.operation, &query.namespace).await?;
         if matches!(relation, Relation::View | Relation::Catalog) {
@@ -135,6 +137,18 @@ async fn synonyms(
         }
     }
     Ok(synonyms)
+}
+
+/// Hits and errors reveal the synonyms. Only here is it known which definition the search uses, so `wire` cannot check this.
+fn check_may_read(cx: &RouterContext, mapping: &str, source: &Namespace) -> Result<()> {
+    const FIND: ActionSet = actions("find");
+    let Some(roles) = &cx.operation.roles else { return Ok(()) };
+    let privileges = access::roles::privileges(cx.reads.cluster.catalog_copy().access(), &**roles);
+    if privileges.allow(Target::Collection(&source.database, &source.collection), FIND) {
+        return Ok(());
+    }
+    let message = format!("not authorized to use the synonyms '{mapping}': that needs find on {source}");
+    Err(Error::new(Code::UNAUTHORIZED, message))
 }
 
 /// How many hits these stages probably need. A wrong guess only costs time.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use base::Result;
+use base::{Namespace, Result};
 use bson::Document;
-use catalog::{BalancerSettings, SettingChange, Settings};
+use catalog::{BalancerSettings, CollectionRecord, CollectionState, SettingChange, Settings, ViewRecord};
 use cluster::command::OperationContext;
 use controller::policies::{self, PlacementRequest};
 use controller::replication;
@@ -36,6 +36,10 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn members_changed<'a>(&'a self, known: &'a Members) -> BoxFuture<'a, ()>;
     /// The settings as this node's copy of the catalog has them. It may be a moment behind.
     fn settings(&self) -> Arc<Settings>;
+    /// The collections in that copy.
+    fn known_collections(&self) -> Vec<Arc<CollectionRecord>>;
+    /// A view in that copy.
+    fn known_view(&self, name: &Namespace) -> Option<Arc<ViewRecord>>;
     /// Changes settings. On return, this node uses the new ones.
     fn change_settings(&self, changes: Vec<SettingChange>) -> BoxFuture<'_, Result<()>>;
 }
@@ -101,6 +105,15 @@ impl ClusterBackend for Router {
 
     fn settings(&self) -> Arc<Settings> {
         self.cluster.catalog_copy().settings().clone()
+    }
+
+    fn known_collections(&self) -> Vec<Arc<CollectionRecord>> {
+        let catalog = self.cluster.catalog_copy();
+        catalog.collections().filter(|record| record.state == CollectionState::Active).cloned().collect()
+    }
+
+    fn known_view(&self, name: &Namespace) -> Option<Arc<ViewRecord>> {
+        self.cluster.catalog_copy().view(name).cloned()
     }
 
     fn change_settings(&self, changes: Vec<SettingChange>) -> BoxFuture<'_, Result<()>> {

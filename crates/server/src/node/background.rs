@@ -19,7 +19,7 @@ use super::foundation::Foundation;
 use super::parts::CATALOG_CHECK_INTERVAL;
 use crate::certificates::{self, Certificates};
 use crate::logging::RecentLog;
-use crate::{audit, surroundings};
+use crate::{audit, secret_files, surroundings};
 
 /// Interval for removing idle cursors.
 const CURSOR_SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -45,6 +45,7 @@ pub(super) fn start(
         tokio::spawn(router.clone().keep_expired()),
         tokio::spawn(router.clone().keep_scrubbed()),
         tokio::spawn(router.clone().keep_indexed()),
+        tokio::spawn(secret_files::watch(&ground.settings, ground.warnings.clone())),
         tokio::spawn(sweep_cursors(router.clone())),
         tokio::spawn(limit_pinned(router.clone())),
         tokio::spawn(follow_names(host.clone(), recent.clone())),

@@ -62,7 +62,7 @@ impl Foundation {
     /// Opens the data directory, binds the addresses, and creates or joins a cluster.
     pub(super) async fn prepare(settings: Settings) -> Result<(Foundation, Place), Failure> {
         let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
-        let audit_log = audit::open(settings.audit_log.as_deref())?;
+        let audit_log = audit::open(&settings)?;
         let files = FileLimits::claim()?;
         let mut directory = DataDirectory::open(&settings.data)?;
         check_purpose(&settings, &directory)?;

@@ -139,7 +139,8 @@ pub(crate) fn restart(failure: Failure, served: Option<Duration>) -> Failure {
         false => std::env::current_exe(),
     };
     let error = program.map_or_else(std::convert::identity, |program| {
-        let (mut command, mut arguments) = (std::process::Command::new(program), std::env::args_os());
+        let (mut command, mut arguments) =
+            (std::process::Command::new(program), crate::command_line::arguments());
         let value = format!("{} {}", rebuilds + 1, fault.message.replace('\0', ""));
         command.arg0(arguments.next().unwrap_or_default()).args(arguments).env(FAULT_VARIABLE, value).exec()
     });

@@ -23,7 +23,7 @@ use crate::facts::ProcessFacts;
 use crate::founding::Founding;
 use crate::legacy::Migration;
 use crate::logging::RecentLog;
-use crate::{Failure, password_reset};
+use crate::{Failure, identity_providers, password_reset};
 
 impl Foundation {
     /// The state of the service for clients. From now on, the router answers from it what other nodes ask about clients.
@@ -55,6 +55,7 @@ impl Foundation {
             authorization: self.settings.auth,
             cluster_secret: cluster_secret(host, self.entropy.as_ref()),
             audit_log: self.audit_log.clone(),
+            access: self.settings.access.clone(),
             memory: self.memory,
             tls: self.client_tls.clone(),
         };
@@ -80,6 +81,11 @@ impl Foundation {
     ) -> Result<Server, Failure> {
         let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
         background.push(tokio::spawn(follow_settings(state.clone())));
+        for keys in state.issuer_keys() {
+            let following =
+                identity_providers::follow(keys.clone(), Some(self.directory.clone()), self.warnings.clone());
+            background.push(tokio::spawn(following));
+        }
         let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
         background.push(tokio::spawn(resets));
         let reserve = self.settings.disk_reserve_bytes;

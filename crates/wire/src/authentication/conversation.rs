@@ -10,24 +10,28 @@ use access::credentials::credential;
 use base::{Code, Error, Interrupt, Result};
 use bson::doc;
 use catalog::access::{Access, AccessName, ScramCredential, UserRecord};
+use protocol::sasl::OIDC;
 use protocol::scram::{Challenge, Mechanism};
 
-use super::sign_in;
+use super::{sign_in, token};
 use crate::audit;
-use crate::clients::Client;
+use crate::clients::{Awaited, Client};
 use crate::state::WireState;
 
 /// Begins a conversation, which replaces an earlier one. Returns the fields of the reply. `access` must be current.
-pub(crate) fn start(
+pub(crate) async fn start(
     state: &WireState,
     client: &Client,
     access: &Access,
     start: Start<'_>,
 ) -> Result<bson::Document> {
     drop(client.conversation.lock().take());
+    if start.mechanism == OIDC && !state.issuers.is_empty() {
+        return token::start(state, client, start).await;
+    }
     let (conversation, reply) =
         start.answer(access, &state.settings.cluster_secret, state.entropy.as_ref())?;
-    *client.conversation.lock() = Some(conversation);
+    *client.conversation.lock() = Some(Awaited::Password(Box::new(conversation)));
     Ok(reply)
 }
 
@@ -46,22 +50,26 @@ pub(crate) async fn proceed(
     if id != i64::from(CONVERSATION_ID) {
         return Err(Error::new(Code::PROTOCOL_ERROR, "sasl: Mismatched conversation id"));
     }
-    let Conversation { mechanism, user: name, skips_last_message, step } = conversation;
+    let Awaited::Password(conversation) = conversation else {
+        return token::finish(state, client, &payload).await;
+    };
+    let Conversation { mechanism, user: name, skips_last_message, step } = *conversation;
     let (user, message) = match step {
         Step::Proof { challenge, salt } => {
             let attempt = Attempt { mechanism, name: &name, challenge, salt, message: &payload.bytes };
             attempt.check(state, client, interrupt).await?
         }
         Step::Last(user) => {
-            sign_in(state, client, user, mechanism.name())?;
+            sign_in(state, client, user, mechanism.name(), None)?;
             return Ok(payload.reply(String::new(), true));
         }
     };
     if skips_last_message {
-        sign_in(state, client, user, mechanism.name())?;
+        sign_in(state, client, user, mechanism.name(), None)?;
     } else {
         let step = Step::Last(user);
-        *client.conversation.lock() = Some(Conversation { mechanism, user: name, skips_last_message, step });
+        let conversation = Conversation { mechanism, user: name, skips_last_message, step };
+        *client.conversation.lock() = Some(Awaited::Password(Box::new(conversation)));
     }
     Ok(payload.reply(message, skips_last_message))
 }

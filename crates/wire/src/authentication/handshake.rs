@@ -76,7 +76,7 @@ async fn run(call: &Call<'_>, access: &Access, command: DocRef<'_>) -> Result<Op
                 matches!(options.get("skipEmptyExchange"), Some(Value::Boolean(true)))
             });
             let start = Start { database, mechanism, payload, skips_last_message, is_speculative: true };
-            Ok(conversation::start(call.state, call.client, access, start).ok())
+            Ok(conversation::start(call.state, call.client, access, start).await.ok())
         }
         "authenticate" if mechanism != X509 || call.client.certificate.is_none() => Ok(None),
         "authenticate" => {

@@ -1,4 +1,4 @@
-//! Checks who clients are: passwords with SCRAM, and certificates.
+//! Checks who clients are: passwords with SCRAM, certificates, and the tokens of identity providers ([`token`]).
 //!
 //! A client signs in with `saslStart` and `saslContinue` ([`conversation`]) or with `authenticate`. It may begin in its
 //! first `hello` ([`handshake`]). The result is in [`access::identity::Identity`]. What a user may do is decided in
@@ -7,6 +7,7 @@
 //! Always holds: a connection belongs to at most one user; secrets are never logged; wrong proofs are slowed down
 //! ([`access::throttle`]).
 
+mod token;
 pub(crate) mod conversation;
 pub(crate) mod handshake;
 
@@ -14,12 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::conversation::authentication_failed;
+use access::oidc::Principal;
 use access::{certificate, restrictions};
 use base::{Code, Error, Result};
 use bson::doc;
 use catalog::Access;
 use catalog::access::{AccessName, EXTERNAL_DATABASE, UserRecord};
-use protocol::sasl::X509;
+use protocol::sasl::{OIDC, X509};
 use protocol::scram;
 
 use crate::audit;
@@ -30,8 +32,9 @@ use crate::state::WireState;
 const CURRENT_ACCESS_WAIT: Duration = Duration::from_secs(1);
 
 /// The names of all mechanisms.
-pub(crate) fn mechanisms() -> impl Iterator<Item = &'static str> {
-    [X509].into_iter().chain(scram::Mechanism::ALL.into_iter().map(scram::Mechanism::name))
+pub(crate) fn mechanisms(state: &WireState) -> impl Iterator<Item = &'static str> {
+    let for_tokens = (!state.issuers.is_empty()).then_some(OIDC);
+    for_tokens.into_iter().chain([X509]).chain(scram::Mechanism::ALL.into_iter().map(scram::Mechanism::name))
 }
 
 /// Signs a client in with its certificate. `user` is the name that the client expects, if it sent one. Returns the name
@@ -64,7 +67,7 @@ pub(crate) async fn with_certificate(
         let message = format!("Could not find user \"{subject}\" for db \"{EXTERNAL_DATABASE}\"");
         return Err(failed(Code::USER_NOT_FOUND, &message));
     };
-    sign_in(state, client, Arc::clone(record), X509)?;
+    sign_in(state, client, Arc::clone(record), X509, None)?;
     Ok(subject)
 }
 
@@ -86,9 +89,18 @@ pub(crate) async fn current_access(state: &WireState) -> Arc<Access> {
 
 /// Gives a connection to a user who has proved who it is. Fails if the user may not connect from there, or if the
 /// connection belongs to another user.
-fn sign_in(state: &WireState, client: &Client, user: Arc<UserRecord>, mechanism: &str) -> Result<()> {
+fn sign_in(
+    state: &WireState,
+    client: &Client,
+    user: Arc<UserRecord>,
+    mechanism: &str,
+    token: Option<Principal>,
+) -> Result<()> {
     let access = state.backend.access();
-    let detail = doc! { "user": user.name.to_string(), "mechanism": mechanism };
+    let mut detail = doc! { "user": user.name.to_string(), "mechanism": mechanism };
+    if let Some(token) = &token {
+        detail.insert("claims", &token.logged_claims);
+    }
     let failed = |error: Error, reason: &str| {
         let mut detail = detail.clone();
         detail.insert("error", reason);
@@ -101,7 +113,7 @@ fn sign_in(state: &WireState, client: &Client, user: Arc<UserRecord>, mechanism:
     if let Some(earlier) = other_user(client, &access, &user.name) {
         return failed(already_signed_in(&earlier, &user.name), "the connection belongs to another user");
     }
-    client.identity.sign_in(user);
+    client.identity.sign_in_with(user, token);
     audit::record(state, client, "authenticate", detail);
     Ok(())
 }
@@ -109,9 +121,7 @@ fn sign_in(state: &WireState, client: &Client, user: Arc<UserRecord>, mechanism:
 /// The user to whom the connection belongs, unless it is `name` or was dropped.
 fn other_user(client: &Client, access: &Access, name: &AccessName) -> Option<AccessName> {
     let current = client.identity.current();
-    let exists =
-        |user: &&Arc<UserRecord>| access.users.get(&user.name).is_some_and(|known| known.id == user.id);
-    let other = current.users.iter().filter(exists).find(|user| user.name != *name);
+    let other = current.existing(access).find(|user| user.name != *name);
     other.map(|user| user.name.clone())
 }
 

@@ -13,9 +13,14 @@ use std::fmt::Write;
 use access::{ActionSet, Authority, Target};
 use base::{Code, Error, Result};
 use bson::doc;
-use document::Value;
+use document::{DocRef, Value};
 
-use crate::call::{Call, Needs};
+use crate::call::{Call, Needs, Spec};
+use crate::clients::Client;
+use crate::state::WireState;
+
+/// Most fields in the shape of a refused command, which a stranger may have sent.
+const SHAPE_FIELDS_MAX: usize = 64;
 
 /// Fails with `Unauthorized` (13) if the client's users may not run a command.
 pub(crate) fn check(call: &Call<'_>) -> Result<()> {
@@ -23,10 +28,23 @@ pub(crate) fn check(call: &Call<'_>) -> Result<()> {
     if is_allowed(call, authority)? {
         return Ok(());
     }
-    let detail = doc! { "command": call.spec.name, "db": call.database, "args": shape(call) };
-    crate::audit::record(call.state, call.client, "authCheck", detail);
-    let message = format!("not authorized on {} to execute command {}", call.database, shape(call));
+    let message = format!("not authorized on {} to execute command {}", call.database, shape(call.body()));
     Err(Error::new(Code::UNAUTHORIZED, message))
+}
+
+/// Records in the audit log that a command has failed with `Unauthorized` (13).
+#[cold]
+pub(crate) fn record_refusal(
+    state: &WireState,
+    client: &Client,
+    spec: &Spec,
+    database: &str,
+    body: DocRef<'_>,
+) {
+    if state.audit_log().is_some() {
+        let detail = doc! { "command": spec.name, "db": database, "args": shape(body) };
+        crate::audit::record(state, client, "authCheck", detail);
+    }
 }
 
 /// Whether `authority` has what the command needs.
@@ -60,9 +78,9 @@ pub(crate) fn call_target<'c>(call: &Call<'c>) -> Target<'c> {
 }
 
 /// A command without the values of its fields, which may be secrets: `{ find: "orders", filter: "###" }`.
-fn shape(call: &Call<'_>) -> String {
+fn shape(body: DocRef<'_>) -> String {
     let mut text = String::from("{ ");
-    for (position, (name, value)) in call.body().iter().enumerate() {
+    for (position, (name, value)) in body.iter().take(SHAPE_FIELDS_MAX).enumerate() {
         let separator = if position == 0 { "" } else { ", " };
         let shown = match value {
             Value::String(text) if position == 0 || name == "$db" => format!("{text:?}"),

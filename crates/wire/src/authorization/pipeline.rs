@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 
+use access::audit_filter::{DataAccess, Operation};
 use access::{ActionSet, Authority, Target, actions};
 use base::{Namespace, Result};
 use document::{ArrayRef, DocRef, Value};
@@ -48,7 +49,8 @@ fn check(call: &Call<'_>, authority: &Authority) -> Result<Option<Vec<Namespace>
     };
     let bypass = call.fields.bool("bypassDocumentValidation") == Some(true);
     let written = if bypass { BYPASS_VALIDATION } else { ActionSet::EMPTY };
-    let check = PipelineCheck { authority, database: call.database, written, read: RefCell::default() };
+    let is_allowed: IsAllowed<'_> = &|target, wanted| authority.allows(target, wanted);
+    let check = PipelineCheck { is_allowed, database: call.database, written, read: RefCell::default() };
     let input = match call_target(call) {
         Target::Collection(database, collection) => Some((database, collection)),
         _ => None,
@@ -63,12 +65,29 @@ pub(crate) fn view(call: &Call<'_>, authority: &Authority) -> bool {
         return true;
     }
     let (written, read) = (ActionSet::EMPTY, RefCell::default());
-    let check = PipelineCheck { authority, database: call.database, written, read };
+    let is_allowed: IsAllowed<'_> = &|target, wanted| authority.allows(target, wanted);
+    let check = PipelineCheck { is_allowed, database: call.database, written, read };
     let input = call.fields.str("viewOn").map(|view_on| (call.database, view_on));
     match call.fields.value("pipeline").and_then(|pipeline| pipeline.as_array()) {
         Some(pipeline) => check.pipeline(input, pipeline),
         None => input.is_none_or(|input| check.allows(input, FIND)),
     }
+}
+
+/// The documents that a pipeline reads and writes, for the audit log: those for which it needs a privilege.
+pub(crate) fn accesses(database: &str, input: Option<&str>, pipeline: ArrayRef<'_>) -> Vec<DataAccess> {
+    let found = RefCell::new(Vec::new());
+    let is_allowed: IsAllowed<'_> = &|target, wanted| {
+        for (operation, actions) in [(Operation::Read, FIND), (Operation::Write, INSERT.and(UPDATE))] {
+            if wanted.without(actions) != wanted {
+                found.borrow_mut().push(DataAccess::new(operation, target));
+            }
+        }
+        true
+    };
+    let check = PipelineCheck { is_allowed, database, written: ActionSet::EMPTY, read: RefCell::default() };
+    check.pipeline(input.map(|input| (database, input)), pipeline);
+    found.into_inner()
 }
 
 /// Whether the user may read the events of a change stream.
@@ -92,8 +111,10 @@ pub(crate) fn may_watch(authority: &Authority, scope: &Scope) -> bool {
 /// The name of a collection with its database.
 type Names<'a> = (&'a str, &'a str);
 
+type IsAllowed<'a> = &'a dyn Fn(Target<'_>, ActionSet) -> bool;
+
 struct PipelineCheck<'a> {
-    authority: &'a Authority,
+    is_allowed: IsAllowed<'a>,
     /// The database of collections that are named without one.
     database: &'a str,
     /// What a collection that a stage writes needs in addition.
@@ -119,9 +140,9 @@ impl PipelineCheck<'_> {
     fn source(&self, input: Option<Names<'_>>, name: &str, argument: Value<'_>) -> Option<bool> {
         let on_input = |wanted: ActionSet| match input {
             Some(input) => self.allows(input, wanted),
-            None => self.authority.allows(Target::Database(self.database), wanted),
+            None => (self.is_allowed)(Target::Database(self.database), wanted),
         };
-        let on_cluster = |wanted| self.authority.allows(Target::Cluster, wanted);
+        let on_cluster = |wanted| (self.is_allowed)(Target::Cluster, wanted);
         let is_about_all = argument
             .as_document()
             .is_some_and(|options| ["allUsers", "users"].iter().any(|name| is_set(options, name)));
@@ -129,7 +150,7 @@ impl PipelineCheck<'_> {
             "$changeStream"
                 if argument.as_document().is_some_and(|options| is_set(options, "allChangesForCluster")) =>
             {
-                may_watch(self.authority, &Scope::Cluster)
+                (self.is_allowed)(Target::Database(""), CHANGE_STREAM)
             }
             "$changeStream" => on_input(CHANGE_STREAM),
             "$collStats" => on_input(COLLECTION_STATISTICS),
@@ -138,7 +159,7 @@ impl PipelineCheck<'_> {
             "$indexStats" => on_input(INDEX_STATISTICS),
             "$listLocalSessions" | "$listSessions" => !is_about_all || on_cluster(LIST_SESSIONS),
             "$listClusterCatalog" if self.database == "admin" => on_cluster(DISTRIBUTION),
-            "$listClusterCatalog" => self.authority.allows(Target::Database(self.database), LIST_COLLECTIONS),
+            "$listClusterCatalog" => (self.is_allowed)(Target::Database(self.database), LIST_COLLECTIONS),
             "$listSearchIndexes" => on_input(LIST_SEARCH_INDEXES),
             "$planCacheStats" => on_input(PLAN_CACHE),
             "$queryStats" => on_cluster(QUERY_STATISTICS),
@@ -215,7 +236,7 @@ impl PipelineCheck<'_> {
             let (database, collection) = (database.to_owned(), collection.to_owned());
             self.read.borrow_mut().push(Namespace { database, collection });
         }
-        self.authority.allows(Target::Collection(database, collection), wanted)
+        (self.is_allowed)(Target::Collection(database, collection), wanted)
     }
 }
 

@@ -4,11 +4,12 @@
 //! command and have the declared types. Documents taken from a call share the memory of the message.
 
 mod nesting;
+mod refused_start;
 mod spec;
 mod stable_api;
 pub(crate) mod transaction;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use access::{ActionSet, Authority, Target, action};
@@ -27,7 +28,7 @@ use router::command::{Hint, OperationContext, ReadMode, ReadPreference};
 use router::offload::Offload;
 use router::read_time::{Cutoff, ReadAt};
 
-pub(crate) use self::spec::{Needs, OpCounter, Run, Spec};
+pub(crate) use self::spec::{Audit, Needs, OpCounter, Run, Spec};
 use crate::clients::{Client, RunningCommand};
 use crate::fields::{
     Accepts, Field, Fields, GENERIC, Unless, collation_of, duplicate_field, field, ignored, missing_field,
@@ -54,6 +55,8 @@ pub(crate) struct Call<'a> {
     pub(crate) write_concern: Option<WriteConcern>,
     /// What the client's users may do. `None` if the server does not check it.
     pub(crate) authority: Option<Arc<Authority>>,
+    /// The kind and the detail of its line in the audit log, if it has its own.
+    pub(crate) audit_event: OnceLock<Box<(&'static str, bson::Document)>>,
     /// Whether the client accepts several replies to this request.
     pub(crate) exhaust_allowed: bool,
     /// Whether the read concern level is `linearizable`.
@@ -76,12 +79,22 @@ pub(crate) struct Control {
 }
 
 /// The authority with which a client runs a command, or `None` if nothing is checked. Fails with `Unauthorized` (13)
-/// if the client has to sign in first.
-fn admit(state: &WireState, client: &Client, spec: &Spec) -> Result<Option<Arc<Authority>>> {
+/// if the client has to sign in first, and with `ReauthenticationRequired` (391) if it has to sign in again.
+fn admit(
+    state: &WireState,
+    client: &Client,
+    spec: &Spec,
+    request: &Request,
+) -> Result<Option<Arc<Authority>>> {
     if !state.settings.authorization {
         return Ok(None);
     }
     let authority = state.authority(client);
+    if authority.needs_new_token(state.clock.as_ref()) && !matches!(spec.needs, Needs::Nothing) {
+        refused_start::remember(client, request);
+        let message = "the token of this connection has expired, or its key was withdrawn: sign in again";
+        return Err(Error::new(Code::REAUTHENTICATION_REQUIRED, message));
+    }
     if authority.is_known() || matches!(spec.needs, Needs::Nothing) {
         return Ok(Some(authority));
     }
@@ -115,7 +128,7 @@ impl<'a> Call<'a> {
         default_database: &'a str,
         control: Control,
     ) -> Result<Box<Call<'a>>> {
-        let authority = admit(state, client, spec)?;
+        let authority = admit(state, client, spec, request)?;
         let mut call =
             Call::read(state, client, spec, request.body.bytes(), request.body.as_raw(), default_database)?;
         call.context.interrupt = control.interrupt;
@@ -128,6 +141,7 @@ impl<'a> Call<'a> {
         call.check_nesting(request)?;
         call.fields.check_required(|name| request.sequences.iter().any(|sequence| sequence.name == name))?;
         call.read_generic(control.started)?;
+        refused_start::resume(&mut call, request);
         Ok(call)
     }
 
@@ -176,6 +190,7 @@ impl<'a> Call<'a> {
             context: OperationContext::default(),
             write_concern: None,
             authority: None,
+            audit_event: OnceLock::new(),
             exhaust_allowed: false,
             linearizable: false,
             body,

@@ -1,5 +1,6 @@
-//! What a command declares: its fields, what it needs to be allowed, and the function that runs a [`Call`] of it.
+//! What a command declares: its fields, what it needs to be allowed, whether it is audited, and the function that runs a [`Call`] of it.
 
+use access::audit_filter::DataAccess;
 use access::{Action, Authority};
 use base::Result;
 use futures::future::BoxFuture;
@@ -37,6 +38,8 @@ pub(crate) struct Spec {
     pub(crate) test_only: bool,
     /// What a client needs to be allowed to run it.
     pub(crate) needs: Needs,
+    /// Whether the audit log records it.
+    pub(crate) audit: Audit,
     /// The counter in `opcounters` that counts it.
     pub(crate) op_counter: OpCounter,
     /// The latency histogram that it is recorded in.
@@ -77,6 +80,21 @@ pub(crate) enum Needs {
     FullNamespace(Action),
     /// What this function decides by the arguments. It fails like the command if they are not valid.
     Rule(fn(&Call<'_>, &Authority) -> Result<bool>),
+}
+
+/// Whether the audit log records a command that was allowed.
+#[derive(Clone, Copy)]
+pub(crate) enum Audit {
+    /// Not declared: it is always recorded. A test fails if the table has such a command.
+    Undeclared,
+    /// It shows state, or concerns only its own client. Signing in has events of its own.
+    Never,
+    /// It administers the cluster, changes a definition, or belongs to a backup.
+    Always,
+    /// It does so with some arguments.
+    When(fn(&Call<'_>) -> bool),
+    /// It reads or writes the documents that this function names, and the node's filter decides.
+    Data(fn(&Call<'_>) -> Vec<DataAccess>),
 }
 
 /// The function that runs a command.
@@ -122,6 +140,7 @@ impl Spec {
             api_v1: false,
             test_only: false,
             needs: Needs::Undeclared,
+            audit: Audit::Undeclared,
             op_counter: OpCounter::Command,
             latency: LatencyKind::Command,
             run,

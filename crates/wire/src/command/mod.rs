@@ -15,6 +15,7 @@ mod backups;
 pub(crate) mod writes;
 
 mod rules;
+mod audited;
 mod table;
 pub(crate) mod unsupported;
 

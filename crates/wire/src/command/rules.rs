@@ -75,7 +75,7 @@ pub(crate) fn clone_collection(call: &Call<'_>, authority: &Authority) -> Result
 }
 
 /// The collection with this full name. A command without a valid name will fail.
-fn full_target(name: Option<&str>) -> Target<'_> {
+pub(super) fn full_target(name: Option<&str>) -> Target<'_> {
     match name.and_then(|name| name.split_once('.')) {
         Some((database, collection)) => Target::Collection(database, collection),
         None => Target::Cluster,

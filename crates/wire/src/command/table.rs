@@ -237,7 +237,7 @@ impl WireState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::Needs;
+    use crate::call::{Audit, Needs};
 
     #[test]
     fn the_table_is_sorted_and_all_names_are_unique() {
@@ -252,6 +252,14 @@ mod tests {
     fn every_command_declares_what_it_needs_to_be_allowed() {
         let undeclared = TABLE.iter().filter(|spec| matches!(spec.needs, Needs::Undeclared));
         assert_eq!(undeclared.map(|spec| spec.name).collect::<Vec<_>>(), [""; 0]);
+    }
+
+    #[test]
+    fn every_command_declares_whether_it_is_audited_and_none_that_writes_is_exempt() {
+        let gaps = TABLE.iter().filter(|spec| {
+            matches!((spec.audit, spec.writes), (Audit::Undeclared, _) | (Audit::Never, true))
+        });
+        assert_eq!(gaps.map(|spec| spec.name).collect::<Vec<_>>(), [""; 0]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use bson::{Bson, Document};
 use serde::{Deserialize, Serialize};
 
 use crate::history::DiskSpace;
+use crate::password_guesses::Guessed;
 
 /// How a node is set up. It is the field [`NodeSetup::FIELD`] of the node in `psdbHealth`, which older releases pass on unread.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -18,6 +19,8 @@ pub struct NodeSetup {
     pub is_exposed: bool,
     /// Whether clients must sign in.
     pub requires_sign_in: bool,
+    /// `None` in older releases.
+    pub access: Option<AccessSetup>,
     /// Whether clients must use TLS.
     pub requires_tls: bool,
     /// Whether it runs with `--insecure`.
@@ -35,6 +38,31 @@ pub struct NodeSetup {
 impl NodeSetup {
     /// Its name in the description of a node.
     pub const FIELD: &str = "setup";
+}
+
+/// A node's options for tokens, passwords and the audit log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessSetup {
+    /// Whether it has an audit log.
+    pub has_audit_log: bool,
+    /// The least length of new passwords.
+    pub password_length_min: i32,
+    /// A digest of each option that all nodes should have alike, by its name.
+    pub digests: BTreeMap<String, String>,
+}
+
+/// What a security review asks about the cluster as a whole.
+#[derive(Default)]
+pub(crate) struct Review {
+    /// Whether warnings and advice count as problems.
+    pub(crate) is_strict: bool,
+    /// Whether a role was defined. The users of tokens need nothing else.
+    pub(crate) has_roles: bool,
+    /// `None` if the client may not read credentials.
+    pub(crate) guessed: Option<Guessed>,
+    /// The collections that accept clear text in encrypted fields.
+    pub(crate) lax_schemas: Vec<String>,
 }
 
 /// When a certificate expires.
@@ -55,6 +83,7 @@ pub(crate) struct Evidence {
     pub(crate) asked_ms: RangeInclusive<i64>,
     /// The number of users.
     pub(crate) users: usize,
+    pub(crate) review: Review,
     /// The disk space of each node by its name, newest first, and [`super::DISK_STEP`] apart.
     pub(crate) space: BTreeMap<String, Vec<Option<DiskSpace>>>,
 }

@@ -38,6 +38,11 @@ impl Finding {
         Finding::new(State::Warning, message, remedy)
     }
 
+    /// Something that only a strict examination holds against a cluster.
+    pub(super) fn advice(evidence: &Evidence, message: impl Into<String>, remedy: &str) -> Finding {
+        Finding::new(if evidence.review.is_strict { State::Problem } else { State::Ok }, message, remedy)
+    }
+
     pub(super) fn unknown(message: impl Into<String>, remedy: &str) -> Finding {
         Finding::new(State::Unknown, message, remedy)
     }

@@ -12,6 +12,7 @@ mod backup;
 mod clocks;
 mod disk;
 mod redundancy;
+mod review;
 mod security;
 
 #[cfg(test)]
@@ -20,20 +21,24 @@ mod tests;
 use bson::{Bson, Document, doc};
 
 pub(crate) use self::disk::STEP as DISK_STEP;
-pub(crate) use self::evidence::Evidence;
-pub use self::evidence::{CertificateExpiry, NodeSetup};
+pub use self::evidence::{AccessSetup, CertificateExpiry, NodeSetup};
+pub(crate) use self::evidence::{Evidence, Review};
 use self::evidence::{documents, text};
 use self::finding::{Finding, State, counted};
 
 type Check = fn(&Evidence) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 11] = [
+const CHECKS: [(&str, Check); 15] = [
     ("health", health),
     ("copies", redundancy::copies),
     ("machines", redundancy::machines),
     ("losses", redundancy::losses),
     ("backup", backup::check),
     ("users", security::users),
+    ("passwords", review::passwords),
+    ("audit", review::audit),
+    ("options", review::options),
+    ("schemas", review::schemas),
     ("tls", security::tls),
     ("certificates", security::certificates),
     ("disk", disk::check),
@@ -46,6 +51,11 @@ pub(crate) fn examine(evidence: &Evidence) -> Document {
     let mut findings = Vec::new();
     for (name, check) in CHECKS {
         findings.extend(check(evidence).into_iter().map(|finding| (name, finding)));
+    }
+    for (_, finding) in &mut findings {
+        if evidence.review.is_strict && finding.state == State::Warning {
+            finding.state = State::Problem;
+        }
     }
     findings.sort_by_key(|(_, finding)| finding.state);
     let [problems, warnings, unknown] = [State::Problem, State::Warning, State::Unknown]

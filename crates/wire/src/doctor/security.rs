@@ -28,7 +28,10 @@ pub(super) fn users(evidence: &Evidence) -> Vec<Finding> {
         ];
         found.into_iter().filter_map(|(applies, finding)| applies.then_some(finding))
     });
-    if evidence.users == 0 && findings.iter().all(|finding| finding.state != State::Problem) {
+    if evidence.users == 0
+        && !evidence.review.has_roles
+        && findings.iter().all(|finding| finding.state != State::Problem)
+    {
         findings.push(Finding::problem(
             "There is no user, so anybody on a node's machine can create the first one.",
             "Run `psdb user add NAME --role root` there.",

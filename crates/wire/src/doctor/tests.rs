@@ -15,6 +15,11 @@ fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
             machine: Some(machine.to_string()),
             is_exposed: true,
             requires_sign_in: true,
+            access: Some(AccessSetup {
+                has_audit_log: true,
+                password_length_min: 12,
+                digests: Default::default(),
+            }),
             requires_tls: true,
             is_insecure: false,
             has_test_commands: false,
@@ -40,7 +45,14 @@ fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
         "collections": [{ "shards": [{ "nodes": [0, 1, 2], "copies": 3 }] }],
         "backups": [{ "location": "s3://b", "ageSeconds": 3_i64, "verifiedAgeSeconds": DAY_S }],
     };
-    Evidence { health, asked_ms: NOW_S * 1_000..=NOW_S * 1_000, users: 1, space: space.into_iter().collect() }
+    let review = Review { guessed: Some(Default::default()), ..Review::default() };
+    Evidence {
+        health,
+        review,
+        asked_ms: NOW_S * 1_000..=NOW_S * 1_000,
+        users: 1,
+        space: space.into_iter().collect(),
+    }
 }
 
 fn ready() -> Evidence {
@@ -67,7 +79,8 @@ fn complaints(evidence: &Evidence) -> String {
 fn a_ready_cluster_passes_every_check() {
     let reply = examine(&ready());
     assert_eq!(text(&reply, "summary"), "Ready for production");
-    assert_eq!(documents(&reply, "findings").count(), CHECKS.len());
+    // The check `settings` has findings only if health offers a setting.
+    assert_eq!(documents(&reply, "findings").count(), CHECKS.len() - 1);
 }
 
 #[test]
@@ -76,6 +89,25 @@ fn nothing_is_called_fine_for_a_node_that_has_not_reported() {
     evidence.health.get_array_mut("nodes").expect("nodes")[2] = doc! { "name": "n3", "storage": true }.into();
     assert_eq!(complaints(&evidence), ["unknown: On n3, this could not be checked."; 6].join("\n"));
     assert_eq!(text(&examine(&evidence), "summary"), "Not known to be ready for production: 6 not checked");
+}
+
+#[test]
+fn a_node_of_an_older_release_fails_only_a_strict_examination() {
+    let mut evidence = cluster("abc", |setup| setup.access = None);
+    assert_eq!(text(&examine(&evidence), "summary"), "Ready for production");
+    evidence.review.is_strict = true;
+    assert_eq!(complaints(&evidence), ["problem: On n2, this could not be checked."; 2].join("\n"));
+}
+
+#[test]
+fn a_warning_fails_only_a_strict_examination() {
+    let mut evidence = ready();
+    evidence.review.is_strict = true;
+    assert_eq!(complaints(&evidence), "");
+    evidence.review.lax_schemas.push("hr.people".to_owned());
+    assert!(complaints(&evidence).starts_with("problem: The validation of hr.people"));
+    evidence.review.is_strict = false;
+    assert!(complaints(&evidence).starts_with("warning: The validation of hr.people"));
 }
 
 #[test]

@@ -537,6 +537,14 @@ impl ClusterBackend for Recorder {
         Box::pin(std::future::pending())
     }
 
+    fn known_collections(&self) -> Vec<Arc<catalog::CollectionRecord>> {
+        Vec::new()
+    }
+
+    fn known_view(&self, _: &Namespace) -> Option<Arc<catalog::ViewRecord>> {
+        None
+    }
+
     fn settings(&self) -> Arc<Settings> {
         self.settings.lock().clone()
     }

@@ -176,11 +176,18 @@ spec:
         - name: secret
           secret:
             secretName: {{ include "psdb.secret" . | quote }}
+            {{- if ($.Values.podSecurityContext).fsGroup }}
+            defaultMode: 288 # 0440: the node reads it through its group
+            {{- end }}
             items:
               - {key: cluster-secret, path: cluster-secret}
         {{- with .Values.tls.existingSecret }}
         - name: tls
-          secret: {secretName: {{ quote . }}}
+          secret:
+            secretName: {{ quote . }}
+            {{- if ($.Values.podSecurityContext).fsGroup }}
+            defaultMode: 288 # 0440: the node reads it through its group
+            {{- end }}
         {{- end }}
         - name: tmp
           emptyDir: {}

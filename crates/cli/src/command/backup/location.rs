@@ -34,6 +34,7 @@ impl Place {
             Arc::new(Directory(name.clone().into()))
         };
         let passphrase = std::env::var_os(PASSPHRASE_VARIABLE).map(|text| text.into_encoded_bytes());
+        self.key_file.as_deref().inspect(|path| crate::secrets::check_file(path));
         let secret = self.key_file.as_deref().map(read).transpose()?.or(passphrase).map(Secret::new);
         Ok(Location {
             name,

@@ -31,7 +31,7 @@ pub(super) fn own_program() -> io::Result<PathBuf> {
 
 /// This program, with the name and the arguments of this process.
 pub(super) fn own_command() -> io::Result<Command> {
-    let (mut command, mut words) = (Command::new(own_program()?), std::env::args_os());
+    let (mut command, mut words) = (Command::new(own_program()?), server::command_line::arguments());
     command.arg0(words.next().unwrap_or_default()).args(words);
     Ok(command)
 }

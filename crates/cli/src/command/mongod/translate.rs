@@ -2,9 +2,11 @@
 //!
 //! Invariant: other machines are served only with TLS and signing in, unless `--insecure` waives these. No option of `mongod` does.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
+use protocol::sasl::{OIDC, X509};
 use server::{Options, StartupParameters, TlsMode};
 
 use super::given::Given;
@@ -111,7 +113,24 @@ fn set_parameters(given: &Given, options: &mut Options) -> Result<(), Failure> {
         match name {
             "enableTestCommands" => options.test_commands = value.flag()?,
             "enableLocalhostAuthBypass" if value.flag()? => {}
+            "oidcIdentityProviders" => options.access.oidc_identity_providers = Some(value.text.clone()),
+            // Checked below, when the providers are known.
+            "authenticationMechanisms" => {}
             _ => parameters.set(name, &value.text).map_err(|error| value.wrong(error.message))?,
+        }
+    }
+    if let Some(value) = given.parameters.get("authenticationMechanisms") {
+        let mut offered = BTreeSet::from(["SCRAM-SHA-1", "SCRAM-SHA-256"]);
+        offered.extend(options.access.oidc_identity_providers.as_ref().map(|_| OIDC));
+        let listed = BTreeSet::from_iter(value.text.split(',').map(str::trim));
+        // Without authorities, no client has a certificate.
+        let has_authorities = given.get("tlsCAFile").is_some() || options.security.tls_ca.is_some();
+        offered.extend((has_authorities || listed.contains(X509)).then_some(X509));
+        if listed != offered {
+            let offered = Vec::from_iter(offered).join(",");
+            return Err(value.wrong(format!(
+                "the mechanisms follow from the other options, and are {offered}: leave this out"
+            )));
         }
     }
     options.mongod = Some(parameters);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::audit;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
 use crate::fields::{Accepts, Field, field, missing_field, required};
 use crate::metrics::LatencyKind;
@@ -34,15 +34,21 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     latency: LatencyKind::None,
     needs: Needs::Rule(rules::back_up),
+    audit: Audit::When(is_audited),
     ..Spec::asynchronous("psdbHold", "Tells the cluster how far a backup is. Specific to PSDB.", run)
 };
+
+/// A backup that follows the cluster reports every few seconds. Its beginning is recorded by `psdbChanges`.
+fn is_audited(call: &Call<'_>) -> bool {
+    call.fields.bool("forget") == Some(true) || call.fields.bool("follows") != Some(true)
+}
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let location = text(call, "location")?;
         if call.fields.bool("forget") == Some(true) {
             call.state.backend.forget_backups(&location).await?;
-            audit::record(call.state, call.client, SPEC.name, doc! { "forget": location });
+            audit::describe(call, SPEC.name, doc! { "forget": location });
             return Ok(Reply::new().ok());
         }
         let held = time(call, "held")?.ok_or_else(|| missing_field(SPEC.name, "held"))?;

@@ -6,7 +6,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::audit;
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::reads::find::first_batch;
 use crate::command::rules;
 use crate::fields::{Accepts, field};
@@ -17,6 +18,7 @@ pub(crate) const DEFINITIONS: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Rule(rules::back_up),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "psdbDefinitions",
         "Collections, views, users and roles, for a backup. Specific to PSDB.",
@@ -29,6 +31,7 @@ pub(crate) const SCAN: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Rule(rules::back_up),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "psdbScan",
         "A snapshot of a collection's documents, for a backup. Specific to PSDB.",
@@ -41,6 +44,7 @@ pub(crate) const CHANGES: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Rule(rules::back_up),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "psdbChanges",
         "The raw changes of the whole cluster, for a backup. Specific to PSDB.",
@@ -58,6 +62,12 @@ fn scan<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let Some(Value::Int64(id)) = call.target.decode() else {
             return Err(Error::type_mismatch("psdbScan needs the id of a collection, as a long"));
         };
+        let id = CollectionId(id.cast_unsigned());
+        if call.state.audit_log().is_some()
+            && let Some(record) = call.state.backend.known_collections().iter().find(|record| record.id == id)
+        {
+            audit::describe(call, SCAN.name, bson::doc! { "ns": record.namespace.to_string() });
+        }
         let id_of = |after: document::DocBuf| {
             after
                 .as_raw()
@@ -66,7 +76,7 @@ fn scan<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
                 .ok_or_else(|| Error::bad_value("'after' needs an _id"))
         };
         let after = call.document("after").map(id_of).transpose()?;
-        call.state.backend.scan(&call.context, CollectionId(id.cast_unsigned()), after).await.map(first_batch)
+        call.state.backend.scan(&call.context, id, after).await.map(first_batch)
     }
     .boxed()
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use protocol::reply::Reply;
 
 use crate::audit;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] =
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::Rule(|_, authority| Ok(authority.may_restore())),
+    audit: Audit::Always,
     ..Spec::asynchronous("psdbRestoreAccess", "Adds the users and roles of a backup. Specific to PSDB.", run)
 };
 
@@ -54,7 +55,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         };
         call.state.backend.change_access(&change).await?;
         let detail = doc! { "names": Vec::from_iter(names().map(ToString::to_string)), "replace": replaces };
-        audit::record(call.state, call.client, SPEC.name, detail);
+        audit::describe(call, SPEC.name, detail);
         let mut reply = Reply::new();
         reply.values("kept", &kept.into_inner());
         Ok(reply.ok())

@@ -7,12 +7,13 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::full_namespace;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::FullNamespace(action("reshardCollection")),
+    audit: Audit::Always,
     ..Spec::asynchronous("abortReshardCollection", "Aborts a running `reshardCollection`.", run)
 };
 

@@ -9,11 +9,12 @@ use protocol::reply::Reply;
 
 use super::full_namespace::full_namespace;
 use super::list_shards::config_documents;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::FullNamespace(action("enableSharding")),
+    audit: Audit::Never,
     ..Spec::asynchronous("balancerCollectionStatus", "Whether the balancer has any work to do.", run)
 };
 

@@ -5,13 +5,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Rule(rules::read_balancer),
+    audit: Audit::Never,
     ..Spec::asynchronous("balancerStatus", "Whether the balancer is enabled.", run)
 };
 

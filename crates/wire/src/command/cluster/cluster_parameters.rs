@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, Fields, field, wrong_type};
 use crate::settings::{DEFAULT_MAX_TIME_SETTING, default_max_time_ms};
 
@@ -21,6 +21,7 @@ pub(crate) const GET: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Cluster(action("getClusterParameter")),
+    audit: Audit::Never,
     ..Spec::sync("getClusterParameter", "Parameters of the cluster, by name or all (`'*'`).", get)
 };
 
@@ -29,6 +30,7 @@ pub(crate) const SET: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::Cluster(action("setClusterParameter")),
+    audit: Audit::Always,
     ..Spec::asynchronous("setClusterParameter", "Changes `defaultMaxTimeMS`.", set)
 };
 

@@ -4,7 +4,7 @@ use base::{Error, Result};
 use document::Value;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
 use crate::fields::{Accepts, Field, ignored};
 
@@ -16,6 +16,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Rule(rules::enable_sharding),
+    audit: Audit::Always,
     ..Spec::sync("enableSharding", "Does nothing: every database can have sharded collections.", run)
 };
 

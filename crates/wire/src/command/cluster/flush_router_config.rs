@@ -5,13 +5,14 @@ use access::action;
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     aliases: &["flushrouterconfig"],
     admin_only: true,
     needs: Needs::Cluster(action("flushRouterConfig")),
+    audit: Audit::Always,
     ..Spec::sync(
         "flushRouterConfig",
         "Does nothing: routers refresh their copy of the catalog automatically.",

@@ -4,7 +4,7 @@ use access::action;
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, Unless, ignored, refused};
 
 const FIELDS: &[Field] = &[
@@ -21,6 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("fsync")),
+    audit: Audit::Always,
     ..Spec::sync("fsync", "Does nothing: every acknowledged write is durable.", run)
 };
 

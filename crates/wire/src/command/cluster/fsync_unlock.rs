@@ -4,11 +4,12 @@ use access::action;
 use base::{Code, Error, Result};
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("unlock")),
+    audit: Audit::Always,
     ..Spec::sync("fsyncUnlock", "Fails, because `fsync` never locks.", run)
 };
 

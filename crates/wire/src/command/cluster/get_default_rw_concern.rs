@@ -5,7 +5,7 @@ use base::{Code, Error, Result};
 use protocol::reply::Reply;
 
 use super::default_concerns::DefaultConcerns;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("inMemory", Accepts::BoolOrNumber)];
@@ -14,6 +14,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("getDefaultRWConcern")),
+    audit: Audit::Never,
     ..Spec::sync("getDefaultRWConcern", "The default read and write concern.", run)
 };
 

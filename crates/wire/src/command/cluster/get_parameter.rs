@@ -12,13 +12,14 @@ use protocol::reply::Reply;
 
 use super::set_feature_compatibility_version::FEATURE_VERSION;
 use crate::authentication;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, Fields, field};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Cluster(action("getParameter")),
+    audit: Audit::Never,
     ..Spec::sync("getParameter", "Server parameters, by name or all (`'*'`).", run)
 };
 
@@ -146,7 +147,7 @@ pub(crate) fn constants() -> [Constant; 4] {
 /// The parameters that `setParameter` cannot change.
 fn fixed(call: &Call<'_>) -> [Parameter; 6] {
     let constant = |name, value| Parameter { name, value, at_runtime: false, at_startup: false };
-    let mechanisms = authentication::mechanisms().map(|name| Bson::String(name.to_owned()));
+    let mechanisms = authentication::mechanisms(call.state).map(|name| Bson::String(name.to_owned()));
     let timeout_minutes = i32::try_from(base::limits::SESSION_IDLE_MS_MAX / 60_000).unwrap_or(30);
     let test_commands = Bson::Boolean(call.state.settings.test_commands);
     [

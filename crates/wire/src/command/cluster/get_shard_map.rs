@@ -8,12 +8,13 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::list_shards::config_documents;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Cluster(action("getShardMap")),
+    audit: Audit::Never,
     ..Spec::asynchronous("getShardMap", "The data nodes with their addresses.", run)
 };
 

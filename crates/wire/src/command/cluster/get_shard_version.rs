@@ -9,7 +9,7 @@ use protocol::reply::Reply;
 
 use super::balancer_collection_status::sharded;
 use super::full_namespace::full_namespace;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, ignored};
 
 const FIELDS: &[Field] = &[ignored("fullMetadata", Accepts::BoolOrNumber, "config.chunks shows the shards")];
@@ -19,6 +19,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::FullNamespace(action("getShardVersion")),
+    audit: Audit::Never,
     ..Spec::asynchronous("getShardVersion", "The version of a collection's shard map.", run)
 };
 

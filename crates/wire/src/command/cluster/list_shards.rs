@@ -10,13 +10,14 @@ use protocol::reply::Reply;
 use router::command::{FindCommand, ReadSpec};
 use router::config_database::CONFIG_DATABASE;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     aliases: &["listshards"],
     admin_only: true,
     needs: Needs::Cluster(action("listShards")),
+    audit: Audit::Never,
     ..Spec::asynchronous("listShards", "Lists the data nodes.", run)
 };
 

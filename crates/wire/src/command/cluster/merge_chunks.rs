@@ -8,7 +8,7 @@ use protocol::reply::Reply;
 use router::ShardSelector;
 
 use super::full_namespace::{bounds, full_namespace};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, required};
 
 const FIELDS: &[Field] = &[required("bounds", Accepts::Array)];
@@ -19,6 +19,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::FullNamespace(action("splitChunk")),
+    audit: Audit::Always,
     ..Spec::asynchronous("mergeChunks", "Merges adjacent shards.", run)
 };
 

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::{full_namespace, selector};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored, required};
 
 const ALWAYS: &str = "a move always ends with the removal of the old replica";
@@ -31,6 +31,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::FullNamespace(action("moveChunk")),
+    audit: Audit::Always,
     ..Spec::asynchronous("moveChunk", "Moves the primary of a shard to another node.", run)
 };
 

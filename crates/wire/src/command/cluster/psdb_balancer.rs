@@ -6,8 +6,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Rule(rules::psdb_balancer),
+    audit: Audit::When(audited::has_setting),
     ..Spec::asynchronous(
         "psdbBalancer",
         "Reads or changes the balancer's settings, and explains its next actions. Specific to PSDB.",

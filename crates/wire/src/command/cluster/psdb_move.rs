@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::{full_namespace, selector};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] =
@@ -18,6 +18,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::FullNamespace(action("moveChunk")),
+    audit: Audit::Always,
     ..Spec::asynchronous("psdbMove", "Cancels the move of a replica to another node. Specific to PSDB.", run)
 };
 

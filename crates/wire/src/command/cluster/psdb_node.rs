@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::invitation;
-use crate::call::{Call, Needs, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 /// The actions, and `expireAfterSeconds` for invitations. The value of an action is the name of a node, except that
@@ -30,6 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Rule(rules::psdb_node),
+    audit: Audit::When(audited::has_setting),
     ..Spec::asynchronous("psdbNode", "Invites, drains or removes a node. Specific to PSDB.", run)
 };
 

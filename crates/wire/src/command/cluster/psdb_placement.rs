@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::PlacementRequest;
 
-use crate::call::{Call, Needs, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -26,6 +26,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Rule(rules::psdb_placement),
+    audit: Audit::When(audited::has_setting),
     ..Spec::asynchronous(
         "psdbPlacement",
         "Reads or changes the regions of a database's data. Specific to PSDB.",

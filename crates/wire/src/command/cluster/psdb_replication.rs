@@ -5,8 +5,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("factor", Accepts::Integer)];
@@ -15,6 +15,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Rule(rules::psdb_replication),
+    audit: Audit::When(audited::has_setting),
     ..Spec::asynchronous("psdbReplication", "Reads or changes the replication factor. Specific to PSDB.", run)
 };
 

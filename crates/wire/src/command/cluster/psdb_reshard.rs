@@ -8,7 +8,7 @@ use protocol::reply::Reply;
 use router::KeyRequest;
 
 use super::full_namespace::full_namespace;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::FullNamespace(action("reshardCollection")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "psdbReshard",
         "Pauses or resumes a reshard, or sets the number of shards or the placement key. Specific to PSDB.",

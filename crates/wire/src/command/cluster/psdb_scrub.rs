@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::metrics::LatencyKind;
 
 pub(crate) const SPEC: Spec = Spec {
@@ -14,6 +14,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     // Like `fsync`, it makes the disks of whole nodes work, and reveals no documents.
     needs: Needs::Cluster(action("fsync")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "psdbScrub",
         "Checks the files of all nodes, compares their replicas, and waits for the result. Specific to PSDB.",

@@ -6,11 +6,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("listShards")),
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "psdbStatus",
         "The nodes, shards and replicas of the cluster. Specific to PSDB.",

@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::full_namespace;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::key_advice::sample::sample;
 use crate::key_advice::{Analysis, Layout};
 use crate::monitor::workload;
@@ -17,6 +18,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: &[workload::SECONDS],
     admin_only: true,
     needs: Needs::FullNamespace(action("analyzeShardKey")),
+    audit: Audit::Data(audited::read_by_full_name),
     ..Spec::asynchronous(
         "psdbSuggestShardKey",
         "Compares shard keys by recent operations. Specific to PSDB.",

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::replica_set::ReplicaSet;
 
@@ -18,6 +18,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("replSetGetConfig")),
+    audit: Audit::Never,
     ..Spec::asynchronous("replSetGetConfig", "The nodes of the cluster as a replica set.", run)
 };
 

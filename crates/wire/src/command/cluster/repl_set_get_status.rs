@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, ignored};
 use crate::replica_set::ReplicaSet;
 
@@ -22,6 +22,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("replSetGetStatus")),
+    audit: Audit::Never,
     ..Spec::asynchronous("replSetGetStatus", "The nodes of the cluster as members of a replica set.", run)
 };
 

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, Fields, Unless, ignored, refused, required};
 use crate::replica_set::ReplicaSet;
 
@@ -20,6 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     any_fields: true,
     needs: Needs::Cluster(action("replSetConfigure")),
+    audit: Audit::Always,
     ..Spec::asynchronous("replSetInitiate", "With `--replica-set`: checks a configuration of the set.", run)
 };
 

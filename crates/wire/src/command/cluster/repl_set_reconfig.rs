@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::repl_set_initiate::configure;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, ignored};
 
 const FIELDS: &[Field] = &[ignored("force", Accepts::BoolOrNumber, "the only member is a majority")];
@@ -17,6 +17,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("replSetConfigure")),
+    audit: Audit::Always,
     ..Spec::asynchronous("replSetReconfig", "With `psdb mongod --replSet`: sets the member's address.", run)
 };
 

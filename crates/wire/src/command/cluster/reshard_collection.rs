@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::shard_collection;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{
     Accepts, COLLECTION_UUID, Field, SHARD_KEY_COLLATION, Unless, field, ignored, refused, required,
 };
@@ -38,6 +38,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::FullNamespace(action("reshardCollection")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "reshardCollection",
         "Changes the shard key or the number of shards of a collection.",

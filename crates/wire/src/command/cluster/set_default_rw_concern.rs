@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::default_concerns::{DefaultConcerns, parse_read_concern};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::write_concern::{Nodes, WriteConcern};
 
@@ -20,6 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::Cluster(action("setDefaultRWConcern")),
+    audit: Audit::Always,
     ..Spec::asynchronous("setDefaultRWConcern", "Changes the default read and write concern.", run)
 };
 

@@ -5,7 +5,7 @@ use base::{Code, Error, Result};
 use document::Value;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored};
 
 /// The emulated version.
@@ -21,6 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::Cluster(action("setFeatureCompatibilityVersion")),
+    audit: Audit::Always,
     ..Spec::sync("setFeatureCompatibilityVersion", "Accepts the emulated version of MongoDB.", run)
 };
 

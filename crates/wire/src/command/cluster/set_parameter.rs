@@ -12,7 +12,7 @@ use protocol::reply::Reply;
 use protocol::value::is_truthy;
 
 use super::get_parameter::{Constant, LOG_COMPONENTS, constants, is_fixed, log_components};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{integral, saturating};
 
 pub(crate) const SPEC: Spec = Spec {
@@ -20,6 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Cluster(action("setParameter")),
+    audit: Audit::Always,
     ..Spec::asynchronous("setParameter", "Changes server parameters, on all nodes.", run)
 };
 

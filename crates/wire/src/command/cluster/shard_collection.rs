@@ -12,7 +12,7 @@ use router::ShardRequest;
 use router::command::CreateIndexesCommand;
 
 use super::full_namespace::full_namespace;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{
     Accepts, COLLECTION_UUID, Field, SHARD_KEY_COLLATION, Unless, field, ignored, refused, required,
 };
@@ -41,6 +41,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::FullNamespace(action("enableSharding")),
+    audit: Audit::Always,
     ..Spec::asynchronous("shardCollection", "Shards a collection by the hash of a shard key.", run)
 };
 

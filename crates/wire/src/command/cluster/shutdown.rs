@@ -3,11 +3,9 @@
 
 use access::action;
 use base::{Code, Error, Result};
-use bson::Document;
 use protocol::reply::Reply;
 
-use crate::audit;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::facts::ProcessRequest;
 use crate::fields::{Accepts, Field, ignored};
 
@@ -19,6 +17,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("shutdown")),
+    audit: Audit::Always,
     ..Spec::sync("shutdown", "With `psdb mongod`: stops the node. Others stop on SIGTERM.", run)
 };
 
@@ -33,7 +32,6 @@ fn run(call: &Call<'_>) -> Result<Reply> {
             "without --auth, only a client on localhost may stop the node",
         ));
     }
-    audit::record(call.state, call.client, SPEC.name, Document::new());
     call.state.facts.request(ProcessRequest::Stop);
     Ok(Reply::new().ok())
 }

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::full_namespace::{full_namespace, selector};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 /// The number of new shards.
@@ -22,6 +22,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::FullNamespace(action("splitChunk")),
+    audit: Audit::Always,
     ..Spec::asynchronous("split", "Splits a shard in two halves.", run)
 };
 

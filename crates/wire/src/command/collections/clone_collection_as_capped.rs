@@ -12,7 +12,7 @@ use router::command::{
 };
 
 use super::convert_to_capped::limits;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
 use crate::fields::{Accepts, Field, field, wrong_type};
 
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     writes: true,
     needs: Needs::Rule(rules::clone_collection),
+    audit: Audit::Always,
     ..Spec::asynchronous("cloneCollectionAsCapped", "Copies a collection into a new capped one.", run)
 };
 

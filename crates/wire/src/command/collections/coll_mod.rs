@@ -12,8 +12,9 @@ use protocol::reply::Reply;
 use super::collection_options::change_log::LogFields;
 use super::collection_options::{ExpiryField, SpacingFields, ValidationFields, documents_max, size_bytes};
 use super::{coll_mod_index, view};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
+use crate::encrypted_fields;
 use crate::fields::{Accepts, Field, TIME_SERIES, field};
 
 const FIELDS: &[Field] = &[
@@ -38,6 +39,7 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::Rule(rules::change_view),
+    audit: Audit::Always,
     ..Spec::asynchronous("collMod", "Changes a view, or the options of a collection or of an index.", run)
 };
 
@@ -169,6 +171,7 @@ impl OptionsChange {
             *documents_max = self.capped_documents_max.or(*documents_max);
         }
         options.validation = self.validation.apply(&current.validation);
+        encrypted_fields::check(&options.validation, Some(&current.validation))?;
         Ok(options)
     }
 }

@@ -8,7 +8,7 @@ use protocol::reply::Reply;
 use router::peer::CompactCommand;
 
 use super::collection_options::saturating;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored};
 
 const FIELDS: &[Field] = &[
@@ -20,6 +20,7 @@ const FIELDS: &[Field] = &[
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Collection(action("compact")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "compact",
         "Frees the space of deleted and replaced data at once, on all nodes.",

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::collection_options::{saturating, size_bytes};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("size", Accepts::Any)];
@@ -18,6 +18,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     writes: true,
     needs: Needs::Collection(action("convertToCapped")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "convertToCapped",
         "Makes a collection a capped one. Only its index on _id remains.",

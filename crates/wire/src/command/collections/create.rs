@@ -13,9 +13,10 @@ use super::collection_options::{
     ValidationFields, capped, check_storage_engine, clustered_index, expiry, time_series,
 };
 use super::view;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::indexes::create_indexes;
 use crate::command::rules;
+use crate::encrypted_fields;
 use crate::fields::{Accepts, COLLATION, Field, Unless, field, ignored, refused};
 
 const ONE_ENGINE: &str = "there is one storage engine";
@@ -56,6 +57,7 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Rule(rules::create),
     transactional: true,
+    audit: Audit::Always,
     ..Spec::asynchronous("create", "Creates a collection or a view.", run)
 };
 
@@ -79,10 +81,22 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let options = options(call)?;
         check_id_index(call, &options.collation)?;
         let command = CreateCommand { namespace: call.namespace()?, options };
+        check_encrypted_fields(call, &command).await?;
         call.state.backend.create(&call.context, command).await?;
         Ok(Reply::new().ok())
     }
     .boxed()
+}
+
+/// A restore, and a repetition for a collection that exists, bring no new schema.
+async fn check_encrypted_fields(call: &Call<'_>, command: &CreateCommand) -> Result<()> {
+    let is_restore = command.namespace.collection.starts_with(base::namespace::RESTORE_PREFIX)
+        && call.authority.as_ref().is_none_or(|authority| authority.may_restore());
+    if is_restore || !encrypted_fields::admits_clear_text(&command.options.validation) {
+        return Ok(());
+    }
+    let stored = call.state.backend.collection_options(&command.namespace).await?;
+    encrypted_fields::check(&command.options.validation, stored.as_ref().map(|stored| &stored.validation))
 }
 
 /// Checks options that views do not have. Like MongoDB, accepts some of them if they are valid.

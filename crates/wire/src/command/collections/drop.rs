@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::audit;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{COLLECTION_UUID, Field};
 
 const FIELDS: &[Field] = &[COLLECTION_UUID];
@@ -18,6 +18,7 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::Collection(action("dropCollection")),
+    audit: Audit::Always,
     ..Spec::asynchronous("drop", "Drops a collection.", run)
 };
 
@@ -28,7 +29,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut reply = Reply::new();
         match call.state.backend.drop_collection(&call.context, namespace).await {
             Ok(indexes) => {
-                audit::record(call.state, call.client, "dropCollection", doc! { "ns": &name });
+                audit::describe(call, "dropCollection", doc! { "ns": &name });
                 audit::log_drop(call.client, &format!("collection {name}"));
                 // Every collection has an index, and a view has none.
                 if indexes > 0 {

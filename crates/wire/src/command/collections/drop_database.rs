@@ -9,13 +9,14 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::audit;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, missing_field, saturating, wrong_type};
 
 pub(crate) const SPEC: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::Database(action("dropDatabase")),
+    audit: Audit::Always,
     ..Spec::asynchronous("dropDatabase", "Drops all collections of a database.", run)
 };
 
@@ -36,7 +37,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
         call.state.backend.drop_database(&call.context, call.database).await?;
-        audit::record(call.state, call.client, "dropDatabase", doc! { "ns": call.database });
+        audit::describe(call, "dropDatabase", doc! { "ns": call.database });
         audit::log_drop(call.client, &format!("database {}", call.database));
         Ok(Reply::new().ok())
     }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::CollectionInfo;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::indexes::list_indexes::listed_rows;
 use crate::command::rules;
 use crate::fields::{Accepts, Field, field, ignored};
@@ -27,6 +27,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     api_v1: true,
     needs: Needs::Rule(rules::list_collections),
+    audit: Audit::Never,
     ..Spec::asynchronous("listCollections", "Lists the collections of a database.", run)
 };
 

@@ -9,7 +9,7 @@ use protocol::reply::Reply;
 use router::command::DatabaseInfo;
 
 use super::list_collections::{matches, parse_filter};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     api_v1: true,
     needs: Needs::SignIn,
+    audit: Audit::Never,
     ..Spec::asynchronous("listDatabases", "Lists the databases of the cluster.", run)
 };
 

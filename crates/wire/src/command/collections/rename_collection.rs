@@ -11,7 +11,7 @@ use protocol::reply::Reply;
 use router::command::{RenameCommand, RenameTarget};
 
 use crate::audit;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
 use crate::fields::{Accepts, COLLECTION_UUID, Field, field, ignored, missing_field, required};
 
@@ -27,6 +27,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     writes: true,
     needs: Needs::Rule(rules::rename_collection),
+    audit: Audit::Always,
     ..Spec::asynchronous("renameCollection", "Gives a collection another name.", run)
 };
 
@@ -41,7 +42,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         if let Some(replaced) = replaced {
             audit::log_drop(call.client, &replaced);
         }
-        audit::record(call.state, call.client, "renameCollection", detail);
+        audit::describe(call, "renameCollection", detail);
         Ok(Reply::new().ok())
     }
     .boxed()

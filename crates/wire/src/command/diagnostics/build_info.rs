@@ -4,13 +4,14 @@ use base::Result;
 use base::limits::DOCUMENT_BYTES_MAX;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::version::{MONGODB_VERSION, MONGODB_VERSION_ARRAY};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     aliases: &["buildinfo"],
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::sync("buildInfo", "The emulated MongoDB version and the version of PSDB.", run)
 };
 

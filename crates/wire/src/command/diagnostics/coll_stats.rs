@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::CollectionStats;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("scale", Accepts::Integer)];
@@ -20,6 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
     aliases: &["collstats"],
     fields: FIELDS,
     needs: Needs::Collection(action("collStats")),
+    audit: Audit::Never,
     ..Spec::asynchronous("collStats", "The size of a collection and of its indexes.", run)
 };
 

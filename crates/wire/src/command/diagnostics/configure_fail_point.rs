@@ -4,7 +4,7 @@ use base::{Error, Result};
 use document::Value;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[field("data", Accepts::Object), required("mode", Accepts::StringOrObject)];
@@ -15,6 +15,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     test_only: true,
     needs: Needs::Nothing,
+    audit: Audit::Always,
     ..Spec::sync(
         "configureFailPoint",
         "Sets the fail point `failCommand` or `failGetMoreAfterCursorCheckout`, for the test suites of drivers.",

@@ -7,11 +7,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Cluster(action("connPoolStats")),
+    audit: Audit::Never,
     ..Spec::asynchronous("connPoolStats", "The connections of this node to the others.", run)
 };
 

@@ -10,7 +10,7 @@ use protocol::reply::Reply;
 use protocol::value::is_truthy;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
 use crate::summary::effective_users;
 
@@ -21,6 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Rule(rules::current_op),
+    audit: Audit::Never,
     ..Spec::asynchronous("currentOp", "The running operations of the clients of all nodes.", run)
 };
 

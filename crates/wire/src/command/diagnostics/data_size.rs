@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{AggregateCommand, ReadSpec};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::command::cluster::full_namespace::full_namespace;
 use crate::fields::{Accepts, Field, field, ignored};
 
@@ -24,6 +25,7 @@ pub(crate) const SPEC: Spec = Spec {
     aliases: &["datasize"],
     fields: FIELDS,
     needs: Needs::FullNamespace(action("find")),
+    audit: Audit::Data(audited::read_by_full_name),
     ..Spec::asynchronous("dataSize", "The number and the size of documents.", run)
 };
 

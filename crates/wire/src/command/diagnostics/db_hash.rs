@@ -13,7 +13,8 @@ use md5::{Digest, Md5};
 use protocol::reply::Reply;
 use router::command::{CollectionInfo, FindCommand, GetMoreCommand, ReadSpec};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("collections", Accepts::Any)];
@@ -23,6 +24,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     any_fields: true,
     needs: Needs::Database(action("dbHash")),
+    audit: Audit::Data(audited::read),
     ..Spec::asynchronous("dbHash", "A hash of the documents of each collection.", run)
 };
 

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::coll_stats::scale;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::is_gone;
 use crate::fields::{Accepts, Field, field, ignored};
 
@@ -20,6 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
     aliases: &["dbstats"],
     fields: FIELDS,
     needs: Needs::Database(action("dbStats")),
+    audit: Audit::Never,
     ..Spec::asynchronous("dbStats", "The size of a database.", run)
 };
 

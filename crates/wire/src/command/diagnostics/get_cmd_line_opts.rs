@@ -4,11 +4,12 @@ use access::action;
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("getCmdLineOpts")),
+    audit: Audit::Never,
     ..Spec::sync("getCmdLineOpts", "The command line of the server and its effective options.", run)
 };
 

@@ -8,11 +8,12 @@ use bson::doc;
 use protocol::reply::Reply;
 
 use super::server_status;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("serverStatus")),
+    audit: Audit::Never,
     ..Spec::sync("getDiagnosticData", "The result of `serverStatus`, for monitoring tools.", run)
 };
 

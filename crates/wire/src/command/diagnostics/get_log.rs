@@ -5,11 +5,12 @@ use base::{Error, Result};
 use document::Value;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("getLog")),
+    audit: Audit::Never,
     ..Spec::sync("getLog", "The most recent lines of the log.", run)
 };
 

@@ -5,10 +5,11 @@ use base::Result;
 use bson::doc;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Cluster(action("hostInfo")),
+    audit: Audit::Never,
     ..Spec::sync("hostInfo", "The machine that the server runs on.", run)
 };
 

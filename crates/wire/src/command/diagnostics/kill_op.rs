@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::{ClientRequest, OperationId};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, required};
 
 const FIELDS: &[Field] = &[required("op", Accepts::Any)];
@@ -17,6 +17,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("killop")),
+    audit: Audit::Always,
     ..Spec::asynchronous("killOp", "Cancels a running operation.", run)
 };
 

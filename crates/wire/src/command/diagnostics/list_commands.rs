@@ -3,12 +3,13 @@
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::TABLE;
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::sync("listCommands", "Lists all commands with their descriptions.", run)
 };
 

@@ -6,13 +6,14 @@ use base::{Code, Error, Result};
 use document::Value;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::facts::ProcessRequest;
 use crate::fields::{Accepts, missing_field, wrong_type};
 
 pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("logRotate")),
+    audit: Audit::Always,
     ..Spec::sync("logRotate", "Opens the audit log again.", run)
 };
 

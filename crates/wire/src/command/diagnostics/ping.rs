@@ -3,10 +3,14 @@
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
-pub(crate) const SPEC: Spec =
-    Spec { api_v1: true, needs: Needs::Nothing, ..Spec::sync("ping", "Does nothing and succeeds.", run) };
+pub(crate) const SPEC: Spec = Spec {
+    api_v1: true,
+    needs: Needs::Nothing,
+    audit: Audit::Never,
+    ..Spec::sync("ping", "Does nothing and succeeds.", run)
+};
 
 fn run(_call: &Call<'_>) -> Result<Reply> {
     Ok(Reply::new().ok())

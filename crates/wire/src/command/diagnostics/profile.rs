@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::config_database::PROFILE_COLLECTION;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::fields::{Accepts, Field, field, integral, missing_field, wrong_type};
 use crate::profiler::{Config, DatabaseConfig, OperationFilter};
 
@@ -21,6 +22,7 @@ const FIELDS: &[Field] = &[
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Rule(needs),
+    audit: Audit::When(|call| audited::has_setting(call) || level(call) != Ok(-1)),
     ..Spec::asynchronous("profile", "Changes or shows which operations `system.profile` contains.", run)
 };
 

@@ -1,24 +1,33 @@
 //! `psdbDoctor`: what stands between the cluster and production. For the console and for `psdb doctor`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use access::action;
+use access::{ActionSet, Target, action, actions};
 use base::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
-use crate::doctor::{DISK_STEP, Evidence, examine};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::doctor::{DISK_STEP, Evidence, Review, examine};
+use crate::encrypted_fields::admits_clear_text;
+use crate::fields::{Accepts, field};
 use crate::history::{DiskSpace, KEPT, add_answer};
 use crate::metrics::LatencyKind;
 use crate::state::WireState;
 
+/// How long passwords are guessed. The console asks often, and a strict examination needs all of them.
+const GUESSING_TIME: Duration = Duration::from_millis(500);
+const STRICT_GUESSING_TIME: Duration = Duration::from_secs(30);
+
 pub(crate) const SPEC: Spec = Spec {
+    fields: &[field("strict", Accepts::Bool)],
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("listShards")),
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "psdbDoctor",
         "What stands between the cluster and production. Specific to PSDB.",
@@ -33,10 +42,27 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let health = state.backend.health(&call.context, true).await?;
         let asked_ms = before_ms..=state.clock.wall_ms();
         let users = state.backend.access().users.len();
-        let evidence = Evidence { health, asked_ms, users, space: disk_space(state).await? };
+        let review = review(call).await;
+        let evidence = Evidence { health, asked_ms, users, review, space: disk_space(state).await? };
         Ok(Reply::from_document(&examine(&evidence)).ok())
     }
     .boxed()
+}
+
+async fn review(call: &Call<'_>) -> Review {
+    const VIEW_USERS: ActionSet = actions("viewUser");
+    let (state, is_strict) = (call.state, call.fields.bool("strict") == Some(true));
+    let (access, collections) = (state.backend.access(), state.backend.known_collections());
+    let lax = collections.iter().filter(|record| admits_clear_text(&record.options.validation));
+    let lax_schemas = lax.map(|record| record.namespace.to_string()).collect();
+    let mut review = Review { is_strict, has_roles: !access.roles.is_empty(), guessed: None, lax_schemas };
+    // Whoever learns that a password is trivial can sign in with it.
+    if call.authority.as_ref().is_none_or(|authority| authority.allows(Target::Database(""), VIEW_USERS)) {
+        let time_max = if is_strict { STRICT_GUESSING_TIME } else { GUESSING_TIME };
+        review.guessed =
+            Some(state.password_guesses.run(access, time_max, call.context.interrupt.clone()).await);
+    }
+    review
 }
 
 async fn disk_space(state: &WireState) -> Result<BTreeMap<String, Vec<Option<DiskSpace>>>> {

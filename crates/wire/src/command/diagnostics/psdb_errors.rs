@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::metrics::LatencyKind;
 use crate::monitor::{self, number, workload};
 use crate::summary::keep_largest;
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("inprog")),
+    audit: Audit::Never,
     ..Spec::asynchronous("psdbErrors", "Errors by collection and code. Specific to PSDB.", run)
 };
 

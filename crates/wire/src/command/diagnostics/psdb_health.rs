@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::metrics::LatencyKind;
 
@@ -17,6 +17,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("listShards")),
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "psdbHealth",
         "The health of the cluster, and what is being moved. Specific to PSDB.",

@@ -14,7 +14,7 @@ use protocol::reply::Reply;
 use router::ClientRequest;
 use tracing::Level;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::metrics::LatencyKind;
 use crate::monitor;
@@ -39,6 +39,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("getLog")),
+    audit: Audit::Never,
     ..Spec::asynchronous("psdbLog", "The recent log of all nodes. Specific to PSDB.", run)
 };
 

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::history::{KEPT, POINTS_MAX, Point, SAMPLE_INTERVAL, SERIES, add_answer, quantile_ms};
 use crate::metrics::LatencyKind;
@@ -26,6 +26,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("serverStatus")),
+    audit: Audit::Never,
     ..Spec::asynchronous("psdbMetrics", "The metrics of the last hours. Specific to PSDB.", run)
 };
 

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::metrics::LatencyKind;
 use crate::monitor::{self, workload};
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("inprog")),
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "psdbQueryShapes",
         "All reads and writes by shape, with their time. Specific to PSDB.",

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::metrics::LatencyKind;
 use crate::monitor::{self, advice};
 use crate::profiler::slow_queries::LISTED_MAX;
@@ -20,6 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("inprog")),
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "psdbSlowQueries",
         "Slow queries by shape, with suggested indexes. Specific to PSDB.",

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::metrics::LatencyKind;
 use crate::monitor::{self, LONGEST_MAX, number};
 use crate::summary::keep_largest;
@@ -25,6 +25,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("inprog")),
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "psdbTransactions",
         "Open transactions, and who waits for them. Specific to PSDB.",

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::{ClientRequest, UnusedIndex};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::metrics::LatencyKind;
 use crate::monitor::{self, number, workload};
 use crate::state::WireState;
@@ -28,6 +28,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("inprog")),
+    audit: Audit::Never,
     ..Spec::asynchronous("psdbUnusedIndexes", "Indexes that no node has read. Specific to PSDB.", run)
 };
 

@@ -9,7 +9,7 @@ use bson::{Bson, Document, doc};
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::find;
 use crate::metrics::Counter;
 use crate::state::WireState;
@@ -19,6 +19,7 @@ pub(crate) const SPEC: Spec = Spec {
     // Clients select sections with fields.
     any_fields: true,
     needs: Needs::Cluster(action("serverStatus")),
+    audit: Audit::Never,
     ..Spec::sync("serverStatus", "The metrics of the server.", run)
 };
 

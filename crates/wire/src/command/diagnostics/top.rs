@@ -10,13 +10,14 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::ClientRequest;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::usage::add;
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     admin_only: true,
     needs: Needs::Cluster(action("top")),
+    audit: Audit::Never,
     ..Spec::asynchronous("top", "The time that commands have spent on each collection.", run)
 };
 

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, Unless, ignored, refused};
 
 const NO_REPAIR: &str = "a corrupt replica is replaced with a copy of another one";
@@ -30,6 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     any_fields: true,
     needs: Needs::Collection(action("validate")),
+    audit: Audit::Always,
     ..Spec::asynchronous("validate", "Checks that the indexes of a collection match its documents.", run)
 };
 

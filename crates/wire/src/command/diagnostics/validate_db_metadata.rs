@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::is_gone;
 use crate::fields::{Accepts, Field, Fields, field, required};
 
@@ -24,6 +24,7 @@ const FIELDS: &[Field] = &[
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Cluster(action("validate")),
+    audit: Audit::Never,
     ..Spec::asynchronous("validateDBMetadata", "Lists the indexes that are not in an API version.", run)
 };
 

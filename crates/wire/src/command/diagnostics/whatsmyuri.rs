@@ -3,11 +3,12 @@
 use base::Result;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::sync("whatsmyuri", "The address of the client as seen by the server.", run)
 };
 

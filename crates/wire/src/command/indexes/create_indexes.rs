@@ -13,7 +13,7 @@ use indexing::{ListedOptions, key_pattern};
 use protocol::reply::Reply;
 use router::command::CreateIndexesCommand;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{
     Accepts, COLLATION, COLLECTION_UUID, Field, Fields, TIME_SERIES, Unless, collation_of, field, ignored,
     refused, required, wrong_type,
@@ -76,6 +76,7 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Collection(action("createIndex")),
     transactional: true,
+    audit: Audit::Always,
     ..Spec::asynchronous("createIndexes", "Builds indexes.", run)
 };
 

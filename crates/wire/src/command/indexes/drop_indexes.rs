@@ -9,7 +9,7 @@ use protocol::reply::Reply;
 use router::command::IndexSelector;
 
 use super::selector::selector_of_key;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, COLLECTION_UUID, Field, TIME_SERIES, field, missing_field, wrong_type};
 
 /// Unlike in other fields, null is an error in `index`.
@@ -21,6 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::Collection(action("dropIndex")),
+    audit: Audit::Always,
     ..Spec::asynchronous("dropIndexes", "Drops indexes.", run)
 };
 

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::reads::find::first_batch;
 use crate::fields::{Accepts, Field, TIME_SERIES, field};
 
@@ -25,6 +25,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     api_v1: true,
     needs: Needs::Collection(action("listIndexes")),
+    audit: Audit::Never,
     ..Spec::asynchronous("listIndexes", "Lists the indexes of a collection.", run)
 };
 

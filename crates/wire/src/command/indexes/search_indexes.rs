@@ -16,7 +16,7 @@ use router::command::{AggregateCommand, ReadSpec};
 use router::{SearchIndexChange, SearchIndexSelector};
 
 use crate::authorization::call_target;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::reads::find::first_batch;
 use crate::fields::{Accepts, Field, Fields, field, required};
 
@@ -34,6 +34,7 @@ pub(crate) const CREATE: Spec = Spec {
     fields: &[required("indexes", Accepts::Array)],
     writes: true,
     needs: Needs::Rule(may_create),
+    audit: Audit::Always,
     ..Spec::asynchronous("createSearchIndexes", "Creates indexes for `$search` and `$vectorSearch`.", create)
 };
 
@@ -41,12 +42,14 @@ pub(crate) const DROP: Spec = Spec {
     fields: &[field("id", Accepts::String), field("name", Accepts::String)],
     writes: true,
     needs: Needs::Collection(action("dropSearchIndex")),
+    audit: Audit::Always,
     ..Spec::asynchronous("dropSearchIndex", "Drops a search index.", drop_index)
 };
 
 pub(crate) const LIST: Spec = Spec {
     fields: &[field("id", Accepts::String), field("name", Accepts::String)],
     needs: Needs::Collection(action("listSearchIndexes")),
+    audit: Audit::Never,
     ..Spec::asynchronous("listSearchIndexes", "Lists the search indexes of a collection.", list)
 };
 
@@ -58,6 +61,7 @@ pub(crate) const UPDATE: Spec = Spec {
     ],
     writes: true,
     needs: Needs::Rule(may_update),
+    audit: Audit::Always,
     ..Spec::asynchronous("updateSearchIndex", "Replaces the definition of a search index.", update)
 };
 

@@ -17,7 +17,8 @@ use router::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
 use super::explain;
 use super::find::first_batch;
 use crate::authorization;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::fields::{
     Accepts, BYPASS_VALIDATION, COLLATION, COLLECTION_UUID, ENCRYPTION, Field, QUERY_SETTINGS,
     QUERY_STATISTICS, REQUEST_RESUME_TOKEN, RESUME_AFTER, RUNTIME_CONSTANTS, SAMPLE_ID, START_AT, Unless,
@@ -66,6 +67,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Read,
     needs: Needs::Rule(authorization::pipeline::aggregate),
     transactional: true,
+    audit: Audit::Data(audited::aggregate),
     ..Spec::asynchronous("aggregate", "Runs a pipeline on a collection.", run)
 };
 

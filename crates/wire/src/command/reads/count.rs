@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{CountCommand, ReadSpec};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::fields::{Accepts, COLLATION, ENCRYPTION, Field, MIRRORED, SAMPLE_ID, field, ignored};
 use crate::metrics::LatencyKind;
 
@@ -30,6 +31,7 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     latency: LatencyKind::Read,
     needs: Needs::Collection(action("find")),
+    audit: Audit::Data(audited::read),
     ..Spec::asynchronous("count", "Counts the matching documents.", run)
 };
 

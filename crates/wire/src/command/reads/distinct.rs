@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{DistinctCommand, ReadSpec};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::fields::{Accepts, COLLATION, Field, MIRRORED, QUERY_SETTINGS, SAMPLE_ID, field, required};
 use crate::metrics::LatencyKind;
 use crate::query_settings::{allowed_indexes, check_allowed};
@@ -29,6 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Read,
     needs: Needs::Collection(action("find")),
     transactional: true,
+    audit: Audit::Data(audited::read),
     ..Spec::asynchronous("distinct", "The distinct values of a field.", run)
 };
 

@@ -10,7 +10,8 @@ use query::explain::{EXPLANATION_BYTES_MAX, shorten};
 use router::command::{ExplainCommand, FindAndModifyCommand, Verbosity, WriteCommand};
 
 use super::{aggregate, count, distinct, find};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::command::writes::{delete, find_and_modify, update};
 use crate::command::{rules, spec_of};
 use crate::fields::{Accepts, Field, field, missing_field, not_an_enumerator};
@@ -24,6 +25,7 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     reads_snapshots: true,
     needs: Needs::Rule(rules::explain),
+    audit: Audit::Data(audited::explain),
     ..Spec::asynchronous("explain", "The query plan of a command, and its execution statistics.", run)
 };
 

@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{CursorReply, FindCommand, IndexRange, ReadSpec, Tailable};
 
-use crate::call::{Call, Needs, OpCounter, Spec};
+use crate::call::{Audit, Call, Needs, OpCounter, Spec};
+use crate::command::audited;
 use crate::fields::{
     Accepts, COLLATION, COLLECTION_UUID, ENCRYPTION, Field, MIRRORED, QUERY_SETTINGS, QUERY_STATISTICS,
     REQUEST_RESUME_TOKEN, RESUME_AFTER, RUNTIME_CONSTANTS, SAMPLE_ID, START_AT, Unless, field, ignored,
@@ -65,6 +66,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Read,
     needs: Needs::Collection(action("find")),
     transactional: true,
+    audit: Audit::Data(audited::read),
     ..Spec::asynchronous("find", "Finds documents by a filter.", run)
 };
 

@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{CursorId, GetMoreCommand};
 
-use crate::call::{Call, Needs, OpCounter, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, OpCounter, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{
     Accepts, Field, QUERY_STATISTICS, Unless, field, ignored, missing_field, refused, required,
 };
@@ -29,6 +29,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Read,
     needs: Needs::Rule(rules::get_more),
     transactional: true,
+    audit: Audit::Data(audited::get_more),
     ..Spec::asynchronous("getMore", "The next batch of a cursor.", run)
 };
 

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::CursorId;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules::may_kill_any_cursor;
 use crate::fields::{Accepts, Field, required};
 
@@ -21,6 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::SignIn,
     transactional: true,
+    audit: Audit::Never,
     ..Spec::asynchronous("killCursors", "Closes cursors.", run)
 };
 

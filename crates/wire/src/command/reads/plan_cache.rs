@@ -15,7 +15,7 @@ use protocol::reply::Reply;
 use query::plan::{filters, shape_of};
 use query::shape::Shape;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 /// The largest size of all index filters of a collection, in bytes.
@@ -41,6 +41,7 @@ pub(crate) const CLEAR: Spec = Spec {
     fields: SHAPE,
     any_fields: true,
     needs: Needs::Collection(action("planCacheWrite")),
+    audit: Audit::Always,
     ..Spec::asynchronous("planCacheClear", "Does nothing: there is no plan cache.", clear)
 };
 
@@ -48,6 +49,7 @@ pub(crate) const SET_FILTER: Spec = Spec {
     fields: SET_FIELDS,
     any_fields: true,
     needs: Needs::Collection(action("planCacheIndexFilter")),
+    audit: Audit::Always,
     ..Spec::asynchronous("planCacheSetFilter", "Restricts reads of one shape to some indexes.", set_filter)
 };
 
@@ -55,12 +57,14 @@ pub(crate) const CLEAR_FILTERS: Spec = Spec {
     fields: SHAPE,
     any_fields: true,
     needs: Needs::Collection(action("planCacheIndexFilter")),
+    audit: Audit::Always,
     ..Spec::asynchronous("planCacheClearFilters", "Removes index filters of a collection.", clear_filters)
 };
 
 pub(crate) const LIST_FILTERS: Spec = Spec {
     any_fields: true,
     needs: Needs::Collection(action("planCacheIndexFilter")),
+    audit: Audit::Never,
     ..Spec::asynchronous("planCacheListFilters", "Lists the index filters of a collection.", list_filters)
 };
 

@@ -13,7 +13,7 @@ use protocol::reply::Reply;
 use router::command::Hint;
 
 use super::{aggregate, distinct, find};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::spec_of;
 use crate::fields::{Accepts, Field, Fields, field, missing_field, required, wrong_type};
 use crate::query_settings::{hash, is_by_id, shape_of};
@@ -41,6 +41,7 @@ pub(crate) const SET: Spec = Spec {
     fields: SET_FIELDS,
     admin_only: true,
     needs: Needs::Cluster(action("querySettings")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "setQuerySettings",
         "Restricts the indexes of queries of one shape, or refuses them.",
@@ -51,6 +52,7 @@ pub(crate) const SET: Spec = Spec {
 pub(crate) const REMOVE: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("querySettings")),
+    audit: Audit::Always,
     ..Spec::asynchronous("removeQuerySettings", "Removes the settings of queries of one shape.", remove)
 };
 

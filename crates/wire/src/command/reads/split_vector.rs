@@ -14,7 +14,8 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::{CursorReply, FindCommand, GetMoreCommand, Hint, IndexRange, ReadSpec};
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::command::cluster::full_namespace::full_namespace;
 use crate::fields::{Accepts, Field, field, required};
 
@@ -33,6 +34,7 @@ pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     fields: FIELDS,
     needs: Needs::FullNamespace(action("splitVector")),
+    audit: Audit::Data(audited::read_by_full_name),
     ..Spec::asynchronous("splitVector", "Keys that cut a collection into ranges of equal size.", run)
 };
 

@@ -5,12 +5,13 @@ use base::{Result, SessionId, UserId};
 use protocol::reply::Reply;
 
 use super::listed;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::outlives_client;
 
 pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::sync("endSessions", "Ends sessions before they expire.", run)
 };
 

@@ -6,7 +6,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::audited;
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("recoveryToken", Accepts::Object)];
@@ -17,6 +18,7 @@ pub(crate) const COMMIT: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::SignIn,
+    audit: Audit::When(audited::end_transaction),
     ..Spec::asynchronous("commitTransaction", "Commits a multi-document transaction.", commit)
 };
 
@@ -26,6 +28,7 @@ pub(crate) const ABORT: Spec = Spec {
     writes: true,
     api_v1: true,
     needs: Needs::SignIn,
+    audit: Audit::When(audited::end_transaction),
     ..Spec::asynchronous("abortTransaction", "Aborts a multi-document transaction.", abort)
 };
 

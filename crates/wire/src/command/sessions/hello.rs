@@ -17,7 +17,7 @@ use protocol::reply::Reply;
 use tracing::debug;
 
 use crate::authentication::handshake;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored};
 use crate::metrics::LatencyKind;
 use crate::replica_set::Topology;
@@ -58,6 +58,7 @@ pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     latency: LatencyKind::None,
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::asynchronous("hello", "Describes the server; with `topologyVersion`, waits for a change.", run)
 };
 

@@ -10,11 +10,12 @@ use router::SessionSelection;
 
 use super::kill_sessions::kill;
 use super::listed;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Cluster(action("killAnySession")),
+    audit: Audit::Always,
     ..Spec::asynchronous("killAllSessions", "Interrupts the operations of all sessions.", run)
 };
 

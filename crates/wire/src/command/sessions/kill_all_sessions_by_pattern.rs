@@ -11,12 +11,13 @@ use router::SessionSelection;
 
 use super::kill_sessions::kill;
 use super::listed;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, Fields, Unless, field, refused};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::Cluster(action("killAnySession")),
+    audit: Audit::Always,
     ..Spec::asynchronous("killAllSessionsByPattern", "Interrupts the operations of selected sessions.", run)
 };
 

@@ -9,11 +9,12 @@ use router::{ClientRequest, SessionSelection};
 
 use super::end_sessions::end;
 use super::listed;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::SignIn,
+    audit: Audit::Always,
     ..Spec::asynchronous("killSessions", "Interrupts the operations of the given sessions.", run)
 };
 

@@ -8,11 +8,12 @@ use protocol::reply::Reply;
 use router::ClientRequest;
 
 use super::listed;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::SignIn,
+    audit: Audit::Never,
     ..Spec::asynchronous(
         "refreshSessions",
         "Keeps sessions and their cursors with noCursorTimeout from expiring.",

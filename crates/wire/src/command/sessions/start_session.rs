@@ -4,11 +4,12 @@ use base::Result;
 use bson::{Binary, Bson, doc, spec::BinarySubtype};
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     any_fields: true,
     needs: Needs::SignIn,
+    audit: Audit::Never,
     ..Spec::sync("startSession", "Generates a session id.", run)
 };
 

@@ -7,7 +7,7 @@ use protocol::reply::Reply;
 use protocol::sasl::X509;
 
 use crate::authentication::with_certificate;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[required("mechanism", Accepts::String), field("user", Accepts::String)];
@@ -16,6 +16,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     api_v1: true,
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::asynchronous("authenticate", "Signs in with the client's certificate.", run)
 };
 

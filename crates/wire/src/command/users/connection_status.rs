@@ -5,7 +5,7 @@ use bson::{Bson, doc};
 use catalog::access::{Privilege, role_documents};
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[field("showPrivileges", Accepts::BoolOrNumber)];
@@ -13,6 +13,7 @@ const FIELDS: &[Field] = &[field("showPrivileges", Accepts::BoolOrNumber)];
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Nothing,
+    audit: Audit::Never,
     ..Spec::sync("connectionStatus", "The authenticated users of the connection.", run)
 };
 

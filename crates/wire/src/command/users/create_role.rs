@@ -10,7 +10,7 @@ use protocol::reply::Reply;
 
 use super::arguments::RoleArguments;
 use super::{change, check_inherits, named, roles_detail};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[
@@ -23,6 +23,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     writes: true,
     needs: Needs::Rule(needs),
+    audit: Audit::Always,
     ..Spec::asynchronous("createRole", "Defines a role.", run)
 };
 

@@ -12,7 +12,7 @@ use protocol::reply::Reply;
 use super::arguments::{UserArguments, binary};
 use super::password::{given_credentials, imported_credentials};
 use super::{change, given_roles, may_grant, may_restrict, named, roles_detail};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, required};
 
 const FIELDS: &[Field] = &[
@@ -29,6 +29,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     writes: true,
     needs: Needs::Rule(needs),
+    audit: Audit::Always,
     ..Spec::asynchronous("createUser", "Creates a user.", run)
 };
 

@@ -10,11 +10,12 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{change, remove_roles};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Database(action("dropRole")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "dropAllRolesFromDatabase",
         "Removes all roles that were defined in a database.",

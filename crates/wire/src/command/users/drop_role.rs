@@ -7,11 +7,12 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{change, check_not_builtin, name_detail, named, remove_roles};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Database(action("dropRole")),
+    audit: Audit::Always,
     ..Spec::asynchronous("dropRole", "Removes a role.", run)
 };
 

@@ -8,11 +8,12 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{change, name_detail, named};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     writes: true,
     needs: Needs::Database(action("dropUser")),
+    audit: Audit::Always,
     ..Spec::asynchronous("dropUser", "Removes a user.", run)
 };
 

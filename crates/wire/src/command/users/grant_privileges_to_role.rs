@@ -8,12 +8,13 @@ use protocol::reply::Reply;
 
 use super::privileges::{PRIVILEGES, check_within, may_grant_privileges, some_privileges};
 use super::{change, change_role, name_detail, named};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     fields: PRIVILEGES,
     writes: true,
     needs: Needs::Rule(needs),
+    audit: Audit::Always,
     ..Spec::asynchronous("grantPrivilegesToRole", "Adds privileges to a role.", run)
 };
 

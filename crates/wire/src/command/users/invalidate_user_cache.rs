@@ -6,10 +6,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     needs: Needs::Cluster(action("invalidateUserCache")),
+    audit: Audit::Always,
     ..Spec::asynchronous(
         "invalidateUserCache",
         "Waits until the node knows the current users and roles.",

@@ -50,11 +50,10 @@ const ROLES: &[Field] = &[required("roles", Accepts::Array)];
 /// Computes the change of a command from the current users and roles.
 type Change<'c> = &'c (dyn for<'a> Fn(&'a Access) -> Result<AccessChange> + Send + Sync);
 
-/// Changes users or roles, and records it in the audit log.
+/// Changes users or roles. `detail` is for the audit log.
 async fn change(call: &Call<'_>, detail: Document, change: Change<'_>) -> Result<()> {
-    call.state.backend.change_access(change).await?;
-    audit::record(call.state, call.client, call.spec.name, detail);
-    Ok(())
+    audit::describe(call, call.spec.name, detail);
+    call.state.backend.change_access(change).await
 }
 
 /// The user or role of the command's database that its first field names.

@@ -1,6 +1,6 @@
 //! The arguments of `createUser` and `updateUser` that determine how a user signs in.
 
-use access::credentials;
+use access::{credentials, passwords};
 use base::{Error, Result};
 use catalog::AccessName;
 use catalog::access::{Credentials, EXTERNAL_DATABASE};
@@ -22,6 +22,17 @@ pub(super) async fn given_credentials(call: &Call<'_>, name: &AccessName) -> Res
     call.state.backend.offload(&call.context).await;
     let mechanisms = mechanisms.as_deref().unwrap_or(&MECHANISMS);
     let digests = call.fields.bool("digestPassword").unwrap_or(true);
+    let length_min = call.state.settings.access.password_length_min;
+    if !digests && length_min > 0 {
+        return Err(Error::bad_value(
+            "passwords have a least length, which a digest does not show: leave digestPassword out",
+        ));
+    }
+    passwords::check_length(passwords::characters(password), length_min)?;
+    if passwords::is_trivial(&name.name, password) {
+        // Without the user's name, because monitoring may read the log.
+        tracing::warn!(client = %call.client.peer, command = call.spec.name, "{}", passwords::TRIVIAL_WARNING);
+    }
     credentials::for_password(&name.name, password, mechanisms, digests, call.state.entropy.as_ref())
         .map(Some)
 }

@@ -9,12 +9,13 @@ use protocol::reply::Reply;
 
 use super::privileges::{PRIVILEGES, some_privileges};
 use super::{change, change_role, name_detail, named};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     fields: PRIVILEGES,
     writes: true,
     needs: Needs::Database(action("revokeRole")),
+    audit: Audit::Always,
     ..Spec::asynchronous("revokePrivilegesFromRole", "Removes privileges from a role.", run)
 };
 

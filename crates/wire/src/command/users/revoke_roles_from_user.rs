@@ -7,12 +7,13 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::{ROLES, change, change_user_roles, may_revoke, named, roles_detail, some_roles};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 
 pub(crate) const SPEC: Spec = Spec {
     fields: ROLES,
     writes: true,
     needs: Needs::Rule(needs),
+    audit: Audit::Always,
     ..Spec::asynchronous("revokeRolesFromUser", "Takes roles from a user.", run)
 };
 

@@ -15,7 +15,7 @@ use protocol::value::is_truthy;
 
 use super::users_info::inherited_restrictions;
 use super::{role_name, sorted};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -27,6 +27,7 @@ const FIELDS: &[Field] = &[
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Rule(needs),
+    audit: Audit::Never,
     ..Spec::asynchronous("rolesInfo", "Describes roles.", run)
 };
 

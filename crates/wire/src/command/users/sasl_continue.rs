@@ -1,4 +1,4 @@
-//! `saslContinue`: continues to sign in with a password.
+//! `saslContinue`: continues to sign in with a password or a token.
 
 use access::conversation::Payload;
 use base::Result;
@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::authentication::conversation;
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, required};
 
 const FIELDS: &[Field] = &[required("conversationId", Accepts::Integer), required("payload", Accepts::Any)];
@@ -16,7 +16,8 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     api_v1: true,
     needs: Needs::Nothing,
-    ..Spec::asynchronous("saslContinue", "Continues to sign in with a password.", run)
+    audit: Audit::Never,
+    ..Spec::asynchronous("saslContinue", "Continues to sign in with a password or a token.", run)
 };
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {

@@ -1,4 +1,4 @@
-//! `saslStart`: begins to sign in with a password.
+//! `saslStart`: begins to sign in with a password or a token.
 
 use access::conversation::{Payload, Start};
 use base::{Error, Result};
@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::authentication::{conversation, current_access};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored, required};
 
 const FIELDS: &[Field] = &[
@@ -22,7 +22,8 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     api_v1: true,
     needs: Needs::Nothing,
-    ..Spec::asynchronous("saslStart", "Begins to sign in with a password.", run)
+    audit: Audit::Never,
+    ..Spec::asynchronous("saslStart", "Begins to sign in with a password or a token.", run)
 };
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
@@ -35,7 +36,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             is_speculative: false,
         };
         let access = current_access(call.state).await;
-        let fields = conversation::start(call.state, call.client, &access, start)?;
+        let fields = conversation::start(call.state, call.client, &access, start).await?;
         Ok(Reply::from_document(&fields).ok())
     }
     .boxed()

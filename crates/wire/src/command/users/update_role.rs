@@ -8,7 +8,7 @@ use protocol::reply::Reply;
 
 use super::arguments::RoleArguments;
 use super::{change, change_role, check_inherits, may_revoke_all, name_detail, named};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -21,6 +21,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     writes: true,
     needs: Needs::Rule(needs),
+    audit: Audit::Always,
     ..Spec::asynchronous("updateRole", "Changes a role.", run)
 };
 

@@ -10,7 +10,7 @@ use protocol::reply::Reply;
 use super::arguments::UserArguments;
 use super::password::{given_credentials, given_mechanisms, restricted_to};
 use super::{change, given_roles, may_grant, may_restrict, may_revoke_all, name_detail, named};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
@@ -26,6 +26,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     writes: true,
     needs: Needs::Rule(needs),
+    audit: Audit::Always,
     ..Spec::asynchronous("updateUser", "Changes a user.", run)
 };
 

@@ -16,7 +16,7 @@ use protocol::value::is_truthy;
 
 use super::password::mechanisms_of;
 use super::{sorted, user_name};
-use crate::call::{Call, Needs, Spec};
+use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::{matches, parse_filter};
 use crate::fields::{Accepts, Field, field};
 
@@ -31,6 +31,7 @@ const FIELDS: &[Field] = &[
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     needs: Needs::Rule(needs),
+    audit: Audit::When(|call| call.fields.bool("showCredentials") == Some(true)),
     ..Spec::asynchronous("usersInfo", "Describes users.", run)
 };
 

@@ -8,8 +8,8 @@ use protocol::reply::Reply;
 use router::command::{ReadSpec, WriteCommand, WriteStatement};
 
 use super::batch::{check_batch_size, check_retryable, write_reply};
-use crate::call::{Call, Needs, OpCounter, Spec, hint_of, share};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, OpCounter, Spec, hint_of, share};
+use crate::command::{audited, rules};
 use crate::fields::{
     Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLATION, COLLECTION_UUID, ENCRYPTION, Field,
     Fields, ORIGINAL_COLLATION, ORIGINAL_QUERY, RUNTIME_CONSTANTS, SAMPLE_ID, STATEMENT_IDS, TIME_SERIES,
@@ -49,6 +49,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Write,
     needs: Needs::Rule(rules::delete),
     transactional: true,
+    audit: Audit::Data(audited::write),
     ..Spec::asynchronous("delete", "Deletes documents from a collection.", run)
 };
 

@@ -9,8 +9,8 @@ use router::command::{
 };
 
 use super::update::{array_filters, update_spec};
-use crate::call::{Call, Needs, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{
     ALLOW_SHARD_KEY_UPDATES, Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLATION, ENCRYPTION,
     Field, ORIGINAL_COLLATION, ORIGINAL_QUERY, RUNTIME_CONSTANTS, SAMPLE_ID, TIME_SERIES, field, ignored,
@@ -53,6 +53,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Write,
     needs: Needs::Rule(rules::find_and_modify),
     transactional: true,
+    audit: Audit::Data(audited::find_and_modify),
     ..Spec::asynchronous("findAndModify", "Updates or deletes one document and returns it.", run)
 };
 

@@ -15,8 +15,8 @@ use router::command::{WriteCommand, WriteReply, WriteStatement};
 use super::batch::{check_batch_size, write_reply};
 use super::empty_timestamps::{fill_in_inserts, is_empty_timestamp};
 use super::insert_buckets;
-use crate::call::{Call, Needs, OpCounter, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, OpCounter, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{
     Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLECTION_UUID, ENCRYPTION, Field,
     ORIGINAL_COLLATION, ORIGINAL_QUERY, STATEMENT_IDS, TIME_SERIES, field, required,
@@ -46,6 +46,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Write,
     needs: Needs::Rule(rules::insert),
     transactional: true,
+    audit: Audit::Data(audited::write),
     ..Spec::asynchronous("insert", "Inserts documents into a collection.", run)
 };
 

@@ -13,8 +13,8 @@ use router::config_database::CONFIG_DATABASE;
 use super::batch::{check_batch_size, check_retryable, write_reply};
 use super::config_writes;
 use super::empty_timestamps::fill_in_time;
-use crate::call::{Call, Needs, OpCounter, Spec, hint_of, share};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, OpCounter, Spec, hint_of, share};
+use crate::command::{audited, rules};
 use crate::fields::{
     ALLOW_SHARD_KEY_UPDATES, Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, COLLATION, COLLECTION_UUID,
     ENCRYPTION, Field, Fields, ORIGINAL_COLLATION, ORIGINAL_QUERY, RUNTIME_CONSTANTS, SAMPLE_ID,
@@ -61,6 +61,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Write,
     needs: Needs::Rule(rules::update),
     transactional: true,
+    audit: Audit::Data(audited::write),
     ..Spec::asynchronous("update", "Updates documents of a collection.", run)
 };
 

@@ -19,8 +19,8 @@ use self::execute::{Executed, Outcome};
 use self::operation::Operation;
 pub(crate) use self::operation::{DELETE, INSERT, Kind, UPDATE, outline};
 use super::batch::{check_batch_size, check_retryable};
-use crate::call::{Call, Needs, OpCounter, Spec};
-use crate::command::rules;
+use crate::call::{Audit, Call, Needs, OpCounter, Spec};
+use crate::command::{audited, rules};
 use crate::fields::{
     Accepts, BYPASS_EMPTY_TIMESTAMPS, BYPASS_VALIDATION, ENCRYPTION, Field, Fields, STATEMENT_IDS,
     TIME_SERIES, Unless, field, refused, required,
@@ -53,6 +53,7 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::Write,
     needs: Needs::Rule(rules::bulk_write),
     transactional: true,
+    audit: Audit::Data(audited::bulk_write),
     ..Spec::asynchronous("bulkWrite", "Writes documents of several collections.", run)
 };
 

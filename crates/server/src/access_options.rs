@@ -1,0 +1,70 @@
+//! The options for single sign-on, the audit log and passwords, from the command line and from the configuration file.
+//!
+//! Always holds: a node does not start with an option that could have no effect.
+
+use access::audit_filter::AuditFilter;
+use access::oidc::Providers;
+use serde_json::json;
+use wire::{AccessPolicy, AccessSetup};
+
+use crate::{Failure, identity_providers};
+
+/// See the module's comment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessOptions {
+    /// MongoDB's `oidcIdentityProviders`, as JSON. Default: the node accepts no tokens.
+    pub oidc_identity_providers: Option<String>,
+    /// The rules for the reads and writes that are audited, as JSON. Default: none.
+    pub audit_filter: Option<String>,
+    /// Refuses audited commands while the audit log cannot be written.
+    pub audit_required: bool,
+    /// The least number of characters of a new password. Default: any.
+    pub password_min_length: Option<u16>,
+}
+
+impl AccessOptions {
+    /// Checks these options, and those of `file` where they are missing.
+    pub(crate) fn resolve(&self, file: &AccessOptions, has_audit_log: bool) -> Result<AccessPolicy, Failure> {
+        let wrong =
+            |option: &'static str| move |mistake: String| Failure::Options(format!("{option}: {mistake}"));
+        let listed = self.oidc_identity_providers.as_deref().or(file.oidc_identity_providers.as_deref());
+        let filter = self.audit_filter.as_deref().or(file.audit_filter.as_deref());
+        let policy = AccessPolicy {
+            providers: providers(listed.unwrap_or("[]")).map_err(wrong("--oidc-identity-providers"))?,
+            audit_filter: AuditFilter::parse(filter.unwrap_or("[]")).map_err(wrong("--audit-filter"))?,
+            is_audit_required: self.audit_required || file.audit_required,
+            password_length_min: self.password_min_length.or(file.password_min_length).unwrap_or(0),
+        };
+        if !has_audit_log && (policy.is_audit_required || !policy.audit_filter.is_empty()) {
+            return Err(Failure::Options("--audit-filter and --audit-required need --audit-log".to_owned()));
+        }
+        Ok(policy)
+    }
+}
+
+/// Reads the providers, and checks their addresses.
+pub(crate) fn providers(json: &str) -> Result<Providers, String> {
+    let providers = Providers::parse(json)?;
+    providers
+        .all()
+        .iter()
+        .try_for_each(|provider| identity_providers::discovery_address(&provider.issuer).map(drop))?;
+    Ok(providers)
+}
+
+/// What the node reports to `psdbDoctor`.
+pub(crate) fn describe(policy: &AccessPolicy, has_audit_log: bool) -> AccessSetup {
+    let options = [
+        ("--audit-filter", json!(policy.audit_filter)),
+        ("--audit-required", json!(policy.is_audit_required)),
+        ("--oidc-identity-providers", json!(policy.providers.all())),
+        ("--password-min-length", json!(policy.password_length_min)),
+    ];
+    let digests =
+        options.map(|(name, value)| (name.to_owned(), identity_providers::digest(&value.to_string())));
+    AccessSetup {
+        has_audit_log,
+        password_length_min: policy.password_length_min.into(),
+        digests: digests.into(),
+    }
+}
