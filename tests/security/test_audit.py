@@ -1,0 +1,112 @@
+"""What the audit log has, and what it must not have."""
+
+import contextlib
+
+from provider import Tokens
+from pymongo import InsertOne
+from pymongo.errors import OperationFailure
+from support import PASSWORD, psdb, refusal, root_uri
+
+from tests.harness import until
+
+VALUE = "private-value"
+
+
+def test_administration_and_definitions_have_lines_without_values(root, audit):
+    match = {"a": VALUE}
+    for database, command in [
+        ("t", {"create": "c", "validator": match, "comment": VALUE}),
+        ("t", {"create": "v", "viewOn": "c", "pipeline": [{"$match": match}]}),
+        ("t", {"collMod": "v", "viewOn": "c", "pipeline": []}),
+        ("t", {"createIndexes": "c", "indexes": [{"name": "a", "key": {"a": 1}, "partialFilterExpression": match}]}),
+        ("t", {"dropIndexes": "c", "index": "a"}),
+        ("t", {"aggregate": "c", "pipeline": [{"$match": match}, {"$out": "copy"}], "cursor": {}}),
+        ("t", {"profile": 0, "filter": {"ns": VALUE}}),
+        ("t", {"createUser": "u", "pwd": VALUE, "customData": match, "roles": []}),
+        ("t", {"usersInfo": 1, "showCredentials": True}),
+        ("admin", {"find": "system.users"}),
+        ("admin", {"setParameter": 1, "quiet": False}),
+        ("admin", {"psdbBalancer": 1, "movesPerNodeMax": 2}),
+        ("config", {"update": "settings", "updates": [{"q": {"_id": "balancer"}, "u": {"$set": {"stopped": False}}}]}),
+    ]:
+        root[database].command(command)
+        assert [(kind, detail["db"]) for kind, detail in audit.take()] == [(next(iter(command)), database)]
+    token = root.admin.command("psdbNode", invite=1)["token"]
+    root.t.command("updateUser", "u", roles=["dbOwner"])
+    root.t.copy.drop()
+    assert audit.take() == [
+        ("psdbNode", {"db": "admin", "args": {"psdbNode": 1, "invite": 1}}),
+        ("updateUser", {"user": "u", "db": "t", "args": {"updateUser": "u", "roles": ["dbOwner"]}}),
+        ("dropCollection", {"ns": "t.copy", "db": "t", "args": {"drop": "copy"}}),
+    ]
+    assert not any(secret in audit.path.read_text() for secret in (VALUE, PASSWORD, token))
+
+
+def test_a_backup_names_what_it_has_read(cluster, audit, tmp_path):
+    assert psdb("backup", "create", tmp_path / "backup", "--uri", root_uri(cluster[0])).returncode == 0
+    assert {("psdbScan", "shop.items"), ("psdbDefinitions", None)} <= {(kind, detail.get("ns")) for kind, detail in audit.take()}
+
+
+def test_failures_and_refusals_do_not_look_like_changes(cluster, root, audit):
+    refusal(root.t.command, "dropUser", "nobody")
+    with cluster[0].connect() as stranger:
+        refusal(stranger.t.command, "dropDatabase")
+    assert [(kind, detail["command"]) for kind, detail in audit.take()] == [("commandFailed", "dropUser"), ("authCheck", "dropDatabase")]
+
+
+def test_monitoring_and_other_collections_have_no_lines(root, audit):
+    for command in ("psdbHealth", "psdbBalancer", "psdbReplication", "serverStatus", {"profile": -1}):
+        root.admin.command(command)
+    root.hr.rooms.insert_one({})
+    root.hr.rooms.find_one()
+    assert audit.take() == []
+
+
+def test_each_way_to_a_filtered_collection_has_a_line(root, audit):
+    hr, join = root.hr, [{"$lookup": {"from": "pay", "pipeline": [], "as": "pay"}}]
+    hr.command("create", "joined", viewOn="rooms", pipeline=join)
+    hr.command("create", "outer", viewOn="joined")
+    audit.take()
+    for run, field, kinds in [
+        (lambda: hr.pay.insert_many([{"a": VALUE} for _ in range(3)]), "writes", ["insert"]),
+        (lambda: list(hr.pay.find({"a": VALUE}, batch_size=2)), "reads", ["find", "getMore"]),
+        (lambda: hr.pay.find_one_and_update({}, {"$set": {"b": VALUE}}), "reads", ["findAndModify"]),
+        (lambda: hr.pay.distinct("a"), "reads", ["distinct"]),
+        (lambda: hr.pay.find().explain(), "reads", ["explain"]),
+        (lambda: hr.rooms.aggregate([{"$facet": {"all": join}}]), "reads", ["aggregate"]),
+        (hr.outer.find_one, "reads", ["find"]),
+        (lambda: root.bulk_write([InsertOne({"_id": VALUE}, namespace="hr.pay")]), "writes", ["bulkWrite"]),
+        (lambda: refusal(hr.pay.insert_one, {"_id": VALUE}), "writes", ["insert"]),
+    ]:
+        run()
+        assert [kind for kind, detail in audit.take() if "hr.pay" in detail[field]] == kinds
+    root.watch().close()
+    assert [detail["reads"] for _, detail in audit.take()] == [["*.*"]]
+    assert VALUE not in audit.path.read_text()
+
+
+def test_the_writes_of_a_filtered_user_have_the_end_of_their_transaction(cluster, provider, audit):
+    with Tokens(lambda: provider.token(sub="watched")).connect(cluster[0]) as client, client.start_session() as session:
+        client.shop.items.find_one()
+        session.start_transaction()
+        client.shop.items.delete_one({"_id": 0}, session=session)
+        session.abort_transaction()
+    (first, write), (second, end) = audit.take()
+    assert (first, second, write["written"], write["transaction"]) == ("delete", "abortTransaction", 1, end["transaction"])
+
+
+def test_only_a_required_log_stops_commands_and_it_loses_no_line(own, tmp_path):
+    def is_allowed(client, name):
+        with contextlib.suppress(OperationFailure):
+            return client.t.command("drop", name)
+
+    path = tmp_path / "audit"
+    path.symlink_to("/dev/full")
+    usual, strict = own.add(["--audit-log", path]), own.add(["--audit-log", path, "--audit-required"])
+    with usual.connect() as free, strict.connect() as client:
+        assert is_allowed(free, "lost") and is_allowed(client, "kept")
+        until(lambda: not is_allowed(client, "c"), "a refusal")
+        assert is_allowed(free, "lost") and client.t.c.insert_one({})
+        path.unlink()
+        until(lambda: is_allowed(client, "c"), "the end of the refusals")
+    assert "kept" in path.read_text()
