@@ -66,8 +66,9 @@ class Deployment:
 
 
 @contextlib.contextmanager
-def psdb(options: argparse.Namespace, directory: str, nodes: int, cache_bytes: int | None = None) -> Iterator[Deployment]:
+def psdb(options: argparse.Namespace, directory: str, nodes: int, cache_bytes: int | None = None, key: Path | None = None) -> Iterator[Deployment]:
     words: list[Word] = ["--insecure", "--disk-reserve-bytes", DISK_RESERVE_BYTES, "--cache-bytes", cache_bytes or PSDB_CACHE_BYTES]
+    words += ["--encryption-key-file", key] if key else []
     with Processes(Path(directory), os.environ) as processes:
         cluster = Cluster(processes, options.psdb, count=nodes, options=words)
         cluster.await_replicas()

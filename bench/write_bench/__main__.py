@@ -16,7 +16,7 @@ from pathlib import Path
 from bench import deployments, usage
 from bench.stream_bench.__main__ import RELEASE_PROGRAM
 
-from . import growth, large_transactions, operations, postgres, tpcc
+from . import encryption, growth, large_transactions, operations, postgres, tpcc
 from .run import Run
 from .server import CACHE_BYTES
 from .table import Row, Table
@@ -29,6 +29,7 @@ PARTS: dict[str, Callable[[Run], Iterator[Row]]] = {
     "operations": operations.cached,
     "large-data": operations.uncached,
     "bulk-load": operations.bulk_load,
+    "encryption": encryption.costs,
     "latency": operations.latency,
     "transfers": operations.transfers,
     "tpcc": tpcc.measure,

@@ -6,6 +6,9 @@ get as many trials as tables. The node was stopped, or killed, or it is running.
 No answer may be wrong, and nothing may hang. A single node must serve everything, or stop with code 3 and name the way out. In that
 case the damaged file must be as it was, and the node must have all documents again when the intact file is put back. A cluster of
 three must return to three good copies by itself.
+
+With --encryption, the nodes have a key from their first start ("on"), or their images are from the middle of turning it on ("starting") or of a
+change of keys ("rewriting"). Those nodes go on rewriting in each trial.
 """
 
 import argparse
@@ -42,7 +45,9 @@ class Bed:
         self.nodes = [first] + [Node(processes, program, f"{name}-{n}", first) for n in range(2, size + 1)]
         self.folder, self.expected = processes.directory, {}
 
-    def prepare(self):
+    def prepare(self, encryption):
+        if encryption in ("on", "rewriting"):
+            self.give_keys()
         for number in range(ROUNDS):
             self.start_all()
             if len(self.nodes) > 1:
@@ -51,11 +56,36 @@ class Bed:
                 write_round(client, number, self.expected, len(self.nodes))
             if number < ROUNDS - 1:
                 self.stop_all(kill=False)
+        if encryption in ("starting", "rewriting"):
+            return self.keep_unfinished_images(encryption)
         time.sleep(RECORDED_AFTER_S)
         self.keep_images("killed")
         self.start_all()
         wait_for("the intact nodes answer", lambda: read_everything(self.nodes[0], self.expected))
         self.keep_images("stopped")
+
+    def give_keys(self):
+        for node in self.nodes:
+            key = self.folder / f"{node.name}.key"
+            key.touch(0o600)
+            key.write_text(os.urandom(32).hex())
+            node.options += ["--encryption-key-file", key]
+
+    def keep_unfinished_images(self, encryption):
+        """A node without room for background work writes under its new key, and leaves its old files as they are."""
+        self.stop_all(kill=False)
+        if encryption == "starting":
+            self.give_keys()
+        for state in ("killed", "stopped"):
+            for node in self.nodes:
+                node.options += ["--disk-reserve-bytes", 1 << 50]
+            self.start_all()
+            if "not yet" not in self.nodes[0].cli("encryption", "rewrite").stdout:
+                raise Violation("no rewrite is under way")
+            time.sleep(RECORDED_AFTER_S)
+            self.keep_images(state)
+            for node in self.nodes:
+                del node.options[-2:]
 
     def keep_images(self, state):
         self.stop_all(kill=state == "killed")
@@ -174,7 +204,7 @@ def work(options, job, folder):
             size, told = 3 if trial % CLUSTER_EVERY == 0 else 1, []
             if size not in beds:
                 beds[size] = Bed(processes, options.program, f"job{job}-size{size}", size)
-                beds[size].prepare()
+                beds[size].prepare(options.encryption)
             bed, chance = beds[size], random.Random(f"{options.seed}/{trial}")
             try:
                 outcome = (cluster_trial if size == 3 else single_trial)(bed, chance, told)
@@ -197,6 +227,7 @@ def main():
     arguments.add_argument("--trials", type=int, default=2000)
     arguments.add_argument("--jobs", type=int, default=4, help="trials that run at the same time")
     arguments.add_argument("--only", type=int, help="run only the trial with this number")
+    arguments.add_argument("--encryption", choices=["off", "on", "starting", "rewriting"], default="off")
     options = arguments.parse_args()
     folder = pathlib.Path(tempfile.mkdtemp(prefix="psdb-damage-"))
     with concurrent.futures.ProcessPoolExecutor(options.jobs) as pool:

@@ -86,6 +86,7 @@ def test_the_job_runs_where_the_nodes_may(selector: dict | None) -> None:
         ({"zones": ["a", "b"], "env": {"PSDB_ZONE": "c"}}, "set by the chart"),
         ({"zonesFromMachines": True, "env": {"PSDB_REGION": "eu"}}, "set by the chart"),
         ({"tls": {"names": ["a"], "existingSecret": "b"}}, "not both"),
+        ({"encryption": {"existingSecret": "a", "keyCommand": "b"}}, "not both"),
         ({"tls": {"names": ["db:27017"]}}, "names"),
         ({"advertiseClient": "db:1"}, "needs replicaSet"),
         ({"env": {"PSDB_DATA": "/tmp"}}, "set by the chart"),
@@ -156,13 +157,15 @@ def test_a_cluster_with_own_secrets_grows_and_shrinks(image: Image, network: Net
     run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", certificate, *names)
     secrets = {
         "mine": {"password": PASSWORD.encode(), "cluster-secret": os.urandom(32).hex().encode()},
+        "master": {"key": os.urandom(32).hex().encode()},
         "certificate": {"tls.crt": certificate.read_bytes(), "tls.key": key.read_bytes()},
     }
-    values = {"auth": {"existingSecret": "mine"}, "tls": {"existingSecret": "certificate"}}
+    values = {"auth": {"existingSecret": "mine"}, "tls": {"existingSecret": "certificate"}, "encryption": {"existingSecret": "master"}}
     with closing(Pods(image, network, values, secrets)) as pods:
         assert "Secret" not in pods.objects
         pods.start({0: 1, 1: 2, 2: 3})
         pods.check()
+        assert pods.running[0].execute("psdb", "encryption", "status").stdout.count("all data is under the current key") == 3
         before, pods.objects = pods.pod, render(values | {"replicas": 4})
         assert pods.pod == before, "the other pods would be restarted"
         pods.start({3: 4})

@@ -23,7 +23,7 @@ const SECRET_MARKS: [&str; 8] = [
     "changeUserPassword",
     "psdbCredentials",
 ];
-const SECRET_OPTIONS: [&[u8]; 3] = [b"--password", b"--token", b"-p"];
+const SECRET_OPTIONS: [&[u8]; 4] = [b"--encryption-key-command", b"--password", b"--token", b"-p"];
 const MASK: u8 = b'x';
 const PRIVATE_MODE: u32 = 0o600;
 

@@ -59,6 +59,7 @@ impl Fixture {
                 path: "/s".into(),
                 budget,
                 open_files_max: 8,
+                keyring: Default::default(),
             }),
             cache_bytes: 0,
             memory: MemoryBudget::default(),

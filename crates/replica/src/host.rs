@@ -344,6 +344,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         }
     }
 
+    /// Lets each replica remove the entries that it no longer needs from the Raft log, however few they are.
+    pub fn compact_logs(&self) {
+        self.inner.flushed().iter().for_each(|replica| replica.want_compaction());
+    }
+
     /// Transfers the leadership of all replicas that lead to other nodes, where possible.
     pub fn transfer_leadership(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

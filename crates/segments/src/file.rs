@@ -38,7 +38,7 @@ pub(crate) struct Files {
     /// Raised when the node stops. The folder may belong to its successor then.
     pub(crate) closed: Interrupt,
     next_number: AtomicU64,
-    readers: quick_cache::sync::Cache<SegmentNumber, Arc<PageReader>>,
+    pub(crate) readers: quick_cache::sync::Cache<SegmentNumber, Arc<PageReader>>,
 }
 
 impl Files {

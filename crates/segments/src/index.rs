@@ -39,7 +39,7 @@ pub struct Index {
     pub(crate) journal: Mutex<Journal>,
     pub(crate) writer: tokio::sync::Mutex<()>,
     /// What the manifest has. Locked while its file changes.
-    saved: Mutex<State>,
+    pub(crate) saved: Mutex<State>,
     /// Raised when it is dropped, or the node stops.
     pub(crate) ended: Interrupt,
     pub(crate) scanned: AtomicU64,

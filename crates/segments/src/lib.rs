@@ -36,6 +36,7 @@ mod optional;
 
 // All indexes of a node.
 mod registry;
+mod rewrite;
 mod watched_store;
 
 pub use bitmap::Bitmap;

@@ -33,8 +33,8 @@ pub struct Options {
 
 /// See the module's comment.
 pub struct Segments {
-    node: Arc<Node>,
-    indexes: RwLock<BTreeMap<(KeyspaceName, DefinitionHash), Arc<Index>>>,
+    pub(crate) node: Arc<Node>,
+    pub(crate) indexes: RwLock<BTreeMap<(KeyspaceName, DefinitionHash), Arc<Index>>>,
     /// Whether there has been an index. Until then, writes look at nothing else.
     is_used: AtomicBool,
 }

@@ -27,6 +27,7 @@ use toml::Spanned;
 use crate::access_options::{AccessOptions, providers};
 use crate::address::{address, admin_address, peer_port};
 use crate::advertise::Advertise;
+use crate::key_source::KeySource;
 use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
 use crate::{Failure, LogFormat, SecurityOptions, TlsMode};
 
@@ -48,6 +49,8 @@ pub(crate) struct ConfigFile {
     pub(crate) auth: Option<bool>,
     /// Lets everybody who can reach the addresses read and change all data.
     pub(crate) insecure: Option<bool>,
+    encryption_key_file: Option<PathBuf>,
+    encryption_key_command: Option<Spanned<String>>,
     tls: Option<TlsMode>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
@@ -178,6 +181,13 @@ impl ConfigFile {
         }
     }
 
+    pub(crate) fn key_source(&self) -> Option<KeySource> {
+        KeySource::of(
+            self.encryption_key_file.clone(),
+            self.encryption_key_command.clone().map(Spanned::into_inner),
+        )
+    }
+
     pub(crate) fn replica_set(&self) -> Option<&str> {
         self.cluster.replica_set.as_ref().map(|name| name.get_ref().as_str())
     }
@@ -215,6 +225,12 @@ fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> 
     let mut check = Check { text: &text, mistakes, seen: BTreeMap::new(), advertise: None };
     let nodes: Vec<ConfiguredNode> = file.nodes.iter().filter_map(|node| check.node(node)).collect();
     check.replication_factor(&file);
+    if let (Some(_), Some(command)) = (&file.encryption_key_file, &file.encryption_key_command) {
+        check.wrong(
+            command,
+            "use either 'encryption_key_file' or 'encryption_key_command', not both".to_owned(),
+        );
+    }
     if let Some(name) = &file.cluster.replica_set
         && let Err(sentence) = check_name(name.get_ref(), "replica set")
     {

@@ -39,15 +39,18 @@ impl Engines {
             open_tables_max: files.tables - open_segments_max,
             progress: progress.clone(),
             budget: budget.clone(),
+            keyring: directory.keyring(),
             ..StoreOptions::default()
         };
         let folder = storage::derived::DerivedFolder {
             system: store_options.file_system.clone(),
             path: directory.derived_path(),
             open_files_max: open_segments_max,
+            keyring: directory.keyring(),
             budget: budget.clone(),
         };
-        let log_options = LogOptions { progress, budget, ..LogOptions::default() };
+        let log_options =
+            LogOptions { progress, budget, keyring: directory.keyring(), ..LogOptions::default() };
         let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
         let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
         if !store.needs_migration() {

@@ -165,7 +165,8 @@ impl ProcessFacts {
 /// Replaces the values of options that are secret, such as `--token VALUE` and `--token=VALUE`.
 fn without_secrets(arguments: impl Iterator<Item = String>) -> Vec<String> {
     let is_secret = |option: &str| {
-        option.starts_with("--") && ["token", "password", "secret"].iter().any(|end| option.ends_with(end))
+        option.starts_with("--")
+            && ["token", "password", "secret", "key-command"].iter().any(|end| option.ends_with(end))
     };
     let mut follows_secret = false;
     let shown = arguments.map(|argument| {

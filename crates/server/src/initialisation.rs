@@ -12,6 +12,7 @@ use futures::FutureExt;
 use storage::DataDirectory;
 use tracing::info;
 
+use crate::key_source::master_keys;
 use crate::logging::{self, RecentLog};
 use crate::process::Signals;
 use crate::runtime::run_until_exit;
@@ -38,7 +39,8 @@ pub fn initialise(
     scripts: impl AsyncFnOnce(SocketAddr) -> Result<(), String>,
 ) -> Result<Initialisation, Failure> {
     let settings = private(options.resolve()?);
-    let mut directory = DataDirectory::open(&settings.data)?;
+    let mut directory =
+        DataDirectory::open_with_keys(&settings.data, &master_keys(settings.key_source.as_ref())?)?;
     let is_needed = if directory.is_initialising()? { has_scripts } else { directory.identity().is_none() };
     if !is_needed {
         return Ok(Initialisation::NotNeeded);

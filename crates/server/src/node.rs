@@ -30,6 +30,7 @@ use self::foundation::Foundation;
 use self::recorder::Recorder;
 use self::spare::SpareKeeper;
 use crate::admin::Admin;
+use crate::encryption::Encryption;
 use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::options::Settings;
@@ -48,6 +49,7 @@ pub struct Server {
     host: Host,
     raft_log: Arc<EngineRaftLog>,
     segments: Arc<segments::Segments>,
+    encryption: Option<Arc<Encryption>>,
     network: Network,
     founding: Arc<Founding>,
     serving: JoinHandle<()>,
@@ -203,7 +205,11 @@ impl Server {
             }
             let _ = self.watching.await;
             self.recorder.stop().await;
-            let _ = tokio::task::spawn_blocking(move || self.segments.close()).await;
+            let _ = tokio::task::spawn_blocking(move || {
+                self.segments.close();
+                self.encryption.iter().for_each(|encryption| encryption.stop());
+            })
+            .await;
             let _ = saving.await;
             stopped?;
             self.raft_log.record()?;

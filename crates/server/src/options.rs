@@ -15,6 +15,7 @@ use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_ad
 use crate::advertise::Advertise;
 use crate::config::{ConfigFile, check_name, node_called};
 use crate::first_user::{FirstUser, FirstUserOptions};
+use crate::key_source::KeySource;
 use crate::memory::{default_cache_bytes, default_request_memory, machine_memory_bytes};
 use crate::security_options::{SecurityOptions, SecuritySettings};
 use crate::{Failure, LogFormat};
@@ -24,6 +25,8 @@ use crate::{Failure, LogFormat};
 pub struct Options {
     /// The data directory, which is required here or in the file.
     pub data: Option<PathBuf>,
+    /// Where its master keys are. Default: it is not encrypted.
+    pub key_source: Option<KeySource>,
     /// `address:port`; port 0 for any free one. Default: port 27017 on 127.0.0.1, or, if the node joins a cluster on other
     /// machines, on the address from which this machine reaches them.
     pub listen: Option<String>,
@@ -95,6 +98,8 @@ pub struct Options {
 pub struct Settings {
     /// The data directory.
     pub data: PathBuf,
+    /// Where its master keys are, if it is encrypted.
+    pub key_source: Option<KeySource>,
     /// The address for clients.
     pub listen: SocketAddr,
     /// Further addresses for clients, with the same port.
@@ -238,6 +243,7 @@ impl Options {
         let name = self.name.clone().or_else(|| Some(node?.name.clone()));
         Ok(Settings {
             data,
+            key_source: self.key_source.clone().or_else(|| file.key_source()),
             listen,
             also_listen: self.also_listen.clone(),
             mongod: self.mongod.clone(),

@@ -19,6 +19,7 @@ use crate::certificates;
 use crate::engines::write_port_file;
 use crate::facts::{ProcessFacts, process_status};
 use crate::files::FileLimits;
+use crate::key_source::master_keys;
 use crate::logging::{self, RecentLog};
 use crate::runtime::run_until_exit;
 use crate::security_options::ClientTls;
@@ -44,7 +45,11 @@ pub fn read_only_main(options: &Options) -> Result<(), Failure> {
 fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
     // Until the handlers are installed, a signal ends the process at once. Nothing has to be completed.
     info!("checking the files in {}", settings.data.display());
-    let node = StoppedNode::open(&settings.data, Some(settings.cache_bytes))?;
+    let node = StoppedNode::open(
+        &settings.data,
+        &master_keys(settings.key_source.as_ref())?,
+        Some(settings.cache_bytes),
+    )?;
     run_until_exit(serve(settings, node, recent))
 }
 

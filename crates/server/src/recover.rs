@@ -17,6 +17,7 @@ use storage::DataDirectory;
 use tls::NodeTls;
 
 use crate::certificates::now_s;
+use crate::key_source::{KeySource, master_keys};
 use crate::node::rebuild::{FENCED_FILE, SUCCESSOR_FILE};
 use crate::stopped::{self, StoppedNode};
 use crate::{Failure, OsEntropy, address_book};
@@ -38,8 +39,8 @@ pub struct Recovery {
 
 impl Recovery {
     /// Writes the reports of stopped nodes to a file that only its owner can read.
-    pub fn write_report(data: &[PathBuf], file: &Path) -> Result<(), Failure> {
-        let (_, reports) = open_all(data)?;
+    pub fn write_report(data: &[PathBuf], keys: Option<&KeySource>, file: &Path) -> Result<(), Failure> {
+        let (_, reports) = open_all(data, keys)?;
         let mut options = std::fs::File::options();
         let created = options.write(true).create_new(true).mode(0o600).open(file);
         let written = created.and_then(|mut file| {
@@ -52,8 +53,12 @@ impl Recovery {
 
     /// Plans the recovery of the nodes with the directories `data`. If there are survivors on other machines, `files` has the
     /// reports of all survivors. Fails if a member answers.
-    pub async fn plan(data: &[PathBuf], files: &[PathBuf]) -> Result<Recovery, Failure> {
-        let (nodes, own) = open_all(data)?;
+    pub async fn plan(
+        data: &[PathBuf],
+        keys: Option<&KeySource>,
+        files: &[PathBuf],
+    ) -> Result<Recovery, Failure> {
+        let (nodes, own) = open_all(data, keys)?;
         let reports = match files {
             [] => interrupted(&nodes, &own)?.unwrap_or_else(|| own.clone()),
             files => files.iter().map(|file| read_reports(file)).collect::<Result<Vec<_>, _>>()?.concat(),
@@ -166,9 +171,10 @@ impl Recovery {
     }
 }
 
-fn open_all(data: &[PathBuf]) -> Result<(Vec<StoppedNode>, Vec<Report>), Failure> {
+fn open_all(data: &[PathBuf], keys: Option<&KeySource>) -> Result<(Vec<StoppedNode>, Vec<Report>), Failure> {
+    let masters = master_keys(keys)?;
     let nodes: Vec<StoppedNode> =
-        data.iter().map(|path| StoppedNode::open(path, None)).collect::<Result<_, _>>()?;
+        data.iter().map(|path| StoppedNode::open(path, &masters, None)).collect::<Result<_, _>>()?;
     let reports = nodes.iter().map(|node| node.survivor.report(Purpose::Recover, OsEntropy.next_u64()));
     let reports = reports.collect::<Result<_, _>>()?;
     Ok((nodes, reports))

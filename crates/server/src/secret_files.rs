@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::key_source::KeySource;
 use crate::options::Settings;
 use crate::security_options::AdmissionFiles;
 use crate::warnings::Warnings;
@@ -54,6 +55,10 @@ fn paths(settings: &Settings) -> Vec<PathBuf> {
             .as_ref()
             .map(|(AdmissionFiles::Secret(key) | AdmissionFiles::Certificate { key, .. })| key),
         settings.first_user.as_ref().and_then(|user| user.password_file.as_ref()),
+        settings.key_source.as_ref().and_then(|source| match source {
+            KeySource::File(path) => Some(path),
+            KeySource::Command(_) => None,
+        }),
     ];
     paths.into_iter().flatten().cloned().collect()
 }

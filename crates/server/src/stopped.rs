@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use recovery::{Findings, SpareCatalog, Survivor};
 use storage::{
-    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogOptions, SalvagedLog, Store,
+    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogOptions, MasterKey, SalvagedLog, Store,
     StoreOptions,
 };
 
@@ -26,13 +26,18 @@ pub(crate) struct StoppedNode {
 
 impl StoppedNode {
     /// Opens a directory, whatever is damaged or missing in it. Reads all of its files.
-    pub(crate) fn open(path: &Path, cache_bytes: Option<u64>) -> Result<StoppedNode, Failure> {
+    pub(crate) fn open(
+        path: &Path,
+        masters: &[MasterKey],
+        cache_bytes: Option<u64>,
+    ) -> Result<StoppedNode, Failure> {
         check_owner(path)?;
-        let directory =
-            DataDirectory::open_as_found(path, infer_identity).map_err(|fault| match fault.kind {
+        let directory = DataDirectory::open_as_found(path, masters, infer_identity).map_err(|fault| {
+            match fault.kind {
                 FaultKind::Directory => Failure::Start(fault.message),
                 _ => fault.into(),
-            })?;
+            }
+        })?;
         let unknown = || {
             Failure::Start(format!(
                 "no file in {} tells to which node it belongs: bring identity.json back from a copy",
@@ -42,14 +47,14 @@ impl StoppedNode {
         let Identity { cluster_id, node_id: node } = directory.identity().cloned().ok_or_else(unknown)?;
         let mut findings = Findings { spare: spare_catalog(&directory), ..Findings::default() };
         let store: Arc<dyn Store> =
-            match DiskStore::salvage(&directory.store_path(), &store_options(cache_bytes)?)? {
+            match DiskStore::salvage(&directory.store_path(), &store_options(&directory, cache_bytes)?)? {
                 Some(store) => {
                     (findings.lost_ranges, findings.notes) = (store.lost_ranges.clone(), store.notes.clone());
                     Arc::new(store)
                 }
                 None => open_store(&directory, cache_bytes)?,
             };
-        let log = Arc::new(SalvagedLog::open(&directory.raft_path(), &LogOptions::default())?);
+        let log = Arc::new(SalvagedLog::open(&directory.raft_path(), &log_options(&directory))?);
         if let Some(fault) = log.damage() {
             findings.notes.push(format!(
                 "The Raft log is damaged ({fault}). Its intact parts are used. In any shard, the last changes that \
@@ -104,14 +109,23 @@ pub(crate) fn open_store(
     directory: &DataDirectory,
     cache_bytes: Option<u64>,
 ) -> Result<Arc<dyn Store>, Failure> {
-    Ok(Arc::new(DiskStore::open(&directory.store_path(), store_options(cache_bytes)?)?))
+    Ok(Arc::new(DiskStore::open(&directory.store_path(), store_options(directory, cache_bytes)?)?))
 }
 
-fn store_options(cache_bytes: Option<u64>) -> Result<StoreOptions, Failure> {
+fn store_options(directory: &DataDirectory, cache_bytes: Option<u64>) -> Result<StoreOptions, Failure> {
     let cache_bytes = cache_bytes.unwrap_or(CACHE_BYTES);
-    Ok(StoreOptions { cache_bytes, open_tables_max: FileLimits::claim()?.tables, ..StoreOptions::default() })
+    Ok(StoreOptions {
+        cache_bytes,
+        open_tables_max: FileLimits::claim()?.tables,
+        keyring: directory.keyring(),
+        ..StoreOptions::default()
+    })
 }
 
 pub(crate) fn open_log(directory: &DataDirectory) -> storage::Result<EngineRaftLog> {
-    EngineRaftLog::open(&directory.raft_path(), &LogOptions::default())
+    EngineRaftLog::open(&directory.raft_path(), &log_options(directory))
+}
+
+fn log_options(directory: &DataDirectory) -> LogOptions {
+    LogOptions { keyring: directory.keyring(), ..LogOptions::default() }
 }

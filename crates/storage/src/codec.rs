@@ -19,15 +19,25 @@ const VERSION: u8 = 1;
 
 /// A record of the current version: version byte, CRC-32 of version and body, body.
 pub(crate) fn seal(body: &[u8]) -> Vec<u8> {
+    seal_as(VERSION, body)
+}
+
+/// The same with another version byte.
+pub(crate) fn seal_as(version: u8, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(SEAL_BYTES + body.len());
-    out.put_u8(VERSION);
-    out.put_u32_le(checksum(VERSION, body));
+    out.put_u8(version);
+    out.put_u32_le(checksum(version, body));
     out.put_slice(body);
     out
 }
 
 /// The body of a sealed record. `what` names the record in the fault.
-pub(crate) fn unseal(mut record: Bytes, what: &str) -> Result<Bytes> {
+pub(crate) fn unseal(record: Bytes, what: &str) -> Result<Bytes> {
+    unseal_as(VERSION, record, what)
+}
+
+/// The body of what [`seal_as`] has made.
+pub(crate) fn unseal_as(expected: u8, mut record: Bytes, what: &str) -> Result<Bytes> {
     if record.len() < SEAL_BYTES {
         return Err(Fault::corruption(format!("{what} is truncated: {} bytes", record.len())));
     }
@@ -39,9 +49,9 @@ pub(crate) fn unseal(mut record: Bytes, what: &str) -> Result<Bytes> {
             "{what} fails its checksum: stored {stored:08x}, computed {computed:08x}"
         )));
     }
-    if version != VERSION {
+    if version != expected {
         return Err(Fault::directory(format!(
-            "{what} has format version {version}, and this program reads version {VERSION}"
+            "{what} has format version {version}, and this program reads version {expected}"
         )));
     }
     Ok(record)

@@ -8,6 +8,7 @@ mod as_found;
 mod credentials;
 mod identity;
 mod initialisation;
+mod keys;
 mod mailbox;
 mod metrics;
 mod replacement;
@@ -19,12 +20,16 @@ use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+
 pub use self::ballast::DirectoryVolume;
 use self::identity::IDENTITY_FILE;
 pub use self::identity::{Format, Identity};
+pub use self::keys::KeyStatus;
+use self::keys::SavedKeys;
 pub use self::mailbox::Mailbox;
 use crate::files::{create_folder, if_present, io, sync_folder};
-use crate::{Fault, Result};
+use crate::{Fault, Keyring, MasterKey, Result};
 
 const LOCK_FILE: &str = "lock";
 const DERIVED_FOLDER: &str = "segments";
@@ -34,6 +39,11 @@ const SUBDIRECTORIES: [&str; 2] = ["store", "raft"];
 pub struct DataDirectory {
     path: PathBuf,
     identity: Option<Identity>,
+    keyring: Keyring,
+    /// What the saved keyring has. Locked while it changes.
+    keys: Mutex<Option<SavedKeys>>,
+    /// Locked while a saved file or the certificate changes, so that a rewrite brings no older one back.
+    saving: Mutex<()>,
     /// Holds the lock until it is closed.
     _lock: File,
 }
@@ -42,6 +52,11 @@ impl DataDirectory {
     /// Opens `path`, or creates it, and locks it. Fails with a sentence for the operator when another process has it
     /// open, when MongoDB or a newer version wrote it, or when it holds data and its identity file is missing.
     pub fn open(path: &Path) -> Result<DataDirectory> {
+        DataDirectory::open_with_keys(path, &[])
+    }
+
+    /// The same with master keys. One must fit if the directory is encrypted, and the first encrypts it from now on.
+    pub fn open_with_keys(path: &Path, masters: &[MasterKey]) -> Result<DataDirectory> {
         if path.as_os_str().is_empty() || path.exists() && !path.is_dir() {
             return Err(Fault::directory(format!(
                 "The data directory '{}' is not a directory.",
@@ -49,6 +64,8 @@ impl DataDirectory {
             )));
         }
         DataDirectory::check_not_mongodb(path)?;
+        // Before anything is written, even the lock file.
+        SavedKeys::read(path, masters)?;
         create_folder(path)?;
         let lock = lock(path)?;
         set_aside::finish(path)?;
@@ -61,7 +78,24 @@ impl DataDirectory {
             create_folder(&path.join(subdirectory))?;
         }
         sync_folder(path)?;
-        Ok(DataDirectory { path: path.to_owned(), identity, _lock: lock })
+        let keys = SavedKeys::prepare(path, masters)?;
+        let directory = DataDirectory { identity, ..DataDirectory::locked(path, lock, keys) };
+        if directory.keyring.is_on() {
+            directory.raise_format(Format::ENCRYPTED)?;
+        }
+        Ok(directory)
+    }
+
+    fn locked(path: &Path, lock: File, keys: Option<SavedKeys>) -> DataDirectory {
+        let keyring = keys.as_ref().map(SavedKeys::keyring).unwrap_or_default();
+        DataDirectory {
+            path: path.to_owned(),
+            identity: None,
+            keyring,
+            keys: Mutex::new(keys),
+            saving: Mutex::new(()),
+            _lock: lock,
+        }
     }
 
     /// The owner of the directory; `None` for a new one.
@@ -82,7 +116,8 @@ impl DataDirectory {
                 identity.cluster_id
             ))),
             None => {
-                identity::write(&self.path, &identity, Format::NEWEST)?;
+                let format = if self.keyring.is_on() { Format::ENCRYPTED } else { Format::EDITS };
+                identity::write(&self.path, &identity, format)?;
                 self.identity = Some(identity);
                 Ok(())
             }

@@ -83,6 +83,16 @@ impl DiskStore {
         self.either(LsmStore::step, |_| Ok(false))
     }
 
+    /// The size of the files of tables that are not under the current data key. The first call reads the end of each.
+    pub fn outdated_bytes(&self) -> Result<u64> {
+        self.either(LsmStore::outdated_bytes, |_| Err(not_encrypted()))
+    }
+
+    /// Rewrites about one full table of them. Returns whether the whole store is under the current key.
+    pub fn rewrite_outdated(&self) -> Result<bool> {
+        self.either(LsmStore::rewrite_outdated, |_| Err(not_encrypted()))
+    }
+
     fn open_engine(&self) -> Result<()> {
         self.options.file_system.ensure_folder(&self.folder)?;
         if fjall_store::exists(&self.folder) && !self.folder.join(MIGRATED_FILE).exists() {
@@ -135,6 +145,10 @@ impl DiskStore {
             },
         )
     }
+}
+
+fn not_encrypted() -> Fault {
+    Fault::directory("a store of format 1 cannot be encrypted")
 }
 
 impl Store for DiskStore {

@@ -12,7 +12,9 @@
 
 mod check;
 mod format;
+mod items;
 mod record;
+mod rewrite;
 mod shrink;
 mod salvage;
 mod upkeep;
@@ -25,22 +27,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::{LogIndex, ReplicaId, Term};
-use bytes::{Buf, BufMut, Bytes};
+use base::{LogIndex, ReplicaId};
+use bytes::Bytes;
 use parking_lot::Mutex;
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::Entry;
 use raft_engine::env::{DefaultFileSystem, FileSystem};
 use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
 use self::format::LogFolder;
+use self::items::{from_engine, to_engine};
 use self::record::{RecordedFiles, Recorder};
 pub use self::salvage::SalvagedLog;
 use self::upkeep::{LogFiles, RecordThread};
+use crate::encryption::{KeyId, Location};
 use crate::file_system::OsFileSystem;
 use crate::log::{LogExtent, check_entries, check_range};
 use crate::{
-    DiskBudget, Fault, LogBatch, LogEntry, Progress, Purpose, RaftLog, ReplicaLogState, ReplicaWrites,
-    Result, codec,
+    DiskBudget, Fault, Keyring, LogBatch, LogEntry, Progress, Purpose, RaftLog, ReplicaLogState, Result,
+    codec,
 };
 
 /// The region of the node's own values. Replica ids are never zero.
@@ -51,11 +55,8 @@ const EVICTION_REGION: u64 = u64::MAX;
 
 /// Key of a replica's state.
 const STATE_KEY: &[u8] = b"state";
-/// Key of [`ReplicaWrites::initial`].
+/// Key of [`crate::ReplicaWrites::initial`].
 const INITIAL_KEY: &[u8] = b"initial";
-
-/// Version of entries, in their context.
-const ENTRY_VERSION: u8 = 1;
 
 /// Settings of the Raft log.
 #[derive(Clone, Debug)]
@@ -71,6 +72,8 @@ pub struct LogOptions {
     pub budget: DiskBudget,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
+    /// What its entries and values are encrypted with.
+    pub keyring: Keyring,
 }
 
 impl Default for LogOptions {
@@ -81,6 +84,7 @@ impl Default for LogOptions {
             file_system: Arc::new(OsFileSystem),
             budget: DiskBudget::default(),
             progress: Arc::default(),
+            keyring: Keyring::default(),
         }
     }
 }
@@ -97,6 +101,10 @@ pub struct EngineRaftLog<F: FileSystem = DefaultFileSystem> {
     purge_threshold_bytes: u64,
     file_bytes: u64,
     budget: DiskBudget,
+    keyring: Keyring,
+    /// The key under which all files are known to be.
+    rewritten_with: Mutex<Option<KeyId>>,
+    rewrite_attempts: AtomicU64,
     /// The size on disk after the last call of [`RaftLog::usage`].
     used_bytes: AtomicU64,
     /// Replicas whose logs have fewer entries than their state requires.
@@ -167,6 +175,9 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             purge_threshold_bytes: options.purge_threshold_bytes,
             file_bytes: options.file_bytes,
             budget: options.budget.clone(),
+            keyring: options.keyring.clone(),
+            rewritten_with: Mutex::default(),
+            rewrite_attempts: 0.into(),
             used_bytes: 0.into(),
             damaged: Mutex::default(),
         };
@@ -186,6 +197,13 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
     /// Brings the record of what is durable up to date, if there is one. After that, no damage passes for a torn write.
     pub fn record(&self) -> Result<()> {
         self.files.record(false)
+    }
+
+    fn value(&self, region: u64, key: &[u8], what: &str) -> Result<Option<Bytes>> {
+        let record = self.files.engine.get(region, key);
+        record
+            .map(|record| self.keyring.unseal(record.into(), Location::LogValue { region, key }, what))
+            .transpose()
     }
 
     fn extent(&self, replica: ReplicaId) -> Result<LogExtent> {
@@ -302,15 +320,14 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
 
     fn state(&self, replica: ReplicaId) -> Result<Option<ReplicaLogState>> {
         self.check_undamaged(replica)?;
-        let Some(record) = self.files.engine.get(replica.get(), STATE_KEY) else { return Ok(None) };
-        let body = codec::unseal(record.into(), &format!("the state of replica {replica} in the Raft log"))?;
-        codec::decode_state(body).map(Some)
+        let body =
+            self.value(replica.get(), STATE_KEY, &format!("the state of replica {replica} in the Raft log"))?;
+        body.map(codec::decode_state).transpose()
     }
 
     fn initial(&self, replica: ReplicaId) -> Result<Option<Bytes>> {
         self.check_undamaged(replica)?;
-        let Some(record) = self.files.engine.get(replica.get(), INITIAL_KEY) else { return Ok(None) };
-        codec::unseal(record.into(), &format!("the initial state of replica {replica}")).map(Some)
+        self.value(replica.get(), INITIAL_KEY, &format!("the initial state of replica {replica}"))
     }
 
     fn bounds(&self, replica: ReplicaId) -> Result<Option<(LogIndex, LogIndex)>> {
@@ -341,14 +358,13 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
             found
                 .into_iter()
                 .zip(low..)
-                .map(|(entry, index)| from_engine(replica, LogIndex(index), entry))
+                .map(|(entry, index)| from_engine(replica, LogIndex(index), entry, &self.keyring))
                 .collect()
         })
     }
 
     fn node_value(&self, key: &str) -> Result<Option<Bytes>> {
-        let Some(record) = self.files.engine.get(NODE_REGION, key.as_bytes()) else { return Ok(None) };
-        codec::unseal(record.into(), &format!("the node's value {key} in the Raft log")).map(Some)
+        self.value(NODE_REGION, key.as_bytes(), &format!("the node's value {key} in the Raft log"))
     }
 
     fn write(&self, batch: LogBatch) -> Result<()> {
@@ -357,7 +373,9 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
         self.check(&batch)?;
         let cleaned: Vec<ReplicaId> =
             batch.replicas.iter().filter(|(_, writes)| writes.clean).map(|(replica, _)| *replica).collect();
-        self.files.append(&mut self.files.poison_on_fault(caught("writing", || to_engine(batch)))?)?;
+        self.files.append(
+            &mut self.files.poison_on_fault(caught("writing", || to_engine(batch, &self.keyring)))?,
+        )?;
         if !cleaned.is_empty() {
             self.damaged.lock().retain(|replica, _| !cleaned.contains(replica));
         }
@@ -392,95 +410,6 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
     fn verify(&self, bytes_max: u64) -> Result<bool> {
         self.files.verify(bytes_max)
     }
-}
-
-fn to_engine(batch: LogBatch) -> raft_engine::Result<raft_engine::LogBatch> {
-    let mut out = raft_engine::LogBatch::default();
-    for (replica, writes) in batch.replicas {
-        add_writes(replica, writes, &mut out)?;
-    }
-    for (key, value) in batch.node {
-        out.put(NODE_REGION, key.into_bytes(), codec::seal(&value))?;
-    }
-    Ok(out)
-}
-
-fn add_writes(
-    replica: ReplicaId,
-    writes: ReplicaWrites,
-    out: &mut raft_engine::LogBatch,
-) -> raft_engine::Result<()> {
-    let region = replica.get();
-    if writes.clean {
-        out.add_command(region, Command::Clean);
-    }
-    if !writes.entries.is_empty() {
-        let context = entry_context(replica);
-        let entries: Vec<Entry> =
-            writes.entries.into_iter().map(|entry| entry_to_engine(entry, context.clone())).collect();
-        out.add_entries::<EntryIndexed>(region, &entries)?;
-    }
-    if let Some(state) = &writes.state {
-        let mut body = Vec::with_capacity(256);
-        codec::encode_state(state, &mut body);
-        out.put(region, STATE_KEY.to_vec(), codec::seal(&body))?;
-    }
-    if let Some(initial) = &writes.initial {
-        out.put(region, INITIAL_KEY.to_vec(), codec::seal(initial))?;
-    }
-    if let Some(to) = writes.compact_to {
-        out.delete(region, INITIAL_KEY.to_vec());
-        out.add_command(region, Command::Compact { index: to.get() + 1 });
-    }
-    Ok(())
-}
-
-/// The context of every entry of a replica: the format version and the replica's id.
-fn entry_context(replica: ReplicaId) -> Bytes {
-    let mut context = Vec::with_capacity(9);
-    context.put_u8(ENTRY_VERSION);
-    context.put_u64_le(replica.get());
-    context.into()
-}
-
-fn entry_to_engine(entry: LogEntry, context: Bytes) -> Entry {
-    let entry_type = match entry.kind {
-        0 => EntryType::EntryNormal,
-        1 => EntryType::EntryConfChange,
-        _ => EntryType::EntryConfChangeV2,
-    };
-    Entry {
-        entry_type,
-        term: entry.term.get(),
-        index: entry.index.get(),
-        data: entry.data,
-        context,
-        ..Entry::default()
-    }
-}
-
-fn from_engine(replica: ReplicaId, index: LogIndex, entry: Entry) -> Result<LogEntry> {
-    let mut context = entry.context;
-    let version = if context.is_empty() { 0 } else { context.get_u8() };
-    if version != ENTRY_VERSION {
-        return Err(Fault::directory(format!(
-            "entry {index} of replica {replica} has format version {version}, and this program reads version \
-             {ENTRY_VERSION}"
-        )));
-    }
-    let owner = if context.len() == 8 { context.get_u64_le() } else { 0 };
-    if owner != replica.get() || entry.index != index.get() {
-        return Err(Fault::corruption(format!(
-            "the Raft log holds entry {} of replica {owner} where entry {index} of replica {replica} should be",
-            entry.index
-        )));
-    }
-    let kind = match entry.entry_type {
-        EntryType::EntryNormal => 0,
-        EntryType::EntryConfChange => 1,
-        EntryType::EntryConfChangeV2 => 2,
-    };
-    Ok(LogEntry { index, term: Term(entry.term), kind, data: entry.data })
 }
 
 /// Calls the engine and converts its errors and panics into faults.

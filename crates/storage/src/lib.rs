@@ -20,6 +20,7 @@ pub mod log;
 
 // Files, their encoding, and the data directory.
 mod codec;
+pub mod encryption;
 pub mod file_system;
 mod memory_file_system;
 mod files;
@@ -46,6 +47,7 @@ pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
 pub use cursor::{Chunk, Cursor, Pair};
 pub use directory::{DataDirectory, Format, Identity};
 pub use disk_store::{DiskStore, MigrationLimits};
+pub use encryption::{Keyring, MasterKey};
 pub use engine_log::{EngineRaftLog, LogOptions, SalvagedLog};
 pub use fault::{Fault, FaultKind, Result};
 pub use group_commit::{GroupCommitOptions, GroupCommitStatistics, GroupCommitWriter};

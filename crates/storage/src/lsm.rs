@@ -38,6 +38,7 @@ mod output;
 mod policy;
 mod prefetch;
 mod reclaim;
+mod rewrite;
 mod run_cursor;
 mod runs;
 mod salvage;

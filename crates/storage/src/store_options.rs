@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::file_system::{FileSystem, OsFileSystem};
-use crate::{DiskBudget, Progress};
+use crate::{DiskBudget, Keyring, Progress};
 
 /// Settings of the store on disk.
 #[derive(Clone, Debug)]
@@ -29,6 +29,8 @@ pub struct StoreOptions {
     pub progress: Arc<Progress>,
     /// The disk space for flushes and compactions.
     pub budget: DiskBudget,
+    /// What its files are encrypted with. A store of format 1 has no keys.
+    pub keyring: Keyring,
 }
 
 impl Default for StoreOptions {
@@ -44,6 +46,7 @@ impl Default for StoreOptions {
             file_system: Arc::new(OsFileSystem),
             progress: Arc::default(),
             budget: DiskBudget::default(),
+            keyring: Keyring::default(),
         }
     }
 }

@@ -2,14 +2,16 @@
 //!
 //! Nothing in the folder survives a restart: it is emptied when it is opened. So its files are never fsynced. Each record
 //! has its length and a checksum before it, because the rows in it are not validated again. A file is open only during a
-//! call, so a sort can have thousands of them whatever the limit of open files is.
+//! call, so a sort can have thousands of them whatever the limit of open files is. On an encrypted node, each buffer is written as an envelope
+//! after its length, under a key that only the file's owner has in memory.
 //!
 //! Invariant: all files together stay within the limit, and leave the disk's reserve to the node's own writes. An error
 //! ends the command that uses the file, and not the node.
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base::spill::BUFFER_BYTES;
 use base::{Code, Error, SpillArea, SpillFile};
 
+use crate::encryption::{ENVELOPE_BYTES, Key, Location};
 use crate::{DataDirectory, DiskBudget, DiskReservation, Fault, Purpose, Result};
 
 /// Bytes that a file takes from the limit, and reserves on the disk, at a time.
@@ -32,6 +35,7 @@ pub struct TemporaryFiles {
 struct Shared {
     folder: PathBuf,
     bytes_max: u64,
+    is_encrypted: bool,
     budget: DiskBudget,
     /// The bytes that all files have taken from the limit.
     granted: AtomicU64,
@@ -56,7 +60,14 @@ impl TemporaryFiles {
         }
         std::fs::create_dir(&folder).map_err(|error| failed("creating", error))?;
         let (granted, created) = (AtomicU64::new(0), AtomicU64::new(0));
-        let shared = Arc::new(Shared { folder, bytes_max, budget, granted, created });
+        let shared = Arc::new(Shared {
+            folder,
+            bytes_max,
+            is_encrypted: directory.keyring().is_on(),
+            budget,
+            granted,
+            created,
+        });
         Ok(Box::leak(Box::new(TemporaryFiles { shared })))
     }
 
@@ -77,7 +88,14 @@ impl SpillArea for TemporaryFiles {
         let number = self.shared.created.fetch_add(1, Ordering::Relaxed);
         let path = self.shared.folder.join(number.to_string());
         File::create_new(&path).map_err(|error| failed(&path, &error))?;
-        let unopened = UnopenedFile { path: path.clone(), read_bytes: 0 };
+        let unopened = UnopenedFile {
+            path: path.clone(),
+            read_bytes: 0,
+            envelopes: self
+                .shared
+                .is_encrypted
+                .then(|| Box::new(Envelopes { key: Key::random(), written_to: 0, read_to: 0 })),
+        };
         let (shared, content) =
             (Arc::clone(&self.shared), Content::Written(BufWriter::with_capacity(BUFFER_BYTES, unopened)));
         Ok(Box::new(TemporaryFile { shared, path, content, written: 0, granted: 0, space: None }))
@@ -137,11 +155,51 @@ enum Content {
 struct UnopenedFile {
     path: PathBuf,
     read_bytes: u64,
+    envelopes: Option<Box<Envelopes>>,
+}
+
+/// The key of an encrypted file, and the offsets of its next envelopes.
+struct Envelopes {
+    key: Key,
+    written_to: u64,
+    read_to: u64,
+}
+
+impl Envelopes {
+    fn write(&mut self, mut file: File, bytes: &[u8]) -> io::Result<usize> {
+        let part = bytes.get(..BUFFER_BYTES).unwrap_or(bytes);
+        let mut stored = (part.len() as u32).to_le_bytes().to_vec();
+        self.key.encrypt_into(&mut stored, &[part], Location::Temporary { offset: self.written_to });
+        self.written_to += stored.len() as u64;
+        file.write_all(&stored).map(|()| part.len())
+    }
+
+    /// Reads one envelope. A `BufReader` never passes less room than its capacity.
+    fn read(&mut self, file: &File, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.read_to == self.written_to {
+            return Ok(0);
+        }
+        let (offset, damaged) = (self.read_to, || io::Error::new(ErrorKind::InvalidData, "it was changed"));
+        let mut length = [0; 4];
+        file.read_exact_at(&mut length, offset)?;
+        let buffer = buffer.get_mut(..u32::from_le_bytes(length) as usize).ok_or_else(damaged)?;
+        let mut envelope = vec![0; buffer.len() + ENVELOPE_BYTES];
+        file.read_exact_at(&mut envelope, offset + length.len() as u64)?;
+        self.read_to += (length.len() + envelope.len()) as u64;
+        buffer.copy_from_slice(
+            self.key.decrypt(&mut envelope, Location::Temporary { offset }).ok_or_else(damaged)?,
+        );
+        Ok(buffer.len())
+    }
 }
 
 impl Write for UnopenedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        File::options().append(true).open(&self.path)?.write(bytes)
+        let mut file = File::options().append(true).open(&self.path)?;
+        match &mut self.envelopes {
+            Some(envelopes) => envelopes.write(file, bytes),
+            None => file.write(bytes),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -151,9 +209,12 @@ impl Write for UnopenedFile {
 
 impl Read for UnopenedFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut file = File::open(&self.path)?;
-        file.seek(SeekFrom::Start(self.read_bytes))?;
-        file.read(buffer).inspect(|count| self.read_bytes += *count as u64)
+        let file = File::open(&self.path)?;
+        let read = match &mut self.envelopes {
+            Some(envelopes) => envelopes.read(&file, buffer),
+            None => file.read_at(buffer, self.read_bytes),
+        };
+        read.inspect(|count| self.read_bytes += *count as u64)
     }
 }
 

@@ -23,6 +23,7 @@ mod write_concern;
 mod clients;
 mod refusals;
 mod turns;
+mod encryption;
 mod cursor_sessions;
 mod fail_point;
 mod summary;
@@ -70,6 +71,7 @@ mod service;
 
 pub use access_policy::AccessPolicy;
 pub use doctor::{AccessSetup, CertificateExpiry, NodeSetup};
+pub use encryption::{KeyRequests, NodeEncryption};
 pub use facts::{Effort, Facts, LogEntry, Machine, ProcessRequest};
 pub use history::{DiskSpace, SAMPLE_INTERVAL};
 pub use issuer_keys::IssuerKeys;

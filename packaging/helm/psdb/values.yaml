@@ -29,6 +29,13 @@ tls:
   # Further host names and IP addresses for those certificates, such as that of a load balancer outside of Kubernetes.
   names: []
 
+# Encryption at rest. Set at most one of the two.
+encryption:
+  # A Secret whose entry "key" has the master key, and earlier ones on further lines.
+  existingSecret: ""
+  # A command that prints the same. The image must have a shell, and the command's programs.
+  keyCommand: ""
+
 # The Service with one address for all ready nodes. Its clients need loadBalanced=true.
 clientService:
   enabled: true

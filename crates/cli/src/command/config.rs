@@ -23,7 +23,7 @@ enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Write a random secret for --cluster-secret-file. A file that has a secret already is kept.
+    /// Write a random secret for --cluster-secret-file or --encryption-key-file. A file that has a secret already is kept.
     #[command(after_help = "Examples:\n  psdb config secret /etc/psdb/secret\n\n\
         Exit codes: 0 the file has a secret; 2 it cannot be written, or has something else.")]
     Secret {

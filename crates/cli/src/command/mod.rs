@@ -18,6 +18,7 @@ mod delete;
 mod demo;
 mod distances;
 mod doctor;
+mod encryption;
 mod environment;
 mod export;
 mod file_options;
@@ -28,6 +29,7 @@ mod import;
 mod input;
 mod insert;
 mod invite;
+mod key_options;
 mod keys;
 mod kv;
 mod load;
@@ -116,6 +118,7 @@ enum Command {
     Recover(recover::Arguments),
     Balancer(balancer::Arguments),
     Scrub(scrub::Arguments),
+    Encryption(encryption::Arguments),
     User(user::Arguments),
     Role(role::Arguments),
     Completions(manual::Completions),
@@ -201,6 +204,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Placement(arguments) => placement::run(arguments).await,
             Command::Recover(arguments) => recover::run(arguments).await,
             Command::Balancer(arguments) => balancer::run(arguments).await,
+            Command::Encryption(arguments) => encryption::run(arguments).await,
             Command::Scrub(arguments) => scrub::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Role(arguments) => role::run(arguments).await,

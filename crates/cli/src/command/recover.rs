@@ -5,12 +5,15 @@ use std::path::PathBuf;
 
 use server::{Member, Plan, Recovery, ShardPlan};
 
+use super::environment;
+use super::key_options::KeyOptions;
 use crate::failure::Failure;
 use crate::output;
 use crate::table;
 
 /// Make a cluster of the nodes that are left. Use it only if a majority is gone for good.
 #[derive(clap::Args)]
+#[command(mut_args = environment::prepare)]
 #[command(after_help = "Examples:\n  \
     psdb recover --data ./data\n  \
     psdb recover --data ./d1 --data ./d2 --yes\n  \
@@ -32,17 +35,20 @@ pub(super) struct Arguments {
     /// The report of a survivor. Give the reports of all survivors to each of them, its own included.
     #[arg(long, value_name = "FILE")]
     with: Vec<PathBuf>,
+    #[command(flatten)]
+    keys: KeyOptions,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
+    let keys = arguments.keys.source();
     if let Some(file) = &arguments.report {
-        Recovery::write_report(&arguments.data, file)?;
+        Recovery::write_report(&arguments.data, keys.as_ref(), file)?;
         return output::say(format!(
             "Wrote {}. Copy it to the other survivors, and keep this node stopped.",
             file.display()
         ));
     }
-    let recovery = Recovery::plan(&arguments.data, &arguments.with).await?;
+    let recovery = Recovery::plan(&arguments.data, keys.as_ref(), &arguments.with).await?;
     if recovery.is_done() {
         return output::say(
             "This recovery is already complete. Start the survivors with their usual commands.",

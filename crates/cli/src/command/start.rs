@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, FromArgMatches};
 
 use super::environment;
+use super::key_options::KeyOptions;
 use crate::failure::Failure;
 
 /// The variable with the password of `--first-user`. It has no option, because everyone on the machine can see the arguments.
@@ -106,6 +107,8 @@ pub(super) struct Arguments {
     /// A file with a secret that all nodes of the configuration file share. With it, they join without a token.
     #[arg(long, env = "PSDB_CLUSTER_SECRET_FILE", value_name = "FILE")]
     cluster_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    keys: KeyOptions,
     /// Clients must sign in. Create the first user from this machine, or with --first-user.
     #[arg(long, env = "PSDB_AUTH")]
     auth: bool,
@@ -237,6 +240,7 @@ pub(super) fn options_of_single_node(data: &Path) -> Result<server::Options, Fai
 fn options(arguments: Arguments) -> Result<server::Options, Failure> {
     Ok(server::Options {
         data: arguments.data,
+        key_source: arguments.keys.source(),
         listen: arguments.listen,
         also_listen: Vec::new(),
         mongod: None,

@@ -9,7 +9,7 @@ use client::Client;
 
 pub(super) use super::availability::documents;
 use super::availability::{Availability, Copies, has_majority};
-use super::{reshard_progress, stream_status};
+use super::{encryption, reshard_progress, stream_status};
 use crate::connection::{Target, database_names};
 use crate::execute;
 use crate::failure::Failure;
@@ -412,6 +412,7 @@ fn notices(cluster: &Document) -> Option<String> {
         if count > DAMAGE_LINES_MAX {
             lines.push(format!("{count} shards in all are damaged on {name}; --json lists them"));
         }
+        lines.extend(encryption::notice(node));
         if let Ok(scrub) = node.get_document("scrub")
             && scrub.get_bool("running").unwrap_or(false)
         {

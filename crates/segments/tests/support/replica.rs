@@ -62,6 +62,7 @@ impl Replica {
                 path: "/segments".into(),
                 budget: log.budget(),
                 open_files_max: 256,
+                keyring: Default::default(),
             }),
             cache_bytes: 256 << 20,
             memory: MemoryBudget::default(),

@@ -34,6 +34,7 @@ pub(crate) struct Running {
     pub(crate) network: Network,
     pub(crate) log_writer: Arc<GroupCommitWriter>,
     pub(crate) store: Arc<DiskStore>,
+    pub(crate) encryption: Option<Arc<crate::encryption::Encryption>>,
     pub(crate) disk: storage::DiskBudget,
 }
 

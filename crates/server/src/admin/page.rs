@@ -292,6 +292,17 @@ fn raft_log(out: &mut Exposition, running: &Running) {
 }
 
 fn store(out: &mut Exposition, running: &Running) {
+    let encryption = running.encryption.as_ref().map(|encryption| encryption.status());
+    out.gauge(
+        "psdb_encryption_enabled",
+        "1 if the node encrypts what it writes.",
+        number(u64::from(encryption.is_some())),
+    );
+    out.gauge(
+        "psdb_encryption_outdated_bytes",
+        "Size of the files that are not yet under the current data key.",
+        number(encryption.map_or(0, |status| status.outdated_bytes.unsigned_abs())),
+    );
     let store = running.store.statistics();
     out.gauge(
         "psdb_store_cache_bytes",

@@ -20,7 +20,9 @@ use crate::admin::{Admin, ClientPort, NodeView};
 use crate::advertise::Published;
 use crate::certificates::{self, now_s};
 use crate::disk::Disk;
+use crate::encryption::Encryption;
 use crate::files::FileLimits;
+use crate::key_source::master_keys;
 use crate::options::Settings;
 use crate::peers::PeerService;
 use crate::place::{JoiningNode, Place};
@@ -38,6 +40,7 @@ pub(super) struct Foundation {
     pub(super) clock: Arc<HybridClock>,
     pub(super) entropy: Arc<dyn Entropy>,
     pub(super) directory: Arc<DataDirectory>,
+    pub(super) encryption: Option<Arc<Encryption>>,
     pub(super) clients: Vec<TcpListener>,
     pub(super) address: SocketAddr,
     pub(super) peer_address: SocketAddr,
@@ -64,7 +67,8 @@ impl Foundation {
         let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
         let audit_log = audit::open(&settings)?;
         let files = FileLimits::claim()?;
-        let mut directory = DataDirectory::open(&settings.data)?;
+        let mut directory =
+            DataDirectory::open_with_keys(&settings.data, &master_keys(settings.key_source.as_ref())?)?;
         check_purpose(&settings, &directory)?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
         settings.authorities_file.as_deref().map(authorities_file::check).transpose()?;
@@ -132,7 +136,9 @@ impl Foundation {
             }
         };
         let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
+        let directory = Arc::new(directory);
         let ground = Foundation {
+            encryption: settings.key_source.clone().map(|source| Encryption::new(source, directory.clone())),
             disk: Disk::open(&directory, settings.disk_reserve_bytes)?,
             settings,
             memory,
@@ -140,7 +146,7 @@ impl Foundation {
             clock,
             boot: BootId(entropy.next_u64()),
             entropy,
-            directory: Arc::new(directory),
+            directory,
             clients,
             address,
             peer_address,

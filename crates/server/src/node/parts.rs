@@ -182,6 +182,7 @@ impl Foundation {
     ) -> Arc<dyn Fn() -> bson::Document + Send + Sync> {
         let (clock, directory) = (self.clock.clone(), self.directory.clone());
         let started = clock.monotonic();
+        let encryption = self.encryption.clone();
         let admin = self.admin.as_ref().map(|admin| self.published.of(admin.address()));
         let (warnings, settings) = (self.warnings.clone(), self.settings.clone());
         Arc::new(move || {
@@ -189,6 +190,10 @@ impl Foundation {
             status.insert("warnings", warnings.all());
             let setup = bson::serialize_to_document(&setup::describe(&settings, &certificates));
             status.insert(wire::NodeSetup::FIELD, setup.expect("BSON has all its types"));
+            if let Some(encryption) = &encryption {
+                let described = bson::serialize_to_document(&encryption.status());
+                status.insert(wire::NodeEncryption::FIELD, described.expect("BSON has all its types"));
+            }
             // The router owns this function, and is made after it.
             if let Some(router) = router.get().and_then(Weak::upgrade) {
                 status.insert("changeStreams", router.change_metrics().describe_with_streams());

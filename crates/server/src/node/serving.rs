@@ -95,6 +95,13 @@ impl Foundation {
             disk_reserve_bytes: reserve,
         };
         background.push(tokio::spawn(migration.run(host.clone(), self.warnings.clone())));
+        if let Some(encryption) = self.encryption.clone() {
+            background.push(tokio::spawn(encryption.run(
+                engines.clone(),
+                host.clone(),
+                self.warnings.clone(),
+            )));
+        }
         router.set_disk_size(self.directory.disk_bytes()?);
         self.view.set_running(Running {
             node: identity.node_id,
@@ -103,6 +110,7 @@ impl Foundation {
             network: network.clone(),
             log_writer: engines.writer,
             store: engines.store,
+            encryption: self.encryption.clone(),
             disk: self.disk.budget.clone(),
         });
         if founding.is_abandoned() {
@@ -122,6 +130,7 @@ impl Foundation {
             host,
             raft_log: engines.raft_log,
             segments: engines.segments,
+            encryption: self.encryption,
             network,
             founding,
             background,

@@ -89,6 +89,7 @@ impl SimulatedNode {
             path: "/segments".into(),
             budget: DiskBudget::default(),
             open_files_max: 4_096,
+            keyring: Default::default(),
         }
     }
 

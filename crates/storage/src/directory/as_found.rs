@@ -6,30 +6,33 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use super::{DataDirectory, Identity, LOCK_FILE, identity, lock, replacement, saved, set_aside};
+use super::{DataDirectory, Identity, LOCK_FILE, SavedKeys, identity, lock, replacement, saved, set_aside};
 use crate::files::io;
-use crate::{Fault, FaultKind, Result};
+use crate::{Fault, FaultKind, MasterKey, Result};
 
 impl DataDirectory {
     /// Opens and locks an existing directory. `infer` is asked for its identity if that file and its spare are both lost.
     pub fn open_as_found(
         path: &Path,
+        masters: &[MasterKey],
         infer: impl FnOnce(&DataDirectory) -> Option<Identity>,
     ) -> Result<DataDirectory> {
+        SavedKeys::read_as_found(path, masters)?;
         let lock = match lock(path) {
             Err(fault) if fault.kind != FaultKind::Directory => lock_without_writing(path)?,
             locked => locked?,
         };
         set_aside::finish(path)?;
         replacement::finish(path)?;
-        let mut directory = DataDirectory { path: path.to_owned(), identity: None, _lock: lock };
-        directory.identity = identity::peek(path)?.or_else(|| infer(&directory));
+        let mut directory = DataDirectory::locked(path, lock, SavedKeys::read_as_found(path, masters)?);
+        directory.identity =
+            identity::peek(path)?.map(|(identity, _)| identity).or_else(|| infer(&directory));
         Ok(directory)
     }
 
     /// What was last saved under this name, if a copy can be read. Restores nothing.
     pub fn peek(&self, name: &str) -> Option<Vec<u8>> {
-        saved::peek(&self.path, name)
+        saved::intact_copies(&self.path, name, &self.keyring).next()
     }
 }
 

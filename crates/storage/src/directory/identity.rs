@@ -27,8 +27,10 @@ impl Format {
     pub const LSM: Format = Format(2);
     /// The store's manifest records edits, and its tables can have holes.
     pub const EDITS: Format = Format(3);
+    /// Files are encrypted. Only a directory with a keyring has this format.
+    pub const ENCRYPTED: Format = Format(4);
     /// The newest format that this program reads.
-    pub const NEWEST: Format = Format::EDITS;
+    pub const NEWEST: Format = Format::ENCRYPTED;
 }
 
 /// The owner of a data directory.
@@ -77,13 +79,13 @@ pub(super) fn read(directory: &Path) -> Result<Option<(Identity, Format)>> {
 }
 
 /// The identity in the file or in its spare, if one can be read. Restores nothing. Fails for a newer format.
-pub(super) fn peek(directory: &Path) -> Result<Option<Identity>> {
+pub(super) fn peek(directory: &Path) -> Result<Option<(Identity, Format)>> {
     let file = read_if_present(&directory.join(IDENTITY_FILE)).ok().flatten();
     let mut parsed =
         file.into_iter().chain(saved::peek(directory, SPARE)).map(|text| parse(directory, &text));
     let found =
         parsed.find(|parsed| !parsed.as_ref().is_err_and(|fault| fault.kind == FaultKind::Corruption));
-    Ok(found.transpose()?.map(|(identity, _)| identity))
+    found.transpose()
 }
 
 /// Writes the file and its spare, durably.

@@ -12,13 +12,14 @@ use crate::{Fault, Result};
 
 const FOLDER: &str = "replacement";
 /// The saved file that says that the replacement is complete. It has the path to which the old data is being moved.
-const REPLACING: &str = "replacing";
+pub(super) const REPLACING: &str = "replacing";
 
 impl DataDirectory {
     /// An empty data directory of the same node, inside this one. Removes what an earlier attempt has left there.
     pub fn begin_replacement(&self) -> Result<DataDirectory> {
         remove_folder(&self.path)?;
         let mut replacement = DataDirectory::open(&self.path.join(FOLDER))?;
+        replacement.keyring = self.keyring.clone();
         self.identity.iter().try_for_each(|identity| replacement.set_identity(identity.clone()))?;
         Ok(replacement)
     }
@@ -56,7 +57,7 @@ pub(super) fn finish(directory: &Path) -> Result<()> {
     saved::remove(directory, REPLACING)
 }
 
-fn remove_folder(directory: &Path) -> Result<()> {
+pub(super) fn remove_folder(directory: &Path) -> Result<()> {
     let folder = directory.join(FOLDER);
     if folder.exists() {
         io("removing", &folder, std::fs::remove_dir_all(&folder))?;

@@ -7,14 +7,18 @@
 use std::path::{Path, PathBuf};
 
 use super::identity::{IDENTITY_FILE, SPARE};
-use super::{DataDirectory, SUBDIRECTORIES, saved};
-use crate::files::{PRIVATE_FILE, create_folder, io, list_folder, replace_file, sync_folder};
+use super::{DataDirectory, SUBDIRECTORIES, keys, saved};
+use crate::files::{
+    PRIVATE_FILE, create_folder, io, list_folder, remove_if_present, replace_file, sync_folder,
+};
 use crate::{Fault, Result};
 
 pub(super) const FOLDER: &str = "set-aside";
 /// The saved file that has the number of the folder to which the node's data is being moved.
-const MOVING: &str = "setting-aside";
+pub(super) const MOVING: &str = "setting-aside";
 const REASON_FILE: &str = "reason.txt";
+/// Says that the directory had no plaintext when the folder was made, and that no rewrite has ended since.
+const ENCRYPTED_FILE: &str = "encrypted.txt";
 
 impl DataDirectory {
     /// Moves the identity, the store and the Raft log to a new folder, and returns its path. The directory then belongs to
@@ -26,6 +30,13 @@ impl DataDirectory {
         finish(&self.path)?;
         SUBDIRECTORIES.iter().try_for_each(|name| create_folder(&self.path.join(name)))?;
         Ok(folder)
+    }
+
+    /// The folders that may have plaintext or earlier keys. No rewrite changes them.
+    pub fn outdated_set_aside(&self) -> Result<Vec<PathBuf>> {
+        let mut folders = list_folder(&self.path.join(FOLDER))?;
+        folders.retain(|folder| !folder.join(ENCRYPTED_FILE).exists());
+        Ok(folders)
     }
 }
 
@@ -49,6 +60,12 @@ pub(super) fn finish(directory: &Path) -> Result<()> {
     saved::remove(directory, MOVING)
 }
 
+/// Called at the end of a rewrite.
+pub(super) fn outdate(directory: &Path) -> Result<()> {
+    let marks = list_folder(&directory.join(FOLDER))?.into_iter().map(|folder| folder.join(ENCRYPTED_FILE));
+    marks.filter(|mark| mark.exists()).try_for_each(|mark| remove_if_present(&mark))
+}
+
 /// Keeps a damaged file, if it exists, before it is replaced.
 pub(super) fn keep_file(directory: &Path, path: &Path) -> Result<()> {
     let Some(name) = path.file_name().filter(|_| path.exists()) else { return Ok(()) };
@@ -66,5 +83,12 @@ pub(super) fn new_folder(directory: &Path, reason: &str) -> Result<(u32, PathBuf
     let folder = all.join(number.to_string());
     create_folder(&folder)?;
     replace_file(&folder.join(REASON_FILE), format!("{reason}\n").as_bytes(), PRIVATE_FILE)?;
+    if keys::is_all_encrypted(directory) {
+        replace_file(
+            &folder.join(ENCRYPTED_FILE),
+            b"The keys of these files are in ../../saved.\n",
+            PRIVATE_FILE,
+        )?;
+    }
     Ok((number, folder))
 }

@@ -17,7 +17,7 @@ use crate::files::{PRIVATE_FILE, io, synced};
 use crate::{Fault, FaultKind, Progress, Result};
 
 /// The name of files with torn ends, before their number.
-const TORN_PREFIX: &str = "torn.";
+pub(super) const TORN_PREFIX: &str = "torn.";
 /// An end may be as large as a file, so only the newest ones stay.
 const TORN_FILES_MAX: usize = 4;
 

@@ -17,9 +17,10 @@ use raft_engine::internals::LogQueue;
 use super::format::{self, BATCH_HEADER_BYTES, LogFolder, QUEUES};
 use super::record::Recorder;
 use super::{INITIAL_KEY, LogOptions, NODE_REGION, STATE_KEY, check, from_engine};
+use crate::encryption::Location;
 use crate::files::io;
 use crate::lost_range::{read_only, read_readable};
-use crate::{Fault, LogBatch, LogEntry, RaftLog, ReplicaLogState, Result, codec};
+use crate::{Fault, Keyring, LogBatch, LogEntry, RaftLog, ReplicaLogState, Result, codec};
 
 /// The kinds of items in a footer, of commands, and of changes of values.
 const ENTRIES: u8 = 1;
@@ -33,6 +34,7 @@ const DELETE: u64 = 2;
 /// What can be read of a Raft log. It refuses writes.
 pub struct SalvagedLog {
     folder: LogFolder,
+    keyring: Keyring,
     regions: BTreeMap<u64, Region>,
     damage: Option<Fault>,
 }
@@ -54,8 +56,12 @@ impl SalvagedLog {
     pub fn open(path: &Path, options: &LogOptions) -> Result<SalvagedLog> {
         let folder = LogFolder { system: options.file_system.clone(), path: path.to_owned() };
         let record = Recorder::open(&folder).map(|recorder| recorder.get());
-        let mut log =
-            SalvagedLog { folder: folder.clone(), regions: BTreeMap::new(), damage: record.clone().err() };
+        let mut log = SalvagedLog {
+            folder: folder.clone(),
+            keyring: options.keyring.clone(),
+            regions: BTreeMap::new(),
+            damage: record.clone().err(),
+        };
         let (record, paths) = (record.ok().flatten(), folder.system.list_folder(path)?);
         for (position, queue) in QUEUES.into_iter().enumerate().rev() {
             let numbers = Vec::from_iter(paths.iter().filter_map(|path| format::number_of(path, queue)));
@@ -154,7 +160,15 @@ impl SalvagedLog {
 
     fn value(&self, region: u64, key: &[u8]) -> Result<Option<Bytes>> {
         let record = self.regions.get(&region).and_then(|region| region.values.get(key));
-        record.map(|record| codec::unseal(record.clone(), "a value in the Raft log")).transpose()
+        record
+            .map(|record| {
+                self.keyring.unseal(
+                    record.clone(),
+                    Location::LogValue { region, key },
+                    "a value in the Raft log",
+                )
+            })
+            .transpose()
     }
 
     fn entry(&self, replica: ReplicaId, index: u64) -> Result<LogEntry> {
@@ -175,7 +189,7 @@ impl SalvagedLog {
                 .and_then(|file| file.read_at(&mut bytes, place.bytes.start as u64)),
         )?;
         let entry = (crc32fast::hash(&bytes) == place.checksum).then(|| Entry::parse_from_bytes(&bytes).ok());
-        from_engine(replica, LogIndex(index), entry.flatten().ok_or_else(lost)?)
+        from_engine(replica, LogIndex(index), entry.flatten().ok_or_else(lost)?, &self.keyring)
     }
 }
 

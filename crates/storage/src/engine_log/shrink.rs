@@ -44,7 +44,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
     }
 
     /// The size of all entries. `None` if it is above `bytes_max`, or not known.
-    fn live_bytes(&self, bytes_max: u64) -> Result<Option<u64>> {
+    pub(super) fn live_bytes(&self, bytes_max: u64) -> Result<Option<u64>> {
         let mut bytes = 0;
         for replica in self.replicas()? {
             match self.entry_bytes(replica, bytes_max - bytes) {
@@ -58,7 +58,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
     }
 
     /// Stops counting above `bytes_max`.
-    fn entry_bytes(&self, replica: ReplicaId, bytes_max: u64) -> Result<u64> {
+    pub(super) fn entry_bytes(&self, replica: ReplicaId, bytes_max: u64) -> Result<u64> {
         let Some((mut next, last)) = self.bounds(replica)? else { return Ok(0) };
         let mut bytes = 0;
         while next <= last && bytes <= bytes_max {

@@ -68,6 +68,12 @@ impl<F: FileSystem + 'static> LogFiles<F> {
         Ok(())
     }
 
+    /// The same for a batch that replaces old entries. The engine panics if that happens while a purge is copying them.
+    pub(super) fn append_between_purges(&self, batch: &mut raft_engine::LogBatch) -> Result<()> {
+        let _no_purge = self.upkeep.lock();
+        self.append(batch)
+    }
+
     /// Removes old files, after rewriting their live entries. Returns the regions that keep files from being removed.
     pub(super) fn purge(&self) -> Result<Vec<u64>> {
         let mut upkeep = self.upkeep.lock();
@@ -109,6 +115,15 @@ impl<F: FileSystem + 'static> LogFiles<F> {
             }
         }
         Ok(())
+    }
+
+    /// Removes the copies of torn ends.
+    pub(super) fn remove_torn(&self) -> Result<()> {
+        let paths = self.folder.system.list_folder(&self.folder.path)?;
+        let mut torn = paths.iter().filter(|path| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(check::TORN_PREFIX))
+        });
+        torn.try_for_each(|path| self.folder.system.remove_if_present(path))
     }
 
     /// The size of the engine's files.

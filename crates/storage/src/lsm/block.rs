@@ -4,7 +4,7 @@
 //! keys and values are slices of the block, and a search or a step backwards needs no decoding.
 //!
 //! Invariant: the checksum of a stored block covers its place too. A block that was written to a wrong place, or that
-//! remains from another file, is damage like any other.
+//! remains from another file, is damage like any other. An encrypted block has the tag of its envelope for that.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -12,13 +12,18 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 
 use super::file::FileNumber;
-use crate::KeyRange;
+use crate::encryption::{ENVELOPE_BYTES, Key, Location};
+use crate::{KeyRange, Keyring};
 
 /// The bit of an offset that marks a tombstone.
 const TOMBSTONE: u32 = 1 << 31;
 pub(super) const PLAIN: u8 = 1;
 pub(super) const LZ4: u8 = 2;
-/// What follows the bytes of a stored block: one of these two, and the checksum.
+/// An envelope with the bytes and one of the other two. Its length follows in place of a checksum.
+pub(super) const ENCRYPTED: u8 = 3;
+/// What encryption adds to a stored block.
+pub(super) const ENCRYPTION_BYTES: usize = 1 + ENVELOPE_BYTES;
+/// What follows the bytes of a stored block: one of these three, and the checksum.
 pub(super) const END_BYTES: usize = 5;
 const LZ4_RATIO_MAX: usize = 255;
 const SAMPLE_BYTES: usize = 64 << 10;
@@ -51,6 +56,12 @@ pub(super) struct Block {
 pub(super) struct BlockBuilder {
     entries: Vec<u8>,
     offsets: Vec<u32>,
+}
+
+impl Place {
+    fn location(self) -> Location<'static> {
+        Location::Block { file: self.file.0, offset: self.offset }
+    }
 }
 
 impl Block {
@@ -230,11 +241,22 @@ impl BlockBuilder {
 }
 
 /// The stored form of some bytes: the bytes, and an end that tells how they are compressed and has the checksum.
-pub(super) fn store(plain: &[u8], place: Place, compress: bool) -> (Cow<'_, [u8]>, [u8; END_BYTES]) {
+pub(super) fn store<'p>(
+    plain: &'p [u8],
+    place: Place,
+    compress: bool,
+    key: Option<&Key>,
+) -> (Cow<'p, [u8]>, [u8; END_BYTES]) {
     let (body, kind) = match compress.then(|| compressed(plain)).flatten() {
         Some(compressed) => (Cow::Owned(compressed), LZ4),
         None => (Cow::Borrowed(plain), PLAIN),
     };
+    if let Some(key) = key {
+        let mut envelope = Vec::new();
+        key.encrypt_into(&mut envelope, &[&body, &[kind]], place.location());
+        let [a, b, c, d] = (envelope.len() as u32).to_le_bytes();
+        return (envelope.into(), [ENCRYPTED, a, b, c, d]);
+    }
     let [a, b, c, d] = checksum(place, &[&body, &[kind]]).to_le_bytes();
     (body, [kind, a, b, c, d])
 }
@@ -254,11 +276,15 @@ pub(super) fn is_intact(stored: &[u8], place: Place) -> bool {
 }
 
 /// The bytes that [`store`] was given; `None` if they are damaged.
-pub(super) fn restore(mut stored: Vec<u8>, place: Place) -> Option<Bytes> {
-    if !is_intact(&stored, place) {
-        return None;
+pub(super) fn restore(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
+    match last_envelope(&stored).map(<[u8]>::len) {
+        Some(bytes) if bytes + END_BYTES == stored.len() => {
+            stored.truncate(bytes);
+            stored = keyring.decrypt(stored, place.location())?;
+        }
+        _ if keyring.accepts_plaintext() && is_intact(&stored, place) => stored.truncate(stored.len() - 4),
+        _ => return None,
     }
-    stored.truncate(stored.len() - 4);
     match stored.pop()? {
         PLAIN => Some(stored.into()),
         // The library allocates the declared length before it reads anything.
@@ -267,6 +293,12 @@ pub(super) fn restore(mut stored: Vec<u8>, place: Place) -> Option<Bytes> {
         }
         _ => None,
     }
+}
+
+/// The envelope of the encrypted block with which these bytes seem to end.
+pub(super) fn last_envelope(bytes: &[u8]) -> Option<&[u8]> {
+    let (rest, [ENCRYPTED, length @ ..]) = bytes.split_last_chunk::<END_BYTES>()? else { return None };
+    rest.get(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?..)
 }
 
 pub(super) fn checksum(place: Place, parts: &[&[u8]]) -> u32 {
@@ -283,13 +315,33 @@ mod tests {
 
     const PLACE: Place = Place { file: FileNumber(7), offset: 100 };
 
+    fn restore(stored: Vec<u8>, place: Place) -> Option<Bytes> {
+        super::restore(stored, place, &Keyring::default())
+    }
+
+    #[test]
+    fn an_encrypted_block_is_compressed_first_and_no_checksum_passes_a_changed_one() {
+        let keyring = Keyring::generate(false);
+        let (body, end) = store(&[7; 1_000], PLACE, true, keyring.current().as_ref());
+        let (intact, open) = ([&body[..], &end].concat(), |stored| super::restore(stored, PLACE, &keyring));
+        assert!(intact.len() < 100 && open(intact.clone()) == Some(vec![7; 1_000].into()));
+        for bit in 0..intact.len() * 8 {
+            let mut changed = intact.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            let rest = &changed[..changed.len() - 4];
+            assert_eq!(open([rest, &checksum(PLACE, &[rest]).to_le_bytes()].concat()), None, "bit {bit}");
+            assert_eq!(open(changed), None, "bit {bit}");
+        }
+        assert_eq!(open(stored(false)), None, "plaintext in its place");
+    }
+
     fn stored(compress: bool) -> Vec<u8> {
         let mut builder = BlockBuilder::default();
         builder.push(b"a", Some(&[0; 200]));
         builder.push(b"b", None);
         builder.push(b"c", Some(b""));
         builder.finish(|plain| {
-            let (body, end) = store(plain, PLACE, compress);
+            let (body, end) = store(plain, PLACE, compress, None);
             [&body[..], &end].concat()
         })
     }
@@ -300,9 +352,9 @@ mod tests {
             (0..count).flat_map(|number| crc32fast::hash(&number.pow(2).to_le_bytes()).to_le_bytes())
         };
         let mut plain = vec![0; 32 * SAMPLE_BYTES];
-        assert_eq!(store(&plain, PLACE, true).1[0], LZ4);
+        assert_eq!(store(&plain, PLACE, true, None).1[0], LZ4);
         plain.splice(16 * SAMPLE_BYTES..17 * SAMPLE_BYTES, noise(SAMPLE_BYTES as u32 / 4));
-        let (body, end) = store(&plain, PLACE, true);
+        let (body, end) = store(&plain, PLACE, true, None);
         assert_eq!(end[0], PLAIN);
         assert!(restore([&body[..], &end].concat(), PLACE).is_some_and(|restored| restored == plain));
     }

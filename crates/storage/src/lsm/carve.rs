@@ -1,13 +1,15 @@
 //! Finds the blocks of a table whose index is lost.
 //!
 //! A stored block does not begin with its length. But it ends with a checksum of its place and its bytes, so its end is the first
-//! position at which that checksum follows. After damage, each position that looks like the start of a block is tried.
+//! position at which that checksum follows. After damage, each position that looks like the start of a block is tried. An encrypted
+//! block ends with the id of its key and its length.
 //!
 //! Invariant: the work is linear in the size of the table.
 
 use super::block::{self, Block, END_BYTES, LZ4, PLAIN, Place};
 use super::file::Extent;
 use super::table::TableFacts;
+use crate::Keyring;
 
 /// How many times the bytes of a table may be searched in vain, and how many bytes besides.
 const PASSES_MAX: usize = 64;
@@ -17,7 +19,33 @@ const SPARE_BYTES: usize = 256 << 20;
 pub(super) fn blocks<'a>(
     facts: &'a TableFacts,
     bytes: &'a [u8],
-) -> impl Iterator<Item = (Extent, Block)> + 'a {
+    keyring: &'a Keyring,
+) -> Box<dyn Iterator<Item = (Extent, Block)> + 'a> {
+    let mut encrypted = encrypted_blocks(facts, bytes, keyring).peekable();
+    match !keyring.accepts_plaintext() || keyring.is_on() && encrypted.peek().is_some() {
+        true => Box::new(encrypted),
+        false => Box::new(plain_blocks(facts, bytes)),
+    }
+}
+
+fn encrypted_blocks(
+    facts: &TableFacts,
+    bytes: &[u8],
+    keyring: &Keyring,
+) -> impl Iterator<Item = (Extent, Block)> {
+    let mut budget = PASSES_MAX * bytes.len();
+    (0..=bytes.len()).filter_map(move |end| {
+        let envelope =
+            block::last_envelope(bytes.get(..end)?).filter(|envelope| keyring.key_of(envelope).is_some())?;
+        budget = budget.checked_sub(envelope.len())?;
+        let start = end - END_BYTES - envelope.len();
+        let place = Place { file: facts.file, offset: facts.start + start as u64 };
+        let found = Block::new(block::restore(bytes.get(start..end)?.to_vec(), place, keyring)?)?;
+        Some((Extent { offset: place.offset, bytes: (end - start).try_into().ok()? }, found))
+    })
+}
+
+fn plain_blocks<'a>(facts: &'a TableFacts, bytes: &'a [u8]) -> impl Iterator<Item = (Extent, Block)> + 'a {
     let (mut start, mut is_certain, mut budget) = (0, true, PASSES_MAX * bytes.len() + SPARE_BYTES);
     std::iter::from_fn(move || {
         loop {
@@ -67,7 +95,8 @@ fn first_block(bytes: &[u8], place: Place) -> Option<(usize, Block)> {
         hashed = end;
         let stored = bytes.get(..end - 1 + END_BYTES)?;
         if stored.ends_with(&hasher.clone().finalize().to_le_bytes())
-            && let Some(found) = block::restore(stored.to_vec(), place).and_then(Block::new)
+            && let Some(found) =
+                block::restore(stored.to_vec(), place, &Keyring::default()).and_then(Block::new)
         {
             return Some((stored.len(), found));
         }

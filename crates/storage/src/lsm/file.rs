@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
 use super::block::{self, Place};
 use crate::allocator::{allocated_bytes, purge};
+use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
-use crate::{Fault, Result, StoreOptions};
+use crate::{Fault, Keyring, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
 /// Memory of a cached block besides its bytes.
@@ -42,6 +44,9 @@ pub(super) struct Extent {
 pub(super) struct Files {
     pub(super) system: Arc<dyn FileSystem>,
     pub(super) folder: PathBuf,
+    pub(super) keyring: Keyring,
+    /// All files, with those that are being written or that only views still read.
+    all: Mutex<BTreeMap<FileNumber, Weak<TableFile>>>,
     next_number: AtomicU64,
     blocks: Cache<Place, Bytes, BlockWeight, ahash::RandomState>,
     descriptors: Cache<FileNumber, Arc<dyn OpenFile>>,
@@ -57,6 +62,8 @@ pub(super) struct TableFile {
     pub(super) live_bytes: AtomicU64,
     /// Whether it is removed with its last reference.
     pub(super) is_obsolete: AtomicBool,
+    /// The key of its blocks, once that is known. `None` for plaintext.
+    pub(super) key: OnceLock<Option<KeyId>>,
     /// Only in a salvage: plain blocks that are read instead of stored ones.
     pub(super) substitutes: OnceLock<Vec<(Extent, Bytes)>>,
 }
@@ -90,6 +97,8 @@ impl Files {
         Arc::new(Files {
             system: store.file_system.clone(),
             folder: folder.to_owned(),
+            keyring: store.keyring.clone(),
+            all: Mutex::default(),
             next_number: AtomicU64::new(next.0),
             blocks: Cache::with_options(
                 options,
@@ -110,14 +119,21 @@ impl Files {
 
     pub(super) fn existing(self: &Arc<Files>, number: FileNumber, bytes: u64) -> Arc<TableFile> {
         let (bytes, live_bytes, is_obsolete) = (bytes.into(), 0.into(), false.into());
-        Arc::new(TableFile {
+        let file = Arc::new(TableFile {
             number,
             files: self.clone(),
             bytes,
             live_bytes,
             is_obsolete,
+            key: OnceLock::new(),
             substitutes: OnceLock::new(),
-        })
+        });
+        self.all.lock().insert(number, Arc::downgrade(&file));
+        file
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<TableFile>> {
+        self.all.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     /// If blocks must go, these are neighbours in memory. The least used ones would leave gaps that fit nothing but other blocks.
@@ -173,12 +189,15 @@ impl TableFile {
         {
             return Ok(plain.clone());
         }
-        let file = self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::from))?;
-        let plain = self.read_from(&*file, extent)?;
+        let plain = self.read_from(&*self.descriptor()?, extent)?;
         if keep {
             self.files.blocks.insert(place, plain.clone());
         }
         Ok(plain)
+    }
+
+    pub(super) fn descriptor(&self) -> Result<Arc<dyn OpenFile>> {
+        self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::from))
     }
 
     /// Opens the file by its name.
@@ -188,12 +207,19 @@ impl TableFile {
 
     /// The plain bytes of a block, not from the cache.
     pub(super) fn read_from(&self, file: &dyn OpenFile, extent: Extent) -> Result<Bytes> {
+        let stored = self.read_stored(file, extent)?;
+        block::restore(stored, self.place(extent.offset), &self.files.keyring)
+            .ok_or_else(|| self.damage(extent.offset))
+    }
+
+    /// Bytes of the file, unchecked.
+    pub(super) fn read_stored(&self, file: &dyn OpenFile, extent: Extent) -> Result<Vec<u8>> {
         if extent.offset.saturating_add(extent.bytes.into()) > self.bytes.load(Ordering::Relaxed) {
             return Err(self.damage(extent.offset));
         }
         let mut stored = vec![0; extent.bytes as usize];
         file.read_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
-        block::restore(stored, self.place(extent.offset)).ok_or_else(|| self.damage(extent.offset))
+        Ok(stored)
     }
 
     /// The fault of a block that is not what was written.
@@ -212,6 +238,7 @@ impl TableFile {
 
 impl Drop for TableFile {
     fn drop(&mut self) {
+        self.files.all.lock().remove(&self.number);
         self.files.descriptors.remove(&self.number);
         if *self.is_obsolete.get_mut()
             && let Err(fault) = self.files.system.remove_if_present(&self.path())

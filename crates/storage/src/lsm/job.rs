@@ -80,6 +80,20 @@ impl Job {
         }
     }
 
+    /// The rewrite of the first table that `is_wanted` and not busy.
+    pub(super) fn rewrite(
+        keyspace: &Arc<Keyspace>,
+        options: &StoreOptions,
+        is_wanted: impl Fn(&Table) -> bool,
+    ) -> Option<Job> {
+        let (upkeep, version) = (keyspace.upkeep.lock(), keyspace.version());
+        let wanted = version.runs.iter().flat_map(|run| run.0.iter()).filter(|table| is_wanted(table));
+        let run = wanted.map(|table| Run([table.clone()].into())).find(|run| !run.is_busy())?;
+        let mut job = Job::compaction(keyspace, &upkeep, options, vec![run], false);
+        job.kept_bytes_min = u64::MAX;
+        Some(job)
+    }
+
     pub(super) fn runs(&self) -> &[Run] {
         &self.runs
     }

@@ -13,7 +13,7 @@ use super::file::{Extent, FileNumber};
 use super::table::{Run, Table, TableFacts};
 use crate::codec::{self, Reader};
 use crate::file_system::OpenFile;
-use crate::{FaultKind, KeyspaceName, Result};
+use crate::{FaultKind, Keyring, KeyspaceName, Result};
 
 const MAGIC: &[u8] = b"PSDBTABL";
 /// Where the places of the table begin in it.
@@ -36,8 +36,8 @@ pub(super) fn encode(keyspace: KeyspaceName, age: LogIndex, table: &TableFacts) 
     out
 }
 
-fn decode(plain: Bytes, place: Place) -> Option<Label> {
-    let mut reader = Reader::new(plain, "a label");
+fn decode(stored: Vec<u8>, place: Place) -> Option<Label> {
+    let mut reader = Reader::new(block::restore(stored, place, &Keyring::default())?, "a label");
     reader.take(MAGIC.len()).ok().filter(|magic| magic == MAGIC)?;
     let (keyspace, age, start) =
         (codec::keyspace(&mut reader).ok()?, LogIndex(reader.u64().ok()?), reader.u64().ok()?);
@@ -61,16 +61,19 @@ fn decode(plain: Bytes, place: Place) -> Option<Label> {
     (table.end() == place.offset).then_some(Label { keyspace, age, table })
 }
 
+fn read(table: &Table, file: &dyn OpenFile) -> Result<Label> {
+    let offset = table.facts.end();
+    let stored = table.file.read_stored(file, Extent { offset, bytes: STORED_BYTES as u32 })?;
+    decode(stored, table.file.place(offset)).ok_or_else(|| table.file.damage(offset))
+}
+
 /// The age of a table that was merged from these runs.
 pub(super) fn merged_age(merged: &TableFacts, runs: &[Run]) -> Result<LogIndex> {
     let mut age = LogIndex(0);
     let tables = runs.iter().flat_map(|run| run.0.iter());
     for table in tables.filter(|table| table.facts.first <= merged.last && merged.first <= table.facts.last) {
-        let offset = table.facts.end();
-        match table.file.read(Extent { offset, bytes: STORED_BYTES as u32 }, false) {
-            Ok(plain) => {
-                age = decode(plain, table.file.place(offset)).map_or(age, |label| label.age.max(age))
-            }
+        match table.file.descriptor().and_then(|file| read(table, &*file)) {
+            Ok(label) => age = age.max(label.age),
             Err(fault) if fault.kind == FaultKind::Corruption => {}
             Err(fault) => return Err(fault),
         }
@@ -80,13 +83,12 @@ pub(super) fn merged_age(merged: &TableFacts, runs: &[Run]) -> Result<LogIndex> 
 
 /// Fails if the label of a table is damaged. Bytes that have neither its magic nor its places are the next table of an earlier program.
 pub(super) fn verify(keyspace: KeyspaceName, table: &Table, file: &dyn OpenFile) -> Result<()> {
-    let extent = Extent { offset: table.facts.end(), bytes: STORED_BYTES as u32 };
-    if extent.offset + STORED_BYTES as u64 > table.file.bytes.load(Ordering::Relaxed) {
+    if table.facts.end() + STORED_BYTES as u64 > table.file.bytes.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let Err(fault) = table.file.read_from(file, extent) else { return Ok(()) };
+    let Err(fault) = read(table, file) else { return Ok(()) };
     let (mut stored, expected) = ([0; STORED_BYTES], encode(keyspace, LogIndex(0), &table.facts));
-    let is_absent = file.read_at(&mut stored, extent.offset).is_ok()
+    let is_absent = file.read_at(&mut stored, table.facts.end()).is_ok()
         && !stored.starts_with(MAGIC)
         && !stored[PLACES_START..].starts_with(&expected[PLACES_START..]);
     if is_absent { Ok(()) } else { Err(fault) }
@@ -95,8 +97,5 @@ pub(super) fn verify(keyspace: KeyspaceName, table: &Table, file: &dyn OpenFile)
 /// The intact labels in the contents of a file.
 pub(super) fn find(file: FileNumber, contents: &[u8]) -> impl Iterator<Item = Label> {
     let marked = (0..).zip(contents.windows(STORED_BYTES)).filter(|(_, stored)| stored.starts_with(MAGIC));
-    marked.filter_map(move |(offset, stored)| {
-        let place = Place { file, offset };
-        decode(block::restore(stored.to_vec(), place)?, place)
-    })
+    marked.filter_map(move |(offset, stored)| decode(stored.to_vec(), Place { file, offset }))
 }

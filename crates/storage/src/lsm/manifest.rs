@@ -20,9 +20,10 @@ use bytes::{BufMut, Bytes};
 
 pub(super) use self::record::KeyspaceRecord;
 use crate::codec::{self, Reader};
+use crate::encryption::{KeyId, Location};
 use crate::file_system::FileSystem;
 use crate::files::{PRIVATE_FILE, if_present, io, synced};
-use crate::{DiskBudget, Fault, FaultKind, KeyspaceName, Result, StoreOptions};
+use crate::{DiskBudget, Fault, FaultKind, Keyring, KeyspaceName, Result, StoreOptions};
 
 const COPIES: [&str; 2] = ["manifest.1", "manifest.2"];
 const HEADER_BYTES: usize = codec::SEAL_BYTES + 20;
@@ -30,12 +31,17 @@ const HEADER_BYTES: usize = codec::SEAL_BYTES + 20;
 const LIST_BYTES_MIN: u64 = 256 << 10;
 /// Also after so many commits: for each edit, a start visits all tables of its keyspace.
 const COMMITS_PER_LIST_MAX: u64 = 4_096;
+/// An encrypted list begins with this in place of a keyspace. An envelope with the records of each commit follows.
+const ENCRYPTED_MARK: [u8; 20] = [u8::MAX; 20];
 
 pub(super) type Records = BTreeMap<KeyspaceName, KeyspaceRecord>;
 
 pub(super) struct Manifest {
     system: Arc<dyn FileSystem>,
     budget: DiskBudget,
+    keyring: Keyring,
+    /// The key with which this process has last replaced the copies.
+    rewritten_with: Option<KeyId>,
     folder: PathBuf,
     header: Header,
     records: Records,
@@ -69,6 +75,8 @@ impl Manifest {
         let mut manifest = Manifest {
             system: options.file_system.clone(),
             budget: options.budget.clone(),
+            keyring: options.keyring.clone(),
+            rewritten_with: None,
             folder: folder.to_owned(),
             header: Header::default(),
             records: BTreeMap::new(),
@@ -120,6 +128,7 @@ impl Manifest {
             return self.rewrite();
         }
         let end = HEADER_BYTES as u64 + self.header.list_bytes;
+        let added = self.stored(added, self.header.list_bytes);
         self.header = self.header.after(&added);
         for path in self.paths() {
             let Some(file) =
@@ -144,6 +153,27 @@ impl Manifest {
         self.rewrite()
     }
 
+    /// Leaves nothing of the manifest that is not under the current key, not even a damaged copy.
+    pub(super) fn rewrite_outdated(&mut self) -> Result<()> {
+        if self.rewritten_with != self.keyring.current_id() {
+            self.rewrite()?;
+        }
+        let mut kept = self
+            .paths()
+            .into_iter()
+            .flat_map(|path| ["damaged", "damaged.new"].map(|end| path.with_added_extension(end)));
+        kept.try_for_each(|path| self.system.remove_if_present(&path))
+    }
+
+    /// What the list has for the records of a commit, at an offset.
+    fn stored(&self, records: Vec<u8>, offset: u64) -> Vec<u8> {
+        let Some(key) = self.keyring.current() else { return records };
+        let mut stored = if offset == 0 { ENCRYPTED_MARK.to_vec() } else { Vec::new() };
+        let envelope = key.encrypt(&records, Location::Manifest { offset: offset + stored.len() as u64 });
+        codec::put_blob(&mut stored, &envelope);
+        stored
+    }
+
     /// Holes need an edit in any case. Only a cluster that has left the earlier programs behind deletes ranges.
     fn encode(&self, record: &KeyspaceRecord, previous: &KeyspaceRecord) -> Vec<u8> {
         let whole = (!self.allows_edits).then(|| record.encode_whole()).flatten();
@@ -156,6 +186,8 @@ impl Manifest {
         for (name, record) in &self.records {
             put_record(&mut list, *name, &self.encode(record, &KeyspaceRecord::default()));
         }
+        self.rewritten_with = self.keyring.current_id();
+        let list = self.stored(list, 0);
         self.header = Header { commits: self.header.commits, ..Header::default() }.after(&list);
         let contents = [self.header.encode(), list].concat();
         let replace = |path: &Path, contents: &[u8]| {
@@ -164,7 +196,7 @@ impl Manifest {
         for path in self.paths() {
             if self.copies == Copies::Different
                 && let Some(found) = self.system.read_if_present(&path)?
-                && let Err(fault) = read_copy(&*self.system, &path)
+                && let Err(fault) = read_copy(&*self.system, &path, &self.keyring)
             {
                 tracing::warn!(%fault, "a copy of the manifest is restored");
                 replace(&path.with_added_extension("damaged"), &found)?;
@@ -191,7 +223,7 @@ impl Manifest {
 
     /// Each copy, or its damage.
     fn read_copies(&self) -> Result<Vec<Result<(Header, Bytes)>>> {
-        let read = |path: &PathBuf| match read_copy(&*self.system, path) {
+        let read = |path: &PathBuf| match read_copy(&*self.system, path, &self.keyring) {
             Err(fault) if fault.kind != FaultKind::Corruption => Err(fault),
             copy => Ok(copy),
         };
@@ -222,13 +254,13 @@ impl Header {
 }
 
 /// The records of the newest copy that can be read, for a salvage.
-pub(super) fn read(system: &dyn FileSystem, folder: &Path) -> Result<Records> {
-    let [first, second] = COPIES.map(|name| read_copy(system, &folder.join(name)));
+pub(super) fn read(system: &dyn FileSystem, folder: &Path, keyring: &Keyring) -> Result<Records> {
+    let [first, second] = COPIES.map(|name| read_copy(system, &folder.join(name), keyring));
     let commits = |copy: &Result<(Header, Bytes)>| copy.as_ref().ok().map(|(header, _)| header.commits);
     replay(std::cmp::max_by_key(second, first, commits)?.1)
 }
 
-fn read_copy(system: &dyn FileSystem, path: &Path) -> Result<(Header, Bytes)> {
+fn read_copy(system: &dyn FileSystem, path: &Path, keyring: &Keyring) -> Result<(Header, Bytes)> {
     let what = path.display().to_string();
     let contents =
         system.read_if_present(path)?.ok_or_else(|| Fault::corruption(format!("{what} is missing")))?;
@@ -239,7 +271,28 @@ fn read_copy(system: &dyn FileSystem, path: &Path) -> Result<(Header, Bytes)> {
     if crc32fast::hash(&list) != header.list_checksum {
         return Err(Fault::corruption(format!("{what} fails its checksum")));
     }
-    Ok((header, list))
+    Ok((header, records_in(list, keyring).ok_or_else(|| keyring.refusal(&what))?))
+}
+
+fn records_in(list: Bytes, keyring: &Keyring) -> Option<Bytes> {
+    let Some(mut rest) = list.strip_prefix(&ENCRYPTED_MARK) else {
+        return keyring.accepts_plaintext().then_some(list);
+    };
+    let mut records = Vec::new();
+    loop {
+        let (length, after) = rest.split_first_chunk()?;
+        let (envelope, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        records.extend(
+            keyring.decrypt(
+                envelope.to_vec(),
+                Location::Manifest { offset: (list.len() - rest.len()) as u64 },
+            )?,
+        );
+        if after.is_empty() {
+            return Some(records.into());
+        }
+        rest = after;
+    }
 }
 
 fn put_record(out: &mut Vec<u8>, name: KeyspaceName, record: &[u8]) {

@@ -110,7 +110,7 @@ impl Output<'_> {
                 Some(sealed) => sealed.applied,
                 None => label::merged_age(&table.facts, job.runs())?,
             };
-            file.append(&label::encode(job.keyspace.name, age, &table.facts), false)?;
+            file.append_label(&label::encode(job.keyspace.name, age, &table.facts))?;
             tables.push(table);
             let full = place.take_if(|file| file.bytes() >= bytes_max);
             full.map(FileWriter::finish).transpose()?;

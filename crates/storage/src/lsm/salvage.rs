@@ -38,7 +38,7 @@ pub struct SalvagedStore {
 impl SalvagedStore {
     pub(crate) fn open(folder: &Path, options: &StoreOptions) -> Result<SalvagedStore> {
         let (files, mut store) = (Files::new(folder, options, FileNumber(0)), SalvagedStore::default());
-        let records = match manifest::read(&*files.system, folder) {
+        let records = match manifest::read(&*files.system, folder, &files.keyring) {
             Err(fault) if fault.kind == FaultKind::Corruption => store.read_labels(&files, &fault)?,
             records => records?,
         };
@@ -101,7 +101,7 @@ impl SalvagedStore {
             let stored = bytes
                 .get(extent.offset.checked_sub(facts.start)? as usize..)?
                 .get(..extent.bytes as usize)?;
-            block::restore(stored.to_vec(), file.place(extent.offset))
+            block::restore(stored.to_vec(), file.place(extent.offset), &files.keyring)
         };
         let (index, has_filter) = (read(facts.index).and_then(Block::new), read(facts.filter).is_some());
         let blocks: Box<dyn Iterator<Item = (Extent, Block)>> = match &index {
@@ -109,10 +109,11 @@ impl SalvagedStore {
                 let extent = table.extent(index, position).ok()?;
                 Some((extent, Block::new(read(extent)?)?))
             })),
-            None => Box::new(carve::blocks(
+            None => carve::blocks(
                 &facts,
                 bytes.get(..(facts.index.offset - facts.start) as usize).unwrap_or(&bytes),
-            )),
+                &files.keyring,
+            ),
         };
 
         let (mut new_index, mut missing) = (BlockBuilder::default(), Vec::<(u64, KeyRange)>::new());

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a file is fsynced when it is finished, and it is removed again unless the manifest comes to name it.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use super::file::{Extent, Files, TableFile};
 use super::filter::{self, KeyHash};
 use super::table::{Table, TableFacts, index_value};
 use crate::budget::DiskReservation;
+use crate::encryption::Key;
 use crate::file_system::OpenFile;
 use crate::files::{PRIVATE_FILE, io, synced};
 use crate::{Fault, Result, StoreOptions};
@@ -31,6 +33,8 @@ const UNTRIED_BLOCKS_MAX: u32 = 32;
 pub(super) struct FileWriter {
     table_file: Arc<TableFile>,
     file: Box<dyn OpenFile>,
+    /// That of the whole file, even if another one becomes current meanwhile.
+    key: Option<Key>,
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
@@ -57,12 +61,14 @@ pub(super) struct TableWriter<'a> {
 
 impl FileWriter {
     pub(super) fn create(files: &Arc<Files>, space: Rc<RefCell<DiskReservation>>) -> Result<FileWriter> {
-        let table_file = files.add();
+        let (table_file, key) = (files.add(), files.keyring.current());
+        table_file.key.get_or_init(|| key.as_ref().map(|key| key.id));
         let path = table_file.path();
         let file = files.system.create(&path, PRIVATE_FILE);
         Ok(FileWriter {
             table_file,
             file: io("creating", &path, file)?,
+            key,
             buffer: Vec::new(),
             written: 0,
             space,
@@ -79,9 +85,22 @@ impl FileWriter {
         synced(&self.table_file.path(), self.file.sync())
     }
 
-    pub(super) fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
+    /// A label has no data of users, and a salvage must find it by its first bytes. So it is never encrypted.
+    pub(super) fn append_label(&mut self, label: &[u8]) -> Result<()> {
+        self.append_stored(block::store(label, self.table_file.place(self.bytes()), false, None)).map(drop)
+    }
+
+    fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
+        self.append_stored(block::store(
+            plain,
+            self.table_file.place(self.bytes()),
+            compress,
+            self.key.as_ref(),
+        ))
+    }
+
+    fn append_stored(&mut self, (body, end): (Cow<'_, [u8]>, [u8; block::END_BYTES])) -> Result<Extent> {
         let offset = self.bytes();
-        let (body, end) = block::store(plain, self.table_file.place(offset), compress);
         if body.len() >= BUFFER_BYTES {
             self.write_buffer()?;
             self.space.borrow_mut().spend(body.len() as u64)?;
@@ -133,8 +152,9 @@ impl<'a> TableWriter<'a> {
         if key <= self.last {
             return Err(Fault::corruption("the keys of a table that is being merged do not ascend"));
         }
+        let added = if self.out.key.is_some() { block::ENCRYPTION_BYTES } else { 0 };
         // One byte more would take the allocator's next size class. A large value gets a block of its own.
-        if self.block.bytes_with(&key, value.as_deref()) > self.options.block_bytes {
+        if self.block.bytes_with(&key, value.as_deref()) + added > self.options.block_bytes {
             self.end_block()?;
         }
         if let Some(extent) = self.unindexed.take() {

@@ -6,6 +6,7 @@ mod crash_log;
 mod crash_store;
 mod damaged_log;
 mod directory;
+mod encryption;
 mod faulty_files;
 mod full_log;
 mod group_commit;

@@ -2,6 +2,8 @@
 //!
 //! A run is a sequence of processes with random options and operations. Each ends at a random call of the file system, also in the
 //! middle of its start. Most ends are power losses. The others are kills, which leave unsynced writes for a later power loss.
+//!
+//! In a run with encryption, some process turns it on. Keys then change and files are rewritten between the other operations.
 
 mod log_files;
 mod node;
@@ -10,6 +12,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use storage::Keyring;
 use storage::file_system::FileSystem;
 use storage::memory::{Accident, MemoryFileSystem, SyncSite};
 
@@ -21,9 +24,18 @@ const LOSSES_PER_RUN: u64 = 10;
 
 #[test]
 fn power_losses_lose_nothing_that_was_acknowledged() {
+    lose_power(false);
+}
+
+#[test]
+fn nor_do_they_while_encryption_is_turned_on_and_keys_change() {
+    lose_power(true);
+}
+
+fn lose_power(encrypts: bool) {
     let losses = std::env::var("PSDB_POWER_LOSSES").map_or(400, |losses| losses.parse().expect("a number"));
     for seed in (seed()..).take((losses / LOSSES_PER_RUN) as usize) {
-        if let Err(violation) = run(seed, seed.is_multiple_of(4), None) {
+        if let Err(violation) = run(seed, seed.is_multiple_of(4), encrypts, None) {
             panic!("PSDB_SEED={seed}: {violation}");
         }
     }
@@ -33,17 +45,22 @@ fn power_losses_lose_nothing_that_was_acknowledged() {
 #[test]
 fn without_any_one_of_the_fsyncs_something_is_lost() {
     let sites: BTreeSet<_> =
-        (0..5).flat_map(|seed| run(seed, false, None).expect("with all fsyncs")).collect();
+        (0..5).flat_map(|seed| run(seed, false, false, None).expect("with all fsyncs")).collect();
     let sites: Vec<_> = sites.into_iter().filter(|site| site.file() != file!()).collect();
     assert!(sites.len() >= 10, "{sites:?}");
     for site in sites {
-        let found = (0..5_000).find(|seed| run(*seed, false, Some(site)).is_err());
+        let found = (0..5_000).find(|seed| run(*seed, false, false, Some(site)).is_err());
         assert!(found.is_some(), "nothing needs the fsync at {site}");
     }
 }
 
 /// Returns the places that have synced. Without threads in the store, a seed repeats its operations and its accidents.
-fn run(seed: u64, has_threads: bool, ignored: Option<SyncSite>) -> Result<BTreeSet<SyncSite>, String> {
+fn run(
+    seed: u64,
+    has_threads: bool,
+    encrypts: bool,
+    ignored: Option<SyncSite>,
+) -> Result<BTreeSet<SyncSite>, String> {
     // The real folder of `log_files` is synced often, for nothing.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let (directory, choose) = (directory.expect("a temporary directory"), &mut chooser(seed));
@@ -54,6 +71,9 @@ fn run(seed: u64, has_threads: bool, ignored: Option<SyncSite>) -> Result<BTreeS
     }
     ignored.into_iter().for_each(|site| system.ignore_syncs_of(site));
     loop {
+        if encrypts && !model.keyring.is_on() && choose(3) == 0 {
+            model.keyring = Keyring::generate(true);
+        }
         let is_last = losses == LOSSES_PER_RUN;
         match process(&system, directory.path(), has_threads, is_last, &mut model, choose) {
             Err(End::Violation(violation)) => return Err(format!("after {losses} losses: {violation}")),

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use base::{LogIndex, ReplicaId};
 use bytes::Bytes;
-use storage::{DiskStore, EngineRaftLog, KvBatch, RaftLog, SalvagedLog, SalvagedStore, Store, StoreOptions};
+use storage::{
+    DiskStore, EngineRaftLog, Keyring, KvBatch, RaftLog, SalvagedLog, SalvagedStore, Store, StoreOptions,
+};
 
 use crate::damaged_log::aged_log;
 use crate::lsm::{Map, apply_random, read_all};
@@ -13,9 +15,18 @@ use crate::support::{
     append, chooser, contents_of, copy_directory, damage, entry, flip_bit, keyspace, small_log, small_store,
 };
 
-fn salvage(path: &Path) -> SalvagedStore {
+fn options(keyring: &Keyring) -> StoreOptions {
+    StoreOptions { keyring: keyring.clone(), ..small_store() }
+}
+
+fn keyrings() -> [Keyring; 2] {
+    [Keyring::default(), Keyring::generate(false)]
+}
+
+fn salvage(path: &Path, keyring: &Keyring) -> SalvagedStore {
     let before = contents_of(path);
-    let store = DiskStore::salvage(path, &small_store()).expect("it opens").expect("it has the newer engine");
+    let store =
+        DiskStore::salvage(path, &options(keyring)).expect("it opens").expect("it has the newer engine");
     assert!(contents_of(path) == before, "a file was changed");
     store
 }
@@ -28,8 +39,8 @@ fn files_of(path: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// Writes two keyspaces with many runs.
-fn aged_store(path: &Path, seed: u64) -> [Map; 2] {
-    let (store, mut choose) = (DiskStore::open(path, small_store()).expect("it opens"), chooser(seed));
+fn aged_store(path: &Path, seed: u64, keyring: &Keyring) -> [Map; 2] {
+    let (store, mut choose) = (DiskStore::open(path, options(keyring)).expect("it opens"), chooser(seed));
     let mut models = [Map::new(), Map::new()];
     for round in 0..150 {
         for (number, model) in (1..).zip(&mut models) {
@@ -45,10 +56,14 @@ fn aged_store(path: &Path, seed: u64) -> [Map; 2] {
 
 #[test]
 fn every_difference_after_any_damage_is_in_a_lost_range_of_its_kind() {
+    keyrings().iter().for_each(damage_at_random);
+}
+
+fn damage_at_random(keyring: &Keyring) {
     let (directory, seed) = (tempfile::tempdir().expect("a directory"), RandomState::new().hash_one(0));
     let (intact, path) = (directory.path().join("intact"), directory.path().join("damaged"));
-    let (models, mut choose) = (aged_store(&intact, seed), chooser(seed));
-    assert!(salvage(&intact).lost_ranges.is_empty(), "seed {seed}");
+    let (models, mut choose) = (aged_store(&intact, seed, keyring), chooser(seed));
+    assert!(salvage(&intact, keyring).lost_ranges.is_empty(), "seed {seed}");
     for _ in 0..40 {
         copy_directory(&intact, &path);
         for _ in 0..=choose(3) {
@@ -57,7 +72,7 @@ fn every_difference_after_any_damage_is_in_a_lost_range_of_its_kind() {
                 damage(file, &mut choose);
             }
         }
-        let store = salvage(&path);
+        let store = salvage(&path, keyring);
         for (number, model) in (1..).zip(&models) {
             let (found, view) =
                 (read_all(&store, number).expect("read"), store.view(keyspace(number)).expect("a view"));
@@ -81,13 +96,15 @@ fn every_difference_after_any_damage_is_in_a_lost_range_of_its_kind() {
 #[test]
 fn without_its_index_a_table_loses_only_its_damaged_blocks() {
     const KEYS: usize = 400;
-    for distinct_bytes in [1, 256] {
+    for (keyring, distinct_bytes) in keyrings().iter().flat_map(|keyring| [(keyring, 1), (keyring, 256)]) {
         let (directory, mut choose) = (tempfile::tempdir().expect("a directory"), chooser(distinct_bytes));
-        let store =
-            DiskStore::open(directory.path(), StoreOptions { block_bytes: 1_009, ..StoreOptions::default() })
-                .expect("it opens");
+        let store = DiskStore::open(
+            directory.path(),
+            StoreOptions { block_bytes: 1_050, keyring: keyring.clone(), ..StoreOptions::default() },
+        )
+        .expect("it opens");
         let mut batch = KvBatch::default();
-        // Ten of these fill a block, which ends with nine more bytes.
+        // Ten of these fill a block, which ends with up to 50 more bytes.
         (0..KEYS).for_each(|key| {
             batch.put(format!("d{key:03}"), Bytes::from_iter((0..90).map(|_| choose(distinct_bytes) as u8)))
         });
@@ -102,7 +119,7 @@ fn without_its_index_a_table_loses_only_its_damaged_blocks() {
         bytes.truncate(bytes.len() - 900);
         std::fs::write(&file, &bytes).expect("written");
         for damaged in 0..3 {
-            let store = salvage(directory.path());
+            let store = salvage(directory.path(), keyring);
             assert_eq!(read_all(&store, 1).expect("read").len(), KEYS - 10 * damaged);
             assert_eq!(store.lost_ranges.values().flatten().count(), damaged);
             flip_bit(&file, (bytes.len() * (damaged + 1) / 4) as u64, 3);
@@ -112,12 +129,16 @@ fn without_its_index_a_table_loses_only_its_damaged_blocks() {
 
 #[test]
 fn without_a_manifest_every_key_has_its_newest_value() {
+    keyrings().iter().for_each(lose_manifest);
+}
+
+fn lose_manifest(keyring: &Keyring) {
     let (directory, seed) = (tempfile::tempdir().expect("a directory"), RandomState::new().hash_one(0));
-    let models = aged_store(directory.path(), seed);
+    let models = aged_store(directory.path(), seed, keyring);
     for copy in ["lsm/manifest.1", "lsm/manifest.2"] {
         flip_bit(&directory.path().join(copy), 40, 0);
     }
-    let store = salvage(directory.path());
+    let store = salvage(directory.path(), keyring);
     for (number, model) in (1..).zip(&models) {
         let found = read_all(&store, number).expect("read");
         assert!(model.iter().all(|(key, value)| found.get(key) == Some(value)), "seed {seed}");

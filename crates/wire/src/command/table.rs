@@ -102,6 +102,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &backups::reads::CHANGES,
     &backups::reads::DEFINITIONS,
     &diagnostics::psdb_doctor::SPEC,
+    &cluster::psdb_encryption::SPEC,
     &diagnostics::psdb_errors::SPEC,
     &diagnostics::psdb_health::SPEC,
     &backups::hold::SPEC,

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bson::{Bson, Document};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::encryption::NodeEncryption;
 use crate::history::DiskSpace;
 use crate::password_guesses::Guessed;
 
@@ -96,6 +98,8 @@ pub(super) struct Member<'e> {
     pub(super) free_bytes: Option<i64>,
     /// `None` if it is silent, or runs an older release.
     pub(super) setup: Option<NodeSetup>,
+    /// `None` also if its data directory is not encrypted.
+    pub(super) encryption: Option<NodeEncryption>,
 }
 
 impl Evidence {
@@ -103,12 +107,12 @@ impl Evidence {
     pub(super) fn members(&self) -> Vec<Member<'_>> {
         let members = documents(&self.health, "nodes").map(|node| {
             let is = |name| node.get_bool(name).unwrap_or(false);
-            let setup = node.get_document(NodeSetup::FIELD).ok();
             Member {
                 name: text(node, "name"),
                 stores: is("storage") && !is("draining") && !is("dead"),
                 free_bytes: node.get_i64("diskFreeBytes").ok(),
-                setup: setup.and_then(|setup| bson::deserialize_from_document(setup.clone()).ok()),
+                setup: parsed(node, NodeSetup::FIELD),
+                encryption: parsed(node, NodeEncryption::FIELD),
             }
         });
         members.collect()
@@ -118,6 +122,10 @@ impl Evidence {
     pub(super) fn shards(&self) -> impl Iterator<Item = &Document> {
         documents(&self.health, "collections").flat_map(|collection| documents(collection, "shards"))
     }
+}
+
+fn parsed<T: DeserializeOwned>(parent: &Document, name: &str) -> Option<T> {
+    bson::deserialize_from_document(parent.get_document(name).ok()?.clone()).ok()
 }
 
 pub(super) fn documents<'d>(parent: &'d Document, name: &'static str) -> impl Iterator<Item = &'d Document> {

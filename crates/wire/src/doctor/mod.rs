@@ -28,7 +28,7 @@ use self::finding::{Finding, State, counted};
 
 type Check = fn(&Evidence) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 15] = [
+const CHECKS: [(&str, Check); 16] = [
     ("health", health),
     ("copies", redundancy::copies),
     ("machines", redundancy::machines),
@@ -39,6 +39,7 @@ const CHECKS: [(&str, Check); 15] = [
     ("audit", review::audit),
     ("options", review::options),
     ("schemas", review::schemas),
+    ("encryption", review::encryption),
     ("tls", security::tls),
     ("certificates", security::certificates),
     ("disk", disk::check),

@@ -1,4 +1,4 @@
-//! What a security review asks for: an audit log, good passwords, equal rules on all nodes, and enforced field encryption.
+//! What a security review asks for: an audit log, good passwords, equal rules on all nodes, and encryption of fields and disks.
 //!
 //! Invariant: these checks change the verdict only in a strict examination. Files with secrets are among the warnings of the nodes.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use base::words::listed;
 
-use super::evidence::{AccessSetup, Evidence};
+use super::evidence::{AccessSetup, Evidence, Member};
 use super::finding::{Finding, counted, or_ok};
 
 const PASSWORD_LENGTH_MIN: i32 = 8;
@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 10;
 pub(super) fn audit(evidence: &Evidence) -> Vec<Finding> {
     let remedy = "Restart each node with `--audit-log FILE`.";
     or_ok(
-        unless(evidence, |setup| setup.has_audit_log, "nothing is audited", remedy),
+        unless(evidence, |_, setup| setup.has_audit_log, "nothing is audited", remedy),
         "Each node has an audit log.",
     )
 }
@@ -24,7 +24,7 @@ pub(super) fn audit(evidence: &Evidence) -> Vec<Finding> {
 pub(super) fn passwords(evidence: &Evidence) -> Vec<Finding> {
     let mut findings = unless(
         evidence,
-        |setup| setup.password_length_min >= PASSWORD_LENGTH_MIN,
+        |_, setup| setup.password_length_min >= PASSWORD_LENGTH_MIN,
         &format!("a new password may have fewer than {PASSWORD_LENGTH_MIN} characters"),
         "Restart each node with `--password-min-length 12`.",
     );
@@ -79,8 +79,42 @@ pub(super) fn schemas(evidence: &Evidence) -> Vec<Finding> {
     }]
 }
 
+pub(super) fn encryption(evidence: &Evidence) -> Vec<Finding> {
+    let mut findings = unless(
+        evidence,
+        |member, _| member.encryption.is_some(),
+        "the data directory is not encrypted",
+        "Restart each node with `--encryption-key-file FILE` or `--encryption-key-command COMMAND`.",
+    );
+    for Member { name, encryption, .. } in evidence.members() {
+        let Some(state) = encryption else { continue };
+        if state.is_rewriting {
+            let lack = if state.has_plaintext { "encrypted" } else { "under the current key" };
+            findings.push(Finding::warning(
+                format!("On {name}, {} bytes are not yet {lack}.", state.outdated_bytes),
+                "Wait for the rewrite, which `psdb encryption status` shows.",
+            ));
+        }
+        if !state.outdated_folders.is_empty() {
+            findings.push(Finding::warning(
+                format!(
+                    "On {name}, {} may have data that is not under the current key.",
+                    some_of(&state.outdated_folders)
+                ),
+                "Delete what the node has set aside once you do not need it.",
+            ));
+        }
+    }
+    or_ok(findings, "All data of each node is encrypted under its current key.")
+}
+
 /// Advice about the nodes that lack something, and about those that do not tell.
-fn unless(evidence: &Evidence, has: fn(&AccessSetup) -> bool, lack: &str, remedy: &str) -> Vec<Finding> {
+fn unless(
+    evidence: &Evidence,
+    has: fn(&Member<'_>, &AccessSetup) -> bool,
+    lack: &str,
+    remedy: &str,
+) -> Vec<Finding> {
     let members = evidence.members();
     let untold = (
         None,
@@ -89,7 +123,8 @@ fn unless(evidence: &Evidence, has: fn(&AccessSetup) -> bool, lack: &str, remedy
     );
     let findings = [(Some(false), lack, remedy), untold].into_iter().filter_map(|(answer, what, remedy)| {
         let found = members.iter().filter(|member| {
-            member.setup.as_ref().and_then(|setup| setup.access.as_ref()).map(has) == answer
+            member.setup.as_ref().and_then(|setup| setup.access.as_ref()).map(|setup| has(member, setup))
+                == answer
         });
         let names = Vec::from_iter(found.map(|member| member.name));
         (!names.is_empty())

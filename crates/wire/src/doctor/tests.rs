@@ -34,7 +34,7 @@ fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
             change(&mut setup);
         }
         let (name, setup) = (format!("n{number}"), bson::serialize_to_document(&setup).expect("a document"));
-        nodes.push(doc! { "name": &name, "storage": true, "diskFreeBytes": 101_i64 << 30, "setup": setup });
+        nodes.push(doc! { "name": &name, "storage": true, "diskFreeBytes": 101_i64 << 30, "setup": setup, "encryption": {} });
         space.push((name, vec![Some(DiskSpace::default()); 180]));
     }
     let health = doc! {
@@ -96,7 +96,7 @@ fn a_node_of_an_older_release_fails_only_a_strict_examination() {
     let mut evidence = cluster("abc", |setup| setup.access = None);
     assert_eq!(text(&examine(&evidence), "summary"), "Ready for production");
     evidence.review.is_strict = true;
-    assert_eq!(complaints(&evidence), ["problem: On n2, this could not be checked."; 2].join("\n"));
+    assert_eq!(complaints(&evidence), ["problem: On n2, this could not be checked."; 3].join("\n"));
 }
 
 #[test]
@@ -108,6 +108,26 @@ fn a_warning_fails_only_a_strict_examination() {
     assert!(complaints(&evidence).starts_with("problem: The validation of hr.people"));
     evidence.review.is_strict = false;
     assert!(complaints(&evidence).starts_with("warning: The validation of hr.people"));
+}
+
+#[test]
+fn data_that_is_not_under_the_current_key_is_named() {
+    let with = |state: Bson, is_strict| {
+        let mut evidence = ready();
+        evidence.review.is_strict = is_strict;
+        let node = &mut evidence.health.get_array_mut("nodes").expect("nodes")[1];
+        node.as_document_mut().expect("a node").insert("encryption", state);
+        complaints(&evidence)
+    };
+    assert_eq!(with(Bson::Null, false), "");
+    assert_eq!(with(Bson::Null, true), "problem: On n2, the data directory is not encrypted.");
+    assert_eq!(
+        with(doc! { "isRewriting": true, "outdatedBytes": 700_i64 }.into(), false),
+        "warning: On n2, 700 bytes are not yet under the current key."
+    );
+    assert!(
+        with(doc! { "outdatedFolders": ["aside"] }.into(), true).starts_with("problem: On n2, aside may")
+    );
 }
 
 #[test]

@@ -9,9 +9,16 @@
 {{- if and .Values.tls.names .Values.tls.existingSecret }}
 {{- fail "set tls.names or tls.existingSecret, not both" }}
 {{- end }}
+{{- $encryption := .Values.encryption | default dict }}
+{{- if and $encryption.existingSecret $encryption.keyCommand }}
+{{- fail "set encryption.existingSecret or encryption.keyCommand, not both" }}
+{{- end }}
 {{- $trust := "tlsCAFile=/var/lib/psdb/data/authorities.pem" }}
 {{- $env := dict "PSDB_CONFIG" "/etc/psdb/config/psdb.toml" "PSDB_NODE" "$(POD_NAME)" "PSDB_DATA" "/var/lib/psdb/data" }}
 {{- $env = merge $env (dict "PSDB_LISTEN" .Values.listen "PSDB_ADMIN" .Values.listen "PSDB_FIRST_USER" .Values.auth.username) }}
+{{- if $encryption.existingSecret }}{{ $_ := set $env "PSDB_ENCRYPTION_KEY_FILE" "/etc/psdb/encryption/key" }}{{ end }}
+{{- /* Kubernetes expands $(NAME) in a variable, and makes $ of $$. */}}
+{{- with $encryption.keyCommand }}{{ $_ := set $env "PSDB_ENCRYPTION_KEY_COMMAND" (replace "$" "$$" .) }}{{ end }}
 {{- with .Values.replicaSet }}{{ $_ := set $env "PSDB_REPLICA_SET" . }}{{ end }}
 {{- with .Values.advertiseClient }}{{ $_ := set $env "PSDB_ADVERTISE_CLIENT" . }}{{ end }}
 {{- if .Values.tls.existingSecret }}
@@ -169,6 +176,9 @@ spec:
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /etc/psdb/tls, readOnly: true}
             {{- end }}
+            {{- if $encryption.existingSecret }}
+            - {name: encryption, mountPath: /etc/psdb/encryption, readOnly: true}
+            {{- end }}
             - {name: tmp, mountPath: /tmp}
       volumes:
         - name: config
@@ -183,6 +193,14 @@ spec:
               - {key: cluster-secret, path: cluster-secret}
         {{- with .Values.tls.existingSecret }}
         - name: tls
+          secret:
+            secretName: {{ quote . }}
+            {{- if ($.Values.podSecurityContext).fsGroup }}
+            defaultMode: 288 # 0440: the node reads it through its group
+            {{- end }}
+        {{- end }}
+        {{- with $encryption.existingSecret }}
+        - name: encryption
           secret:
             secretName: {{ quote . }}
             {{- if ($.Values.podSecurityContext).fsGroup }}

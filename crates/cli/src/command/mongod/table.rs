@@ -101,7 +101,7 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     value("tlsCertificateKeyFilePassword", "TEXT", "net.tls.certificateKeyFilePassword", Only(&[], "decrypt the key first")),
     switch("directoryperdb", "storage.directoryPerDB", Only(OFF, LAYOUT)),
     switch("wiredTigerDirectoryForIndexes", "storage.wiredTiger.engineConfig.directoryForIndexes", Only(OFF, LAYOUT)),
-    switch("enableEncryption", "security.enableEncryption", Only(OFF, "use an encrypted file system")),
+    switch("enableEncryption", "security.enableEncryption", Only(OFF, "set PSDB_ENCRYPTION_KEY_FILE to encrypt the data directory")),
     switch("transitionToAuth", "security.transitionToAuth", Only(OFF, "without --auth, clients may sign in and need not")),
     switch("notablescan", "", Only(OFF, "the console shows the queries that need an index")),
     switch("syslog", "", Only(OFF, "use --logpath or standard output")),

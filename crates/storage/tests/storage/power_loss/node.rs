@@ -9,7 +9,7 @@ use base::{LogIndex, ReplicaId, Term};
 use bytes::Bytes;
 use storage::memory::MemoryFileSystem;
 use storage::{
-    Direction, DiskBudget, DiskStore, EngineRaftLog, Fault, FaultKind, KeyRange, KvBatch, LogEntry,
+    Direction, DiskBudget, DiskStore, EngineRaftLog, Fault, FaultKind, KeyRange, Keyring, KvBatch, LogEntry,
     LogOptions, RaftLog, ReplicaWrites, Store, StoreOptions, View, Volume,
 };
 
@@ -31,6 +31,7 @@ pub(super) enum End {
 pub(super) struct Model {
     replicas: BTreeMap<u64, Replica>,
     last_id: u64,
+    pub(super) keyring: Keyring,
     /// Keyspaces whose drop a flush has followed.
     gone: BTreeSet<u64>,
 }
@@ -178,6 +179,7 @@ impl<'a> Node<'a> {
             has_threads,
             file_system: Arc::new(system.clone()),
             budget: budget.clone(),
+            keyring: model.keyring.clone(),
             ..StoreOptions::default()
         };
         let (file_system, file_bytes) = (options.file_system.clone(), 512 << choose(4));
@@ -186,6 +188,7 @@ impl<'a> Node<'a> {
             file_bytes,
             file_system,
             budget,
+            keyring: model.keyring.clone(),
             ..LogOptions::default()
         };
         let store = DiskStore::open(&folder.join("store"), options)?;
@@ -279,6 +282,8 @@ impl<'a> Node<'a> {
             88 => self.store.compact(name, Box::new(drop)),
             89 => drop((self.store.verify(choose(50_000))?, self.log.verify(choose(50_000))?)),
             90 if choose(2) == 0 => self.remove(id)?,
+            91 if self.model.keyring.is_on() => self.model.keyring.add_key(),
+            92..98 if self.model.keyring.is_on() => self.rewrite()?,
             _ => compare(&self.store.view(name)?, contents, range(choose), choose)?,
         }
         Ok(())
@@ -313,6 +318,18 @@ impl<'a> Node<'a> {
         self.replica(id).acknowledged = index;
         apply(&mut self.replica(id).contents, &batch);
         Ok(self.store.apply(keyspace(id), &batch, LogIndex(index))?)
+    }
+
+    /// Once the engines say that they are done, any plaintext that they still need is damage.
+    fn rewrite(&mut self) -> Result<(), End> {
+        let is_done = |result: storage::Result<bool>| {
+            result.or_else(|fault| (fault.kind == FaultKind::Full).then_some(false).ok_or(fault))
+        };
+        if [is_done(self.store.rewrite_outdated())?, is_done(self.log.rewrite_outdated())?] == [true; 2] {
+            self.is_alive()?;
+            self.model.keyring.refuse_plaintext();
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<(), End> {

@@ -21,6 +21,7 @@ pub(super) mod list_shards;
 pub(super) mod merge_chunks;
 pub(super) mod move_chunk;
 pub(super) mod psdb_balancer;
+pub(super) mod psdb_encryption;
 pub(super) mod psdb_move;
 pub(super) mod psdb_node;
 pub(super) mod psdb_placement;
