@@ -41,8 +41,9 @@ impl Turns {
         };
         tokio::select! {
             biased;
-            turn = self.left.acquire() => turn.into_iter().for_each(|turn| turn.forget()),
+            // First, so that the command which gives the turns takes its own before those that it has woken.
             () = give_turns => {}
+            turn = self.left.acquire() => turn.into_iter().for_each(|turn| turn.forget()),
         }
     }
 }
