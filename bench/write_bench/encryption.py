@@ -7,7 +7,14 @@ from collections.abc import Iterator, Sequence
 
 from bench import deployments
 
-from .operations import BULK_DOCUMENTS, CACHED_WORKLOADS, CLIENTS, DOCUMENT_BYTES, NAMES, measure
+from .operations import (
+    BULK_DOCUMENTS,
+    CACHED_WORKLOADS,
+    CLIENTS,
+    DOCUMENT_BYTES,
+    NAMES,
+    measure,
+)
 from .run import Run
 from .server import counting
 from .table import Row, microseconds

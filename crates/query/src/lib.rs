@@ -9,10 +9,10 @@ pub mod failure;
 mod transaction_id;
 pub mod encoding;
 pub mod place;
-pub mod cbor;
 mod reader;
 pub mod layered;
 pub mod strays;
+pub mod cbor;
 
 // What a shard stores: index entries, events, transactions and its state.
 pub mod index;
