@@ -5,11 +5,12 @@ import contextlib
 from provider import Tokens
 from pymongo import InsertOne
 from pymongo.errors import OperationFailure
-from support import PASSWORD, psdb, refusal, root_uri
+from support import PASSWORD, psdb, refusal, root_uri, warnings
 
 from tests.harness import until
 
 VALUE = "private-value"
+PAY = '[{"collections": ["hr.pay"]}]'
 
 
 def test_administration_and_definitions_have_lines_without_values(root, audit):
@@ -66,7 +67,7 @@ def test_each_way_to_a_filtered_collection_has_a_line(root, audit):
     hr, join = root.hr, [{"$lookup": {"from": "pay", "pipeline": [], "as": "pay"}}]
     hr.command("create", "joined", viewOn="rooms", pipeline=join)
     hr.command("create", "outer", viewOn="joined")
-    audit.take()
+    assert audit.take()[0][1]["reads"] == ["hr.pay", "hr.rooms"]
     for run, field, kinds in [
         (lambda: hr.pay.insert_many([{"a": VALUE} for _ in range(3)]), "writes", ["insert"]),
         (lambda: list(hr.pay.find({"a": VALUE}, batch_size=2)), "reads", ["find", "getMore"]),
@@ -102,11 +103,22 @@ def test_only_a_required_log_stops_commands_and_it_loses_no_line(own, tmp_path):
 
     path = tmp_path / "audit"
     path.symlink_to("/dev/full")
-    usual, strict = own.add(["--audit-log", path]), own.add(["--audit-log", path, "--audit-required"])
+    usual, strict = own.add(["--audit-log", path]), own.add(["--audit-log", path, "--audit-required", "--audit-filter", PAY])
     with usual.connect() as free, strict.connect() as client:
         assert is_allowed(free, "lost") and is_allowed(client, "kept")
         until(lambda: not is_allowed(client, "c"), "a refusal")
         assert is_allowed(free, "lost") and client.t.c.insert_one({})
+        with client.start_session() as session:
+            session.with_transaction(lambda own: client.t.c.insert_one({}, session=own))
+        until(lambda: "audit log cannot be written" in warnings(client), "a warning")
         path.unlink()
         until(lambda: is_allowed(client, "c"), "the end of the refusals")
     assert "kept" in path.read_text()
+
+
+def test_later_batches_of_a_union_have_lines_without_users(own, tmp_path):
+    path = tmp_path / "audit"
+    with own.add(["--audit-log", path, "--audit-filter", PAY]).connect() as client:
+        client.hr.pay.insert_many([{}, {}, {}])
+        assert len(list(client.hr.rooms.aggregate([{"$unionWith": "pay"}], batchSize=2))) == 3
+    until(lambda: '"getMore"' in path.read_text(), "the line of the second batch")

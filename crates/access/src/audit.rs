@@ -105,11 +105,15 @@ impl AuditLog {
         }
     }
 
-    /// Whether the log is required and cannot take more. Half of the queue is left for the commands that are running.
+    /// Whether the log is required and cannot take more.
     pub fn is_blocking(&self) -> bool {
-        let Backlog { is_required, lines, is_failing } = &*self.backlog;
-        *is_required
-            && (is_failing.load(Ordering::Relaxed) || lines.load(Ordering::Relaxed) > QUEUE_LINES / 2)
+        self.backlog.is_required && self.is_behind()
+    }
+
+    /// Whether the disk fails or does not keep up. Half of the queue is left for the commands that are running.
+    pub fn is_behind(&self) -> bool {
+        self.backlog.is_failing.load(Ordering::Relaxed)
+            || self.backlog.lines.load(Ordering::Relaxed) > QUEUE_LINES / 2
     }
 
     /// The number of lines that could not be written.

@@ -1,10 +1,16 @@
-//! Opens the audit log, and opens it again on SIGHUP, so that log rotation can rename it.
+//! Opens the audit log, warns if it fails, and opens it again on SIGHUP, so that log rotation can rename it.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use access::audit::AuditLog;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Failure;
 use crate::options::Settings;
+use crate::warnings::Warnings;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Opens the audit log, if there is one.
 pub(crate) fn open(settings: &Settings) -> Result<Option<AuditLog>, Failure> {
@@ -24,6 +30,21 @@ pub(crate) async fn reopen_on_hangup(log: AuditLog) {
             }
         }
         Err(error) => tracing::warn!(%error, "cannot handle SIGHUP: the audit log cannot be rotated"),
+    }
+}
+
+/// Keeps a warning while lines cannot be written.
+pub(crate) async fn watch(log: AuditLog, warnings: Arc<Warnings>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if log.is_behind() {
+            warnings.set(
+                "audit log",
+                "the audit log cannot be written: its disk is full, slow or broken".to_owned(),
+            );
+        } else {
+            warnings.clear("audit log");
+        }
     }
 }
 

@@ -63,6 +63,8 @@ pub(super) fn start(
     );
     tasks.extend(ground.client_tls.clone().map(|tls| tokio::spawn(certificates::follow_files(tls))));
     tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_hangup(log))));
+    tasks
+        .extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::watch(log, ground.warnings.clone()))));
     if !ground.settings.auth && !ground.settings.is_initialising {
         tasks.push(tokio::spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
     }

@@ -20,9 +20,9 @@ const ARGUMENTS_MAX: usize = 32;
 #[rustfmt::skip]
 const SHOWN: &[&str] = &[
     "authenticationRestrictions", "cancelDrain", "changeStreamPreAndPostImages", "defaultReadConcern", "defaultWriteConcern", "drain",
-    "expireAfterSeconds", "home", "id", "index", "key", "location", "logComponentVerbosity", "mechanisms", "name", "only", "op", "placementKey",
-    "privileges", "remove", "roles", "setClusterParameter", "survive", "timeseries", "to", "toCollection", "usersInfo", "validationAction",
-    "validationLevel", "viewOn",
+    "expireAfterSeconds", "home", "id", "index", "key", "killAllSessions", "location", "logComponentVerbosity", "mechanisms", "name", "only",
+    "op", "placementKey", "privileges", "remove", "roles", "setClusterParameter", "survive", "timeseries", "to", "toCollection", "usersInfo",
+    "validationAction", "validationLevel", "viewOn",
 ];
 
 /// The command without the fields that all commands have. Of stages only the names are shown, and of indexes no filters.

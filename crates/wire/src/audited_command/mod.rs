@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use access::audit_filter::{DataAccess, Operation};
 use base::{Code, Error, Namespace, Result};
 use bson::{Document, doc};
-use document::ArrayRef;
+use document::{ArrayRef, Value};
 use protocol::reply::{Effects, Reply};
 use router::config_database::CONFIG_DATABASE;
 
@@ -22,6 +22,17 @@ use crate::summary::long;
 
 /// A command with more collections gets several lines, so that no client can hide one among others.
 const LINE_COLLECTIONS_MAX: usize = 32;
+
+/// They free what other clients wait for, so a required log only queues their lines. The statements of a transaction can be refused.
+const NEVER_REFUSED: [&str; 7] = [
+    "abortTransaction",
+    "commitTransaction",
+    "fsyncUnlock",
+    "killAllSessions",
+    "killAllSessionsByPattern",
+    "killOp",
+    "killSessions",
+];
 
 /// A running command that may need a line.
 pub(crate) struct AuditedCommand<'c, 'r> {
@@ -41,7 +52,10 @@ impl<'c, 'r> AuditedCommand<'c, 'r> {
             Audit::When(_) | Audit::Never => return Ok(None),
             Audit::Data(accesses) => Some(accesses(call)),
         };
-        if log.is_blocking() && named.clone().is_none_or(|named| !selected(call, named).is_empty()) {
+        if log.is_blocking()
+            && !NEVER_REFUSED.contains(&call.spec.name)
+            && named.clone().is_none_or(|named| !selected(call, named).is_empty())
+        {
             let message = "this command must be audited, and the node cannot write its audit log: repair that, or use another node";
             return Err(Error::new(Code::OPERATION_FAILED, message));
         }
@@ -83,7 +97,14 @@ impl<'c, 'r> AuditedCommand<'c, 'r> {
 impl Drop for AuditedCommand<'_, '_> {
     fn drop(&mut self) {
         let Some(named) = self.named.take() else {
-            return self.record(doc! { "args": arguments::shown(self.call) });
+            let mut subject = doc! { "args": arguments::shown(self.call) };
+            // The operands of a view's stages are hidden, and with them the collections that it shows.
+            if let Some(Value::Array(stages)) = self.call.body().get("pipeline") {
+                let source = self.call.body().get("viewOn").and_then(|name| name.as_str());
+                let read = BTreeSet::from_iter(pipeline::accesses(self.call.database, source, stages));
+                subject.insert("reads", Vec::from_iter(read.iter().map(full_name)));
+            }
+            return self.record(subject);
         };
         // An idle change stream asks every second.
         if self.call.spec.name == "getMore" && self.outcome.is_ok_and(|effects| effects.returned == Some(0)) {

@@ -34,22 +34,27 @@ const DISTRIBUTION: ActionSet = actions("shardedDataDistribution");
 
 /// The rule of `aggregate`.
 pub(crate) fn aggregate(call: &Call<'_>, authority: &Authority) -> Result<bool> {
-    check(call, authority).map(|read| read.is_some())
+    check(call, Some(authority)).map(|read| read.is_some())
 }
 
-/// The collections that a client's aggregation reads. `None` if nothing is checked.
+/// The collections that a client's aggregation reads. `None` if nothing is checked or audited.
 pub(crate) fn inputs(call: &Call<'_>) -> Result<Option<Vec<Namespace>>> {
-    call.authority.as_ref().map_or(Ok(None), |authority| check(call, authority))
+    match &call.authority {
+        Some(authority) => check(call, Some(authority)),
+        None if call.state.audit_log().is_some() => check(call, None),
+        None => Ok(None),
+    }
 }
 
 /// The collections that an aggregation reads, if it is allowed.
-fn check(call: &Call<'_>, authority: &Authority) -> Result<Option<Vec<Namespace>>> {
+fn check(call: &Call<'_>, authority: Option<&Authority>) -> Result<Option<Vec<Namespace>>> {
     let Some(pipeline) = call.fields.value("pipeline").and_then(|pipeline| pipeline.as_array()) else {
         return Ok(None);
     };
     let bypass = call.fields.bool("bypassDocumentValidation") == Some(true);
     let written = if bypass { BYPASS_VALIDATION } else { ActionSet::EMPTY };
-    let is_allowed: IsAllowed<'_> = &|target, wanted| authority.allows(target, wanted);
+    let is_allowed: IsAllowed<'_> =
+        &|target, wanted| authority.is_none_or(|authority| authority.allows(target, wanted));
     let check = PipelineCheck { is_allowed, database: call.database, written, read: RefCell::default() };
     let input = match call_target(call) {
         Target::Collection(database, collection) => Some((database, collection)),

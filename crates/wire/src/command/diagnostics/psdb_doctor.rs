@@ -27,7 +27,7 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("listShards")),
-    audit: Audit::Never,
+    audit: Audit::When(|call| call.fields.bool("strict") == Some(true)),
     ..Spec::asynchronous(
         "psdbDoctor",
         "What stands between the cluster and production. Specific to PSDB.",
