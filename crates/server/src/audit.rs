@@ -38,10 +38,7 @@ pub(crate) async fn watch(log: AuditLog, warnings: Arc<Warnings>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         if log.is_behind() {
-            warnings.set(
-                "audit log",
-                "the audit log cannot be written: its disk is full, slow or broken".to_owned(),
-            );
+            warnings.set("audit log", "the audit log cannot be written: its disk is full, slow or broken");
         } else {
             warnings.clear("audit log");
         }

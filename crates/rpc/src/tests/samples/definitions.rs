@@ -1,6 +1,8 @@
 //! Samples of what the catalog stores.
 
-use super::*;
+use base::versions::SUPPORTED;
+
+use super::{document, namespace};
 
 /// A change of users and roles.
 pub(super) fn access_change() -> catalog::Command {
