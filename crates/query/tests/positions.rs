@@ -125,7 +125,10 @@ fn halves(key: &'static str, border: u64) -> [HashScope; 2] {
 }
 
 fn shard_in(case: &Case, scope: &HashScope) -> Shard {
-    let inside = case.documents.iter().filter(|document| scope.contains(DocRef::Tree(document)));
+    let without_fields = scope.key.hash(DocRef::Tree(&Document::new())).expect("no array");
+    let inside = case.documents.iter().filter(|document| {
+        scope.range.contains(scope.key.hash(DocRef::Tree(document)).unwrap_or(without_fields))
+    });
     shard_of(&inside.cloned().collect::<Vec<_>>(), &case.patterns)
 }
 

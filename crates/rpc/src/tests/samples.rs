@@ -8,7 +8,6 @@ mod search;
 mod transport;
 
 use base::cbor::COUNTER_MAX;
-use base::versions::SUPPORTED;
 use base::{
     BootId, Code, CollectionId, Epoch, Error, LogIndex, Namespace, NodeId, ReplicaId, RequestId, Result,
     SessionId, ShardId, Term, Timestamp,
