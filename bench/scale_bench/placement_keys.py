@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from .load import limited, working
 from .operations import NAMESPACE, OPERATIONS, Accounts, Operation
 from .options import parser_of, positive
+from .quotas import PERCENT_MIN
 
 BY_ID = Operation("by `_id`", [Accounts.read_by_id] * 3 + [Accounts.update_by_id, Accounts.insert])
 # Each has a title, and operations that take turns every minute.
@@ -67,6 +68,8 @@ def main() -> None:
     for name, default in (("nodes", 6), ("quota", 8), ("minutes", 4)):
         parser.add_argument(f"--{name}", type=positive, default=default, help="default: %(default)s")
     options = parser.parse_args()
+    if options.quota < PERCENT_MIN:
+        parser.error(f"--quota must be at least {PERCENT_MIN}, because Linux has no quota below a millisecond")
     print("| workload | keys | rate under `_id` | while the key changes | under the new key | retries |\n|---|---|--:|--:|--:|--:|")
     for workload in options.only:
         with multiprocessing.Manager() as manager, ProcessPoolExecutor(2) as pool:
