@@ -13,13 +13,15 @@ use server::command_line;
 use crate::output;
 
 /// A statement with one of these may have a password.
-const SECRET_MARKS: [&str; 8] = [
+const SECRET_MARKS: [&str; 10] = [
     "pwd",
     "connect(",
     "newMongo(",
     "mongodb://",
     "mongodb+srv://",
     ".auth(",
+    "[\"auth\"]",
+    "['auth']",
     "changeUserPassword",
     "psdbCredentials",
 ];

@@ -85,8 +85,10 @@ fn keys_of_command(command: &str) -> Result<Vec<MasterKey>, String> {
 /// Its errors go to those of this process.
 fn run(command: &str, timeout: Duration) -> Result<Vec<u8>, String> {
     let failed = |error| format!("cannot be run: {error}");
+    // Other users see the arguments of a process, but not its variables.
     let mut child = Command::new("/bin/sh")
-        .args(["-c", command])
+        .args(["-c", r#"eval "unset PSDB_RUN; $PSDB_RUN""#])
+        .env("PSDB_RUN", command)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()

@@ -83,8 +83,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 /// Fails if a node has read the key that it had, unless that is the new key of another one.
 fn check_changed(before: &[Document], after: &[Document]) -> Result<(), Failure> {
     let key = |node| state(node).and_then(|state| state.get("masterKey"));
-    let (mut kept, changed): (Vec<_>, Vec<_>) =
-        after.iter().partition(|new| before.iter().any(|old| (name(old), key(old)) == (name(new), key(new))));
+    let earlier = |new| before.iter().find(|old| name(old) == name(new)).and_then(key);
+    // A node that did not answer before may have kept its key.
+    let (changed, mut kept): (Vec<_>, Vec<_>) =
+        after.iter().partition(|new| earlier(new).is_some_and(|old| Some(old) != key(new)));
     kept.retain(|node| changed.iter().all(|other| key(other) != key(node)));
     let names = Vec::from_iter(kept.into_iter().map(name)).join(", ");
     if names.is_empty() {
@@ -189,4 +191,18 @@ fn outdated_mib(state: &Document) -> u64 {
 
 fn outdated_folders(state: &Document) -> Vec<&str> {
     state.get_array("outdatedFolders").into_iter().flatten().filter_map(Bson::as_str).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_was_silent_proves_no_new_key() {
+        let node = |name: &str, key: &str| doc! { "name": name, "encryption": { "masterKey": key } };
+        let before = [node("n1", "old"), doc! { "name": "n2" }];
+        assert!(check_changed(&before, &[node("n1", "old"), node("n2", "old")]).is_err());
+        assert!(check_changed(&before, &[node("n1", "new"), node("n2", "old")]).is_err());
+        assert!(check_changed(&before, &[node("n1", "new"), node("n2", "new")]).is_ok());
+    }
 }

@@ -48,6 +48,12 @@ pub(super) fn imported_credentials(call: &Call<'_>, name: &AccessName) -> Result
         let message = "'psdbCredentials' stands for a password and its mechanisms, and is not for the '$external' database";
         return Err(Error::bad_value(message));
     }
+    let may_restore = call.authority.as_ref().is_none_or(|authority| authority.may_restore());
+    if call.state.settings.access.password_length_min > 0 && !may_restore {
+        let message =
+            "passwords have a least length, which 'psdbCredentials' does not show: it needs the role restore";
+        return Err(Error::new(base::Code::UNAUTHORIZED, message));
+    }
     credentials::from_document(&given.to_document()).map(Some)
 }
 
