@@ -23,7 +23,6 @@ mod shared_map;
 pub mod state;
 pub mod command;
 mod hold;
-mod history;
 mod cbor;
 
 // Where replicas belong.
@@ -38,9 +37,8 @@ pub mod placement;
 mod evaluate;
 
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
-pub use command::{Command, Reply, ReshardStep, Restore, Sharding};
+pub use command::{Command, Reply, ReshardStep, Sharding};
 pub use evaluate::NewIds;
-pub use history::RunningUndo;
 pub use hold::Hold;
 pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
 pub use options::{
@@ -48,7 +46,7 @@ pub use options::{
 };
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
-    IndexFailure, IndexState, KeptDrop, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
+    IndexFailure, IndexState, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
     ReplicaPlacement, Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
     SlowCause, Slowness,
 };

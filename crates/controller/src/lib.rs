@@ -34,7 +34,6 @@ mod transactions;
 mod archive;
 pub mod copy_shard;
 mod index_build;
-mod kept_drops;
 mod change_logs;
 mod reconcile;
 

@@ -37,7 +37,6 @@ pub mod changes;
 mod reads;
 
 mod backup;
-mod history;
 mod coordinator;
 mod get_more;
 mod at_time;

@@ -40,8 +40,7 @@ impl Sender<'_> {
         destinations: Destinations<'_>,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let writes = self.cx.at.writes().filter(|_| self.command.tolerance.is_none());
-        let savepoint = writes.map(|writes| (writes, writes.savepoint()));
+        let savepoint = self.cx.at.writes().map(|writes| (writes, writes.savepoint()));
         self.run_unordered(destinations.clone(), reply).await?;
         let Some((writes, savepoint)) = savepoint.filter(|_| !reply.write_errors.is_empty()) else {
             return Ok(());

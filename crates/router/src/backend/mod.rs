@@ -12,7 +12,6 @@ mod cluster;
 mod cursors;
 mod definitions;
 mod execution;
-mod history;
 mod monitoring;
 mod reads;
 mod sharding;
@@ -25,7 +24,6 @@ pub use cluster::ClusterBackend;
 pub use cursors::CursorBackend;
 pub use definitions::DefinitionBackend;
 pub use execution::ExecutionBackend;
-pub use history::HistoryBackend;
 pub use monitoring::MonitoringBackend;
 pub use reads::ReadBackend;
 pub use sharding::ShardingBackend;
@@ -44,7 +42,6 @@ pub trait Backend:
     + ClusterBackend
     + AccessBackend
     + BackupBackend
-    + HistoryBackend
     + MonitoringBackend
 {
 }
@@ -60,7 +57,6 @@ impl<T> Backend for T where
         + ClusterBackend
         + AccessBackend
         + BackupBackend
-        + HistoryBackend
         + MonitoringBackend
 {
 }

@@ -12,7 +12,6 @@ pub(crate) mod reads;
 mod sessions;
 mod users;
 mod backups;
-mod history;
 pub(crate) mod writes;
 
 mod rules;
