@@ -6,11 +6,16 @@ import random
 import pytest
 from pymongo.errors import OperationFailure
 
-from tests.harness import Cluster, Processes
+from tests.harness import Cluster, Processes, until
 
 SEED = int(os.environ.get("PSDB_SEED", "1"))
 ROWS = 20_000
 EXCEEDED_MEMORY_LIMIT = 146
+
+
+def await_free_budget(node):
+    with node.connect() as client:
+        until(lambda: client.admin.command("serverStatus")["mem"]["requests"] <= 1, "the release of the load's memory")
 
 
 @pytest.fixture(scope="module")
@@ -30,6 +35,10 @@ def notes(request, tmp_path_factory, texts):
             for start in range(0, ROWS, 2000):
                 batch = [{"_id": n, "text": texts[n], "kind": 1} for n in range(start, start + 2000)]
                 client.shop.notes.insert_many(batch, ordered=False)
+            # A flush during a scan would leave the loaded memtables pinned for a moment, in half of the budget.
+            client.shop.command("compact", "notes")
+            for node in cluster:
+                await_free_budget(node)
             yield client.shop.notes
             assert not any(file for node in cluster for file in (node.data / "temporary").iterdir())
 
