@@ -196,12 +196,14 @@ def test_an_aborted_change_leaves_a_key_that_reads_use(db):
     assert shards_asked(things, {"user" if change.exception() else "town": 1}) == 1
 
 
-def test_upserts_by_id_never_fail_for_each_other(db):
+@pytest.mark.parametrize("query", [{"_id": 1}, {"_id": {"$eq": 1}}], ids=["value", "operator"])
+@pytest.mark.parametrize("method", ["update_one", "update_many"])
+def test_upserts_by_id_never_fail_for_each_other(db, method, query):
     things = placed(db.things, "user")
 
     def work(number):
         if number % 3:
-            result = things.update_one({"_id": 1}, {"$set": {"user": number}}, upsert=True)
+            result = getattr(things, method)(query, {"$set": {"user": number}}, upsert=True)
             assert result.matched_count == 1 or result.upserted_id == 1
         else:
             things.delete_one({"_id": 1})
@@ -210,4 +212,11 @@ def test_upserts_by_id_never_fail_for_each_other(db):
         list(threads.map(work, range(300)))
     things.update_one({"_id": 1}, {"$set": {"user": 1}}, upsert=True)
     with pytest.raises(DuplicateKeyError):
-        things.update_one({"_id": 1, "user": 2}, {"$set": {"n": 1}}, upsert=True)
+        getattr(things, method)({"_id": 1, "user": 2}, {"$set": {"n": 1}}, upsert=True)
+
+
+@pytest.mark.parametrize("key", ["_id", "user"])
+def test_an_array_as_id_gets_the_same_error_under_each_key(db, key):
+    with pytest.raises(OperationFailure) as refusal:
+        placed(db.things, key).insert_one({"_id": [1]})
+    assert refusal.value.code == 53

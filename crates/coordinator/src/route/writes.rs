@@ -102,7 +102,11 @@ impl Iterator for Destinations<'_> {
 pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteStatement) -> Result<Destination> {
     let target = match statement {
         WriteStatement::Insert(document) => {
-            return Ok(Destination::One(owner_of(record, shard_key(record).hash(document.as_doc())?)));
+            let hash = shard_key(record).hash(document.as_doc()).or_else(|error| {
+                // An array in `_id` gets the error that it gets without shards.
+                document.as_doc().get("_id").iter().try_for_each(document::validate::check_id).and(Err(error))
+            })?;
+            return Ok(Destination::One(owner_of(record, hash)));
         }
         WriteStatement::Update(update) => &update.target,
         WriteStatement::Delete(target) => target,

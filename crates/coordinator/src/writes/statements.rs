@@ -20,6 +20,7 @@ use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 use super::duplicates::Rivals;
 use super::reply::{merge, not_as_refused};
 use super::seek::Seeker;
+use super::seek::lost_upsert::LostUpserts;
 use crate::dispatch::{Dispatcher, Routed};
 use crate::route::writes::{Destination, Destinations, former_shard};
 use crate::route::{Kind, Next, Request};
@@ -207,8 +208,9 @@ impl Sender<'_> {
     /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert. Begins again if
     /// another client has inserted a matching document before that.
     async fn run_everywhere(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
+        let mut lost = LostUpserts::new(self.cx);
         for _ in 0..UPSERT_ATTEMPTS_MAX {
-            match self.try_everywhere(at, request.clone(), reply).await {
+            match self.try_everywhere(at, request.clone(), &mut lost, reply).await {
                 Err(error) if error.code == base::Code::WRITE_CONFLICT && self.cx.at.writes().is_none() => {
                     self.cx.check(self.dispatcher.cluster().clock.monotonic())?;
                 }
@@ -297,7 +299,13 @@ impl Sender<'_> {
             && !matches!(self.command.statements.first(), Some(WriteStatement::Update(update)) if !is_plain(update))
     }
 
-    async fn try_everywhere(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
+    async fn try_everywhere(
+        &self,
+        at: usize,
+        request: Request,
+        lost: &mut LostUpserts,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
         let mut alone = self.command.part(&[at]);
         let upsert = match alone.statements.first_mut() {
             Some(WriteStatement::Update(update)) if update.upsert => {
@@ -321,7 +329,7 @@ impl Sender<'_> {
         match upsert {
             Some((record, update)) if nothing => {
                 alone.statements = vec![WriteStatement::Update(update)];
-                self.seeker.upsert_somewhere(self.cx, &record, alone, at, reply).await
+                self.seeker.upsert_somewhere(self.cx, &record, (alone, at), lost, reply).await
             }
             _ => Ok(()),
         }

@@ -16,7 +16,8 @@ use cluster::resolve::{ShardRef, has_many_shards};
 use query::evaluate::{Ballot, Tentative};
 use tokio::sync::MutexGuard;
 
-use super::{Seeker, Wanted, first_update, is_duplicate};
+use super::lost_upsert::is_duplicate;
+use super::{Seeker, Wanted, first_update};
 use crate::dispatch::Located;
 use crate::dispatch::observed::Moment;
 use crate::route::Route;

@@ -12,6 +12,7 @@
 
 pub(super) mod batch;
 mod by_key;
+pub(super) mod lost_upsert;
 mod queue;
 
 use std::collections::BTreeMap;
@@ -19,23 +20,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::versions::Feature;
-use base::{Code, Result, ShardId, Timestamp};
-use bson::{Bson, Document};
+use base::{Code, Error, Result, ShardId, Timestamp};
+use bson::Bson;
 use catalog::CollectionRecord;
 use cluster::command::JointOutcome;
 use futures::FutureExt;
-use query::evaluate::{Ballot, Fence, Tentative};
+use query::evaluate::{Ballot, Fence};
 use replica::bugs::Bug;
 use shard::client::ShardCall;
 
 use self::batch::joint_outcome;
+use self::lost_upsert::LostUpserts;
 use crate::dispatch::observed::{Moment, Observed};
 use crate::dispatch::{Dispatcher, Reply};
 use crate::route::writes::former_shard;
 use crate::route::{Kind, Request, Route};
 
 pub(super) use self::queue::queue_of_seek;
-use super::reply::{error_of, merge};
+use super::reply::merge;
 use crate::transactions::Transactions;
 use cluster::Cluster;
 use cluster::OperationContext;
@@ -158,7 +160,7 @@ impl Seeker {
         }
         let seek = |ballot| wanted.search(ballot);
         let mut ballot = self.next_ballot(None);
-        let mut may_lose_upsert = cx.at.writes().is_none();
+        let mut lost = LostUpserts::new(cx);
         let mut attempts = 0;
         loop {
             self.begin_attempt(cx, &mut attempts).await?;
@@ -194,15 +196,7 @@ impl Seeker {
                         None => (request.shards.first().cloned().expect("a request has a shard"), None),
                     };
                     let fence = fences.get(&shard_ref.shard).copied();
-                    (
-                        shard_ref,
-                        Found {
-                            fence,
-                            key: None,
-                            upsert_id,
-                            tentative: may_lose_upsert.then_some(Tentative::Duplicate),
-                        },
-                    )
+                    (shard_ref, Found { fence, key: None, upsert_id, tentative: lost.tentative() })
                 }
             };
             let inserts = found.key.is_none();
@@ -214,10 +208,7 @@ impl Seeker {
                     self.note_conflict(record, target);
                     ballot = self.next_ballot(Some(ballot))
                 }
-                // Another upsert may have inserted a matching document into another shard since the search.
-                done if inserts && may_lose_upsert && is_duplicate(&done) => {
-                    may_lose_upsert = has_lost_id(record, target, &done)
-                }
+                done if inserts && lost.repeats(record, target, &done) => {}
                 done => return done,
             }
         }
@@ -337,20 +328,25 @@ impl Seeker {
     }
 
     /// Inserts the document of an upsert after a multi-document update has matched nothing. `alone` is the command
-    /// with only this statement, the one at `at`.
+    /// with only this statement, the one at `at`. Fails with `WriteConflict` (112) if the update must begin again.
     pub(super) async fn upsert_somewhere(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
-        alone: WriteCommand,
-        at: usize,
+        (alone, at): (WriteCommand, usize),
+        lost: &mut LostUpserts,
         reply: &mut WriteReply,
     ) -> Result<()> {
         self.cluster.offload(cx).await;
         let statement = alone.statements.first().expect("the statement that upserts");
         let Some((shard_ref, id)) = self.upsert_shard(cx, record, statement)? else { return Ok(()) };
-        let found = Found { fence: None, key: None, upsert_id: Some(id), tentative: None };
-        match self.send_found(cx, &shard_ref, Some(found), Operation::Write(alone)).await? {
+        let found = Found { fence: None, key: None, upsert_id: Some(id), tentative: lost.tentative() };
+        let target = statement.target().cloned().expect("an upsert has a filter");
+        let done = self.send_found(cx, &shard_ref, Some(found), Operation::Write(alone)).await;
+        if lost.repeats(record, &target, &done) {
+            return Err(Error::new(Code::WRITE_CONFLICT, "another client has inserted the key of an upsert"));
+        }
+        match done? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
                 Ok(())
@@ -392,22 +388,6 @@ impl Seeker {
         };
         Ballot { round, boot: self.cluster.boot }
     }
-}
-
-/// Whether the only statement of an operation has failed because of a unique index.
-fn is_duplicate(done: &Result<OperationReply>) -> bool {
-    error_of(done).is_some_and(|error| error.code == Code::DUPLICATE_KEY)
-}
-
-/// Whether an upsert has met a document that its filter is certain to match. Under a placement key, that can happen again and again.
-fn has_lost_id(record: &CollectionRecord, target: &ReadSpec, done: &Result<OperationReply>) -> bool {
-    let details = error_of(done).and_then(|error| Document::from_reader(error.details.as_deref()?).ok());
-    let key = details.as_ref().and_then(|details| details.get_document("keyValue").ok());
-    record.placement_key().is_some()
-        && target.hint.is_none()
-        && key
-            .zip(target.filter.as_ref())
-            .is_some_and(|(key, filter)| key.contains_key("_id") && *key == filter.to_document())
 }
 
 /// Whether probes in a snapshot have found nothing.
