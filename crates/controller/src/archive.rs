@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, CollectionId, Error, Result};
-use catalog::{CollectionRecord, Command, ShardPlacement};
+use catalog::{CollectionRecord, CollectionState, Command, ShardPlacement};
 use cluster::context::offload;
 use cluster::peer::Operation;
 use cluster::resolve::sole_shard;
@@ -22,8 +22,8 @@ use shard::ShardService;
 use shard::client::ShardClient;
 use storage::View;
 
-use crate::background::Transfers;
 use crate::transactions::{Resolver, can_have_primary};
+use crate::transfers::Transfers;
 
 /// After this time without an answer of the archive, a log is discarded. Its shard's documents take space until then.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(5 * 60);
@@ -108,7 +108,7 @@ impl Archiver {
             catalog.collection(collection).and_then(|record| catalog.policy_of(&record.namespace).only);
         let area = area.filter(|_| !self.cluster.has_bug(Bug::ArchivedOutsideArea));
         if head.bytes > 0 {
-            match self.copy_log(replica, view, area.as_deref()).await {
+            match self.copy_log(collection, replica, view, area.as_deref()).await {
                 Err(error)
                     if error.code == Code::OUT_OF_DISK_SPACE || error.code == Code::EXCEEDED_TIME_LIMIT =>
                 {
@@ -123,6 +123,7 @@ impl Archiver {
 
     async fn copy_log(
         self: &Arc<Self>,
+        collection: CollectionId,
         replica: &ShardHandle,
         view: Arc<dyn View>,
         area: Option<&str>,
@@ -130,22 +131,36 @@ impl Archiver {
         let (shard, mut after) = (replica.shard(), None);
         loop {
             let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));
+            let bytes_wanted = self.transfers.archive_bytes(self.ended_logs(collection));
             let read = |offload: offload::Offload| async move {
                 offload.leave(u64::MAX).await;
-                cluster.step(shard, change_log::archive_batch(&view, shard, after).map_err(Failure::from))
+                cluster.step(
+                    shard,
+                    change_log::archive_batch(&view, shard, after, bytes_wanted).map_err(Failure::from),
+                )
             };
             let batch =
                 offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), read).await;
             let batch =
                 batch.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "reading the log panicked")))?;
+            let started = self.cluster.clock.monotonic();
             self.send_to_archive(replica, &batch, area).await?;
             if batch.is_last {
                 return Ok(());
             }
             after = batch.end();
-            let (operations, now) = (self.cluster.host.operations(), self.cluster.clock.monotonic());
-            tokio::time::sleep(self.transfers.pace.wait(batch.size_bytes() as u64, operations, now)).await;
+            self.transfers.rest(started, 1).await;
+            self.transfers.admit(batch.size_bytes() as u64).await;
         }
+    }
+
+    /// The number of the collection's shards that have ended, and whose logs are not archived yet.
+    fn ended_logs(&self, collection: CollectionId) -> usize {
+        self.cluster.catalog_copy().collection(collection).map_or(0, |record| {
+            let serving =
+                if record.state == CollectionState::Active { record.shard_map.shards.len() } else { 0 };
+            record.logging_shards().count().saturating_sub(serving)
+        })
     }
 
     /// Fails with `ExceededTimeLimit` (262) if the archive does not answer for long.

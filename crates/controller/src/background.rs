@@ -6,27 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ShardId;
 use parking_lot::Mutex;
-use replica::pace::Pace;
 
 /// The interval between two looks at work that is pending.
 pub(crate) const PENDING_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum bytes that a node copies per second while it serves clients.
-const COPY_BYTES_PER_S: u64 = 48 * 1024 * 1024;
-
-/// The shards whose data this node is sending, to the targets of a reshard or to the archive. A shard has one transfer at a time, and
-/// all share one rate.
-pub(crate) struct Transfers {
-    pub running: Running<ShardId>,
-    pub pace: Pace,
-}
-
-impl Default for Transfers {
-    fn default() -> Transfers {
-        Transfers { running: Running::default(), pace: Pace::new(COPY_BYTES_PER_S) }
-    }
-}
 
 /// The running tasks.
 pub(crate) struct Running<K> {
@@ -54,6 +37,10 @@ impl<K: Ord + Clone> Running<K> {
         }
         running.extend(keys.iter().cloned());
         Some(Guard { list: Arc::clone(&self.keys), keys })
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.keys.lock().len()
     }
 }
 

@@ -38,15 +38,12 @@ use shard::client::ShardClient;
 use storage::{DiskReservation, Purpose};
 
 use self::delivery::bytes_of;
-use crate::background::{PENDING_INTERVAL, Transfers};
+use crate::background::PENDING_INTERVAL;
 use crate::disk_space::reshard_bytes;
 use crate::loads::replica_size;
 use crate::transactions::Resolver;
+use crate::transfers::{PIECE, Transfers};
 
-/// The size of a piece, which is normally sent as one batch.
-const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1024 * 1024 };
-/// The pieces of a scan grow with the number of targets, each of which needs an entry for it.
-const PIECE_TIMES_MAX: usize = 4;
 const TINY_PIECE_KEYS: usize = 8;
 /// An idle node has so many pieces under way. They keep the network, the disks and the cores busy together.
 const PIECES_UNDER_WAY: usize = 4;
@@ -285,6 +282,7 @@ impl<'a> Copier<'a> {
 
     async fn run(mut self) -> Result<()> {
         let mut space = self.reserve_space().await?;
+        let scanning = self.copies.transfers.scanning.begin(vec![self.source.shard()]);
         while !self.reached.all_scanned {
             if !self.should_continue() {
                 return Ok(());
@@ -297,10 +295,11 @@ impl<'a> Copier<'a> {
             let piece = self.scan_at_pace(&self.reached, &mut space).await?;
             let started = self.copies.cluster.clock.monotonic();
             self.send(piece.pairs, piece.reached).await?;
-            let taken = self.copies.cluster.clock.monotonic().since(started);
-            tokio::time::sleep(self.copies.transfers.pace.rest(taken)).await;
+            if !self.reached.all_scanned {
+                self.copies.transfers.rest(started, self.copies.transfers.scanning.count()).await;
+            }
         }
-        drop(space);
+        drop((space, scanning));
         // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
         let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
@@ -422,21 +421,17 @@ impl<'a> Copier<'a> {
     /// The piece after `reached`, as soon as it may be sent.
     async fn scan_at_pace(&self, reached: &Reached, space: &mut DiskReservation) -> Result<Piece> {
         let (cluster, view) = (&self.copies.cluster, self.source.read_internal().await?.0);
-        let times = (self.targets.len() / 2).clamp(1, PIECE_TIMES_MAX);
-        let keys_max = if self.copies.has_tiny_pieces() { TINY_PIECE_KEYS } else { times * PIECE.keys_max };
-        let size = PieceSize { keys_max, bytes_wanted: times * PIECE.bytes_wanted };
+        let size = match self.copies.has_tiny_pieces() {
+            true => PieceSize { keys_max: TINY_PIECE_KEYS, ..PIECE },
+            false => self.copies.transfers.piece(self.reshard.sources.len(), self.targets.len()),
+        };
         let piece = self.copy.scan(view.as_ref(), reached, size);
         drop(view);
         let piece = cluster.step(self.source.shard(), piece)?;
         let bytes = bytes_of(&piece.pairs);
         // It goes to the Raft log and to the store.
         space.give_back(2 * bytes);
-        let wait =
-            self.copies.transfers.pace.wait(bytes, cluster.host.operations(), cluster.clock.monotonic());
-        // The timer would round a shorter wait up. The pace adds it to the next one.
-        if wait >= Duration::from_millis(1) {
-            tokio::time::sleep(wait).await;
-        }
+        self.copies.transfers.admit(bytes).await;
         Ok(piece)
     }
 
@@ -448,7 +443,7 @@ impl<'a> Copier<'a> {
             .capped
             .or(self.reshard.options.as_ref().and_then(|options| options.capped))
             .is_some();
-        (self.copies.transfers.pace.is_alone() || self.copies.has_tiny_pieces())
+        (self.copies.transfers.is_alone() || self.copies.has_tiny_pieces())
             && !is_capped
             && !state.has_buckets()
             && self.copies.cluster.has(Feature::UnorderedScans)

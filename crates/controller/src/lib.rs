@@ -21,6 +21,7 @@
 // What several jobs use.
 mod number;
 mod background;
+mod transfers;
 mod adoption;
 mod vitals;
 pub mod loads;
@@ -72,7 +73,6 @@ use shard::ShardService;
 use shard::client::ShardClient;
 
 use self::archive::Archiver;
-use self::background::Transfers;
 use self::balancing::Balancer;
 use self::change_logs::ChangeLogs;
 use self::compact::Compactor;
@@ -93,6 +93,7 @@ use self::scrub_state::ScrubState;
 use self::sharding::Resharding;
 use self::status::Describe;
 use self::transactions::Resolver;
+use self::transfers::Transfers;
 
 pub use definition::Definitions;
 pub use expire::ExpiryMetrics;
@@ -144,7 +145,7 @@ impl Controller {
         client: &Arc<ShardClient>,
         describe: &Arc<Describe>,
     ) -> Controller {
-        let transfers = Arc::new(Transfers::default());
+        let transfers = Arc::new(Transfers::new(cluster));
         let disk_space = Arc::new(DiskSpace::new(cluster));
         let primaries = Arc::new(Primaries::new(cluster, client));
         let resolver = Arc::new(Resolver::new(cluster, shards, client));

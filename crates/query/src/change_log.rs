@@ -15,7 +15,7 @@ use document::DocBuf;
 use minicbor::{Decode, Encode};
 use storage::{KeyRange, Result, View};
 
-pub use self::archive::{ArchiveBatch, ArchivedRecord, archive_batch};
+pub use self::archive::{ARCHIVE_BATCH_BYTES, ArchiveBatch, ArchivedRecord, archive_batch};
 pub use self::read::{LogPage, LogRead, history_lost, read};
 pub use self::trim::{LogTrim, TrimLimits, heads, plan_trim};
 use crate::encoding::{self, TAG_ARCHIVED, TAG_EVENT};

@@ -10,8 +10,8 @@ use document::{DocBuf, diff};
 use proptest::prelude::*;
 use query::Failure;
 use query::change_log::{
-    ArchiveBatch, Change, Event, LogHead, LogId, LogRead, LoggedEvent, PendingEvent, TransactionEvents,
-    TrimLimits, archive_batch, heads, plan_trim, read,
+    ARCHIVE_BATCH_BYTES, ArchiveBatch, Change, Event, LogHead, LogId, LogRead, LoggedEvent, PendingEvent,
+    TransactionEvents, TrimLimits, archive_batch, heads, plan_trim, read,
 };
 use query::evaluate::{ConfigChange, ReturnDocument, ShardCommand, ShardReply, WriteOp};
 use query::state::ShardState;
@@ -216,7 +216,7 @@ fn batches(shard: &Shard) -> Vec<ArchiveBatch> {
     let mut batches: Vec<ArchiveBatch> = Vec::new();
     while !batches.last().is_some_and(|batch| batch.is_last) {
         let after = batches.last().and_then(ArchiveBatch::end);
-        batches.push(archive_batch(&shard.view(), ENDED, after).expect("readable"));
+        batches.push(archive_batch(&shard.view(), ENDED, after, ARCHIVE_BATCH_BYTES).expect("readable"));
     }
     batches
 }
@@ -224,7 +224,7 @@ fn batches(shard: &Shard) -> Vec<ArchiveBatch> {
 #[test]
 fn the_archive_has_a_log_without_a_gap_or_says_that_it_has_not() {
     let (log, lost) = (LogId::Archived(ENDED), Err(Code::CHANGE_STREAM_HISTORY_LOST));
-    let source = with_entries(20, base::limits::ENTRY_BYTES_MAX / 8 / 7);
+    let source = with_entries(20, ARCHIVE_BATCH_BYTES / 7);
     let (all, batches) = (events(&source), batches(&source));
     assert_eq!(batches.len(), 3);
     let archived = |order: &[usize]| {

@@ -17,6 +17,10 @@ const ALONE_TIMES: u64 = 8;
 const REST_TIMES: u32 = 4;
 /// How long operations are counted before deciding whether clients are served.
 const DECISION_INTERVAL: Duration = Duration::from_millis(100);
+/// A longer period says nothing about the present, so clients are assumed.
+const DECISION_INTERVAL_MAX: Duration = Duration::from_secs(15);
+/// Clients count for this long after they were last served. A copy that has stalled them for a moment must not conclude that they are gone.
+const CLIENTS_REMEMBERED: Duration = Duration::from_secs(3);
 /// Clients count as served from this many operations a second. The cluster's own operations are fewer.
 const SERVED_PER_S: u64 = 50;
 
@@ -33,6 +37,8 @@ struct PaceState {
     free_at: Option<MonoTime>,
     /// The count of operations at the last decision, and its time.
     decided: Option<(u64, MonoTime)>,
+    /// The last decision that has counted clients.
+    served_at: Option<MonoTime>,
     is_alone: bool,
 }
 
@@ -77,7 +83,11 @@ impl PaceState {
             return;
         }
         let served = u128::from(operations.saturating_sub(before)) * 1_000;
-        self.is_alone = served < u128::from(SERVED_PER_S) * elapsed.as_millis();
+        if served >= u128::from(SERVED_PER_S) * elapsed.as_millis() {
+            self.served_at = Some(now);
+        }
+        self.is_alone = elapsed <= DECISION_INTERVAL_MAX
+            && self.served_at.is_none_or(|at| now.since(at) >= CLIENTS_REMEMBERED);
         self.decided = Some((operations, now));
     }
 }
@@ -126,5 +136,25 @@ mod tests {
         let beside = sent_in_100_ms(&pace, 300, 100, 100);
         assert!(beside < 4 * MIB, "{beside}");
         assert_eq!(pace.rest(Duration::from_millis(5)), Duration::from_millis(20));
+    }
+
+    #[test]
+    fn stalled_clients_are_not_gone() {
+        let pace = Pace::new(32 * MIB);
+        let looks = [(0, 0), (100, 50), (200, 50), (2_000, 60), (3_100, 60)].map(|(ms, operations)| {
+            pace.wait(0, operations, at_ms(ms));
+            pace.is_alone()
+        });
+        assert_eq!(looks, [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn an_idle_night_does_not_hide_the_clients_of_the_morning() {
+        let pace = Pace::new(32 * MIB);
+        pace.wait(0, 0, at_ms(0));
+        pace.wait(0, 0, at_ms(100));
+        assert!(pace.is_alone());
+        pace.wait(0, 100_000, at_ms(8 * 3_600_000));
+        assert!(!pace.is_alone());
     }
 }

@@ -13,8 +13,8 @@ use super::{LogHead, LogId, Record, position_of};
 use crate::encoding;
 use crate::reader::Reader;
 
-/// The size from which a batch takes no further record.
-const BATCH_BYTES: usize = ENTRY_BYTES_MAX / 8;
+/// The size of a full batch.
+pub const ARCHIVE_BATCH_BYTES: usize = ENTRY_BYTES_MAX / 8;
 
 /// Consecutive records of a log.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -57,11 +57,12 @@ fn decode_record<C>(
     Ok(Bytes::copy_from_slice(value))
 }
 
-/// The batch of a shard's own log that follows an event, or its first one.
+/// The batch of a shard's own log that follows an event, or its first one. From `bytes_wanted` on, it takes no further record.
 pub fn archive_batch(
     reader: &dyn Reader,
     shard: ShardId,
     after: Option<EventPosition>,
+    bytes_wanted: usize,
 ) -> Result<ArchiveBatch> {
     let head = LogHead::read(reader, LogId::Own)?;
     let after = after.max(head.trimmed);
@@ -70,7 +71,7 @@ pub fn archive_batch(
         reader.scan(LogId::Own.range(after.map_or(head.start(), EventPosition::next)), Direction::Forward)
     {
         let (key, value) = pair?;
-        if bytes >= BATCH_BYTES {
+        if bytes >= bytes_wanted {
             return Ok(ArchiveBatch { shard, after, records, is_last: false });
         }
         bytes += key.len() + value.len();
