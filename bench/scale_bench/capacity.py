@@ -8,6 +8,7 @@ import os
 import resource
 import shutil
 import tempfile
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,11 +17,13 @@ from bench.stream_bench.connection import DATABASE
 from tests.harness import HOST, Processes
 
 from .clients import Clients
-from .clusters import NO_KEY, Mongodb, Psdb, mongos_beside
+from .clusters import NO_KEY, Mongodb, Psdb, ShardedCluster, mongos_beside
 from .operations import ACCOUNTS_OF_A_USER, COLLECTION, OPERATIONS, Accounts, Operation
 from .options import parser_of, positive, program
 from .quotas import PERCENT_MIN, PERIOD_US, quotas
 from .rounds import Results, Round, measure, print_cluster, print_summary
+
+KEY_WAIT_S, KEY_POLL_S = 300, 5
 
 
 @dataclass(frozen=True)
@@ -48,6 +51,15 @@ def warm_up_workload(names: list[str]) -> Operation:
     return OPERATIONS["mix"] if "mix" in names else Operation("warm-up", [action for name in names for action in OPERATIONS[name].actions])
 
 
+def await_key(cluster: ShardedCluster, clients: Clients, workload: Operation) -> None:
+    """Works until the cluster takes a placement key, if it may. The copy then ends without clients."""
+    deadline = time.monotonic() + KEY_WAIT_S
+    with clients.running(workload):
+        while time.monotonic() < deadline and cluster.may_choose_key():
+            clients.run(KEY_POLL_S)
+    cluster.settle()
+
+
 def run_cluster(subject: Subject, nodes: int, options: argparse.Namespace) -> Results:
     with contextlib.ExitStack() as stack:
         # Entered first, because a group can be removed only after its processes have ended.
@@ -65,6 +77,8 @@ def run_cluster(subject: Subject, nodes: int, options: argparse.Namespace) -> Re
         accounts = Accounts(cluster.client[DATABASE][COLLECTION], options.documents, options.distribution == "zipf", cluster.has_global_indexes)
         accounts.load()
         clients = Clients(stack, accounts, [(HOST, router.port) for router in cluster.routers] * options.clients)
+        if subject.key == NO_KEY and {"mix", "newest"} & set(options.only):
+            await_key(cluster, clients, warm_up_workload(options.only))
         with clients.running(warm_up_workload(options.only)):
             clients.run(options.warm_up)
         cluster.settle()

@@ -62,6 +62,10 @@ class ShardedCluster(abc.ABC):
     @abc.abstractmethod
     def nodes_with_primaries(self) -> int: ...
 
+    def may_choose_key(self) -> bool:
+        """Whether it chooses placement keys, and has not begun to copy the collection to one."""
+        return False
+
 
 class Psdb(ShardedCluster):
     """Its balancer runs."""
@@ -101,6 +105,12 @@ class Psdb(ShardedCluster):
         is_resharding = self.is_resharding()
         before, self.known_shards = self.known_shards, self.current_shards()
         return is_resharding or before != self.known_shards
+
+    def may_choose_key(self) -> bool:
+        if not self.client.admin.command("psdbBalancer").get("automaticKeys") or self.is_resharding():
+            return False
+        (state,) = (each for each in self.client.admin.command("psdbHealth", shards=True)["collections"] if each["name"] == NAMESPACE)
+        return not state["placementKey"]
 
     def nodes_with_primaries(self) -> int:
         return len({node for _, node in primaries(status(self.client), NAMESPACE).values()})
