@@ -185,3 +185,13 @@ def test_a_stopped_node_needs_its_key_and_can_be_read_and_recovered_with_it(proc
             assert client.shop.things.count_documents({FIELD: VALUE}) == 1
         node.stop()
     assert marked(node) == set()
+
+
+def test_a_key_in_the_data_directory_is_a_warning(processes, key):
+    node = Node(processes, PROGRAM, "n", ["--encryption-key-file", key])
+    for is_inside in (False, True):
+        with node.start().connect() as client:
+            (described,) = client.admin.command("psdbHealth")["nodes"]
+        node.stop()
+        assert any("is in the data directory" in warning for warning in described.get("warnings", [])) == is_inside
+        node.options = ["--encryption-key-file", node.options[1].rename(node.data / "key")]

@@ -34,6 +34,17 @@ def test_no_way_sets_a_short_password(cluster, root, tmp_path):
     assert "at least 12" in psdb(*words, PSDB_FIRST_PASSWORD="short").stderr
 
 
+def test_imported_credentials_do_not_get_around_the_least_length(cluster, root):
+    root.admin.command("createUser", "keeper", pwd=PASSWORD, roles=["userAdminAnyDatabase"])
+    (user,) = root.admin.command("usersInfo", "keeper", showCredentials=True)["users"]
+    command = {"createUser": "imported", "psdbCredentials": user["credentials"], "roles": []}
+    with cluster[0].connect(username="keeper", password=PASSWORD) as keeper:
+        assert "needs the role restore" in str(refusal(keeper.admin.command, command))
+    root.admin.command(command)
+    for name in ("keeper", "imported"):
+        root.admin.command("dropUser", name)
+
+
 def test_weak_points_are_warnings_unless_the_doctor_is_strict(own, tmp_path):
     file = tmp_path / "password"
     file.write_text(PASSWORD)

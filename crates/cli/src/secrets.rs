@@ -105,6 +105,7 @@ mod tests {
                 "--uri=mongodb://u:ab@h:1/d u:a@b@h mongodb+srv://u:ab@h",
                 "--uri=mongodb://u:xx@h:1/d u:xxx@h mongodb+srv://u:xx@h",
             ),
+            ("--eval db['auth'](1) --eval db[\"auth\"](1)", "--eval xxxxxxxxxxxxx --eval xxxxxxxxxxxxx"),
             ("--eval db.auth(1) --eval db.c.find()", "--eval xxxxxxxxxx --eval db.c.find()"),
             (
                 "-p --port 1 --password-stdin a mongodb://u@h:1 -",

@@ -170,6 +170,13 @@ mod tests {
     }
 
     #[test]
+    fn a_command_is_neither_among_the_arguments_of_its_shell_nor_passed_on() {
+        let printed = run(": token; cat /proc/$$/cmdline; env", COMMAND_TIMEOUT).expect("it runs");
+        let printed = String::from_utf8_lossy(&printed);
+        assert!(printed.starts_with("/bin/sh") && !printed.contains(": token"), "{printed}");
+    }
+
+    #[test]
     fn a_command_must_succeed_in_time_and_repeat_its_key() {
         assert_eq!(ids(keys_of_command("printf %064d 0")), ids(Ok(vec![MasterKey::new([0; 32])])));
         for (command, reason) in

@@ -1,4 +1,4 @@
-//! Warnings about files with keys and passwords that other users of the machine can read or change.
+//! Warnings about files with keys and passwords that other users of the machine can read or change, or that lie beside what they protect.
 //!
 //! Invariant: as in `surroundings`, the node only warns.
 
@@ -27,6 +27,15 @@ pub fn open_secret_warning(path: &Path) -> Option<String> {
 
 /// Checks the files that the options name at once. The future goes on with that.
 pub(crate) fn watch(settings: &Settings, warnings: Arc<Warnings>) -> impl Future<Output = ()> + use<> {
+    if let Some(KeySource::File(key)) = &settings.key_source
+        && is_within(key, &settings.data)
+    {
+        let text = format!(
+            "the master key in {} is in the data directory, so a copy of that can be read: move it to another disk",
+            key.display()
+        );
+        warnings.set("master key", text);
+    }
     let paths = paths(settings);
     let check = move || {
         for path in &paths {
@@ -44,6 +53,11 @@ pub(crate) fn watch(settings: &Settings, warnings: Arc<Warnings>) -> impl Future
             check();
         }
     }
+}
+
+fn is_within(file: &Path, directory: &Path) -> bool {
+    let (file, directory) = (file.canonicalize().ok(), directory.canonicalize().ok());
+    file.zip(directory).is_some_and(|(file, directory)| file.starts_with(directory))
 }
 
 fn paths(settings: &Settings) -> Vec<PathBuf> {

@@ -242,6 +242,17 @@ impl Keyring {
         self.0.as_ref()?.read().keys.iter().rfind(|key| key.id == id).cloned()
     }
 
+    /// Fails if it encrypts, and lacks the key of a file that has passed its checksum. That is no damage.
+    pub(crate) fn check_has(&self, id: KeyId, file: impl fmt::Display) -> Result<()> {
+        match self.0.as_ref().is_none_or(|data| data.read().keys.iter().any(|key| key.id == id)) {
+            true => Ok(()),
+            false => Err(Fault::directory(format!(
+                "The keyring lacks the data key {id} of {file}. Bring saved/keys.1 back from a copy of this node from after its last \
+                 rewrite. Nothing was changed."
+            ))),
+        }
+    }
+
     /// The contents of an envelope; `None` if it is damaged.
     pub(crate) fn decrypt(&self, mut envelope: Vec<u8>, location: Location<'_>) -> Option<Vec<u8>> {
         let bytes = self.key_of(&envelope)?.decrypt(&mut envelope, location)?.len();

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::credentials::CREDENTIAL_FILE;
 use super::{DataDirectory, Format, identity, replacement, saved, set_aside};
 use crate::encryption::{DataKeys, Key, KeyId, Location, SECRET_BYTES};
-use crate::files::read_if_present;
+use crate::files::{list_folder, read_if_present};
 use crate::{Fault, Keyring, MasterKey, Result};
 
 pub(super) const FILE: &str = "keys";
@@ -79,17 +79,17 @@ impl SavedKeys {
         }))
     }
 
-    /// Fails for an earlier keyring, or that of another node: all newer files would look damaged. The certificate is the first file that gets a new key.
+    /// Fails for an earlier keyring, or that of another node: all newer files would look damaged. The certificate is the first file that gets a
+    /// new key. If it is as old as the keyring, the saved files tell, and at last the store's manifest.
     fn check_belongs(&self, directory: &Path) -> Result<()> {
-        let record = read_if_present(&directory.join(CREDENTIAL_FILE))?.unwrap_or_default();
-        match KeyId::of_intact_record(record.into()) {
-            Some(id) if self.data.keys.iter().all(|key| key.id != id) => Err(Fault::directory(format!(
-                "The keyring in {} lacks the data key {id} of {CREDENTIAL_FILE}. Bring saved/{FILE}.1 back from a copy of this node \
-                 from after its last rewrite. Nothing was changed.",
-                directory.display()
-            ))),
-            _ => Ok(()),
+        let (keyring, saved) = (self.keyring(), list_folder(&directory.join(saved::FOLDER))?);
+        for path in [directory.join(CREDENTIAL_FILE)].into_iter().chain(saved) {
+            // A saved file that cannot be read has another copy.
+            let record = read_if_present(&path).ok().flatten().unwrap_or_default();
+            KeyId::of_intact_record(record.into())
+                .map_or(Ok(()), |id| keyring.check_has(id, path.display()))?;
         }
+        Ok(())
     }
 
     /// The same for a stopped node. Data that was set aside has the keys of the directory around it.

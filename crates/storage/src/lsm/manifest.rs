@@ -271,6 +271,9 @@ fn read_copy(system: &dyn FileSystem, path: &Path, keyring: &Keyring) -> Result<
     if crc32fast::hash(&list) != header.list_checksum {
         return Err(Fault::corruption(format!("{what} fails its checksum")));
     }
+    if let Some(id) = list.strip_prefix(&ENCRYPTED_MARK).and_then(KeyId::of_envelope) {
+        keyring.check_has(id, &what)?;
+    }
     Ok((header, records_in(list, keyring).ok_or_else(|| keyring.refusal(&what))?))
 }
 

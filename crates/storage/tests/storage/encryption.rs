@@ -237,3 +237,31 @@ fn temporary_files_have_no_plaintext_and_notice_changes() -> base::Result<()> {
     assert!(changed.next_record().is_err());
     Ok(())
 }
+
+#[test]
+fn an_earlier_keyring_is_no_damage_even_if_the_certificate_is_lost() -> storage::Result<()> {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, saved) = (folder.path(), |name: &str| folder.path().join("saved").join(name));
+    fill(&open(path, &[1])?)?;
+    let old = std::fs::read(saved("keys.1")).expect("read");
+    let directory = open(path, &[1])?;
+    directory.begin_rewrite(1)?;
+    directory.save("note", MARK)?;
+    engines(&directory).0.create_keyspace(keyspace(2))?;
+    drop(directory);
+    ["keys.1", "keys.2"].into_iter().try_for_each(|name| std::fs::write(saved(name), &old)).expect("written");
+    std::fs::remove_file(path.join("node.pem")).expect("removed");
+    let names = |fault: Option<storage::Fault>, file: &str| {
+        let fault = fault.expect("refused");
+        let is_named = fault.message.contains("lacks the data key") && fault.message.contains(file);
+        assert!(fault.kind == FaultKind::Directory && is_named, "{fault}");
+    };
+    names(open(path, &[1]).err(), "note.");
+
+    ["note.1", "note.2"].into_iter().try_for_each(|name| std::fs::remove_file(saved(name))).expect("removed");
+    let (directory, before) = (open(path, &[1])?, contents_of(path));
+    let options = StoreOptions { keyring: directory.keyring(), ..small_store() };
+    names(DiskStore::open(&directory.store_path(), options).err(), "manifest.1");
+    assert!(contents_of(path) == before);
+    Ok(())
+}
