@@ -22,7 +22,7 @@ pub(crate) const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1
 const PIECE_TIMES_MAX: usize = 4;
 const PIECE_KEYS_MIN: usize = 400;
 const KEYS_OF_A_TARGET_MIN: usize = 16;
-/// The least that the logs of many shards divide a batch of the archive to.
+/// The smallest batch for the archive, however many logs share it.
 const ARCHIVE_BYTES_MIN: usize = 32 * 1024;
 /// A piece that has waited for an election must not stop its copy for minutes.
 const REST_MAX: Duration = Duration::from_secs(10);

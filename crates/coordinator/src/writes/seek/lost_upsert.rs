@@ -13,7 +13,7 @@ use query::evaluate::Tentative;
 
 use crate::writes::reply::error_of;
 
-/// Under a placement key, rivals for one `_id` meet in no shard. If the filter has further conditions, a rival may also be a true duplicate.
+/// Under a placement key, upserts of one `_id` may go to different shards. With further conditions in the filter, the duplicate may be a true one.
 const REPEATS_FOR_ID_MAX: u32 = 5;
 
 /// The searches that one statement may still repeat.
