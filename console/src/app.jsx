@@ -6,7 +6,7 @@ import { admin, readSession, sessionEvents, signOut } from "./api.js";
 import { time } from "./format.js";
 import { useEvent, useLoad, usePoll } from "./hooks.js";
 import { Majority } from "./majority.js";
-import { Privileges, useMay } from "./privileges.js";
+import { Privileges, useMay, useMaySomewhere } from "./privileges.js";
 import { link, useRoute } from "./route.js";
 import { clearHistory } from "./shell/history.js";
 import { LateFailure } from "./ui/dialog.jsx";
@@ -14,6 +14,7 @@ import { Badge, Empty, Failure, Loaded } from "./ui/parts.jsx";
 import { ThemeButton } from "./ui/theme.jsx";
 import { Cluster } from "./views/cluster/cluster.jsx";
 import { consoleAddress } from "./views/cluster/node.jsx";
+import { History } from "./views/history/history.jsx";
 import { Log } from "./views/log.jsx";
 import { Operations } from "./views/operations.jsx";
 import { Overview } from "./views/overview.jsx";
@@ -26,6 +27,7 @@ const VIEWS = [
   { name: "overview", title: "Overview", View: Overview, needs: "listShards" },
   { name: "cluster", title: "Cluster", View: Cluster, needs: "listShards", shards: true },
   { name: "data", title: "Data", View: LazyData },
+  { name: "history", title: "History", View: History, needsSomewhere: "psdbHistory" },
   { name: "queries", title: "Queries", View: Queries, needs: "inprog" },
   { name: "operations", title: "Operations", View: Operations, needs: "inprog" },
   { name: "log", title: "Log", View: Log, needs: "getLog" },
@@ -86,9 +88,11 @@ function Guarded({ children }) {
 }
 
 function Console({ user, onSignOut }) {
-  const may = useMay();
+  const [may, maySomewhere] = [useMay(), useMaySomewhere()];
   const route = useRoute();
-  const allowed = VIEWS.filter(({ needs }) => !needs || may(needs));
+  const allowed = VIEWS.filter(({ needs, needsSomewhere }) =>
+    needsSomewhere ? maySomewhere(needsSomewhere) : !needs || may(needs),
+  );
   const view = VIEWS.find(({ name }) => name === route.view) ?? allowed[0];
   const { shards } = view;
   const { data: health, error } = usePoll(
@@ -124,7 +128,10 @@ function Console({ user, onSignOut }) {
           {allowed.includes(view) ? (
             <view.View health={health && { ...health, level }} doctor={doctor} parameters={route.parameters} />
           ) : (
-            <Empty>Your roles do not allow this view. The role clusterMonitor does.</Empty>
+            <Empty>
+              Your roles do not allow this view.{" "}
+              {view.needsSomewhere ? "The role dbOwner does." : "The role clusterMonitor does."}
+            </Empty>
           )}
         </Guarded>
       </main>

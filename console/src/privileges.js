@@ -23,3 +23,13 @@ export function useMay() {
         covers(resource, db, collection) && (actions.includes(action) || actions.includes("anyAction")),
     ) ?? true;
 }
+
+/**
+ * Returns whether an action is allowed on any resource.
+ * @returns {(action: string) => boolean}
+ */
+export function useMaySomewhere() {
+  const privileges = useContext(Privileges);
+  return (action) =>
+    privileges?.some(({ actions }) => actions.includes(action) || actions.includes("anyAction")) ?? true;
+}

@@ -25,6 +25,7 @@ import {
   visit,
   write,
 } from "./harness.js";
+import "./history.test.js";
 import { LARGE_CLUSTER } from "./large-cluster.js";
 
 const CITIES = "data?db=geo&collection=cities";

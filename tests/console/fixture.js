@@ -85,3 +85,5 @@ export async function openStage() {
 
 /** The page of `browser.test.js`. It is opened here, because no file may wait after the first test is registered. */
 export const stage = await openStage();
+/** The page of `history.test.js`. */
+export const historyStage = await openStage();

@@ -8,6 +8,19 @@ const page = await openPage(browser, cluster.urls[0]);
 const take = (name, fullPage = false) =>
   page.screenshot({ fullPage, path: pathOf(`docs/operate/console/${name}.png`) });
 
+await cluster.shell(
+  "mail",
+  'db.templates.insertMany(["welcome", "invoice", "reminder"].map((_id) => ({_id, subject: `<b>Your ${_id}</b>`})))',
+  'db.templates.updateMany({}, {$set: {subject: "test"}})',
+  'db.templates.updateOne({_id: "invoice"}, {$set: {subject: "Your bill"}})',
+);
+await visit(page, "history");
+await panel(page, "History").getByRole("button", { name: "Undo" }).first().click();
+await sees(page, "Preview:");
+await take("undo");
+await page.keyboard.press("Escape");
+await cluster.shell("mail", "db.dropDatabase()");
+
 await cluster.call("open_store", "items");
 await visit(page, "queries");
 await button(page, "10 s").click();

@@ -101,6 +101,15 @@ def write_series(db):
     return [{"find": "loads", "sort": {"at": 1}}, {"find": "loads", "filter": {"of.host": 1}, "hint": "of.host_1"}, {"listIndexes": "loads"}]
 
 
+def write_history(db):
+    """Leaves events with their past, and a dropped collection that is kept."""
+    if "historyEnabled" in db.client.admin.command("getParameter", "*"):
+        db.client.admin.command("setParameter", historyDropMinAgeSeconds=0)
+        db.kept.insert_one({"_id": 1, "n": 1})
+        db.kept.update_one({}, {"$inc": {"n": 1}})
+        db.kept.drop()
+
+
 def files(data):
     for path in sorted(path for path in data.rglob("*") if path.is_file()):
         content = path.read_bytes()
@@ -118,6 +127,7 @@ def main():
         with node(options.program, directory, signal.SIGTERM) as db:
             commands = write_first_version(db) + ([] if options.first_version else write_search_indexes(db) + write_second_version(db))
             commands += [] if options.first_version else write_series(db)
+            write_history(db)
         with node(options.program, directory, signal.SIGKILL) as db:
             db.orders.insert_many(orders(range(20, 30)))
             db.orders.delete_one({"_id": 0})

@@ -9,7 +9,7 @@ import { decode, encode, toNumber } from "../bson/value.js";
 /**
  * @typedef {Map<string, any>} Command
  * @typedef {object} Loss
- * @property {"database" | "collection" | "replaced" | "documents" | "values" | "oldest" | "indexes" | "access"} kind
+ * @property {"database" | "collection" | "replaced" | "documents" | "values" | "oldest" | "indexes" | "access" | "history" | "undone"} kind
  * @property {string} db
  * @property {string} [collection]
  * @property {Command} [statement] of "documents" and "values": its `q` and `collation` say which documents
@@ -101,6 +101,10 @@ export function lossesOf(db, given) {
       return [loss("indexes", { which: command.get("index") })];
     case "dropSearchIndex":
       return [loss("indexes", { which: command.get("name") ?? command.get("id") })];
+    case "psdbHistory":
+      return isSet(command.get("forget")) ? [lossIn("history", collection)] : [];
+    case "psdbUndo":
+      return isSet(command.get("dryRun")) ? [] : [{ kind: "undone", db }];
     case "dropUser":
       return [{ kind: "access", db, which: `The user ${collection}` }];
     case "dropRole":

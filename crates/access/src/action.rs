@@ -1,4 +1,4 @@
-//! The actions that a privilege can allow, by their names in MongoDB 8.0.
+//! The actions that a privilege can allow, by their names in MongoDB 8.0. Those that begin with `psdb` are PSDB's own.
 //!
 //! The list of names is the only definition of the actions. Constants refer to them with [`action`] and [`actions`],
 //! where an unknown name is a compile error.
@@ -110,6 +110,8 @@ const NAMES: &[&str] = &[
     "planCacheIndexFilter",
     "planCacheRead",
     "planCacheWrite",
+    "psdbHistory",
+    "psdbUndo",
     "querySettings",
     "queryStatsRead",
     "queryStatsReadTransformed",

@@ -37,8 +37,8 @@ const READ_WRITE: ActionSet = READ.and(actions(
 const DATABASE_ADMIN: ActionSet = actions(
     "analyze bypassDocumentValidation collMod collStats compact convertToCapped createCollection createIndex \
      createSearchIndexes dbStats dropCollection dropDatabase dropIndex dropSearchIndex enableProfiler listCollections \
-     listIndexes listSearchIndexes planCacheIndexFilter planCacheRead planCacheWrite reIndex renameCollectionSameDB \
-     storageDetails updateSearchIndex validate",
+     listIndexes listSearchIndexes planCacheIndexFilter planCacheRead planCacheWrite psdbHistory psdbUndo reIndex \
+     renameCollectionSameDB storageDetails updateSearchIndex validate",
 );
 const PROFILE: ActionSet = READ.and(actions("convertToCapped createCollection dropCollection"));
 const USER_ADMIN: ActionSet = actions(

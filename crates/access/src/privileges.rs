@@ -87,7 +87,7 @@ impl Privileges {
     }
 
     /// Whether one of `actions` is allowed on any collection.
-    pub(crate) fn allow_one_somewhere(&self, actions: ActionSet) -> bool {
+    pub fn allow_one_somewhere(&self, actions: ActionSet) -> bool {
         let mut granted = [&self.anywhere, &self.everywhere]
             .into_iter()
             .chain(self.collections.values().flat_map(BTreeMap::values));

@@ -22,6 +22,7 @@ pub mod hybrid_clock;
 pub mod event_position;
 pub mod stream_place;
 pub mod histogram;
+pub mod stamp;
 
 // The resources of an operation.
 pub mod interrupt;
@@ -41,5 +42,6 @@ pub use interrupt::{Interrupt, InterruptReason, StepCounter};
 pub use memory::{MemoryAccount, MemoryBudget, Reservation};
 pub use namespace::Namespace;
 pub use spill::{SpillArea, SpillFile};
+pub use stamp::{Author, Stamp, StatementId};
 pub use stream_place::HistoryId;
 pub use timestamp::Timestamp;

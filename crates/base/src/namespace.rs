@@ -15,6 +15,8 @@ pub const EXTERNAL_DATABASE: &str = "$external";
 pub const BUCKETS_PREFIX: &str = "system.buckets.";
 /// How the names of the collections begin that a restore fills before it gives them their own.
 pub const RESTORE_PREFIX: &str = "tmp.restore.";
+/// How the names of the collections begin that `$out` fills before it renames them.
+pub const OUTPUT_PREFIX: &str = "tmp.agg_out.";
 
 /// The full name of a collection: `database.collection`. [`Namespace::new`] checks that it is valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -42,6 +44,11 @@ impl Namespace {
     pub fn parse(text: &str) -> Result<Namespace> {
         let (database, collection) = text.split_once('.').ok_or_else(|| invalid(text))?;
         Namespace::new(database, collection)
+    }
+
+    /// Whether `$out` or a restore is filling the collection.
+    pub fn is_temporary(&self) -> bool {
+        [OUTPUT_PREFIX, RESTORE_PREFIX].iter().any(|prefix| self.collection.starts_with(prefix))
     }
 
     /// `database.collection`, as [`fmt::Display`] writes it but without the cost of formatting.

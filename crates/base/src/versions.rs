@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(18));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(19));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +138,8 @@ pub enum Feature {
     PlacementKeys,
     /// The target of a reshard takes the pieces of a scan in any order.
     UnorderedScans,
+    /// Events have their statement and what they overwrote, dropped collections are kept, and both can be undone.
+    History,
 }
 
 impl Feature {
@@ -188,6 +190,7 @@ impl Feature {
             Feature::CollectionSnapshots | Feature::FinalRefusals | Feature::CatalogPositions => 16,
             Feature::CatalogPromises | Feature::Regions | Feature::SlowNodes | Feature::Relays => 17,
             Feature::PlacementKeys | Feature::UnorderedScans => 18,
+            Feature::History => 19,
         })
     }
 }

@@ -1,7 +1,9 @@
 //! The commands that change the catalog. Each command is one entry of the catalog's Raft log.
 
 use base::versions::ClusterVersion;
-use base::{CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId, Timestamp};
+use base::{
+    CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId, Stamp, Timestamp,
+};
 use bson::Document;
 use serde::{Deserialize, Serialize};
 
@@ -423,6 +425,62 @@ pub enum Command {
         /// The time up to which records are old.
         until: Timestamp,
     },
+    /// A command of a client. Collections that it drops are kept, unless they are young. Since the cluster's version 19, as the next two.
+    Stamped {
+        /// Its statement.
+        stamp: Stamp,
+        /// The command.
+        command: Box<Command>,
+    },
+    /// Brings kept collections back, all or none. Has no effect if it was already done. Fails with `NamespaceNotFound` if one is no longer
+    /// kept, with `NamespaceExists` if a name is taken, and with `WriteConflict` as `CreateCollection` does.
+    RestoreCollections {
+        /// The collections.
+        restores: Vec<Restore>,
+        /// See `CreateCollection`.
+        drops_seen: u64,
+        /// See `RenameCollection`.
+        token: u64,
+    },
+    /// Lets the replicas of a kept collection be removed. Has no effect unless it is kept since this drop.
+    ReleaseCollection {
+        /// The collection.
+        collection: CollectionId,
+        /// The time of its drop.
+        dropped: Timestamp,
+    },
+}
+
+impl Command {
+    /// The command with the stamp of its client, if that has one.
+    #[must_use]
+    pub fn stamped(self, stamp: Option<&Stamp>) -> Command {
+        match stamp {
+            Some(stamp) => Command::Stamped { stamp: stamp.clone(), command: Box::new(self) },
+            None => self,
+        }
+    }
+
+    /// The inverse.
+    pub fn unstamped(&self) -> (&Command, Option<&Stamp>) {
+        match self {
+            Command::Stamped { stamp, command } => (command, Some(stamp)),
+            command => (command, None),
+        }
+    }
+}
+
+/// How a kept collection is brought back.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The collection.
+    pub collection: CollectionId,
+    /// The name that it gets.
+    pub to: Namespace,
+    /// The collection that has this name. It is dropped and kept, unless `holder_to` renames it.
+    pub holder: Option<CollectionId>,
+    /// The holder's new name.
+    pub holder_to: Option<Namespace>,
 }
 
 /// The shards of a new collection.

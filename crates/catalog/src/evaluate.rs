@@ -1,8 +1,9 @@
 //! Evaluates commands: [`Catalog::evaluate`] returns the keys and values that a command writes, and its reply.
 //!
-//! This file has the commands that found and join a cluster, create and drop collections, and change users and roles. Each
+//! This file has the commands that found and join a cluster, create collections, and change users and roles. Each
 //! other family of commands has its own file. Invariant: an evaluation only reads the catalog.
 
+mod drops;
 mod implicit;
 mod index_rules;
 mod indexes;
@@ -22,34 +23,56 @@ mod views;
 
 use base::namespace::RESTORE_PREFIX;
 use base::versions::Feature;
-use base::{Code, CollectionId, Error, IndexId, Namespace, NodeId, ReplicaId, Result, ShardId};
+use base::{Code, CollectionId, Error, IndexId, Namespace, NodeId, ReplicaId, Result, ShardId, Timestamp};
 use document::HashRange;
 use storage::KvBatch;
 
+use self::drops::Occasion;
 pub use self::recover::NewIds;
 use crate::record::{encode, first_epoch};
+use crate::settings::HISTORY_ENABLED;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Counters, put_collection, put_node};
 use crate::{
     AccessChange, Birth, Catalog, ClusterRecord, CollectionOptions, CollectionRecord, CollectionState,
-    Command, IndexState, NodeFacts, NodeRecord, Reply, Revision, ShardMap, Sharding,
+    Command, IndexState, NodeFacts, NodeRecord, Reply, Revision, SettingChange, ShardMap, Sharding,
 };
 
 impl Catalog {
-    /// Returns the batch and the result of a command. [`Catalog::apply`] applies the batch to the catalog.
+    /// Like [`Catalog::evaluate_at`], for a command whose time does not matter.
     pub fn evaluate(&self, command: &Command) -> Result<(KvBatch, Reply)> {
-        let mut batch = KvBatch::default();
+        self.evaluate_at(command, Timestamp::default())
+    }
+
+    /// Returns the batch and the result of a command in an entry of this time. [`Catalog::apply`] applies the batch to the catalog.
+    pub fn evaluate_at(&self, command: &Command, time: Timestamp) -> Result<(KvBatch, Reply)> {
+        let (mut batch, (command, stamp)) = (KvBatch::default(), command.unstamped());
+        let occasion = Occasion { time, stamp };
         let reply = match command {
             Command::Found { name, replication_factor, node } => {
-                self.found(&mut batch, name, *replication_factor, node)
+                self.found(&mut batch, name, *replication_factor, node)?
             }
             Command::JoinNode { token, facts } => self.join_node(&mut batch, token, facts)?,
             Command::RenewNode { node, facts } => self.renew_node(&mut batch, *node, facts),
             Command::CreateCollection { namespace, uuid, options, sharding, drops_seen } => self
-                .create_collection(&mut batch, namespace, *uuid, options, sharding.as_deref(), *drops_seen)?,
-            Command::DropCollection { collection } => self.drop_collection(&mut batch, *collection),
+                .create_collection(
+                    &mut batch,
+                    namespace,
+                    (*uuid, time),
+                    options,
+                    sharding.as_deref(),
+                    *drops_seen,
+                )?,
+            Command::DropCollection { collection } => self.drop_collection(&mut batch, *collection, occasion),
+            Command::RestoreCollections { restores, drops_seen, token } => {
+                self.restore_collections(&mut batch, restores, (*drops_seen, *token), occasion)?
+            }
+            Command::ReleaseCollection { collection, dropped } => {
+                self.release_collection(&mut batch, *collection, *dropped)
+            }
+            Command::Stamped { .. } => return Err(Error::bad_value("a command has only one stamp")),
             Command::RenameCollection { collection, revision_seen, token, to, drop_target } => {
                 let change = revise::Change { collection: *collection, seen: *revision_seen, token: *token };
-                self.rename_collection(&mut batch, &change, to, *drop_target)?
+                self.rename_collection(&mut batch, &change, to, *drop_target, occasion)?
             }
             Command::ChangeOptions { collection, revision_seen, token, options } => {
                 let change = revise::Change { collection: *collection, seen: *revision_seen, token: *token };
@@ -117,7 +140,7 @@ impl Catalog {
                 self.change_search_indexes(&mut batch, *collection, *changes_seen, indexes)?
             }
             Command::DropDatabase { database, drops_seen } => {
-                self.drop_database(&mut batch, database, *drops_seen)?
+                self.drop_database(&mut batch, database, *drops_seen, occasion)?
             }
             Command::SwitchLog { collection } => self.switch_log(&mut batch, *collection)?,
             Command::LogStarted { collection, switch } => {
@@ -133,10 +156,16 @@ impl Catalog {
         Ok((batch, reply))
     }
 
-    fn found(&self, batch: &mut KvBatch, name: &str, replication_factor: u32, facts: &NodeFacts) -> Reply {
+    fn found(
+        &self,
+        batch: &mut KvBatch,
+        name: &str,
+        replication_factor: u32,
+        facts: &NodeFacts,
+    ) -> Result<Reply> {
         if let Some(first) = self.nodes.values().next() {
             // A founding node that restarts may repeat its request before it has applied the first one.
-            return Reply::Node(Box::new(first.as_ref().clone()));
+            return Ok(Reply::Node(Box::new(first.as_ref().clone())));
         }
         let (name, version) = (name.to_owned(), facts.versions.max);
         let balancer = crate::BalancerSettings::first(version);
@@ -145,7 +174,10 @@ impl Catalog {
         batch.put(CLUSTER_KEY, encode(&cluster));
         let node = NodeRecord::new(NodeId(1), self.with_name(NodeId(1), facts), String::new());
         put_node(batch, &node);
-        Reply::Node(Box::new(node))
+        if version.has(Feature::History) {
+            settings::put_setting(batch, &SettingChange::set(HISTORY_ENABLED.name, true)?)?;
+        }
+        Ok(Reply::Node(Box::new(node)))
     }
 
     fn join_node(&self, batch: &mut KvBatch, token: &str, facts: &NodeFacts) -> Result<Reply> {
@@ -233,7 +265,7 @@ impl Catalog {
         &self,
         batch: &mut KvBatch,
         namespace: &Namespace,
-        uuid: [u8; 16],
+        (uuid, time): ([u8; 16], Timestamp),
         options: &CollectionOptions,
         sharding: Option<&Sharding>,
         drops_seen: u64,
@@ -285,6 +317,9 @@ impl Catalog {
             search_index_changes: 0,
             key_choice: None,
             log: crate::CollectionLog::default(),
+            created: self.has(Feature::History).then_some(time),
+            kept_drop: None,
+            is_restored: false,
         };
         record.log = self.first_log(&record);
         self.add_implicit_indexes(&mut record, IndexState::Ready);
@@ -297,20 +332,6 @@ impl Catalog {
         batch.put(COUNTERS_KEY, encode(&counters));
         put_collection(batch, &record);
         Ok(Reply::Collection(Box::new(record)))
-    }
-
-    fn drop_collection(&self, batch: &mut KvBatch, collection: CollectionId) -> Reply {
-        if let Some(record) = self.collections.get(&collection)
-            && record.state == CollectionState::Active
-        {
-            let counters = Counters { drops: self.counters.drops + 1, ..self.counters };
-            batch.put(COUNTERS_KEY, encode(&counters));
-            let mut record = record.as_ref().clone();
-            record.state = CollectionState::Dropping;
-            nodes::forget_replicas(batch, &mut record, |placed| self.is_on_former_node(placed));
-            return Reply::Collection(Box::new(record));
-        }
-        Reply::Done
     }
 
     fn replica_gone(&self, batch: &mut KvBatch, collection: CollectionId, replica: ReplicaId) -> Reply {

@@ -23,6 +23,7 @@ mod shared_map;
 pub mod state;
 pub mod command;
 mod hold;
+mod history;
 mod cbor;
 
 // Where replicas belong.
@@ -37,8 +38,9 @@ pub mod placement;
 mod evaluate;
 
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
-pub use command::{Command, Reply, ReshardStep, Sharding};
+pub use command::{Command, Reply, ReshardStep, Restore, Sharding};
 pub use evaluate::NewIds;
+pub use history::RunningUndo;
 pub use hold::Hold;
 pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
 pub use options::{
@@ -46,7 +48,7 @@ pub use options::{
 };
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
-    IndexFailure, IndexState, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
+    IndexFailure, IndexState, KeptDrop, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
     ReplicaPlacement, Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
     SlowCause, Slowness,
 };

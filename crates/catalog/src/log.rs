@@ -54,7 +54,7 @@ pub enum DefinitionChange {
         before: Option<Box<Definition>>,
         /// `None` if it was dropped.
         after: Option<Box<Definition>>,
-        /// Whether its documents were changed without events.
+        /// Whether its documents were changed without events, or came back with it.
         is_rewritten: bool,
     },
     /// A view was created, changed or dropped.

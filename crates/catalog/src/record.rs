@@ -4,6 +4,7 @@
 //! field's name must never be reused.
 
 mod balancer;
+mod kept;
 mod key_choice;
 mod log;
 mod reshard;
@@ -12,7 +13,7 @@ mod slowness;
 use std::collections::BTreeMap;
 
 use base::versions::{ClusterVersion, Versions};
-use base::{Code, CollectionId, Epoch, Error, IndexId, Namespace, NodeId, ReplicaId, ShardId};
+use base::{Code, CollectionId, Epoch, Error, IndexId, Namespace, NodeId, ReplicaId, ShardId, Timestamp};
 use bson::Document;
 use bytes::Bytes;
 use document::{Collation, HashRange};
@@ -21,6 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::balancer::BalancerSettings;
+pub use self::kept::KeptDrop;
 pub use self::key_choice::KeyChoice;
 pub(crate) use self::key_choice::key_names;
 pub use self::log::{CollectionLog, LogSwitch};
@@ -222,7 +224,7 @@ fn is_false(value: &bool) -> bool {
 pub enum CollectionState {
     /// It serves clients.
     Active,
-    /// It was dropped, and its replicas are being removed. Another collection may already have its name.
+    /// It was dropped, and its replicas are being removed or are kept for a while. Another collection may already have its name.
     Dropping,
 }
 
@@ -296,6 +298,15 @@ pub struct CollectionRecord {
     /// The state of its change log.
     #[serde(default, skip_serializing_if = "CollectionLog::is_default")]
     pub log: CollectionLog,
+    /// When it was created, if that was in cluster version 19 or later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<Timestamp>,
+    /// After the drop, as long as it can be brought back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_drop: Option<Box<KeptDrop>>,
+    /// Whether it was ever brought back, so that a shard may still be closed.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_restored: bool,
 }
 
 impl CollectionRecord {

@@ -78,6 +78,12 @@ pub const CHANGE_LOG_SHARD_MIB: Number =
 pub const CHANGE_LOG_NODE_MIB: Number =
     Number { name: "changeLogNodeMiB", default: 0, min: 0, max: i32::MAX };
 
+/// Whether events keep their statement and what they overwrite, and whether dropped collections are kept. New clusters set it.
+pub const HISTORY_ENABLED: Flag = Flag { name: "historyEnabled", default: false };
+/// A dropped collection is kept only if it has existed for so many seconds.
+pub const HISTORY_DROP_MIN_SECONDS: Number =
+    Number { name: "historyDropMinAgeSeconds", default: 60 * 60, min: 0, max: i32::MAX };
+
 /// Whether vector indexes without the option `approximate` give approximate results.
 pub const APPROXIMATE_VECTOR_SEARCH: Flag = Flag { name: "approximateVectorSearch", default: false };
 
@@ -100,6 +106,8 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::Flag(COLUMNS_ENABLED),
     Parameter::Number(COLUMNS_MIN_DOCUMENTS),
     Parameter::Number(COLUMNS_UNUSED_SECONDS),
+    Parameter::Number(HISTORY_DROP_MIN_SECONDS),
+    Parameter::Flag(HISTORY_ENABLED),
     Parameter::Number(LOG_LEVEL),
     Parameter::Flag(QUIET),
     Parameter::Number(TRUSTED_DATE),

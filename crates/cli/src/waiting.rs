@@ -18,7 +18,7 @@ use crate::output;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(3);
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 /// Commands that wait for events, or whose progress is shown. Only a problem of the cluster is worth a line then.
-const EXPECTED_TO_WAIT: [&str; 3] = ["getMore", "psdbChanges", "reshardCollection"];
+const EXPECTED_TO_WAIT: [&str; 4] = ["getMore", "psdbChanges", "psdbUndo", "reshardCollection"];
 
 struct Reporter {
     /// A client without an observer, and with connections of its own.

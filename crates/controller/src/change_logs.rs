@@ -1,7 +1,7 @@
 //! Switches the change logs of collections on and off, and keeps them within their limits of age and size.
 //!
 //! The primary of a shard trims its log. A node whose logs are too large together asks the primaries of the largest ones. Always
-//! holds: only a backup keeps a record beyond its age, nothing keeps one beyond the limits of size, and trimming by age seldom wakes a shard.
+//! holds: only a backup or an undo keeps a record beyond its age, only an undo keeps one beyond the limits of size, and trimming by age seldom wakes a shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base::{CollectionId, LogIndex, ReplicaId, Result, ShardId, Timestamp};
 use catalog::settings::{CHANGE_LOG_NODE_MIB, CHANGE_LOG_SECONDS, CHANGE_LOG_SHARD_MIB, Number};
-use catalog::{Catalog, CollectionRecord, CollectionState, Command, Hold};
+use catalog::{Catalog, CollectionRecord, CollectionState, Command, Hold, RunningUndo};
 use cluster::command::{BackupStatus, ChangeMetrics};
 use cluster::context::offload;
 use cluster::peer::Operation;
@@ -21,10 +21,12 @@ use parking_lot::Mutex;
 use query::change_log::TrimLimits;
 use query::{Failure, change_log};
 use shard::client::ShardClient;
+use storage::Purpose;
 
 use crate::adoption::await_shards;
 use crate::background::Running;
 use crate::expiry_clock::AgeProof;
+use crate::kept_drops;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one round may trim one shard.
@@ -33,6 +35,8 @@ const TRIM_TIME_MAX: Duration = Duration::from_secs(5);
 const AT_A_TIME: usize = 8;
 /// How much older than the retention a record gets before its log is trimmed: an eighth, and at most this.
 const OVERDUE_MS_MAX: i64 = 60 * 60 * 1000;
+/// How many times its limit a log may have while an undo adds its own events.
+const UNDO_FACTOR: u64 = 4;
 /// The part of a node's disk that its logs may take, and the bounds of that.
 const DISK_PART: u64 = 20;
 const NODE_BYTES: std::ops::RangeInclusive<u64> = 1 << 30..=50 << 30;
@@ -144,12 +148,16 @@ impl ChangeLogs {
                 now_ms.max(holds.older_than(Hold::LIFETIME_MS, reading) + Hold::LIFETIME_MS),
             );
             if catalog.check_change_logs().is_ok() && !catalog.cluster().is_read_only {
-                self.trim_logs(&catalog, aged_ms.min(held_ms)).await;
+                let undos = Vec::from_iter(catalog.undos(now_ms));
+                let undone_ms = undos.iter().map(|undo| undo.since.millis() - 1).fold(i64::MAX, i64::min);
+                self.trim_logs(&catalog, aged_ms.min(held_ms).min(undone_ms), &undos).await;
+                let release = kept_drops::release(&self.cluster, &catalog, Timestamp::from_millis(aged_ms));
+                let _ = tokio::time::timeout(TRIM_TIME_MAX, release).await;
             }
         }
     }
 
-    async fn trim_logs(self: &Arc<Self>, catalog: &Catalog, until_ms: i64) {
+    async fn trim_logs(self: &Arc<Self>, catalog: &Catalog, until_ms: i64, undos: &[RunningUndo]) {
         let until = Timestamp::from_millis(until_ms);
         let overdue = Timestamp::from_millis(until_ms - (retention_ms(catalog) / 8).min(OVERDUE_MS_MAX));
         let replicas = self.measure_logs().await;
@@ -162,9 +170,19 @@ impl ChangeLogs {
             let bytes_max = if is_led && !record.is_archive() { share.min(shard_bytes_max) } else { share };
             let is_due =
                 logs.bytes > bytes_max || is_led && logs.oldest.is_some_and(|oldest| oldest <= overdue);
+            let has_room = logs.bytes <= bytes_max.saturating_mul(UNDO_FACTOR)
+                && self.cluster.host.disk().allows(Purpose::Background);
+            let holding =
+                undos.iter().filter(|undo| has_room && (record.is_archive() || undo.concerns(record.id)));
+            let held = holding.map(|undo| undo.since).min();
             // With a margin, so that the next write does not exceed the limit again.
             let bytes_max = if logs.bytes > bytes_max { bytes_max - bytes_max / 16 } else { u64::MAX };
-            is_due.then(|| (ShardRef::of_placement(record, placement), TrimLimits { until, bytes_max }))
+            is_due.then(|| {
+                (
+                    ShardRef::of_placement(record, placement),
+                    TrimLimits { held, ..TrimLimits::new(until, bytes_max) },
+                )
+            })
         };
         let exceeding: Vec<_> = replicas.iter().filter_map(exceeding).collect();
         futures::stream::iter(exceeding)

@@ -7,6 +7,7 @@
 mod abandoned_outputs;
 mod options;
 mod rename;
+mod restore;
 mod views;
 
 use std::collections::BTreeMap;
@@ -149,7 +150,8 @@ impl Definitions {
             self.await_removals(cx, &namespace).await?;
             return Err(Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"));
         };
-        let dropped = self.cluster.change_catalog(Command::DropCollection { collection: record.id }).await?;
+        let command = Command::DropCollection { collection: record.id }.stamped(cx.stamp.as_ref());
+        let dropped = self.cluster.change_catalog(command).await?;
         // The shards as of the drop. They may have been resharded since this node read the catalog.
         match dropped {
             Reply::Collection(dropped) => self.await_removal(cx, &dropped).await?,
@@ -175,7 +177,8 @@ impl Definitions {
     async fn await_removal(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
         let is_left = |catalog: &Catalog, majority: bool| {
             let now = catalog.collection(record.id);
-            now.is_some_and(|now| {
+            // It may have been brought back.
+            now.filter(|now| now.state == CollectionState::Dropping).is_some_and(|now| {
                 // Leaving replicas count too, because one of them may lead.
                 let left = |before: &ShardPlacement| {
                     let now = now.all_shards().find(|now| now.shard == before.shard);
@@ -238,7 +241,9 @@ impl Definitions {
             self.cluster.change_catalog(Command::DropCollection { collection: record.id }).await?;
         }
         let drop = |catalog: &Catalog| {
-            Ok(Command::DropDatabase { database: database.to_owned(), drops_seen: catalog.drops() })
+            let command =
+                Command::DropDatabase { database: database.to_owned(), drops_seen: catalog.drops() };
+            Ok(command.stamped(cx.stamp.as_ref()))
         };
         self.cluster.change_seen_catalog(&drop).await?;
         let catalog = self.cluster.catalog_now().await?;

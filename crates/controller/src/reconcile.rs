@@ -283,7 +283,8 @@ impl Reconciler {
         Ok(pending)
     }
 
-    /// Whether this node's replica of a dropped shard must stay until its log is archived. Its primary closes it and does that.
+    /// Whether this node's replica of a dropped shard must stay: while its collection is kept, and until its log is archived. Its primary
+    /// closes it and does that.
     async fn keeps_for_log(
         &self,
         record: &CollectionRecord,
@@ -294,10 +295,17 @@ impl Reconciler {
         if record.must_archive(shard) && record.must_close(shard) {
             self.start_replica(placement).await?;
         }
-        let Some(replica) = self.archiver.replica_to_archive(record, placement) else { return Ok(false) };
-        if !record.must_close(shard) {
+        let Some(replica) = self.archiver.replica_to_archive(record, placement) else {
+            return Ok(record.keeps(shard));
+        };
+        if !record.must_close(shard) && !record.keeps(shard) {
             self.archiver.archive_log(record.id, replica);
-        } else if self.resolver.try_close(&replica).await {
+        } else if !record.must_close(shard) {
+            if self.cluster.is_here(&replica) {
+                self.resolver.tend_areas(&replica);
+                self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
+            }
+        } else if self.resolver.try_close(record, placement, &replica).await {
             self.cluster.change_catalog(Command::ShardClosed { shard }).await?;
         } else {
             *pending = true;

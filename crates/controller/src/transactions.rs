@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
-use base::{CollectionId, ReplicaId, Result, ShardId};
+use base::{CollectionId, Epoch, ReplicaId, Result, ShardId};
 use catalog::{CollectionRecord, ShardPlacement};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::evaluate::{ConfigChange, ShardCommand};
@@ -151,7 +151,7 @@ impl Resolver {
         let Some(replica) = replica.filter(|_| has_transactions && must_tell) else {
             return Removal::Allowed;
         };
-        let is_closed = self.try_close(&replica).await;
+        let is_closed = self.try_close(record, placement, &replica).await;
         if !is_closed && can_have_primary(&replica.membership(), placement) {
             return Removal::Later;
         }
@@ -165,9 +165,17 @@ impl Resolver {
     }
 
     /// Closes the shard of a dropped collection, if this node's replica leads. Returns whether it has.
-    pub(crate) async fn try_close(&self, replica: &ShardHandle) -> bool {
+    pub(crate) async fn try_close(
+        &self,
+        record: &CollectionRecord,
+        placement: &ShardPlacement,
+        replica: &ShardHandle,
+    ) -> bool {
+        let epoch = record.served_since(placement);
+        // Only a kept collection can have come back since this node's copy of the catalog.
+        let epoch = if record.kept_drop.is_some() { epoch } else { epoch.max(replica.state().epoch) };
         self.cluster.is_here(replica)
-            && matches!(tokio::time::timeout(CLOSE_MAX, close(replica)).await, Ok(Ok(())))
+            && matches!(tokio::time::timeout(CLOSE_MAX, close(replica, epoch)).await, Ok(Ok(true)))
     }
 }
 
@@ -181,10 +189,10 @@ pub(crate) enum Removal {
     Allowed,
 }
 
-/// On return, the shard commits no more transactions, and the replica's state has all that it did.
-async fn close(replica: &ShardHandle) -> Result<()> {
-    replica.write_internal(ShardCommand::Configure(ConfigChange::Close)).await?;
-    replica.read_internal().await.map(drop)
+/// Returns whether the shard is closed. It then commits no more transactions, and the replica's state has all that it did.
+async fn close(replica: &ShardHandle, epoch: Epoch) -> Result<bool> {
+    replica.write_internal(ShardCommand::Configure(ConfigChange::Close(epoch))).await?;
+    replica.read_internal().await.map(|(_, state)| state.is_closed())
 }
 
 /// Whether a majority of the voters has not been removed.

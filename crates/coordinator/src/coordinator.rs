@@ -17,6 +17,7 @@ use crate::backup::Backups;
 use crate::catalog_views::CatalogViews;
 use crate::changes::{ChangeStreams, is_change_stream};
 use crate::dispatch::Dispatcher;
+use crate::history::History;
 use crate::read_times::ReadTimes;
 use crate::reads::Reads;
 use crate::reads::cursors::Cursors;
@@ -45,6 +46,8 @@ pub struct Coordinator {
     pub reads: Arc<Reads>,
     /// What a backup reads.
     pub backups: Backups,
+    /// Lists statements, and takes them back.
+    pub history: History,
 }
 
 impl Coordinator {
@@ -82,6 +85,15 @@ impl Coordinator {
             cursors: cursors.clone(),
         });
         let backups = Backups::new(&cluster, &transactions, &reads);
+        let history = History {
+            cluster: cluster.clone(),
+            client: client.clone(),
+            definitions: definitions.clone(),
+            transactions: transactions.clone(),
+            writes: writes.clone(),
+            changes: changes.clone(),
+            reads: reads.clone(),
+        };
         Coordinator {
             cluster,
             client,
@@ -94,6 +106,7 @@ impl Coordinator {
             cursors,
             reads,
             backups,
+            history,
         }
     }
 

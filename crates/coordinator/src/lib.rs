@@ -37,6 +37,7 @@ pub mod changes;
 mod reads;
 
 mod backup;
+mod history;
 mod coordinator;
 mod get_more;
 mod at_time;

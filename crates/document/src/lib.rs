@@ -43,6 +43,8 @@ pub mod expression;
 pub mod filter;
 pub mod projection;
 pub mod pipeline;
+mod diff_steps;
+pub mod edit;
 pub mod update;
 pub mod diff;
 

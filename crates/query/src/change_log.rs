@@ -6,16 +6,18 @@
 //! Always holds: a log has every event after [`LogHead::trimmed`]. The events of a record have one time and one shard.
 
 mod archive;
+mod history;
 mod read;
 mod trim;
 
-use base::{EventPosition, ShardId, Timestamp};
+use base::{EventPosition, ShardId, Stamp, Timestamp};
 use bytes::Bytes;
 use document::DocBuf;
 use minicbor::{Decode, Encode};
 use storage::{KeyRange, Result, View};
 
 pub use self::archive::{ARCHIVE_BATCH_BYTES, ArchiveBatch, ArchivedRecord, archive_batch};
+pub use self::history::{Authors, HistoryRead, Past, Selection};
 pub use self::read::{LogPage, LogRead, history_lost, read};
 pub use self::trim::{LogTrim, TrimLimits, heads, plan_trim};
 use crate::encoding::{self, TAG_ARCHIVED, TAG_EVENT};
@@ -26,6 +28,8 @@ use crate::transaction_id::TransactionId;
 const HEAD_KEY: &[u8] = b"mlog";
 /// The bytes of an event besides its documents, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 48;
+/// The bytes of a stamp besides its author.
+const STAMP_BYTES: usize = 24;
 
 /// The change of one document.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -40,6 +44,12 @@ pub struct Event {
     /// The document before the change, if its collection keeps images.
     #[n(2)]
     pub before: Option<DocBuf>,
+    /// Its statement, if the cluster keeps a history. Since the cluster's version 19, as `past`.
+    #[n(3)]
+    pub stamp: Option<Stamp>,
+    /// What it has overwritten, unless `before` has that.
+    #[n(4)]
+    pub past: Option<Past>,
 }
 
 /// What has happened to a document.
@@ -68,6 +78,19 @@ pub enum Change {
 }
 
 impl Event {
+    /// An event without an image and without a history.
+    pub fn new(change: Change, key: Option<DocBuf>) -> Event {
+        Event { change, key, before: None, stamp: None, past: None }
+    }
+
+    /// A document with the `_id` and the shard key that the changed one had.
+    pub fn identity(&self) -> Option<&DocBuf> {
+        match (&self.key, &self.change) {
+            (Some(key), _) | (None, Change::Insert(key)) => Some(key),
+            (None, _) => None,
+        }
+    }
+
     /// About as many bytes as it takes.
     pub fn size_bytes(&self) -> usize {
         let main = match &self.change {
@@ -77,7 +100,9 @@ impl Event {
             Change::Delete => None,
         };
         let documents = main.into_iter().chain(&self.key).chain(&self.before);
-        EVENT_OVERHEAD_BYTES + documents.map(|document| document.bytes().len()).sum::<usize>()
+        let documents = documents.chain(self.past.as_ref().and_then(Past::document));
+        let stamp_bytes = self.stamp.as_ref().map_or(0, |stamp| STAMP_BYTES + stamp.author.size_bytes());
+        EVENT_OVERHEAD_BYTES + stamp_bytes + documents.map(|document| document.bytes().len()).sum::<usize>()
     }
 
     /// The document after the change. `None` after a delete, and after an update without an image.
@@ -265,4 +290,7 @@ pub struct TransactionEvents {
     /// Each with its number in the whole transaction. Without any, the shard derives them from the changed documents.
     #[n(1)]
     pub events: Vec<(u64, PendingEvent)>,
+    /// The stamp of the events that the shard makes itself. Since the cluster's version 19.
+    #[n(2)]
+    pub stamp: Option<Stamp>,
 }

@@ -289,7 +289,7 @@ impl ShardState {
         !self.sealed && self.receiving.is_empty()
     }
 
-    /// Whether the shard is sealed for ever, because its collection was dropped.
+    /// Whether the shard is sealed because its collection was dropped.
     pub fn is_closed(&self) -> bool {
         self.sealed && self.noting.is_none()
     }

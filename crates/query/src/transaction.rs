@@ -281,6 +281,7 @@ pub fn version(view: &dyn View, key: &Bytes) -> Result<Option<Timestamp>> {
 /// What a shard has stored of a transaction that it has prepared.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 #[cbor(map)]
+#[expect(clippy::large_enum_variant, reason = "a record is decoded, used and dropped")]
 pub enum PreparedRecord {
     /// The anchor may not have decided yet. It has events from cluster version 6 on.
     #[n(0)]

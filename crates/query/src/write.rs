@@ -6,6 +6,7 @@
 
 use base::{Error, Result};
 use bson::Bson;
+use document::edit::Edit;
 use document::update::Update;
 use document::{ArrayRef, DocBuf, Value, Variables};
 use minicbor::{Decode, Encode};
@@ -65,6 +66,9 @@ pub enum UpdateSpec {
     /// The stages of an aggregation pipeline.
     #[n(1)]
     Pipeline(#[n(0)] Vec<DocBuf>),
+    /// Edits that an undo takes back. Since the cluster's version 19.
+    #[n(2)]
+    Revert(#[n(0)] Vec<Edit>),
 }
 
 impl WriteStatement {
@@ -116,6 +120,7 @@ impl UpdateStatement {
             UpdateSpec::Document(document) => {
                 Update::parse(Value::Document(document.as_doc()), &array_filters, variables)?
             }
+            UpdateSpec::Revert(edits) => Update::reverting(edits.clone()),
             UpdateSpec::Pipeline(stages) => {
                 let stages: Vec<Bson> = stages.iter().map(|stage| stage.to_document().into()).collect();
                 Update::parse(Value::Array(ArrayRef::Tree(&stages)), &array_filters, variables)?

@@ -27,7 +27,7 @@ fn committed() -> (Shard, u64) {
     let insertion = |number: i32| {
         let document = DocBuf::encode(&doc! { "_id": number }).expect("small");
         let value = encoding::encode_document(document.bytes(), since);
-        let event = Event { change: Change::Insert(document), key: None, before: None };
+        let event = Event::new(Change::Insert(document), None);
         let key = encoding::document_key(&Value::Int32(number)).into();
         [Item::Change(key, Some(value)), Item::Event(number.unsigned_abs().into(), event)]
     };
@@ -76,8 +76,7 @@ fn a_trim_leaves_no_event_behind_that_was_added_after_its_plan() {
     let (mut shard, area) = committed();
     advance(&mut shard, area);
     shard.write(request(vec![insert_op(&doc! { "_id": -1 })]));
-    let (planned, _) =
-        plan_trim(&shard.view(), TrimLimits { until: END.time, bytes_max: 0 }).expect("readable");
+    let (planned, _) = plan_trim(&shard.view(), TrimLimits::new(END.time, 0)).expect("readable");
     finish(&mut shard, area);
     shard.run(&ShardCommand::TrimLogs(planned));
     trim(&mut shard, END.time, 0);

@@ -40,7 +40,11 @@ fn events_of(
 ) -> Result<Vec<LoggedEvent>, Code> {
     let mut events = Vec::new();
     while from < END {
-        match read(&shard.view(), &LogRead { log, from, until: END, bytes_max, takes_first: true }, true) {
+        match read(
+            &shard.view(),
+            &LogRead { log, from, until: END, bytes_max, takes_first: true, history: None },
+            true,
+        ) {
             Ok(page) => {
                 from = page.next;
                 events.extend(page.events);
@@ -86,7 +90,7 @@ fn with_entries(count: i32, bytes: usize) -> Shard {
 
 pub(crate) fn trim(shard: &mut Shard, until: Timestamp, bytes_max: u64) {
     loop {
-        let (trims, is_done) = plan_trim(&shard.view(), TrimLimits { until, bytes_max }).expect("readable");
+        let (trims, is_done) = plan_trim(&shard.view(), TrimLimits::new(until, bytes_max)).expect("readable");
         shard.run(&ShardCommand::TrimLogs(trims));
         if is_done {
             return;
@@ -150,13 +154,13 @@ fn a_transaction_has_the_events_of_its_statements_at_the_position_of_its_commit(
     let transaction = Some(TransactionId { session: SessionId([3; 16]), number: 8 });
     let key = written.documents[0].key.clone();
     let second = DocBuf::encode(&doc! { "_id": 2 }).expect("small");
-    let made = |change, key| PendingEvent::Made(Event { change, key, before: None });
+    let made = |change, key| PendingEvent::Made(Event::new(change, key));
     let pending = vec![
         (0, made(Change::Insert(second.clone()), None)),
         (2, PendingEvent::Insert(key)),
         (5, made(Change::Delete, Some(second))),
     ];
-    written.events = Some(Arc::new(TransactionEvents { transaction, events: pending }));
+    written.events = Some(Arc::new(TransactionEvents { stamp: None, transaction, events: pending }));
     assert_eq!(step(&mut shard, 1, TransactionStep::Prepare(ANCHOR), Some(written)), Ok(ShardReply::Done));
     shard.write(request(vec![insert_op(&doc! { "_id": 3 })]));
     assert_eq!(summary(&shard), ["insert 3"]);
@@ -190,7 +194,7 @@ fn a_transaction_that_began_before_the_log_has_one_event_for_each_document() {
 fn a_reader_behind_the_trimmed_events_is_told_so() {
     let mut shard = with_entries(20, 1_000);
     let all = events(&shard);
-    let limits = TrimLimits { until: all[4].position.time, bytes_max: u64::MAX };
+    let limits = TrimLimits::new(all[4].position.time, u64::MAX);
     let (outdated, _) = plan_trim(&shard.view(), limits).expect("readable");
     trim(&mut shard, all[9].position.time, u64::MAX);
     let trimmed = head(&shard);

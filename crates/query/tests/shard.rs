@@ -396,6 +396,8 @@ pub(crate) fn request(ops: Vec<WriteOp>) -> WriteRequest {
         variables: Variables::default(),
         prepared: None,
         bypasses_validator: false,
+        stamp: None,
+        lacks_space: false,
     }
 }
 

@@ -154,6 +154,9 @@ fn new_record(catalog: &Catalog, state: &ShardState, definition: Option<&Definit
         closed: Vec::new(),
         search_indexes: Vec::new(),
         search_index_changes: 0,
+        created: None,
+        kept_drop: None,
+        is_restored: false,
         key_choice: None,
         log: Default::default(),
     }

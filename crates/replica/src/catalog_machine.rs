@@ -36,7 +36,7 @@ impl StateMachine for CatalogMachine {
         command: &Command,
         batch: &mut KvBatch,
     ) -> storage::Result<base::Result<Reply>> {
-        match self.proposed.evaluate(command) {
+        match self.proposed.evaluate_at(command, cx.commit_timestamp) {
             Ok((mut changes, reply)) => {
                 if let Command::TrimLog { until } = command {
                     let all = LogRecord::range(EventPosition::first_at(Timestamp::default()));

@@ -14,7 +14,8 @@ mod backend;
 
 pub use backend::{
     AccessBackend, Backend, BackupBackend, ClusterBackend, CursorBackend, DefinitionBackend,
-    ExecutionBackend, MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
+    ExecutionBackend, HistoryBackend, MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend,
+    WriteBackend,
 };
 pub use cluster::client_operations::{ClientOperations, OperationId, REFUSALS};
 pub use cluster::command::search_index::{SearchIndexChange, SearchIndexSelector};

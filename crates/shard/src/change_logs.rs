@@ -98,12 +98,13 @@ impl LogReader {
     /// Reads logs of this node's replicas.
     pub async fn read_logs(&self, cx: &OperationContext, ShardReads(reads): &ShardReads) -> LogPages {
         let wanted_bytes: u64 = reads.iter().map(|one| u64::from(one.read.bytes_max)).sum();
-        if wanted_bytes > SERVED_BYTES_MAX.into() || reads.iter().any(|one| one.read.takes_first) {
+        let may_be_long = |one: &ShardRead| one.read.takes_first || one.read.history.is_some();
+        if wanted_bytes > SERVED_BYTES_MAX.into() || reads.iter().any(may_be_long) {
             self.cluster.offload(cx).await;
         }
         let (mut pages, mut left) = (Vec::with_capacity(reads.len()), READ_BYTES_MAX);
         for one in reads {
-            let read = change_log::LogRead { bytes_max: one.read.bytes_max.min(left), ..one.read };
+            let read = change_log::LogRead { bytes_max: one.read.bytes_max.min(left), ..one.read.clone() };
             let page = self.read_log(cx, &ShardRead { read, ..*one }).await;
             let bytes: usize =
                 page.iter().flat_map(|page| &page.events).map(|read| read.event.size_bytes()).sum();

@@ -2,9 +2,15 @@
 //!
 //! Always holds: a write counts as a delete only if it stores no document.
 
+use cluster::Cluster;
 use query::encoding::TAG_DOCUMENT;
 use query::evaluate::{Batch, Item, TransactionChanges, WriteOp, WriteRequest};
 use storage::Purpose;
+
+/// Whether this node has room only for deletes.
+pub(crate) fn is_full(cluster: &Cluster) -> bool {
+    !cluster.host.disk().allows(Purpose::Write)
+}
 
 pub(crate) fn of_request(request: &WriteRequest) -> Purpose {
     delete_if(request.statements.iter().all(|statement| matches!(statement.op, WriteOp::Delete { .. })))

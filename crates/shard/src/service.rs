@@ -304,6 +304,7 @@ impl ShardService {
             txn_number: request.txn_number,
             identity: Some(request.identity),
             bypasses_validator: request.bypasses_validator,
+            stamp: request.stamp,
             reads: ReadPreference {
                 cutoff: request.cutoff.map_or(Cutoff::None, Cutoff::At),
                 ..ReadPreference::default()

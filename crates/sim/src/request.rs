@@ -32,6 +32,8 @@ pub(crate) fn request(client: u8, txn: i64, op: WriteOp) -> WriteRequest {
         variables: Variables::default(),
         prepared: None,
         bypasses_validator: false,
+        stamp: None,
+        lacks_space: false,
     }
 }
 

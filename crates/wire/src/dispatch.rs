@@ -18,6 +18,7 @@ use router::offload;
 
 use crate::acknowledgement;
 use crate::audited_command::AuditedCommand;
+use crate::author;
 use crate::authorization;
 use crate::call::{Call, Control, HELP, OpCounter, Run, Spec, transaction};
 use crate::clients::Client;
@@ -179,12 +180,13 @@ async fn execute<'r>(
     fault: Option<Box<Fault>>,
     authorized: &mut Authorized<'r>,
 ) -> Reply {
-    let call = match Call::new(state, client, spec, request, default_database, control) {
+    let mut call = match Call::new(state, client, spec, request, default_database, control) {
         Ok(call) => call,
         Err(error) => {
             return help(spec, request).unwrap_or_else(|| error_reply(state, spec, &error, false, None));
         }
     };
+    call.context.stamp = author::stamp(&call, request);
     let retryable = call.context.txn_number.is_some();
     let continues_stream = stream_labels::continues_stream(&call);
     if let Some(fault) = &fault

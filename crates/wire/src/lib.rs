@@ -59,6 +59,7 @@ pub mod compatibility;
 mod operations;
 mod acknowledgement;
 mod departure;
+mod author;
 mod dispatch;
 
 // Where requests come from, and what else `server` calls.

@@ -67,6 +67,8 @@ function subjectOf({ kind, db, collection, statement, which }) {
     oldest: `The documents of ${name} that exceed the new limit, now and later`,
     indexes: which === "*" ? `Every index of ${name} except _id_` : `The index ${index} of ${name}`,
     access: `${which} of the database ${db}`,
+    history: `The history of ${name}, with all old values`,
+    undone: "What the chosen statements have written. The view History shows a preview",
   }[kind];
 }
 
@@ -114,4 +116,4 @@ export const Losses = ({ losses }) => (
 );
 
 /** The sentence above a list of losses. */
-export const LOSS_WARNING = "This cannot be undone. You will lose:";
+export const LOSS_WARNING = "What the history does not keep cannot be brought back. This removes:";

@@ -265,6 +265,9 @@ fn collection(
         closed: Vec::new(),
         search_indexes: Vec::new(),
         search_index_changes: 0,
+        created: None,
+        kept_drop: None,
+        is_restored: false,
         key_choice: None,
         log: crate::CollectionLog::default(),
     }

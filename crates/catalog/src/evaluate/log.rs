@@ -10,7 +10,8 @@ use base::{Code, CollectionId, Error, EventPosition, HistoryId, Namespace, Resul
 use bytes::Bytes;
 use storage::{KvBatch, KvOp};
 
-use super::{moved_on, nodes};
+use super::drops::{Circumstance, Occasion};
+use super::moved_on;
 use crate::log::{Definition, DefinitionChange, HEAD_KEY, LogHead, LogRecord};
 use crate::record::{archive_name, encode};
 use crate::settings::CHANGE_LOG_ENABLED;
@@ -118,7 +119,8 @@ impl Catalog {
             return Ok(Reply::Done);
         }
         let options = CollectionOptions::default();
-        self.create_collection(batch, &archive_name(area), [0; 16], &options, None, self.counters.drops)?;
+        let creation = ([0; 16], Timestamp::default());
+        self.create_collection(batch, &archive_name(area), creation, &options, None, self.counters.drops)?;
         Ok(Reply::Done)
     }
 
@@ -127,15 +129,15 @@ impl Catalog {
         batch: &mut KvBatch,
         database: &str,
         drops_seen: u64,
+        occasion: Occasion<'_>,
     ) -> Result<Reply> {
         self.check_change_logs()?;
         if drops_seen != self.counters.drops {
             return Err(moved_on("collections were dropped"));
         }
-        for record in self.active().filter(|record| record.namespace.database == database) {
-            let mut record =
-                CollectionRecord { state: CollectionState::Dropping, ..CollectionRecord::clone(record) };
-            nodes::forget_replicas(batch, &mut record, |placed| self.is_on_former_node(placed));
+        let records = Vec::from_iter(self.active().filter(|record| record.namespace.database == database));
+        for record in &records {
+            self.put_dropped(batch, record, occasion, &Circumstance::Among(records.len()));
         }
         for view in self.views().filter(|view| view.namespace.database == database) {
             batch.delete(view.key());
@@ -187,7 +189,7 @@ impl Catalog {
         position: EventPosition,
         wall_ms: i64,
     ) -> storage::Result<()> {
-        let before = Before::new(self, batch);
+        let (before, (command, _)) = (Before::new(self, batch), command.unstamped());
         self.apply(batch)?;
         if !self.has(Feature::ChangeLog) || self.cluster.is_read_only {
             return Ok(());
@@ -272,9 +274,10 @@ impl Before {
                 |record: Option<&CollectionRecord>| record.and_then(Definition::of).map(Box::new);
             let (before, after) = (definition(old), definition(new));
             if before != after {
-                let is_rewritten = old
-                    .zip(new)
-                    .is_some_and(|(old, new)| old.reshard.is_some() && old.options != new.options);
+                let is_rewritten = old.zip(new).is_some_and(|(old, new)| {
+                    old.state == CollectionState::Dropping
+                        || old.reshard.is_some() && old.options != new.options
+                });
                 changes.push(DefinitionChange::Collection { before, after, is_rewritten });
             }
             let mut remaining: Vec<ShardId> =

@@ -203,7 +203,7 @@ fn complete(record: &mut CollectionRecord, source: ShardId) {
     }
 }
 
-fn abort(record: &mut CollectionRecord, failure: &Failure) {
+pub(super) fn abort(record: &mut CollectionRecord, failure: &Failure) {
     let reshard = record.reshard.take().expect("the collection was found by its reshard");
     let unused: Vec<ShardId> = reshard.targets.iter().map(|target| target.shard).collect();
     key_choice::end_reshard(record, &record.shard_key.clone(), &reshard, Some(&failure.error().message));

@@ -8,9 +8,10 @@ use base::versions::Feature;
 use base::{Code, CollectionId, Epoch, Error, Namespace, Result};
 use storage::KvBatch;
 
-use super::{moved_on, nodes};
+use super::drops::{Circumstance, Occasion};
+use super::moved_on;
 use crate::state::{Catalog, Counters, put_collection, put_counters};
-use crate::{CollectionOptions, CollectionRecord, CollectionState, Reply};
+use crate::{CollectionOptions, CollectionRecord, Reply};
 
 /// The collection that a command changes, and what identifies the command.
 pub(super) struct Change {
@@ -27,8 +28,9 @@ impl Catalog {
         change: &Change,
         to: &Namespace,
         drop_target: Option<CollectionId>,
+        occasion: Occasion<'_>,
     ) -> Result<Reply> {
-        let Some(mut record) = self.revisable(change)? else { return Ok(Reply::Done) };
+        let Some(record) = self.revisable(change)? else { return Ok(Reply::Done) };
         let target = self.find(to);
         if self.view(to).is_some() {
             return Err(Error::new(Code::NAMESPACE_EXISTS, format!("a view already exists: {to}")));
@@ -48,13 +50,11 @@ impl Catalog {
         }
         // A delayed duplicate of a creation must not restore the collection under its former name.
         put_counters(batch, &Counters { drops: self.counters.drops + 1, ..self.counters });
-        record.namespace = to.clone();
-        record.revise(change.token);
-        put_collection(batch, &record);
+        let mut renamed = CollectionRecord { namespace: to.clone(), ..record.clone() };
+        renamed.revise(change.token);
+        put_collection(batch, &renamed);
         if let Some(target) = target {
-            let mut target = target.as_ref().clone();
-            target.state = CollectionState::Dropping;
-            nodes::forget_replicas(batch, &mut target, |placed| self.is_on_former_node(placed));
+            self.put_dropped(batch, target, occasion, &Circumstance::ReplacedBy(&record));
         }
         Ok(Reply::Done)
     }

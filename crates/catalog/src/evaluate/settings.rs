@@ -5,7 +5,7 @@ use base::{Code, Error, Result};
 use storage::KvBatch;
 
 use crate::record::encode;
-use crate::settings::{APPROXIMATE_VECTOR_SEARCH, SETTING_TAG, SettingRecord};
+use crate::settings::{APPROXIMATE_VECTOR_SEARCH, HISTORY_ENABLED, SETTING_TAG, SettingRecord};
 use crate::{Catalog, Reply, SettingChange};
 
 /// Most settings that differ from their defaults.
@@ -16,6 +16,9 @@ const SETTING_BYTES_MAX: usize = 64 * 1024;
 impl Catalog {
     /// Fails if a node would ignore one of the changes. The proposer checks this, because the leader may be that node.
     pub fn check_settings(&self, changes: &[SettingChange]) -> Result<()> {
+        if changes.iter().any(|change| change.name == HISTORY_ENABLED.name) {
+            self.check_history()?;
+        }
         match changes.iter().any(|change| change.name == APPROXIMATE_VECTOR_SEARCH.name) {
             true => self.check_search_segments(),
             false => Ok(()),
@@ -33,18 +36,20 @@ impl Catalog {
             let message = format!("the cluster has {SETTINGS_MAX} settings, the maximum: reset some of them");
             return Err(Error::bad_value(message));
         }
-        for change in changes {
-            let key = [&[SETTING_TAG], change.name.as_bytes()].concat();
-            match &change.value {
-                Some(value) if value.bytes.len() > SETTING_BYTES_MAX => {
-                    let message =
-                        format!("the setting '{}' has more than {SETTING_BYTES_MAX} bytes", change.name);
-                    return Err(Error::bad_value(message));
-                }
-                Some(value) => batch.put(key, encode(&SettingRecord { value: value.clone() })),
-                None => batch.delete(key),
-            }
-        }
+        changes.iter().try_for_each(|change| put_setting(batch, change))?;
         Ok(Reply::Done)
     }
+}
+
+pub(super) fn put_setting(batch: &mut KvBatch, change: &SettingChange) -> Result<()> {
+    let key = [&[SETTING_TAG], change.name.as_bytes()].concat();
+    match &change.value {
+        Some(value) if value.bytes.len() > SETTING_BYTES_MAX => {
+            let message = format!("the setting '{}' has more than {SETTING_BYTES_MAX} bytes", change.name);
+            return Err(Error::bad_value(message));
+        }
+        Some(value) => batch.put(key, encode(&SettingRecord { value: value.clone() })),
+        None => batch.delete(key),
+    }
+    Ok(())
 }

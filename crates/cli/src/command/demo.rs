@@ -1,7 +1,7 @@
 //! `psdb demo`: shows a database with real data, with one command.
 //!
 //! It starts `psdb start` as child processes, as a user would, and loads the cities of the GeoNames gazetteer, which
-//! are part of the binary. It runs some queries in the shell's language, measures the performance, kills the node of a
+//! are part of the binary. It runs some queries in the shell's language, undoes a mistake, measures the performance, kills the node of a
 //! primary while a client writes (`chaos`), and stops.
 
 use std::path::PathBuf;
@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use super::chaos;
 use super::cluster::Cluster;
 use super::growth;
+use super::history::undo;
 use super::load::{LoadOptions, load_records};
 use super::regions::{self, REGIONS, ROUND_TRIP};
 use super::status::documents;
@@ -136,6 +137,7 @@ async fn tour(cluster: &Cluster) -> Result<(), Failure> {
         loaded.elapsed.as_secs_f64()
     ))?;
     questions(&client).await?;
+    mistake(&client).await?;
     let measured = measure(&client, loaded.rate()).await?;
     output::say(format!("\nMeasurements\n{measured}"))
 }
@@ -171,14 +173,34 @@ async fn questions(client: &Client) -> Result<(), Failure> {
         ("One city by its id", "db.cities.findOne({_id: 3413829}, {alternateNames: 0})"),
     ];
     for (title, statement) in steps {
-        output::say(format!("\n{title}\n> {statement}"))?;
-        let own = client.clone();
-        on_own_thread(move || Session::new(Some(own), Dialect::Psdb)?.run(statement, Origin::Typed)).await?;
+        show(client, title, statement).await?;
         if title.starts_with("Large cities") {
             output::say(explained(client).await?)?;
         }
     }
     Ok(())
+}
+
+async fn show(client: &Client, title: &str, statement: &'static str) -> Result<(), Failure> {
+    output::say(format!("\n{title}\n> {statement}"))?;
+    let own = client.clone();
+    on_own_thread(move || Session::new(Some(own), Dialect::Psdb)?.run(statement, Origin::Typed)).await?;
+    Ok(())
+}
+
+/// Makes a mistake, writes something else, and takes only the mistake back.
+async fn mistake(client: &Client) -> Result<(), Failure> {
+    let wrong = "db.cities.updateMany({country: \"FR\"}, {$set: {population: 0}})";
+    show(client, "A mistake: this was meant for one city", wrong).await?;
+    show(client, "A good write after it", "db.cities.updateOne({_id: 2988507}, {$set: {visited: true}})")
+        .await?;
+    undo::of_largest(client, &format!("{DATABASE}.{COLLECTION}")).await?;
+    let cities = Collection::new(client, DATABASE, COLLECTION);
+    if !cities.has(rawdoc! { "_id": 2_988_507, "visited": true, "population": { "$gt": 0 } }).await? {
+        return Err(Failure::refused("the undo has not restored Paris"));
+    }
+    let paris = "db.cities.findOne({_id: 2988507}, {_id: 0, name: 1, population: 1, visited: 1})";
+    show(client, "The population is back, and the good write has stayed", paris).await
 }
 
 /// The execution plan of the query that filters by name.

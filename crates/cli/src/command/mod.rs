@@ -25,6 +25,7 @@ mod file_options;
 mod find;
 mod get;
 mod growth;
+mod history;
 mod import;
 mod input;
 mod insert;
@@ -99,6 +100,8 @@ enum Command {
     Count(count::Arguments),
     Aggregate(aggregate::Arguments),
     Watch(watch::Arguments),
+    History(history::list::Arguments),
+    Undo(history::undo::Arguments),
     Put(put::Arguments),
     Get(get::Arguments),
     Del(del::Arguments),
@@ -186,6 +189,8 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Count(arguments) => count::run(arguments).await,
             Command::Aggregate(arguments) => aggregate::run(arguments).await,
             Command::Watch(arguments) => watch::run(arguments).await,
+            Command::History(arguments) => history::list::run(arguments).await,
+            Command::Undo(arguments) => history::undo::run(arguments).await,
             Command::Put(arguments) => put::run(arguments).await,
             Command::Get(arguments) => get::run(arguments).await,
             Command::Del(arguments) => del::run(arguments).await,

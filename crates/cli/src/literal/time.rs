@@ -1,6 +1,31 @@
 //! Times and ages in arguments.
 
+use std::fs::File;
+use std::io::Read;
+use std::sync::LazyLock;
+
 use bson::{Bson, DateTime};
+use jiff::tz::TimeZone;
+
+const LOCAL_ZONE_FILE: &str = "/etc/localtime";
+/// `TZ` may name a file without an end.
+const ZONE_BYTES_MAX: u64 = 1 << 20;
+
+/// The zone of `TZ`, or of the system. As in the C library, an unknown one is UTC.
+pub static LOCAL_ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
+    let name = std::env::var("TZ").unwrap_or_else(|_| LOCAL_ZONE_FILE.to_owned());
+    let zone = match name.trim_start_matches(':') {
+        path if path.starts_with('/') => zone_in_file(path),
+        name => TimeZone::get(name).or_else(|_| TimeZone::posix(name)).ok(),
+    };
+    zone.unwrap_or(TimeZone::UTC)
+});
+
+fn zone_in_file(path: &str) -> Option<TimeZone> {
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(ZONE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    TimeZone::tzif(path, &bytes).ok()
+}
 
 /// The units of an age, in seconds.
 const UNITS: [(char, i64); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];

@@ -2,34 +2,22 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::sync::LazyLock;
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use md5::{Digest, Md5};
 use protocol::literal::construct;
 use ring::digest;
 
 use super::value::{self, Stop, from_integer};
 use crate::connection::ask_secret;
+use crate::literal::time::LOCAL_ZONE;
 use crate::literal::{self, json, print};
 use crate::{output, table};
 
 const FILE_BYTES_MAX: u64 = 512 << 20;
 const RANDOM_BYTES_MAX: i32 = 16 << 20;
-const LOCAL_ZONE_FILE: &str = "/etc/localtime";
-
-/// The zone of `TZ`, or of the system. As in the C library, an unknown one is UTC.
-static LOCAL_ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
-    let name = std::env::var("TZ").unwrap_or_else(|_| LOCAL_ZONE_FILE.to_owned());
-    let zone = match name.trim_start_matches(':') {
-        path if path.starts_with('/') => read(path).ok().and_then(|bytes| TimeZone::tzif(path, &bytes).ok()),
-        name => TimeZone::get(name).or_else(|_| TimeZone::posix(name)).ok(),
-    };
-    zone.unwrap_or(TimeZone::UTC)
-});
 
 /// Calls a function by its name.
 pub(super) fn call(name: &str, arguments: &[Bson]) -> Result<Bson, Stop> {

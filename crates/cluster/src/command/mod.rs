@@ -6,6 +6,7 @@
 pub mod buckets;
 pub mod config_database;
 mod descriptions;
+pub mod history;
 mod joint;
 pub mod search_index;
 mod seek;
@@ -46,12 +47,31 @@ pub struct WriteCommand {
     /// Whether the reply counts the documents of each statement. Since the cluster's version 2.
     #[cbor(n(10), default)]
     pub counts: bool,
+    /// Whether its transaction goes on after a statement has failed, as that of an undo does. Since the cluster's version 19.
+    #[n(11)]
+    pub tolerance: Option<Tolerance>,
+}
+
+/// The errors of statements that do not abort a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Tolerance {
+    /// Those of statements for one document, which have changed nothing.
+    #[n(0)]
+    Refusals,
 }
 
 impl WriteCommand {
     /// An ordered command without statement ids.
     pub fn new(namespace: Namespace, statements: Vec<WriteStatement>) -> WriteCommand {
-        WriteCommand { namespace, statements, ordered: true, statement_ids: Vec::new(), counts: false }
+        WriteCommand {
+            namespace,
+            statements,
+            ordered: true,
+            statement_ids: Vec::new(),
+            counts: false,
+            tolerance: None,
+        }
     }
 
     /// The id of the statement at this position.
@@ -68,6 +88,7 @@ impl WriteCommand {
             ordered: self.ordered,
             statement_ids: positions.iter().map(|at| self.statement_id(*at)).collect(),
             counts: self.counts,
+            tolerance: self.tolerance,
         }
     }
 }

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Interrupt, InterruptReason, LogIndex, MonoTime, Namespace, RequestId, Result, SessionId, UserId};
+use base::{
+    Interrupt, InterruptReason, LogIndex, MonoTime, Namespace, RequestId, Result, SessionId, Stamp, UserId,
+};
 use bson::Bson;
 use bytes::Bytes;
 use catalog::access::AccessName;
@@ -90,6 +92,8 @@ pub struct OperationContext {
     pub is_first_attempt: bool,
     /// Whether it writes documents without validating them (`bypassDocumentValidation`).
     pub bypasses_validator: bool,
+    /// The stamp of what it writes, if the cluster keeps a history.
+    pub stamp: Option<Stamp>,
     /// Whether the measurements that it inserts are copies of stored ones, whose sources keep the order of their fields.
     pub keeps_sources: bool,
     /// Which replicas may execute it, if it is a read.

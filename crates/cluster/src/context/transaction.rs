@@ -577,7 +577,8 @@ impl WriteBuffer {
                 ..*large
             };
             (written.shard, written.pairs) = (Some(*address), keys.into_iter().filter_map(change).collect());
-            written.events = (!events.is_empty()).then_some(TransactionEvents { transaction: None, events });
+            written.events =
+                (!events.is_empty()).then_some(TransactionEvents { events, ..Default::default() });
             written.large = large.filter(|_| has_staged).map(staged).map(Box::new);
             written.moved = std::mem::take(&mut state.moved);
         }
@@ -664,7 +665,8 @@ impl WriteBuffer {
     /// The events for the commit in a shard. `None` if the collection has never had a log, so that older nodes get none.
     pub fn events_for(&self, record: &CollectionRecord, shard: ShardId) -> Option<TransactionEvents> {
         let events = self.state.lock().shards.get(&shard).map(|writes| writes.content.events.clone());
-        let events = TransactionEvents { transaction: self.shown, events: events.unwrap_or_default() };
+        let events =
+            TransactionEvents { transaction: self.shown, events: events.unwrap_or_default(), stamp: None };
         (!record.log.switch.is_unused() || !events.events.is_empty()).then_some(events)
     }
 

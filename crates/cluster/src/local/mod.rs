@@ -23,6 +23,7 @@ pub mod resolve;
 pub mod retry;
 pub mod search_indexes;
 pub mod shard_machine;
+mod stamps;
 pub mod survey;
 pub mod work;
 

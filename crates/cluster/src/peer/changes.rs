@@ -35,7 +35,7 @@ pub struct ReportReply {
 }
 
 /// A read of a log in a shard's keyspace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct ShardRead {
     /// The shard.

@@ -14,7 +14,7 @@ mod search;
 
 use std::time::Duration;
 
-use base::{Epoch, Error, LogIndex, NodeId, RequestId, SessionId, ShardId, Timestamp};
+use base::{Epoch, Error, LogIndex, NodeId, RequestId, SessionId, ShardId, Stamp, Timestamp};
 use bson::{Bson, Document};
 use document::filter::has_regex;
 use futures::future::BoxFuture;
@@ -227,6 +227,9 @@ pub struct RemoteOperation {
     /// The time at which a primary closes its shard before it reads. Since the cluster's version 11.
     #[n(13)]
     pub cutoff: Option<Timestamp>,
+    /// The stamp of what it writes. Since the cluster's version 19.
+    #[n(14)]
+    pub stamp: Option<Stamp>,
 }
 
 /// What a router says of one of its transactions.

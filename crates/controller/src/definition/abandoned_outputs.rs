@@ -3,19 +3,18 @@
 //! The name of such a collection has the node and the boot that write it. Always holds: it is dropped once nobody writes it
 //! any more: by the same node after a restart, or by the catalog's leader if the node has left the cluster.
 
+use base::namespace::OUTPUT_PREFIX;
 use base::{Namespace, NodeId};
 use catalog::Catalog;
 use cluster::OperationContext;
 
 use super::Definitions;
 
-const PREFIX: &str = "tmp.agg_out.";
-
 impl Definitions {
     /// The name of a new temporary collection.
     pub fn new_output(&self, database: &str) -> Namespace {
         let (node, boot) = (self.cluster.node.get(), self.cluster.boot.0);
-        let collection = format!("{PREFIX}{node}.{boot:x}.{:x}", self.cluster.entropy.next_u64());
+        let collection = format!("{OUTPUT_PREFIX}{node}.{boot:x}.{:x}", self.cluster.entropy.next_u64());
         Namespace { database: database.to_owned(), collection }
     }
 
@@ -44,7 +43,7 @@ impl Definitions {
 
 /// The node and the boot that write a temporary collection. `None` for other names.
 fn writer_of(collection: &str) -> Option<(NodeId, u64)> {
-    let mut parts = collection.strip_prefix(PREFIX)?.split('.');
+    let mut parts = collection.strip_prefix(OUTPUT_PREFIX)?.split('.');
     let node = NodeId(parts.next()?.parse().ok()?);
     Some((node, u64::from_str_radix(parts.next()?, 16).ok()?))
 }

@@ -30,8 +30,9 @@ impl Definitions {
         super::check_system_name(&command.to)?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
+        let change = |catalog: &Catalog| Ok(rename(catalog, &command, token)?.stamped(cx.stamp.as_ref()));
         loop {
-            match self.cluster.change_seen_catalog(&|catalog| rename(catalog, &command, token)).await {
+            match self.cluster.change_seen_catalog(&change).await {
                 Ok(_) => break,
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
                     let record = self.cluster.existing_collection(&command.from).await?;

@@ -1,4 +1,4 @@
-//! What would make the cluster faster, and needs the operator's consent.
+//! What would make the cluster faster or safer, and needs the operator's consent.
 //!
 //! Always holds: a recommendation is no problem, and does not change the verdict.
 
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base::versions::Feature;
 use bson::{Document, doc};
+use catalog::settings::HISTORY_ENABLED;
 use catalog::{Catalog, CollectionRecord, SearchIndexRecord};
 
 use super::Picture;
@@ -19,7 +20,24 @@ const NAMED_MAX: usize = 10;
 
 /// `recommendations` of `psdbHealth`.
 pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
-    approximations(picture).into_iter().chain(automatic_keys(picture.catalog)).collect()
+    approximations(picture)
+        .into_iter()
+        .chain(automatic_keys(picture.catalog))
+        .chain(history(picture.catalog))
+        .collect()
+}
+
+/// Offers the history to an upgraded cluster, until somebody has decided.
+fn history(catalog: &Catalog) -> Option<Document> {
+    let is_undecided = catalog.settings().get(HISTORY_ENABLED.name).is_none();
+    (is_undecided && catalog.has(Feature::History) && catalog.keeps_logs()).then(|| {
+        doc! {
+            "setting": HISTORY_ENABLED.name,
+            "what": "The cluster keeps no history, so `psdb undo` cannot take a wrong write or a drop back.",
+            "advice": "With a history, overwritten values and dropped collections stay on the disk for as long as change events do:",
+            "command": "psdb shell --eval 'db.adminCommand({setParameter: 1, historyEnabled: true})'",
+        }
+    })
 }
 
 /// Offers placement keys to a cluster in which one could pay.

@@ -48,10 +48,10 @@ pub(super) enum What {
 
 /// A collection, with the name that it had at the time of an event.
 #[derive(Debug)]
-pub(super) struct Watched {
-    pub(super) id: CollectionId,
+pub(crate) struct Watched {
+    pub(crate) id: CollectionId,
     pub(super) uuid: [u8; 16],
-    pub(super) namespace: Namespace,
+    pub(crate) namespace: Namespace,
 }
 
 /// The change of a collection, a view or a database.

@@ -11,18 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::{Code, EventPosition, LogIndex, NodeId, Result, ShardId, Timestamp};
+use base::{Code, CollectionId, EventPosition, LogIndex, NodeId, Result, ShardId, Timestamp};
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::peer::{LogPages, PeerFailure, PeerReply, PeerRequest, ShardRead, ShardReads};
 use futures::future::join_all;
-use query::change_log::{LogId, LogRead, LoggedEvent, history_lost};
+use query::change_log::{Authors, HistoryRead, LogId, LogRead, LoggedEvent, history_lost};
 use replica::bugs::Bug;
 use shard::change_logs::{READ_BYTES_MAX, SERVED_BYTES_MAX};
 
 use super::ChangeStreams;
 use super::change::{Change, Watched, What};
-use super::feed::{Reports, Subscription};
+use super::feed::Subscription;
 use super::timeline::{CatalogCopy, Timeline};
 
 /// How long another node may take for a read. One that is silent fails earlier.
@@ -45,6 +45,23 @@ pub(super) struct Merge {
     ahead: BTreeMap<ShardId, ReadAhead>,
     /// Whether the last step had to leave events for the next one.
     is_behind: bool,
+    /// `None` for change streams.
+    pub(super) history: Option<HistoryMerge>,
+}
+
+/// What a merge reads for the history. It goes on where logs have lost events.
+pub(super) struct HistoryMerge {
+    pub(super) read: HistoryRead,
+    pub(super) is_wanted: Box<dyn Fn(&Watched) -> bool + Send + Sync>,
+    /// The collections that have lost events, each with the time of the newest one.
+    pub(super) lost: BTreeMap<CollectionId, (Arc<Watched>, Timestamp)>,
+}
+
+impl HistoryMerge {
+    fn note_loss(&mut self, collection: &Arc<Watched>, time: Timestamp) {
+        let (_, newest) = self.lost.entry(collection.id).or_insert_with(|| (Arc::clone(collection), time));
+        *newest = time.max(*newest);
+    }
 }
 
 /// The events of a shard from the merge's position on.
@@ -60,6 +77,8 @@ struct ReadAhead {
 struct Source {
     shard: ShardId,
     collection: Arc<Watched>,
+    /// It has no later event.
+    newest: Timestamp,
     /// The node to ask, the shard whose keyspace has the log, and the index that its replica must have applied.
     holder: (NodeId, ShardId, Option<LogIndex>),
 }
@@ -93,7 +112,16 @@ impl Merge {
         // The events of a record of the catalog are made together.
         let next = if from.shard == CATALOG_SHARD { EventPosition { number: 0, ..from } } else { from };
         let subscription = streams.feed.subscribe();
-        Merge { streams, subscription, scope, timeline: None, next, ahead: BTreeMap::new(), is_behind: false }
+        Merge {
+            streams,
+            subscription,
+            scope,
+            timeline: None,
+            next,
+            ahead: BTreeMap::new(),
+            is_behind: false,
+            history: None,
+        }
     }
 
     /// The bytes of what was read ahead.
@@ -140,7 +168,7 @@ impl Merge {
         until = record.unwrap_or(until);
         let mut newest = catalog.newest;
         let sources =
-            sources(&streams, timeline, &streams.feed.reports(), (self.next, &mut until), &mut newest)?;
+            sources(&streams, timeline, self.history.as_mut(), (self.next, &mut until), &mut newest)?;
         if until <= self.next {
             return Ok(Step::waiting(newest));
         }
@@ -171,19 +199,21 @@ impl Merge {
         }
         due.truncate(READS_MAX);
         due.extend(large);
-        let all_bytes = if self.is_behind { READ_BYTES_MAX } else { SERVED_BYTES_MAX };
+        let all_bytes =
+            if self.is_behind || self.history.is_some() { READ_BYTES_MAX } else { SERVED_BYTES_MAX };
         let bytes_max =
             (all_bytes / u32::try_from(sources.len().max(1)).unwrap_or(u32::MAX)).max(PAGE_BYTES_MIN);
-        let mut by_node: BTreeMap<NodeId, (Vec<ShardId>, Vec<ShardRead>)> = BTreeMap::new();
-        for (Source { shard, holder: (node, holder, applied), .. }, from) in due {
+        let mut by_node: BTreeMap<NodeId, (Vec<_>, Vec<ShardRead>)> = BTreeMap::new();
+        for (source @ Source { shard, holder: (node, holder, applied), .. }, from) in due {
             let log = if holder == shard { LogId::Own } else { LogId::Archived(*shard) };
             let takes_first = large.is_some_and(|(large, _)| large.shard == *shard);
             let (shards, reads) = by_node.entry(*node).or_default();
-            shards.push(*shard);
+            shards.push((source, from));
+            let history = self.history.as_ref().map(|history| history.read.clone());
             reads.push(ShardRead {
                 shard: *holder,
                 applied: *applied,
-                read: LogRead { log, from, until, bytes_max, takes_first },
+                read: LogRead { log, from, until, bytes_max, takes_first, history },
             });
         }
         let streams = &self.streams;
@@ -193,12 +223,21 @@ impl Merge {
         let mut have_answered = true;
         for (shards, pages) in join_all(by_node.into_iter().map(ask)).await {
             have_answered &= pages.len() == shards.len();
-            for (shard, page) in shards.into_iter().zip(pages) {
+            for ((source, from), page) in shards.into_iter().zip(pages) {
                 match page {
-                    Ok(page) => {
-                        let is_stuck = page.events.is_empty() && page.next < until;
+                    Ok(mut page) => {
+                        let mut is_stuck = page.events.is_empty() && page.next < until;
+                        if let Some(history) = &mut self.history {
+                            // Its page may have passed over unwanted events.
+                            is_stuck &= page.next <= from;
+                            let mut authors = Authors::default();
+                            page.events.iter_mut().for_each(|logged| authors.fill(&mut logged.event));
+                            if let Some(lost) = page.lost {
+                                history.note_loss(&source.collection, lost.time.min(source.newest));
+                            }
+                        }
                         self.ahead.insert(
-                            shard,
+                            source.shard,
                             ReadAhead { events: page.events.into(), next: page.next, is_stuck },
                         );
                     }
@@ -243,12 +282,15 @@ impl Merge {
 fn sources(
     streams: &ChangeStreams,
     timeline: &Timeline,
-    reports: &Reports<'_>,
+    mut history: Option<&mut HistoryMerge>,
     (from, until): (EventPosition, &mut EventPosition),
     newest: &mut Timestamp,
 ) -> Result<Vec<Source>> {
-    let mut sources = Vec::new();
-    for collection in timeline.collections.values() {
+    let (mut sources, reports) = (Vec::new(), streams.feed.reports());
+    let is_wanted = |history: &Option<&mut HistoryMerge>, collection: &Watched| {
+        history.as_ref().is_none_or(|history| (history.is_wanted)(collection))
+    };
+    for collection in timeline.collections.values().filter(|collection| is_wanted(&history, collection)) {
         for shard in
             timeline.catalog.collection(collection.id).iter().flat_map(|record| record.logging_shards())
         {
@@ -262,6 +304,7 @@ fn sources(
                 sources.push(Source {
                     shard,
                     collection: Arc::clone(collection),
+                    newest: closed.newest,
                     holder: (closed.node, shard, Some(closed.applied)),
                 });
             }
@@ -269,15 +312,24 @@ fn sources(
     }
     for (shard, (collection, last, area)) in &timeline.ended {
         let is_read = *last >= from.time && !streams.cluster.has_bug(Bug::EndedShardSkipped);
-        let Some(collection) = timeline.collections.get(collection).filter(|_| is_read) else { continue };
+        let Some(collection) =
+            timeline.collections.get(collection).filter(|own| is_read && is_wanted(&history, own))
+        else {
+            continue;
+        };
         let archive =
             timeline.catalog.archive(area.as_deref()).and_then(|archive| archive.shard_map.shards.first());
+        if let (None, Some(history)) = (archive, &mut history) {
+            history.note_loss(collection, *last);
+            continue;
+        }
         let archive =
             archive.ok_or_else(|| history_lost("the events of a shard that has ended were discarded"))?.shard;
         match reports.closed(archive) {
             Some(closed) => sources.push(Source {
                 shard: *shard,
                 collection: Arc::clone(collection),
+                newest: *last,
                 holder: (closed.node, archive, None),
             }),
             None => *until = from,

@@ -4,7 +4,7 @@
 //! closed. A `merge` reads the logs of a scope up to there, in the order of their positions, and its `timeline` follows the
 //! collections through the catalog's log. A `window` keeps the latest changes of a merge for all streams that are as far. A
 //! `stream` makes its client's events of them (`event`, `definitions`), with a `token` each. Its `sieve` passes over most changes
-//! that its pipeline would refuse.
+//! that its pipeline would refuse. The history reads a merge of its own, up to the present (`past`).
 //!
 //! Always holds: a stream has every event after its start once, or fails with `ChangeStreamHistoryLost` (286). It waits out
 //! elections and reshards. No write ever waits for it.
@@ -16,6 +16,7 @@ mod feed;
 mod lookup;
 mod merge;
 mod options;
+mod past;
 pub(crate) mod raw;
 mod sieve;
 mod signal;
@@ -51,8 +52,10 @@ use self::token::{Kind, Place};
 use self::window::Windows;
 use crate::batch_size::{BatchSize, first_batch};
 
+pub(crate) use self::change::Watched;
 pub(crate) use self::lookup::Finder;
 pub use self::options::is_change_stream;
+pub(crate) use self::past::{Losses, PastEvent, PastReader};
 pub(crate) use self::stream::Stream;
 
 /// How long a `getMore` waits for events unless its client says so, as in MongoDB.

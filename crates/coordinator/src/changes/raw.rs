@@ -45,7 +45,8 @@ pub(super) fn of_change(
                 Some(after) => of_collection(after),
                 None => doc! { "kind": "collection", "id": before.as_ref()?.id.get().cast_signed() },
             };
-            if let Some(before) = before {
+            // A collection that is brought back has documents without events, like one that was rewritten.
+            if let Some(before) = before.as_ref().or(after.as_ref().filter(|_| *is_rewritten)) {
                 let name = before.namespace.full_name();
                 record.insert(
                     "before",

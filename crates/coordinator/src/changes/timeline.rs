@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
-use base::{CollectionId, EventPosition, LogIndex, Result, ShardId, Timestamp};
+use base::{CollectionId, EventPosition, LogIndex, Namespace, Result, ShardId, Timestamp};
 use catalog::Catalog;
 use catalog::log::{Definition, DefinitionChange, LogRecord};
 use cluster::command::Scope;
@@ -63,6 +63,40 @@ impl CatalogCopy {
             Some(trimmed) if trimmed == Timestamp::default() || trimmed < position.time => Ok(()),
             _ => Err(history_lost("the cluster's log begins later")),
         }
+    }
+
+    /// The ended shards, each with the area of its archive, of the collection that has a name and of those that were dropped with it.
+    pub(super) fn ended_shards(&self, name: &Namespace) -> Result<Vec<(ShardId, Option<String>)>> {
+        let mut named = BTreeSet::from_iter(
+            self.catalog.collections().filter(|record| record.namespace == *name).map(|record| record.id),
+        );
+        let mut ended = Vec::new();
+        for pair in self
+            .view
+            .scan(LogRecord::range(EventPosition::first_at(Timestamp::default())), Direction::Forward)
+        {
+            let record = pair
+                .and_then(|(key, value)| LogRecord::decode(&key, &value))
+                .map_err(|fault| self.stop(fault))?;
+            for change in record.changes {
+                match change {
+                    DefinitionChange::ShardEnded { collection, shard, area, newest: Some(_) } => {
+                        ended.push((collection, shard, area))
+                    }
+                    DefinitionChange::Collection { before: Some(dropped), after: None, .. }
+                        if dropped.namespace == *name && self.catalog.collection(dropped.id).is_none() =>
+                    {
+                        named.insert(dropped.id);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(ended
+            .into_iter()
+            .filter(|(own, ..)| named.contains(own))
+            .map(|(_, shard, area)| (shard, area))
+            .collect())
     }
 
     fn stop(&self, failure: impl Into<Failure>) -> base::Error {

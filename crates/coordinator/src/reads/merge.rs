@@ -312,7 +312,7 @@ fn bytes_of(statement: &WriteStatement) -> usize {
             let constants = update.constants.as_ref().map_or(0, |constants| constants.bytes().len());
             match &update.update {
                 UpdateSpec::Document(document) => document.bytes().len(),
-                UpdateSpec::Pipeline(_) => constants,
+                UpdateSpec::Pipeline(_) | UpdateSpec::Revert(_) => constants,
             }
         }
         WriteStatement::Delete(_) => 0,

@@ -105,6 +105,9 @@ impl Described {
             closed: Vec::new(),
             search_indexes: Vec::new(),
             search_index_changes: 0,
+            created: None,
+            kept_drop: None,
+            is_restored: false,
             log: Default::default(),
         })
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::Result;
 use base::versions::Feature;
 use catalog::{CollectionRecord, ShardPlacement};
-use cluster::command::{FindAndModifyCommand, WriteCommand, WriteStatement};
+use cluster::command::{FindAndModifyCommand, UpdateSpec, WriteCommand, WriteStatement};
 use cluster::context::transaction::WriteBuffer;
 use cluster::peer::Operation;
 use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
@@ -140,8 +140,15 @@ pub(crate) fn former_shard(
 
 /// Whether a statement may move a document to another shard.
 pub(crate) fn may_move(record: &CollectionRecord, statements: &[WriteStatement]) -> bool {
-    record.moves_documents()
-        && statements.iter().any(|statement| matches!(statement, WriteStatement::Update(_)))
+    let is_in_key = |name: &str| record.shard_key.iter().any(|path| path.split('.').next() == Some(name));
+    let may_change_key = |statement: &WriteStatement| match statement {
+        WriteStatement::Update(update) => match &update.update {
+            UpdateSpec::Revert(edits) => edits.iter().any(|edit| is_in_key(edit.top())),
+            _ => true,
+        },
+        _ => false,
+    };
+    record.moves_documents() && statements.iter().any(may_change_key)
 }
 
 /// Whether the order of statements matters only within each shard, as long as none fails.

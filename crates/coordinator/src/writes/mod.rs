@@ -141,11 +141,11 @@ impl Writes {
     ) -> Result<WriteReply> {
         self.cluster.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
-        let namespace = command.namespace.clone();
+        let (namespace, is_tolerant) = (command.namespace.clone(), command.tolerance.is_some());
         match self.execute_in_transaction(cx, &namespace, create, Operation::Write(command)).await? {
             (chosen, OperationReply::Write(reply)) => {
                 // An error of one statement aborts the transaction.
-                if reply.write_errors.is_empty() {
+                if reply.write_errors.is_empty() || is_tolerant {
                     chosen.complete();
                 }
                 Ok(reply)

@@ -199,13 +199,21 @@ impl Writes {
         let Sender { cx, command, .. } = sender;
         for at in destinations.positions {
             let mut done = WriteReply::default();
+            let savepoint = cx
+                .at
+                .writes()
+                .filter(|_| command.tolerance.is_some())
+                .map(|writes| (writes, writes.savepoint()));
             sender.run_in_order(Destinations { positions: at..at + 1, ..destinations }, &mut done).await?;
             match self.insert_moved(cx, &command.namespace).await {
                 Ok(()) => merge(reply, done, &[]),
                 Err(error) if ends_command(&error) => return Err(error),
-                Err(error) => reply.write_errors.push((at, error)),
+                Err(error) => {
+                    savepoint.into_iter().for_each(|(writes, savepoint)| writes.roll_back(savepoint));
+                    reply.write_errors.push((at, error));
+                }
             }
-            if !reply.write_errors.is_empty() {
+            if !reply.write_errors.is_empty() && command.tolerance.is_none() {
                 // The transaction is aborted.
                 break;
             }

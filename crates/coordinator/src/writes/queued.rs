@@ -122,6 +122,7 @@ impl Writes {
             txn_number: request.txn_number,
             identity: Some(request.identity),
             bypasses_validator: request.bypasses_validator,
+            stamp: request.stamp,
             ..OperationContext::default()
         };
         let (writes, write) = (Arc::clone(self), request.operation);

@@ -41,7 +41,8 @@ impl Sender<'_> {
         destinations: Destinations<'_>,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        let savepoint = self.cx.at.writes().map(|writes| (writes, writes.savepoint()));
+        let writes = self.cx.at.writes().filter(|_| self.command.tolerance.is_none());
+        let savepoint = writes.map(|writes| (writes, writes.savepoint()));
         self.run_unordered(destinations.clone(), reply).await?;
         let Some((writes, savepoint)) = savepoint.filter(|_| !reply.write_errors.is_empty()) else {
             return Ok(());

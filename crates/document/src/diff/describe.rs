@@ -6,7 +6,7 @@ use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, Result};
 use bson::Bson;
 
-use super::{APPEND, IN_ARRAY, IN_DOCUMENT, REMOVE, SET, TRUNCATE, changes};
+use crate::diff_steps::{APPEND, IN_ARRAY, IN_DOCUMENT, REMOVE, SET, TRUNCATE, changes};
 use crate::value::{ArrayRef, DocBuf, DocWriter, RawDoc, RawElement, Value};
 
 /// Most bytes of a description. Each path repeats the names above it, so it may be far larger than its diff.

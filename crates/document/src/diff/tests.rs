@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::update::Update;
-use crate::{EvalContext, Variables};
+use crate::{EvalContext, Variables, edit};
 
 /// The description of an update, after a check that its diff gives the new version.
 fn described(old: &Document, update: &Bson) -> Document {
@@ -94,5 +94,45 @@ proptest! {
         for result in [apply(old.as_raw(), new.as_raw()), apply(new.as_raw(), diff.as_raw())].into_iter().flatten() {
             prop_assert!(crate::validate::validate(result.bytes()).is_ok());
         }
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_reverse_diff_and_its_edits_give_the_old_version(old in documents(), new in documents(), is_whole: bool) {
+        let diff = between(old.as_raw(), new.as_raw(), if is_whole { &Reach::Whole } else { &Reach::Computed });
+        let reversed = reverse(old.as_raw(), diff.as_raw()).expect("it fits");
+        prop_assert_eq!(apply(new.as_raw(), reversed.as_raw()), Some(old.clone()));
+        let has_unique_names = |version: &DocBuf| version.to_document().len() == version.as_raw().iter().count();
+        if has_unique_names(&old) && has_unique_names(&new) {
+            let edits = edits(diff.as_raw(), reversed.as_raw()).expect("they fit");
+            let cx = EvalContext::new(bson::DateTime::from_millis(0), base::Timestamp::default());
+            prop_assert_eq!(edit::revert(new.as_raw(), &edits, &cx), Ok(old));
+        }
+    }
+}
+
+#[test]
+fn an_edit_is_taken_back_only_where_its_value_is() {
+    let encoded = |document: Document| DocBuf::encode(&document).expect("encodes");
+    let cx = EvalContext::new(bson::DateTime::from_millis(0), base::Timestamp::default());
+    let long = "x".repeat(100);
+    let old = encoded(doc! { "a": { "b": 1, "c": 1 }, "gone": 1, "list": [&long] });
+    let new = encoded(doc! { "a": { "b": 2, "c": 1 }, "list": [&long, 2] });
+    let diff = between(old.as_raw(), new.as_raw(), &Reach::Computed);
+    let reversed = reverse(old.as_raw(), diff.as_raw()).expect("it fits");
+    let edits = edits(diff.as_raw(), reversed.as_raw()).expect("they fit");
+    let reverted = |now| edit::revert(encoded(now).as_raw(), &edits, &cx).map_err(|error| error.code);
+    assert_eq!(
+        reverted(doc! { "a": { "b": 2, "c": 7 }, "list": [&long, 2], "z": 1 }),
+        Ok(encoded(doc! { "a": { "b": 1, "c": 7 }, "gone": 1, "list": [&long], "z": 1 }))
+    );
+    for written in [
+        doc! { "a": { "b": 2.0, "c": 1 }, "list": [&long, 2] },
+        doc! { "a": 1, "list": [&long, 2] },
+        doc! { "a": { "b": 2, "c": 1 }, "list": [&long, 2], "gone": 1 },
+        doc! { "a": { "b": 2, "c": 1 }, "list": [&long, 2, 3] },
+    ] {
+        assert_eq!(reverted(written.clone()), Err(edit::Edit::MISMATCH), "{written}");
     }
 }

@@ -32,6 +32,7 @@ use base::{Error, Result};
 use bson::{Bson, Document};
 
 use crate::context::{EvalContext, Variables};
+use crate::edit::{self, Edit};
 use crate::filter::{Filter, MatchDetails};
 use crate::path::Path;
 use crate::pipeline::Pipeline;
@@ -57,6 +58,8 @@ enum Form {
     Pipeline(Pipeline),
     /// Operators.
     Modifiers { modifiers: Modifiers, splices: bool },
+    /// Edits that an undo takes back.
+    Revert(Vec<Edit>),
 }
 
 impl Update {
@@ -82,6 +85,11 @@ impl Update {
         }
     }
 
+    /// The update that takes edits back. It fails like [`edit::revert`].
+    pub fn reverting(edits: Vec<Edit>) -> Update {
+        Update { form: Form::Revert(edits) }
+    }
+
     /// Whether the update replaces the whole document. Such an update may only change one document.
     pub fn is_replacement(&self) -> bool {
         matches!(self.form, Form::Replacement(_))
@@ -96,6 +104,7 @@ impl Update {
     pub fn touches(&self, path: &Path) -> bool {
         match &self.form {
             Form::Replacement(_) | Form::Pipeline(_) => path.first() != "_id",
+            Form::Revert(edits) => edits.iter().any(|edit| edit.top() == path.first()),
             Form::Modifiers { modifiers, .. } => {
                 let wanted: Vec<&str> = path.parts().iter().map(|part| part.name.as_str()).collect();
                 modifiers.paths.iter().any(|written| may_overlap(written, &wanted))
@@ -106,7 +115,7 @@ impl Update {
     /// Whether the update can change nothing outside of the top-level field `name`.
     pub fn writes_only(&self, name: &str) -> bool {
         match &self.form {
-            Form::Replacement(_) | Form::Pipeline(_) => false,
+            Form::Replacement(_) | Form::Pipeline(_) | Form::Revert(_) => false,
             Form::Modifiers { modifiers, .. } => modifiers
                 .paths
                 .iter()
@@ -131,6 +140,12 @@ impl Update {
                 let old = old.to_document();
                 let new = stages::run(pipeline, old.clone(), cx)?;
                 replace(&old, new)
+            }
+            Form::Revert(edits) => {
+                let DocRef::Raw(old) = old else {
+                    return self.apply(DocBuf::encode(&old.to_document())?.as_doc(), positional, cx);
+                };
+                Ok(Some(edit::revert(old, edits, cx)?).filter(|new| new.bytes() != old.bytes()))
             }
             Form::Modifiers { modifiers, splices } => match old {
                 DocRef::Raw(raw) if *splices => splice::apply(&modifiers.fields, raw, cx),
@@ -162,13 +177,14 @@ impl Update {
     pub fn upsert_document(&self, filter: &Filter, new_id: Bson, cx: &EvalContext) -> Result<DocBuf> {
         let scope = match self.form {
             Form::Replacement(_) => upsert::Scope::IdOnly,
-            Form::Modifiers { .. } | Form::Pipeline(_) => upsert::Scope::AllFields,
+            Form::Modifiers { .. } | Form::Pipeline(_) | Form::Revert(_) => upsert::Scope::AllFields,
         };
         let base = upsert::equality_fields(filter, scope)?;
         let id = base.get("_id").cloned();
         let mut document = match &self.form {
             Form::Replacement(new) => with_id(id.as_ref(), new.clone())?,
             Form::Pipeline(pipeline) => with_id(id.as_ref(), stages::run(pipeline, base, cx)?)?,
+            Form::Revert(_) => return Err(Error::bad_value("An undo cannot be an upsert")),
             Form::Modifiers { modifiers, .. } => {
                 let mut document = base;
                 walk::apply(modifiers, &mut document, None, true, cx)?;

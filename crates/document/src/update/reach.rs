@@ -49,7 +49,7 @@ impl Update {
     pub fn reach(&self) -> Reach<'_> {
         match &self.form {
             Form::Replacement(_) => Reach::Whole,
-            Form::Pipeline(_) => Reach::Computed,
+            Form::Pipeline(_) | Form::Revert(_) => Reach::Computed,
             Form::Modifiers { modifiers, .. } => {
                 let mut parts = Parts::default();
                 parts.add(&modifiers.fields);

@@ -1,17 +1,21 @@
 //! Reads events from a log.
 //!
 //! Always holds: a page has all events between the position where it was asked to begin and the one where it says that it ends.
+//! A page of the history has those that its reader wants, and says what the log has lost.
 
-use base::{Code, Error, EventPosition};
+use base::{Code, Error, EventPosition, Timestamp};
 use minicbor::{Decode, Encode};
 use storage::Direction;
 
-use super::{LogHead, LogId, LoggedEvent, Record, StoredEvent, position_of};
+use super::{Authors, HistoryRead, LogHead, LogId, LoggedEvent, Record, StoredEvent, position_of};
 use crate::reader::Reader;
 use crate::{Failure, encoding};
 
+/// A page of the history ends when this many times its size were examined.
+const EXAMINED_FACTOR: usize = 16;
+
 /// Which events to read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LogRead {
     /// The log.
@@ -29,18 +33,24 @@ pub struct LogRead {
     /// Whether the page has the first event even if that is larger.
     #[n(4)]
     pub takes_first: bool,
+    /// `None` for a change stream. Since the cluster's version 19.
+    #[n(5)]
+    pub history: Option<HistoryRead>,
 }
 
 /// Consecutive events of a log.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 #[cbor(map)]
 pub struct LogPage {
-    /// The events.
+    /// The events, without repeated authors ([`Authors`]).
     #[n(0)]
     pub events: Vec<LoggedEvent>,
     /// Where the next page begins.
     #[n(1)]
     pub next: EventPosition,
+    /// For a reader of the history: the newest event that it may want and cannot get. Since the cluster's version 19.
+    #[n(2)]
+    pub lost: Option<EventPosition>,
 }
 
 /// The error of a reader that needs events which are gone.
@@ -56,32 +66,56 @@ pub fn history_lost(reason: &str) -> Error {
 /// which is an injected bug.
 pub fn read(reader: &dyn Reader, read: &LogRead, is_checked: bool) -> Result<LogPage, Failure> {
     let head = LogHead::read(reader, read.log)?;
-    if is_checked && (read.from < head.start() || read.log != LogId::Own && !head.is_copied) {
+    let lost = match read.log {
+        LogId::Archived(_) if !head.is_copied => Some(EventPosition::first_at(Timestamp::from_u64(u64::MAX))),
+        _ => head.trimmed.filter(|_| read.from < head.start()),
+    };
+    if is_checked && lost.is_some() && read.history.is_none() {
         return Err(history_lost("a shard has removed older events").into());
     }
-    let mut page = LogPage { events: Vec::new(), next: read.until };
+    let mut page = LogPage { events: Vec::new(), next: read.until, lost: read.history.as_ref().and(lost) };
     if head.newest.is_none_or(|newest| newest < read.from) {
         return Ok(page);
     }
-    let mut range = read.log.range(read.from);
+    let mut range = read.log.range(read.from.max(head.start()));
     range.end = Some(read.log.key(EventPosition::first_after(read.until.time)));
-    let mut bytes = 0;
+    if range.is_empty() {
+        return Ok(page);
+    }
+    let (mut bytes, mut examined_bytes, mut sent) = (0, 0, Authors::default());
     for pair in reader.scan(range, Direction::Forward) {
         let (key, value) = pair?;
-        let last = position_of(&key)?;
+        let (last, mut stored) = (position_of(&key)?, Authors::default());
         let Record { wall_ms, events } = minicbor::decode(encoding::decode_record(&key, &value)?)
             .map_err(|error| encoding::damaged(&key, &format!("is not a list of events: {error}")))?;
-        for StoredEvent { command, number, event, transaction } in events {
+        for StoredEvent { command, number, mut event, transaction } in events {
             let position = EventPosition { command, number, ..last };
+            if position >= read.until {
+                return Ok(page);
+            }
+            match read.history {
+                Some(_) => stored.fill(&mut event),
+                None => (event.stamp, event.past) = (None, None),
+            }
             if position < read.from {
                 continue;
             }
-            bytes += event.size_bytes();
-            let fits = bytes <= read.bytes_max as usize || read.takes_first && page.events.is_empty();
-            if position >= read.until || !fits {
-                return Ok(LogPage { next: position.min(read.until), ..page });
+            if examined_bytes > EXAMINED_FACTOR * read.bytes_max as usize {
+                return Ok(LogPage { next: position, ..page });
             }
-            page.events.push(LoggedEvent { position, wall_ms, event, transaction });
+            examined_bytes += event.size_bytes();
+            let logged = LoggedEvent { position, wall_ms, event, transaction };
+            let selected = match &read.history {
+                Some(history) => history.select(logged, &mut page.lost),
+                None => Some(logged),
+            };
+            let Some(mut logged) = selected else { continue };
+            sent.omit(&mut logged.event);
+            bytes += logged.event.size_bytes();
+            if bytes > read.bytes_max as usize && !(read.takes_first && page.events.is_empty()) {
+                return Ok(LogPage { next: position, ..page });
+            }
+            page.events.push(logged);
         }
     }
     Ok(page)

@@ -25,6 +25,19 @@ pub struct TrimLimits {
     /// The oldest records are removed until all logs together have no more bytes.
     #[n(1)]
     pub bytes_max: u64,
+    /// Records from this time on stay in spite of `bytes_max`, because an undo needs them. Since the cluster's version 19, as `only`.
+    #[n(2)]
+    pub held: Option<Timestamp>,
+    /// The only archived log that is trimmed.
+    #[n(3)]
+    pub only: Option<ShardId>,
+}
+
+impl TrimLimits {
+    /// The limits for all logs of a keyspace.
+    pub fn new(until: Timestamp, bytes_max: u64) -> TrimLimits {
+        TrimLimits { until, bytes_max, held: None, only: None }
+    }
 }
 
 /// The oldest records of a log.
@@ -54,6 +67,7 @@ pub fn heads(reader: &dyn Reader) -> Result<Vec<(LogId, LogHead)>> {
 /// What to remove in one entry, and whether the logs are within the limits then.
 pub fn plan_trim(reader: &dyn Reader, limits: TrimLimits) -> Result<(Vec<LogTrim>, bool)> {
     let mut heads = heads(reader)?;
+    heads.retain(|(log, _)| limits.only.is_none_or(|only| *log == LogId::Archived(only)));
     heads.sort_by_key(|(_, head)| head.oldest);
     let mut excess = heads.iter().map(|(_, head)| head.bytes).sum::<u64>().saturating_sub(limits.bytes_max);
     let (mut trims, mut records, mut bytes) = (Vec::new(), 0, 0);
@@ -67,6 +81,7 @@ pub fn plan_trim(reader: &dyn Reader, limits: TrimLimits) -> Result<(Vec<LogTrim
             let (key, value) = pair?;
             let (position, size) = (position_of(&key)?, value.len() as u64);
             if excess == 0 && position.time > limits.until
+                || limits.held.is_some_and(|held| position.time >= held)
                 || records >= RECORDS_MAX
                 || bytes >= READ_BYTES_MAX
             {

@@ -79,7 +79,17 @@ fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::R
             }
         }
         ConfigChange::SwitchLog(switch) => state.log_switch = state.log_switch.max(*switch),
-        ConfigChange::Close => (state.sealed, state.noting) = (true, None),
+        ConfigChange::Close(epoch) => {
+            if state.epoch <= *epoch {
+                (state.epoch, state.sealed, state.noting) = (*epoch, true, None);
+            }
+        }
+        ConfigChange::Restore { since, options } => {
+            if state.epoch < *since {
+                state.sealed &= !state.is_closed();
+                (state.epoch, state.options) = (*since, options.as_ref().clone());
+            }
+        }
         ConfigChange::Note(reshard) if state.is_closed() => return Err(other_reshard(*reshard)),
         ConfigChange::Note(reshard) => match state.noting {
             Some(other) if other != *reshard => return Err(other_reshard(*reshard)),

@@ -3,18 +3,18 @@
 //! Statements and commits make events. Copies from other shards make none, which is why `maintain` does not. Always holds: an
 //! event is added after the step that it describes was kept, and only to a command that is answered with success.
 
-use base::{ShardId, Timestamp};
+use base::{ShardId, Stamp, Timestamp};
 use document::update::{Reach, Update};
 use document::{DocBuf, DocWriter, Value, diff};
 use storage::Result;
 
-use crate::change_log::{Change, Event, PendingEvent, TransactionEvents};
+use crate::change_log::{Change, Event, Past, PendingEvent, TransactionEvents};
 use crate::state::ShardState;
 use crate::transaction::{DocumentChange, TransactionId};
 
 /// What MongoDB adds to the size of a diff when it decides whether a pipeline has replaced the document.
 const DIFF_OVERHEAD_BYTES: usize = 15;
-/// Most bytes of images in events that are derived from the changes of a transaction. A prepared one cannot be refused later.
+/// Most bytes of old versions in events that are derived from the changes of a transaction. A prepared one cannot be refused later.
 const DERIVED_IMAGES_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Derived events have numbers from this one on, which no router gives to an event.
 const DERIVED_NUMBERS: u64 = 1 << 63;
@@ -37,6 +37,9 @@ pub(super) enum Origin {
 #[derive(Debug, Default)]
 pub(super) struct Events {
     is_on: bool,
+    /// The stamp of the events that are made here, and whether these keep what they overwrite.
+    stamp: Option<Stamp>,
+    keeps_past: bool,
     pub(super) origin: Origin,
     pub(super) transaction: Option<TransactionId>,
     /// Each with its number.
@@ -50,21 +53,28 @@ impl Events {
         self.is_on = state.log_switch.is_on();
     }
 
+    /// Gives the next events a stamp. Nobody can undo writes to capped collections and time series, so those need no past.
+    pub(super) fn stamp(&mut self, state: &ShardState, stamp: Option<&Stamp>, has_room: bool) {
+        let options = &state.options;
+        let is_needed = !options.keeps_images && options.capped.is_none() && options.time_series.is_none();
+        (self.stamp, self.keeps_past) = (stamp.cloned(), stamp.is_some() && is_needed && has_room);
+    }
+
     pub(super) fn insert(&mut self, state: &ShardState, document: &DocBuf) {
         if self.is_on {
-            self.push(self.list.len() as u64, inserted(state, document));
+            self.push(self.list.len() as u64, self.inserted(state, document));
         }
     }
 
     pub(super) fn update(&mut self, state: &ShardState, old: &DocBuf, new: &DocBuf, update: &Update) {
         if self.is_on {
-            self.push(self.list.len() as u64, updated(state, old, new, &update.reach()));
+            self.push(self.list.len() as u64, self.updated(state, old, new, &update.reach()));
         }
     }
 
     pub(super) fn delete(&mut self, state: &ShardState, old: &DocBuf) {
         if self.is_on {
-            self.push(self.list.len() as u64, of_stored(state, old, Change::Delete));
+            self.push(self.list.len() as u64, self.of_stored(state, old, Change::Delete));
         }
     }
 
@@ -90,6 +100,7 @@ impl Events {
             return Ok(());
         }
         self.transaction = pending.and_then(|pending| pending.transaction);
+        self.stamp(state, pending.and_then(|pending| pending.stamp.as_ref()), true);
         let Some(pending) = pending.filter(|pending| !pending.events.is_empty()) else {
             return self.derive((state, shard), 0, changes, stored);
         };
@@ -98,7 +109,7 @@ impl Events {
                 PendingEvent::Made(event) => Some(event.clone()),
                 PendingEvent::Insert(key) => {
                     let found = changes.binary_search_by(|change| change.key.cmp(key)).ok();
-                    found.and_then(|at| Some(inserted(state, changes.get(at)?.document.as_ref()?)))
+                    found.and_then(|at| Some(self.inserted(state, changes.get(at)?.document.as_ref()?)))
                 }
             };
             event.into_iter().for_each(|event| self.push(*number, event));
@@ -119,13 +130,18 @@ impl Events {
         let mut images_bytes = 0;
         for (count, change) in (u64::from(first)..).zip(changes.iter().filter(|change| change.is_written())) {
             let mut event = match (stored(change)?, &change.document) {
-                (None, Some(new)) => inserted(state, new),
-                (Some(old), Some(new)) if old != *new => updated(state, &old, new, &Reach::Computed),
-                (Some(old), None) => of_stored(state, &old, Change::Delete),
+                (None, Some(new)) => self.inserted(state, new),
+                (Some(old), Some(new)) if old != *new => self.updated(state, &old, new, &Reach::Computed),
+                (Some(old), None) => self.of_stored(state, &old, Change::Delete),
                 _ => continue,
             };
-            images_bytes += event.before.as_ref().map_or(0, |image| image.bytes().len());
-            event.before = event.before.filter(|_| images_bytes <= DERIVED_IMAGES_BYTES_MAX);
+            images_bytes += event.old().map_or(0, |image| image.bytes().len());
+            if let Some(Past::Diff(reversed, _)) = &event.past {
+                images_bytes += reversed.bytes().len();
+            }
+            if images_bytes > DERIVED_IMAGES_BYTES_MAX {
+                (event.before, event.past) = (None, None);
+            }
             // A document that has moved to another shard is deleted before it is inserted.
             let is_insert = u64::from(matches!(event.change, Change::Insert(_)));
             self.push(
@@ -136,30 +152,38 @@ impl Events {
         self.list.sort_by_key(|(number, _)| *number);
         Ok(())
     }
-}
 
-fn inserted(state: &ShardState, document: &DocBuf) -> Event {
-    let key = (!state.shard_key.acts_as_id()).then(|| state.shard_key.document_key(document.as_raw()));
-    Event { change: Change::Insert(document.clone()), key, before: None }
-}
+    fn inserted(&self, state: &ShardState, document: &DocBuf) -> Event {
+        let key = (!state.shard_key.acts_as_id()).then(|| state.shard_key.document_key(document.as_raw()));
+        Event { stamp: self.stamp.clone(), ..Event::new(Change::Insert(document.clone()), key) }
+    }
 
-fn updated(state: &ShardState, old: &DocBuf, new: &DocBuf, reach: &Reach<'_>) -> Event {
-    let diff = (!matches!(reach, Reach::Whole)).then(|| diff::between(old.as_raw(), new.as_raw(), reach));
-    let is_worth = |diff: &DocBuf| {
-        !matches!(reach, Reach::Computed)
-            || diff::mongodb_bytes(diff.as_raw(), false) + DIFF_OVERHEAD_BYTES < new.bytes().len()
-    };
-    let change = match diff.filter(is_worth) {
-        Some(diff) => Change::Update { diff, checksum: crc32fast::hash(new.bytes()) },
-        None => Change::Replace(new.clone()),
-    };
-    of_stored(state, old, change)
-}
+    fn updated(&self, state: &ShardState, old: &DocBuf, new: &DocBuf, reach: &Reach<'_>) -> Event {
+        let diff = (!matches!(reach, Reach::Whole)).then(|| diff::between(old.as_raw(), new.as_raw(), reach));
+        let is_worth = |diff: &DocBuf| {
+            !matches!(reach, Reach::Computed)
+                || diff::mongodb_bytes(diff.as_raw(), false) + DIFF_OVERHEAD_BYTES < new.bytes().len()
+        };
+        let change = match diff.filter(is_worth) {
+            Some(diff) => Change::Update { diff, checksum: crc32fast::hash(new.bytes()) },
+            None => Change::Replace(new.clone()),
+        };
+        self.of_stored(state, old, change)
+    }
 
-fn of_stored(state: &ShardState, old: &DocBuf, change: Change) -> Event {
-    let key = state.shard_key.document_key(old.as_raw());
-    let key = if state.options.time_series.is_some() { with_checksum(&key, old) } else { key };
-    Event { change, key: Some(key), before: state.options.keeps_images.then(|| old.clone()) }
+    fn of_stored(&self, state: &ShardState, old: &DocBuf, change: Change) -> Event {
+        let key = state.shard_key.document_key(old.as_raw());
+        let key = if state.options.time_series.is_some() { with_checksum(&key, old) } else { key };
+        let past = match &change {
+            _ if !self.keeps_past => None,
+            Change::Update { diff, .. } => diff::reverse(old.as_raw(), diff.as_raw())
+                .zip(old.bytes().len().try_into().ok())
+                .map(|(reversed, bytes)| Past::Diff(reversed, bytes)),
+            _ => Some(Past::Document(old.clone())),
+        };
+        let before = state.options.keeps_images.then(|| old.clone());
+        Event { change, key: Some(key), before, stamp: self.stamp.clone(), past }
+    }
 }
 
 /// Measurements may have equal keys. The CRC-32 of the old version tells a backup which one has changed.

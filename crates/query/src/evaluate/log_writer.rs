@@ -8,7 +8,7 @@ use storage::{KvBatch, Result};
 
 use super::events::{Events, KIND_SHIFT, Origin};
 use super::{Reader, WriteContext};
-use crate::change_log::{LogHead, LogId, LogTrim, Record, StoredEvent};
+use crate::change_log::{Authors, LogHead, LogId, LogTrim, Record, StoredEvent};
 use crate::encoding;
 
 /// The size from which a record takes no further event.
@@ -35,6 +35,7 @@ struct OpenRecord {
     time: Timestamp,
     shard: ShardId,
     record: Record,
+    authors: Authors,
     bytes: usize,
 }
 
@@ -59,6 +60,7 @@ impl LogWriter {
             time,
             shard,
             record: Record { wall_ms: cx.now.timestamp_millis(), events: Vec::new() },
+            authors: Authors::default(),
             bytes: 0,
         };
         let mut open = match events.origin {
@@ -69,7 +71,7 @@ impl LogWriter {
         };
         let command = if events.origin == Origin::Command { self.commands } else { ANCHOR_COMMAND };
         self.commands += 1;
-        for (number, event) in events.list {
+        for (number, mut event) in events.list {
             // The next entry of a large transaction may have events between two kinds, and records must not overlap.
             let is_other_kind = |last: &StoredEvent| last.number >> KIND_SHIFT != number >> KIND_SHIFT;
             if matches!(events.origin, Origin::Other(..))
@@ -77,6 +79,7 @@ impl LogWriter {
             {
                 self.store(&mut open, batch);
             }
+            open.authors.omit(&mut event);
             open.bytes += event.size_bytes();
             open.record.events.push(StoredEvent { command, number, event, transaction: events.transaction });
             if open.bytes >= RECORD_BYTES {
@@ -104,7 +107,7 @@ impl LogWriter {
             batch.put(LogId::Own.key(position), value);
         }
         open.record.events.clear();
-        open.bytes = 0;
+        (open.authors, open.bytes) = (Authors::default(), 0);
     }
 
     /// Removes the oldest records of logs.

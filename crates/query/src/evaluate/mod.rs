@@ -37,7 +37,7 @@ mod write;
 use std::sync::Arc;
 
 use base::versions::ClusterVersion;
-use base::{Epoch, IndexId, Interrupt, Namespace, NodeId, ReshardId, SessionId, ShardId, Timestamp};
+use base::{Epoch, IndexId, Interrupt, Namespace, NodeId, ReshardId, SessionId, ShardId, Stamp, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
 use catalog::{CollectionOptions, IndexOptions, IndexSpec, LogSwitch};
@@ -166,6 +166,10 @@ pub struct WriteRequest {
     pub prepared: Option<PreparedChanges>,
     /// Whether documents are written without being validated (`bypassDocumentValidation`).
     pub bypasses_validator: bool,
+    /// The stamp of its events, if the cluster keeps a history.
+    pub stamp: Option<Stamp>,
+    /// Whether its events leave out what they overwrite, so that a delete on a full disk frees space.
+    pub lacks_space: bool,
 }
 
 /// One write of a request.
@@ -287,8 +291,15 @@ pub enum ConfigChange {
     /// Ends the seal and the change notes, because this reshard was aborted. Has no effect if the shard writes notes
     /// for another one.
     Reopen(ReshardId),
-    /// Seals the shard for ever, because its collection was dropped.
-    Close,
+    /// Seals the shard, because its collection was dropped with this version of the shard map. Has no effect if the shard has a newer one.
+    Close(Epoch),
+    /// Like `Revise`, for a collection that was brought back after a drop. It also takes `Close` back.
+    Restore {
+        /// The version.
+        since: Epoch,
+        /// The options.
+        options: Box<CollectionOptions>,
+    },
 }
 
 /// A mistake that an evaluation makes on purpose. `replica::bugs` describes each.

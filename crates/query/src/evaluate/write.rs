@@ -61,6 +61,7 @@ pub(super) fn evaluate(
     scratch.forgets_places = state.has_buckets()
         && request.statements.iter().all(|statement| matches!(statement.op, WriteOp::Insert { .. }));
     scratch.events.begin(state);
+    scratch.events.stamp(state, request.stamp.as_ref(), !request.lacks_space);
     // The timestamp differs between the commands of a shard, and the hash range between the shards of a collection.
     let eval = EvalContext::new(cx.now, cx.command_timestamp)
         .with_seed(state.hash_range.first)

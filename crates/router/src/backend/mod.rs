@@ -12,6 +12,7 @@ mod cluster;
 mod cursors;
 mod definitions;
 mod execution;
+mod history;
 mod monitoring;
 mod reads;
 mod sharding;
@@ -24,6 +25,7 @@ pub use cluster::ClusterBackend;
 pub use cursors::CursorBackend;
 pub use definitions::DefinitionBackend;
 pub use execution::ExecutionBackend;
+pub use history::HistoryBackend;
 pub use monitoring::MonitoringBackend;
 pub use reads::ReadBackend;
 pub use sharding::ShardingBackend;
@@ -42,6 +44,7 @@ pub trait Backend:
     + ClusterBackend
     + AccessBackend
     + BackupBackend
+    + HistoryBackend
     + MonitoringBackend
 {
 }
@@ -57,6 +60,7 @@ impl<T> Backend for T where
         + ClusterBackend
         + AccessBackend
         + BackupBackend
+        + HistoryBackend
         + MonitoringBackend
 {
 }

@@ -1,13 +1,14 @@
 //! Tells `server` whether a new cluster is still unused, and lets it refuse the first use (`cluster::first_use`).
 
 use base::Result;
+use catalog::settings::HISTORY_ENABLED;
 use catalog::{BalancerSettings, Catalog};
 use futures::future::BoxFuture;
 
 use super::Router;
 
 impl Router {
-    /// Whether the cluster has never had a collection, a view, a user, a role or a second node, and has no settings.
+    /// Whether the cluster has never had a collection, a view, a user, a role or a second node, and has only its first settings.
     pub fn is_unused(&self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async {
             // A copy that shows no use may be outdated. A cluster of one node can always be asked.
@@ -28,7 +29,10 @@ fn is_unused(catalog: &Catalog) -> bool {
         && catalog.views().next().is_none()
         && catalog.drops() == 0
         && catalog.access().version == 0
-        && catalog.settings().with_prefix("").next().is_none()
+        && catalog
+            .settings()
+            .with_prefix("")
+            .all(|(name, value)| name == HISTORY_ENABLED.name && value.as_bool() == Some(true))
         && [BalancerSettings::default(), BalancerSettings::first(catalog.cluster().version)]
             .contains(&catalog.cluster().balancer)
 }

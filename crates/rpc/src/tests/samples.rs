@@ -116,7 +116,11 @@ fn reads() -> Vec<ReadSpec> {
 }
 
 fn updates() -> Vec<WriteStatement> {
-    let specs = [UpdateSpec::Document(document()), UpdateSpec::Pipeline(vec![document(), document()])];
+    let specs = [
+        UpdateSpec::Document(document()),
+        UpdateSpec::Pipeline(vec![document(), document()]),
+        changes::revert(),
+    ];
     let statement = |(update, target): (UpdateSpec, ReadSpec)| UpdateStatement {
         upsert: target.limit.is_some(),
         array_filters: vec![document()],
@@ -434,6 +438,7 @@ pub(super) fn remote_operations() -> Vec<RemoteOperation> {
             written: None,
             lock_wait_us: None,
             cutoff: None,
+            stamp: session.map(|_| changes::stamp()),
         }
     };
     (0..).zip(operations()).zip(found().into_iter().cycle()).map(remote).collect()

@@ -41,6 +41,7 @@ fn insert(megabytes: usize) -> PeerRequest {
         bypasses_validator: false,
         at: None,
         cutoff: None,
+        stamp: None,
         written: None,
         lock_wait_us: None,
     }))

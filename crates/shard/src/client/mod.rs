@@ -255,6 +255,7 @@ impl ShardClient {
             operation,
             revision: None,
             bypasses_validator: cx.bypasses_validator,
+            stamp: cx.stamp.clone(),
             at: cx.at.chosen().map(|at| at.as_known().into_owned()),
             written: None,
             lock_wait_us: cx.offload.lock_wait_us(),

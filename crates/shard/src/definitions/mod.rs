@@ -54,7 +54,11 @@ impl ShardDefinitions {
         let since = record.revision.since;
         if replica.state().epoch < since {
             let options = Box::new(record.options.clone());
-            replica.write(ShardCommand::Configure(ConfigChange::Revise { since, options })).await?;
+            let change = match record.is_restored {
+                true => ConfigChange::Restore { since, options },
+                false => ConfigChange::Revise { since, options },
+            };
+            replica.write(ShardCommand::Configure(change)).await?;
         }
         if replica.state().log_switch < record.log.switch {
             replica.write(ShardCommand::Configure(ConfigChange::SwitchLog(record.log.switch))).await?;

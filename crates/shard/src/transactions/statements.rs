@@ -12,7 +12,7 @@ use cluster::resolve::ShardRef;
 use document::HashRange;
 use futures::FutureExt;
 use query::Failure;
-use query::change_log::PendingEvent;
+use query::change_log::{PendingEvent, TransactionEvents};
 use query::encoding::TAG_DOCUMENT;
 use query::evaluate::{
     ShardCommand, ShardReply, Statement, StatementResult, TransactionChanges, TransactionCommand, Undecided,
@@ -367,7 +367,8 @@ impl Participant {
         let since =
             if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
         let options = self.views.state_with(shard_ref, state, &written)?.options.clone();
-        let events = writes.events_for(&shard_ref.record, shard_ref.shard).map(Arc::new);
+        let stamped = |events| Arc::new(TransactionEvents { stamp: cx.stamp.clone(), ..events });
+        let events = writes.events_for(&shard_ref.record, shard_ref.shard).map(stamped);
         Ok(Some(TransactionChanges {
             since,
             options,

@@ -144,8 +144,9 @@ impl Writer {
             return Ok(0);
         }
         // With an identity, the shard can spread the deletes over several entries.
-        let cx =
+        let mut cx =
             OperationContext { identity: Some(self.cluster.next_request()), ..OperationContext::default() };
+        cx.stamp = self.cluster.new_stamp(&cx, &|| base::Author::new("", "psdb expiry", "expiry"));
         let op = WriteOp::Delete {
             candidates: Candidates { keys, exact: true, more: false },
             filter: Arc::new(expiry_filter(index, until_ms)),

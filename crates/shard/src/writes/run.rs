@@ -150,6 +150,8 @@ impl Writer {
             variables: context.variables.clone(),
             prepared: None,
             bypasses_validator: context.cx.bypasses_validator,
+            stamp: context.cx.stamp.clone(),
+            lacks_space: crate::disk_space::is_full(&self.cluster),
         });
         let (apart, mut new_keys) =
             (self.participant.context_apart(shard_ref.shard, Some(context.cx.interrupt.clone())), Vec::new());

@@ -138,7 +138,7 @@ impl Writer {
         let context =
             WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, &command.statements);
         // The first error aborts a transaction.
-        let ordered = command.ordered || cx.at.writes().is_some();
+        let ordered = command.ordered || cx.at.writes().is_some() && command.tolerance.is_none();
         let context = WriteContext { ordered, counts: command.counts, found, ..context };
         let shares_searches = command.statements.len() > 1 && found.is_none() && cx.at.writes().is_none();
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
@@ -584,6 +584,8 @@ impl Writer {
             variables: context.variables.clone(),
             prepared,
             bypasses_validator: context.cx.bypasses_validator,
+            stamp: context.cx.stamp.clone(),
+            lacks_space: crate::disk_space::is_full(&self.cluster),
         };
         let _writing = context.cx.at.writes().is_none().then(|| self.begin_write(shard_ref.shard, &request));
         let written = match (self.cluster.shard_of(shard_ref), context.cx.at.writes()) {

@@ -12,6 +12,7 @@ pub(crate) mod reads;
 mod sessions;
 mod users;
 mod backups;
+mod history;
 pub(crate) mod writes;
 
 mod rules;

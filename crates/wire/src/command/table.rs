@@ -4,7 +4,7 @@ use base::{Code, Error, Result};
 use document::{RawDoc, Value};
 
 use super::{
-    backups, cluster, collections, diagnostics, indexes, reads, sessions, unsupported, users, writes,
+    backups, cluster, collections, diagnostics, history, indexes, reads, sessions, unsupported, users, writes,
 };
 use crate::call::Spec;
 use crate::fields::Field;
@@ -105,6 +105,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &cluster::psdb_encryption::SPEC,
     &diagnostics::psdb_errors::SPEC,
     &diagnostics::psdb_health::SPEC,
+    &history::psdb_history::SPEC,
     &backups::hold::SPEC,
     &diagnostics::psdb_log::SPEC,
     &diagnostics::psdb_metrics::SPEC,
@@ -122,6 +123,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &cluster::psdb_status::SPEC,
     &cluster::psdb_suggest_shard_key::SPEC,
     &diagnostics::psdb_transactions::SPEC,
+    &history::psdb_undo::SPEC,
     &diagnostics::psdb_unused_indexes::SPEC,
     &sessions::refresh_sessions::SPEC,
     &reads::query_settings::REMOVE,

@@ -8,11 +8,13 @@
 mod mask;
 pub(super) mod statements;
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 use bson::{Document, doc};
 use document::{DocBuf, DocRef, RawDoc, Value};
 use protocol::message::{Request, Sequence};
+use protocol::value::is_truthy;
 
 use self::statements::{Content, Statement};
 use crate::summary::is_secret;
@@ -92,6 +94,38 @@ pub(crate) fn of(name: &str, request: &Request) -> String {
     text(request.body.as_raw(), &request.sequences)
 }
 
+/// The shape of a write for the history, much as a shell has it: `updateMany({ qty: ? }, { $set: { sold: ? } })`.
+pub(crate) fn brief(name: &'static str, request: &Request) -> Cow<'static, str> {
+    let body = request.body.as_raw();
+    let all = match name {
+        "update" => statements::documents(request, "updates"),
+        "delete" => statements::documents(request, "deletes"),
+        "findAndModify" | "aggregate" => [body].into_iter().collect(),
+        _ => return name.into(),
+    };
+    let (mut text, mut is_many) = (String::with_capacity(128), false);
+    text.push_str(name);
+    for (field, value) in all.first().into_iter().flat_map(|first| first.iter()) {
+        match field {
+            "q" | "u" | "query" | "update" | "pipeline" => {
+                text.push_str(if text.len() == name.len() { "(" } else { ", " });
+                add_named(&mut text, field, &value);
+            }
+            "multi" => is_many = is_truthy(&value),
+            "limit" => is_many = !is_truthy(&value),
+            _ => {}
+        }
+    }
+    text.push_str(if text.len() == name.len() { "" } else { ")" });
+    if matches!(name, "update" | "delete") {
+        text.insert_str(name.len(), if is_many { "Many" } else { "One" });
+    }
+    if all.len() > 1 {
+        push(&mut text, format_args!(" and {} more", all.len() - 1));
+    }
+    text.into()
+}
+
 fn text(body: RawDoc<'_>, sequences: &[Sequence]) -> String {
     let mut text = String::from("{ ");
     for (position, (name, value)) in body.iter().enumerate() {
@@ -131,7 +165,7 @@ fn field(text: &mut String, name: &str, value: impl FnOnce(&mut String)) {
         return;
     }
     let separator = if text.ends_with("{ ") { "" } else { ", " };
-    push(text, format_args!("{separator}{name}: "));
+    text.extend([separator, name, ": "]);
     value(text);
 }
 
@@ -200,6 +234,24 @@ mod tests {
         assert_eq!(shown, "{ update: \"c\", updates: [2: { q: { _id: ? }, u: { $set: { secret: ? } } }] }");
         let user = doc! { "createUser": "ada", "pwd": "secret" };
         assert_eq!(shape("createUser", user, &[]), "{ createUser: ? }");
+    }
+
+    #[test]
+    fn a_brief_shape_has_the_first_statement() {
+        let brief = |name, body| {
+            let body = DocBuf::encode(&body).expect("encodes");
+            brief(name, &Request { body, sequences: Vec::new(), more_to_come: false, exhaust_allowed: false })
+        };
+        let update = doc! { "q": { "a": 1 }, "u": { "$set": { "b": "secret" } }, "multi": true };
+        assert_eq!(
+            brief("update", doc! { "update": "c", "updates": [&update, &update] }),
+            "updateMany({ a: ? }, { $set: { b: ? } }) and 1 more"
+        );
+        assert_eq!(
+            brief("delete", doc! { "delete": "c", "deletes": [{ "q": {}, "limit": 1 }] }),
+            "deleteOne({})"
+        );
+        assert_eq!(brief("createUser", doc! { "createUser": "ada", "pwd": "secret" }), "createUser");
     }
 
     #[test]

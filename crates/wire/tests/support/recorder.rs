@@ -1,6 +1,7 @@
 //! A router that records its calls and returns fixed results.
 
 mod definitions;
+mod history;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -141,6 +142,7 @@ fn update_spec(update: &UpdateSpec) -> String {
     match update {
         UpdateSpec::Document(document) => show_buf(document),
         UpdateSpec::Pipeline(stages) => show_bufs(stages),
+        UpdateSpec::Revert(edits) => format!("{edits:?}"),
     }
 }
 

@@ -1,14 +1,20 @@
 //! Samples of the messages about change logs.
 
 use base::cbor::COUNTER_MAX;
-use base::{BootId, CollectionId, EventPosition, LogIndex, ReplicaId, SessionId, ShardId, Term, Timestamp};
-use catalog::{Command, LogSwitch};
+use base::{
+    Author, BootId, CollectionId, EventPosition, LogIndex, Namespace, ReplicaId, SessionId, ShardId, Stamp,
+    StatementId, Term, Timestamp,
+};
+use bson::doc;
+use catalog::{Command, LogSwitch, Restore};
+use document::{DocBuf, diff};
 use query::change_log::{
-    ArchiveBatch, ArchivedRecord, Change, Event, LogId, LogPage, LogRead, LoggedEvent, PendingEvent,
-    TransactionEvents, TrimLimits,
+    ArchiveBatch, ArchivedRecord, Change, Event, HistoryRead, LogId, LogPage, LogRead, LoggedEvent, Past,
+    PendingEvent, Selection, TransactionEvents, TrimLimits,
 };
 use query::transaction::TransactionId;
 use replica::activity::{ChangeNumber, Offer, Report, Standing};
+use router::command::UpdateSpec;
 use router::peer::{
     LogPages, Operation, PeerFailure, PeerReply, PeerRequest, ReportReply, ReportRequest, ShardRead,
     ShardReads,
@@ -21,16 +27,44 @@ const POSITION: EventPosition =
     EventPosition { time: TIME, shard: ShardId(COUNTER_MAX), command: u32::MAX, number: 1 << 63 };
 const TRANSACTION: TransactionId = TransactionId { session: SessionId([5; 16]), number: 7 };
 
+pub(super) fn stamp() -> Stamp {
+    Stamp {
+        statement: StatementId::of_hash(u64::MAX),
+        began: TIME,
+        author: Author::new("app@admin", "shop", "update"),
+    }
+}
+
+pub(super) fn revert() -> UpdateSpec {
+    let [old, new] = [doc! { "a": 1, "b": 2, "c": 3, "d": 4 }, doc! { "d": 4, "a": 5, "c": 3, "e": 6 }]
+        .map(|version| DocBuf::encode(&version).expect("small"));
+    UpdateSpec::Revert(diff::edits_between(old.as_raw(), new.as_raw()).expect("valid documents"))
+}
+
 fn events() -> impl Iterator<Item = Event> {
     let update = Change::Update { diff: document(), checksum: u32::MAX };
-    let of_stored = |change| Event { change, key: Some(document()), before: Some(document()) };
-    let insert = Event { change: Change::Insert(document()), key: None, before: None };
-    [Change::Replace(document()), update, Change::Delete].map(of_stored).into_iter().chain([insert])
+    let of_stored = |change| Event { before: Some(document()), ..Event::new(change, Some(document())) };
+    let pasts = [Past::Document(document()), Past::Diff(document(), 9), Past::Outline(u32::MAX)];
+    let stamped = pasts.map(|past| Event {
+        stamp: Some(stamp()),
+        past: Some(past),
+        ..Event::new(Change::Delete, Some(document()))
+    });
+    let insert = Event::new(Change::Insert(document()), None);
+    [Change::Replace(document()), update, Change::Delete]
+        .map(of_stored)
+        .into_iter()
+        .chain([insert])
+        .chain(stamped)
 }
 
 pub(super) fn transaction_events() -> TransactionEvents {
     let pending = events().map(PendingEvent::Made).chain([PendingEvent::Insert(key())]);
-    TransactionEvents { transaction: Some(TRANSACTION), events: (0..).zip(pending).collect() }
+    TransactionEvents {
+        transaction: Some(TRANSACTION),
+        events: (0..).zip(pending).collect(),
+        stamp: Some(stamp()),
+    }
 }
 
 pub(super) fn operations() -> [Operation; 3] {
@@ -40,7 +74,12 @@ pub(super) fn operations() -> [Operation; 3] {
     let batch = ArchiveBatch { shard: ShardId(2), after: Some(POSITION), records, is_last: false };
     let empty = ArchiveBatch { after: None, records: Vec::new(), is_last: true, ..batch.clone() };
     [
-        Operation::TrimLogs(TrimLimits { until: TIME, bytes_max: u64::MAX }),
+        Operation::TrimLogs(TrimLimits {
+            until: TIME,
+            bytes_max: u64::MAX,
+            held: Some(TIME),
+            only: Some(ShardId(4)),
+        }),
         Operation::Archive(Box::new(batch)),
         Operation::Archive(Box::new(empty)),
     ]
@@ -48,6 +87,9 @@ pub(super) fn operations() -> [Operation; 3] {
 
 pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
     let (collection, shard) = (CollectionId(3), ShardId(2));
+    let name = |collection| Namespace::new("shop", collection).expect("a valid name");
+    let restore =
+        Restore { collection, to: name("a"), holder: Some(CollectionId(4)), holder_to: Some(name("b")) };
     let commands = [
         Command::DropDatabase { database: "shop".to_owned(), drops_seen: 7 },
         Command::SwitchLog { collection },
@@ -57,10 +99,31 @@ pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
         Command::LogArchived { shard, newest: Some(TIME), area: Some("eu".to_owned()) },
         Command::CreateArchiveIn { area: "eu".to_owned() },
         Command::TrimLog { until: TIME },
+        Command::DropDatabase { database: "shop".to_owned(), drops_seen: 7 }.stamped(Some(&stamp())),
+        Command::RestoreCollections { restores: vec![restore], drops_seen: 7, token: 8 },
+        Command::ReleaseCollection { collection, dropped: TIME },
     ];
     let from = EventPosition::first_at(TIME);
-    let own = LogRead { log: LogId::Own, from, until: POSITION, bytes_max: u32::MAX, takes_first: true };
-    let archived = LogRead { log: LogId::Archived(ShardId(4)), takes_first: false, ..own };
+    let own = LogRead {
+        log: LogId::Own,
+        from,
+        until: POSITION,
+        bytes_max: u32::MAX,
+        takes_first: true,
+        history: None,
+    };
+    let archived = LogRead { log: LogId::Archived(ShardId(4)), takes_first: false, ..own.clone() };
+    let id = stamp().statement;
+    let (user, application) = (Some("app".to_owned()), Some("shop".to_owned()));
+    let selection = Selection { ids: vec![(id, id)], user, application, since: TIME, until: TIME };
+    let of_history =
+        [HistoryRead::Outlines(selection), HistoryRead::Document(key()), HistoryRead::Everything].map(
+            |history| ShardRead {
+                shard,
+                applied: None,
+                read: LogRead { history: Some(history), ..own.clone() },
+            },
+        );
     let reads = vec![
         ShardRead { shard, applied: Some(LogIndex(COUNTER_MAX)), read: own },
         ShardRead { shard, applied: None, read: archived },
@@ -70,6 +133,7 @@ pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
         PeerRequest::Report(ReportRequest { since, hold_ms: 500, collections: Some(vec![collection]) }),
         PeerRequest::Report(ReportRequest { since: None, hold_ms: 0, collections: None }),
         PeerRequest::ReadLogs(ShardReads(reads)),
+        PeerRequest::ReadLogs(ShardReads(of_history.into())),
     ])
 }
 
@@ -86,7 +150,8 @@ pub(super) fn replies() -> impl Iterator<Item = PeerReply> {
     let report = Report { time: TIME, number: ChangeNumber(5), is_whole: true, standings };
     let logged =
         |event| LoggedEvent { position: POSITION, wall_ms: -1, event, transaction: Some(TRANSACTION) };
-    let page = LogPage { events: events().map(logged).collect(), next: POSITION.next() };
+    let page =
+        LogPage { events: events().map(logged).collect(), next: POSITION.next(), lost: Some(POSITION) };
     let refused = PeerFailure::Refused { error: error(), primary: None };
     [
         PeerReply::Report(Box::new(ReportReply { boot: BootId(u64::MAX), report })),

@@ -24,6 +24,7 @@ mod slow_nodes;
 mod snapshots;
 mod statements;
 mod streams;
+mod undo;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,6 +136,8 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     read_leases::a_holder_reads_between_writes_and_during_a_split,
     read_leases::a_holder_is_cut_off,
     slow_nodes::none_is_marked_if_all_are,
+    undo::it_is_repeated_during_crashes_and_a_split,
+    undo::a_dropped_collection_comes_back_during_crashes,
 ];
 
 const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![

@@ -1,0 +1,185 @@
+"""Measures the undo of large statements, and what the history costs a write.
+
+`mistakes`: three nodes, 12 shards, and clients that keep writing another field. A wrong `updateMany` and a wrong `deleteMany` are undone
+with `psdb undo`. With `--kill`, the node of each undo and its command are killed half way, and `psdb undo --resume` finishes it.
+`costs`: the instructions of one node for single writes to documents of 1 KB, counted by valgrind, and the bytes of their events.
+"""
+
+import argparse
+import json
+import random
+import re
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from pymongo import MongoClient
+
+from bench import usage
+from tests.harness import ENVIRONMENT, Client, Cluster, Node, Processes, Word, until
+
+CACHE_MIB = 64
+BATCH = 5_000
+CLIENTS = 2
+# Of each client, between two writes.
+PAUSE_S = 0.02
+
+
+def document(number: int, size: int) -> dict[str, Any]:
+    text = random.randbytes(size // 2).hex()
+    return {"_id": number, "price": number, **{f"f{part}": text[part::8] for part in range(8)}}
+
+
+def timed(work: Callable[[], object]) -> float:
+    started = time.monotonic()
+    work()
+    return time.monotonic() - started
+
+
+def keep_writing(client: Client, own: int, count: int, ended: threading.Event) -> int:
+    """Returns the number of its increments. They go to documents that the delete leaves, but the update changes."""
+    done = 0
+    while not ended.wait(PAUSE_S):
+        done += client.shop.items.update_one({"_id": count + own}, {"$inc": {"visits": 1}}).modified_count
+    return done
+
+
+def undo(cluster: Cluster, statement: str, kills: bool) -> None:
+    def command(node: Node, *words: str) -> list[str]:
+        return [node.program, "undo", *words, "--json", "--uri", node.address]
+
+    words = [statement, "--yes", "--batches"]
+    if kills:
+        with cluster[0].connect() as client, subprocess.Popen(command(cluster[2], *words), env=ENVIRONMENT) as first:
+            while not any(2 * each["done"] > each["total"] for each in client.admin.command("psdbHistory", unfinished=True)["unfinished"]):
+                if first.poll() is not None:
+                    raise RuntimeError("The undo has ended before it could be killed. Use more documents.")
+                time.sleep(0.2)
+            first.kill()
+            cluster[2].kill()
+        cluster[2].start()
+        words = ["--resume"]
+    reply = json.loads(subprocess.run(command(cluster[1], *words), env=ENVIRONMENT, check=True, stdout=subprocess.PIPE).stdout)
+    if reply["conflictCount"]:
+        raise RuntimeError(f"The undo has conflicts: {reply['conflicts'][:3]}")
+
+
+def mistakes(processes: Processes, options: argparse.Namespace) -> None:
+    count, ended = options.documents, threading.Event()
+    cluster = Cluster(processes, options.program, count=3, options=["--cache-bytes", CACHE_MIB << 20])
+    cluster.await_replicas()
+    client: Client = MongoClient(cluster.uri)
+    items = client.shop.items
+    client.admin.command("shardCollection", items.full_name, key={"_id": "hashed"}, numInitialChunks=12)
+    for start in range(0, count + CLIENTS, BATCH):
+        items.insert_many([document(n, options.bytes) for n in range(start, min(start + BATCH, count + CLIENTS))], ordered=False)
+    wrong: dict[str, Callable[[], object]] = {
+        "updateMany": lambda: items.update_many({}, {"$set": {"price": -1}}),
+        "deleteMany": lambda: items.delete_many({"price": {"$lt": count}}),
+    }
+    print("| statement | its time, s | undo, s | ratio | most memory of a node beyond its cache, MiB |\n|---|--:|--:|--:|--:|")
+    with ThreadPoolExecutor(CLIENTS + 1) as pool:
+        writers = [pool.submit(keep_writing, client, own, count, ended) for own in range(CLIENTS)]
+        try:
+            for kills in [False, True][: 1 + options.kill]:
+                for name, mistake in wrong.items():
+                    own_s = timed(mistake)
+                    statement = client.admin.command("psdbHistory", items.full_name, id=0, limit=1)["versions"][0]["statement"]
+                    started, running, peak = time.monotonic(), pool.submit(undo, cluster, statement, kills), 0.0
+                    while not running.done():
+                        peak = max(peak, *(memory_mib(node) for node in cluster))
+                        time.sleep(0.1)
+                    running.result()
+                    undo_s = time.monotonic() - started
+                    if items.count_documents({"$expr": {"$eq": ["$price", "$_id"]}}) != count + CLIENTS:
+                        raise RuntimeError(f"The undo of {name} has missed documents.")
+                    label = f"`{name}`{', with the kills' if kills else ''}"
+                    print(f"| {label} | {own_s:.1f} | {undo_s:.1f} | {undo_s / own_s:.1f} | {peak - CACHE_MIB:.0f} |", flush=True)
+        finally:
+            ended.set()
+    if [each["visits"] for each in items.find({"_id": {"$gte": count}}).sort("_id")] != [each.result() for each in writers]:
+        raise RuntimeError("A write of a client is lost.")
+
+
+def memory_mib(node: Node) -> float:
+    try:
+        return usage.memory_mib(node.process.pid)
+    except OSError:
+        return 0
+
+
+class CountedNode(Node):
+    """Runs under valgrind. As in `bench/instructions`, the store's flushes and compactions are not counted."""
+
+    def __init__(self, processes: Processes, program: str, name: str) -> None:
+        super().__init__(processes, "valgrind", name)
+        self.counted, self.counts = program, processes.directory / f"{name}.callgrind"
+
+    def prepare(self) -> list[Word]:
+        tool = ["--tool=callgrind", f"--callgrind-out-file={self.counts}", "--toggle-collect=storage::lsm::*::execute", "--collect-atstart=yes"]
+        return [*tool, self.counted, *super().prepare()]
+
+    def instructions(self) -> int:
+        """Since the last call."""
+        subprocess.run(["callgrind_control", "--dump", str(self.process.pid)], check=True, capture_output=True)
+        newest = max(self.counts.parent.glob(f"{self.counts.name}.*"), key=lambda path: int(path.suffix[1:]))
+        return int(until(lambda: re.findall(r"^(?:totals|summary): (\d+)", newest.read_text(), re.MULTILINE), "the count")[-1])
+
+
+def count_writes(node: CountedNode, has_history: bool, rounds: int) -> dict[str, tuple[float, float]]:
+    """The instructions and the bytes of the log for each kind of write."""
+    client = node.connect(appname="benchmark", heartbeatFrequencyMS=600_000)
+    client.admin.command("setParameter", historyEnabled=has_history)
+    items = client.shop[f"items{has_history:d}"]
+    writes: dict[str, Callable[[int], object]] = {
+        "insert": lambda n: items.insert_one(document(n, 920)),
+        "update": lambda n: items.update_one({"_id": n}, {"$set": {"f3": random.randbytes(57).hex() + "0"}}),
+        "delete": lambda n: items.delete_one({"_id": n}),
+    }
+
+    def log_bytes() -> int:
+        return int(client.admin.command("serverStatus")["changeStreams"]["logBytes"])
+
+    results = {}
+    for name, write in writes.items():
+        before, counts = log_bytes(), []
+        for part in range(4):
+            for number in range(part * rounds, (part + 1) * rounds):
+                write(number)
+            counts.append(node.instructions())
+        # The first part is a warm-up, and background work only adds instructions.
+        results[name] = (min(counts[1:]) / rounds, (log_bytes() - before) / (4 * rounds))
+    return results
+
+
+def costs(processes: Processes, options: argparse.Namespace) -> None:
+    node = CountedNode(processes, options.program, "counted").start()
+    without, with_history = (count_writes(node, has_history, options.rounds) for has_history in (False, True))
+    print("| write | instructions without a history | with one | more | bytes of its event without | with |\n|---|--:|--:|--:|--:|--:|")
+    for name, (plain, plain_bytes) in without.items():
+        counted, stored = with_history[name]
+        print(f"| {name} | {plain:,.0f} | {counted:,.0f} | {100 * (counted / plain - 1):.1f}% | {plain_bytes:,.0f} | {stored:,.0f} |", flush=True)
+
+
+def main() -> None:
+    parts = {"mistakes": mistakes, "costs": costs}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--program", required=True, type=lambda path: str(Path(path).resolve()))
+    parser.add_argument("--only", choices=parts)
+    parser.add_argument("--documents", type=int, default=1_000_000)
+    parser.add_argument("--bytes", type=int, default=100, help="the text in each document of the mistakes")
+    parser.add_argument("--kill", action="store_true")
+    parser.add_argument("--rounds", type=int, default=300, help="the writes of one count")
+    options = parser.parse_args()
+    for name in [options.only] if options.only else parts:
+        with tempfile.TemporaryDirectory() as directory, Processes(Path(directory)) as processes:
+            parts[name](processes, options)
+
+
+if __name__ == "__main__":
+    main()

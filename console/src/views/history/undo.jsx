@@ -1,0 +1,152 @@
+// The preview of an undo, its button, and its outcome. The undo has the `asOf` of the preview, so it overwrites no conflict
+// that the user has not been shown.
+
+import { useState } from "preact/hooks";
+import { preview } from "../../bson/print.js";
+import { commandLine, count, time } from "../../format.js";
+import { useLoad } from "../../hooks.js";
+import { Action, Dialog } from "../../ui/dialog.jsx";
+import { Loaded, Table } from "../../ui/parts.jsx";
+import { ask, author, shortId } from "./replies.js";
+
+/** @import { Conflict, Example, Field, Outcome, Statement } from "./replies.js" */
+
+/** @type {Record<string, string>} */
+const REASONS = {
+  laterWrite: "Written later",
+  deleted: "Deleted later",
+  idTaken: "A later document has the _id",
+  uniqueKey: "A unique key is taken",
+  validator: "The validator refuses it",
+  historyLost: "A part of its history is gone",
+  tooLarge: "Too large",
+  nameTaken: "Another collection has the name",
+  dropped: "Dropped later",
+};
+
+const OPTIONS = {
+  force: "Overwrite later writes to the same fields",
+  partial: "Leave out what cannot be undone",
+};
+
+/** @type {(value: unknown) => string} */
+const shown = (value) => (value === undefined ? "(missing)" : preview(value));
+
+/** @type {(field: Field) => string} */
+const changeOf = ({ field, now, back, omitted }) =>
+  omitted ? `${field}: too large to show` : `${field}: ${shown(now)} → ${shown(back)}`;
+
+/** @type {(place: Example | Conflict) => string} */
+const placeOf = ({ collection, id }) => (id === undefined ? collection : `${collection} ${preview(id, 40)}`);
+
+/** @type {(example: Example) => string} */
+function effectOf({ action, fields, document }) {
+  const whole = document === undefined ? "" : `: ${preview(document)}`;
+  return fields?.map(changeOf).join(", ") ?? `${action === "remove" ? "Removed" : "Brought back"}${whole}`;
+}
+
+/** @type {(conflict: Conflict) => string} */
+const reasonOf = ({ reason, by, message, overwritten }) =>
+  [
+    REASONS[reason] ?? "Refused",
+    by && ` (${time(by.time)}, ${author(by)})`,
+    message && `: ${message}`,
+    overwritten ? ". Overwritten." : ". Left alone.",
+  ].join("");
+
+const EXAMPLE_COLUMNS = [
+  { title: "For example", cell: placeOf },
+  { title: "Change", kind: "text", cell: (/** @type {Example} */ example) => <code>{effectOf(example)}</code> },
+];
+
+const CONFLICT_COLUMNS = [
+  { title: "Conflict", cell: placeOf },
+  { title: "Field", cell: (/** @type {Conflict} */ { field }) => field },
+  { title: "Why", kind: "text", cell: reasonOf },
+];
+
+/** @type {(outcome: Outcome) => string[]} */
+const effects = ({ collections, reverted, reinserted, removed }) =>
+  [
+    ...collections.map(({ collection, replaces, renamesTo }) => {
+      const holder = renamesTo ? `renamed to ${renamesTo}` : "dropped and kept";
+      return `${collection} brought back${replaces ? `, and the collection with its name ${holder}` : ""}`;
+    }),
+    reverted ? `${count(reverted, "document")} restored` : "",
+    reinserted ? `${count(reinserted, "document")} brought back` : "",
+    removed ? `${count(removed, "document")} removed` : "",
+  ].filter(Boolean);
+
+/** @type {(outcome: Outcome) => string} */
+const summary = (outcome) =>
+  [
+    effects(outcome).join(", ") || "no change",
+    outcome.alreadyUndone ? `${count(outcome.alreadyUndone, "document")} already undone` : "",
+    outcome.conflictCount ? count(outcome.conflictCount, "conflict") : "",
+  ]
+    .filter(Boolean)
+    .join("; ");
+
+/** @param {{outcome: Outcome}} props */
+const Exceptions = ({ outcome: { leftOut, conflicts } }) => (
+  <>
+    {leftOut.map((part) => (
+      <p class="notice warning">Left out: {part}.</p>
+    ))}
+    {conflicts.length > 0 && <Table label="Conflicts" columns={CONFLICT_COLUMNS} rows={conflicts} size={5} />}
+  </>
+);
+
+/** @param {{statement: Statement, allowed: boolean, onDone: () => void, onClose: () => void}} props */
+export function Undo({ statement, allowed, onDone, onClose }) {
+  const [options, setOptions] = useState(/** @type {Record<string, boolean>} */ ({}));
+  const [done, setDone] = useState(/** @type {Outcome | undefined} */ (undefined));
+  const command = { psdbUndo: statement.statement, ...options };
+  const planned = useLoad(
+    async (signal) => ({ options, outcome: await ask({ ...command, dryRun: true }, signal) }),
+    [options],
+  );
+  const flags = Object.keys(options).flatMap((name) => (options[name] ? [`--${name}`] : []));
+  const form = (/** @type {{outcome: Outcome}} */ { outcome }) => (
+    <Action
+      about={`Preview: ${summary(outcome)}.${outcome.atomic ? "" : " It writes in batches."}`}
+      command={commandLine("psdb", "undo", shortId(statement), ...flags)}
+      verb="Undo"
+      allowed={allowed}
+      perform={async () => setDone(await ask({ ...command, asOf: outcome.asOf }))}
+      onDone={() => {}}
+    >
+      {outcome.examples.length > 0 && <Table label="Examples" columns={EXAMPLE_COLUMNS} rows={outcome.examples} />}
+      <Exceptions outcome={outcome} />
+    </Action>
+  );
+  // The preview of other options must not be confirmed.
+  const current = { error: planned.error, data: planned.data?.options === options ? planned.data : undefined };
+  return (
+    <Dialog title={`Undo ${shortId(statement)}`} onClose={done ? onDone : onClose}>
+      <p>
+        {time(statement.time)}, {author(statement)}: <code>{statement.shape}</code>
+      </p>
+      {done ? (
+        <>
+          <p role="status">Done: {summary(done)}.</p>
+          <Exceptions outcome={done} />
+        </>
+      ) : (
+        <>
+          {Object.entries(OPTIONS).map(([name, label]) => (
+            <label class="check">
+              <input
+                type="checkbox"
+                checked={options[name]}
+                onChange={() => setOptions({ ...options, [name]: !options[name] })}
+              />
+              {label}
+            </label>
+          ))}
+          <Loaded from={current}>{form}</Loaded>
+        </>
+      )}
+    </Dialog>
+  );
+}

@@ -1,0 +1,121 @@
+//! `psdb history`: the largest statements of a period, or the versions of a document. Also removes the history of a collection.
+
+use bson::{Bson, Document, doc};
+use client::Client;
+
+use super::choice::Choice;
+use super::{confirm, shown};
+use crate::command::status::documents;
+use crate::connection::{Target, split_namespace};
+use crate::failure::Failure;
+use crate::{literal, output};
+
+/// Show who has changed what: the largest statements, or the versions of a document.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  \
+    psdb history shop --since 1h\n  \
+    psdb history --user deploy --since 14:02 --until 14:05\n  \
+    psdb history shop.orders --id 42\n  \
+    psdb history shop.customers --forget\n\n\
+    'psdb undo STATEMENT' takes a statement back.")]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    target: Target,
+    /// DATABASE or DATABASE.COLLECTION [default: the cluster].
+    #[arg(value_name = "WHERE")]
+    scope: Option<String>,
+    #[command(flatten)]
+    choice: Choice,
+    /// Show the versions of the document with this _id: a value as in the shell, 24 hexadecimal digits, or a word.
+    #[arg(long, value_name = "VALUE", requires = "scope", allow_negative_numbers = true)]
+    id: Option<String>,
+    /// Show at most so many statements or versions.
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    limit: u32,
+    /// Remove the history of the collection for good, with all old values and dropped collections of its name.
+    #[arg(long, requires = "scope", conflicts_with_all = ["id", "limit", "user", "application", "since", "until"])]
+    forget: bool,
+    /// Do not ask before the history is removed.
+    #[arg(long, short, requires = "forget")]
+    yes: bool,
+    /// Print the reply of the server as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
+    let Arguments { target, scope, choice, id, limit, forget, yes, json } = arguments;
+    let client = target.connect()?;
+    if let Some(namespace) = scope.as_deref().filter(|_| forget || id.is_some()) {
+        split_namespace(namespace)?;
+        if forget {
+            return remove(&client, namespace, yes, json).await;
+        }
+    }
+    let mut command =
+        doc! { "psdbHistory": scope.map_or(Bson::Int32(1), Bson::String), "limit": i64::from(limit) };
+    command.extend(choice.fields());
+    let mut reply = Document::new();
+    for reading in id.as_deref().map_or(vec![None], |text| readings(text).into_iter().map(Some).collect()) {
+        command.extend(reading.map(|id| ("id".to_owned(), id)));
+        reply = client.run_command("admin", command.clone()).await?;
+        if documents(&reply, "versions").next().is_some() {
+            break;
+        }
+    }
+    if json {
+        return output::json_line(&reply);
+    }
+    describe(&reply).iter().try_for_each(output::say)
+}
+
+/// The values that the text of an `_id` may stand for, the likeliest first.
+fn readings(text: &str) -> Vec<Bson> {
+    let mut all = Vec::from_iter(bson::oid::ObjectId::parse_str(text).map(Bson::ObjectId));
+    all.extend(literal::parse(text));
+    all.push(text.into());
+    all
+}
+
+fn describe(reply: &Document) -> Vec<String> {
+    let mut lines = shown::versions(reply);
+    let has = |name| documents(reply, name).next().is_some();
+    if has("statements") {
+        lines.push(shown::statements(documents(reply, "statements")));
+    }
+    if has("dropped") {
+        let table = shown::statements(documents(reply, "dropped"));
+        lines.push(format!("Dropped collections that can be brought back:\n{table}"));
+    }
+    if lines.is_empty() {
+        lines.push("The history has no such write.".to_owned());
+    }
+    for gap in documents(reply, "gaps") {
+        let of = gap.get_str("collection").map(|name| format!(" of {name}")).unwrap_or_default();
+        lines.push(format!("The history{of} may lack writes up to {}.", shown::time(gap, "until")));
+    }
+    if reply.get_bool("enabled").is_ok_and(|is_on| !is_on) {
+        lines.push("The history is off. 'psdb doctor' shows how to turn it on.".to_owned());
+    }
+    lines
+}
+
+async fn remove(client: &Client, namespace: &str, yes: bool, json: bool) -> Result<(), Failure> {
+    if !yes {
+        output::warn(format!(
+            "This removes the history of {namespace} for good. Change streams and backups that have not read it cannot continue."
+        ));
+        confirm()?;
+    }
+    let reply = client.run_command("admin", doc! { "psdbHistory": namespace, "forget": true }).await?;
+    if json {
+        output::json_line(&reply)?;
+    }
+    if let Some(reason) = reply.get_array("notCompacted").ok().and_then(|all| all.first()) {
+        return Err(Failure::refused(format!(
+            "the history is gone, but some files may still have its bytes; run this again. {}",
+            literal::print::line(reason)
+        )));
+    }
+    if json { Ok(()) } else { output::say(format!("Removed the history of {namespace}")) }
+}

@@ -1,0 +1,52 @@
+//! Gives up dropped collections that were kept for an undo.
+//!
+//! Each node does that for those of which it has a replica. Always holds: a kept collection goes before any write waits for space, and
+//! while its shards can still archive their logs. Streams, backups and commits need those logs, and nobody repairs a kept shard.
+
+use base::Timestamp;
+use catalog::{Catalog, CollectionRecord, Command, NodeState};
+use cluster::Cluster;
+use storage::Purpose;
+
+/// Releases the collections that were dropped up to a time, and those that cannot stay.
+pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timestamp) {
+    let is_here = |record: &CollectionRecord| {
+        record
+            .shard_map
+            .shards
+            .iter()
+            .flat_map(|shard| shard.members())
+            .any(|placed| placed.node == cluster.node)
+    };
+    let kept = catalog.collections().filter_map(|record| Some((record.kept_drop.as_ref()?.time, record)));
+    let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record)));
+    kept.sort_by_key(|(dropped, _)| *dropped);
+    let is_draining = catalog.node(cluster.node).is_some_and(|node| node.state != NodeState::InUse);
+    for (position, (dropped, record)) in kept.into_iter().enumerate() {
+        let reason = match () {
+            () if dropped <= until => "its events are too old",
+            () if !catalog.keeps_history() => "the history is switched off",
+            () if is_draining => "a node with its replicas is drained",
+            () if has_lost_replica(catalog, record) => "one of its replicas is lost",
+            // The oldest one may free enough.
+            () if position == 0 && !cluster.host.disk().allows(Purpose::Background) => {
+                "the disk is nearly full"
+            }
+            () => continue,
+        };
+        // The next round tries again.
+        if cluster.change_catalog(Command::ReleaseCollection { collection: record.id, dropped }).await.is_ok()
+        {
+            tracing::info!(namespace = %record.namespace, reason, "a dropped collection can no longer be brought back");
+        }
+    }
+}
+
+fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {
+    // Of an even number, one was joining or leaving.
+    let voters = record.kept_drop.as_ref().map_or(0, |kept| kept.replicas.saturating_sub(1) | 1) as usize;
+    let is_alive = |node| catalog.node(node).is_some_and(|node| !node.dead && node.replaced_by.is_none());
+    let mut shards = record.shard_map.shards.iter();
+    !record.can_be_restored()
+        || shards.any(|shard| shard.members().filter(|placed| is_alive(placed.node)).count() < voters)
+}

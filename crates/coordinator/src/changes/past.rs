@@ -1,0 +1,129 @@
+//! Reads the change logs for the history: from a time, or from where they begin, up to the present.
+//!
+//! Always holds: a reader gets the wanted events of all writes that were acknowledged before it was opened, in their order, or learns that
+//! they are lost.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, CollectionId, Error, EventPosition, Namespace, Result, ShardId, Timestamp};
+use cluster::OperationContext;
+use cluster::command::Scope;
+use query::change_log::{HistoryRead, LoggedEvent};
+
+use super::ChangeStreams;
+use super::change::{Change, Watched, What};
+use super::feed::Demand;
+use super::merge::{HistoryMerge, Merge, Step};
+use super::timeline::CatalogCopy;
+
+/// How long a reader waits for a report before it looks again.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// See the module's comment.
+pub(crate) struct PastReader {
+    streams: Arc<ChangeStreams>,
+    merge: Merge,
+    /// The present when it was opened.
+    pub(crate) now: Timestamp,
+    /// The cluster's log has lost what has happened up to this time.
+    trimmed: Timestamp,
+}
+
+/// An event, and its collection with the name that it had then.
+pub(crate) struct PastEvent {
+    pub(crate) collection: Arc<Watched>,
+    pub(crate) logged: LoggedEvent,
+}
+
+/// What a reader may have missed.
+#[derive(Default)]
+pub(crate) struct Losses {
+    /// Anything up to this time.
+    pub(crate) all: Option<Timestamp>,
+    /// Events of these collections, up to these times.
+    pub(crate) collections: BTreeMap<CollectionId, (Arc<Watched>, Timestamp)>,
+}
+
+impl ChangeStreams {
+    /// A time after all acknowledged writes to the databases of a scope.
+    pub(crate) async fn present(&self, cx: &OperationContext, scope: &Scope) -> Result<Timestamp> {
+        self.cluster.catalog_now().await?.check_history()?;
+        // Unlike a collection, a database may have time series.
+        let scope =
+            if let Scope::Collection(name) = scope { &Scope::Database(name.database.clone()) } else { scope };
+        let limit = Duration::from_millis(self.cluster.time_left_ms(cx));
+        let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, scope)).await;
+        Ok(prepared.map_err(|_| unavailable())??.1)
+    }
+
+    /// A reader of some collections from a time up to `now`, which must be a [`ChangeStreams::present`].
+    pub(crate) fn read_past(
+        self: &Arc<Self>,
+        (from, now): (Timestamp, Timestamp),
+        read: HistoryRead,
+        is_wanted: impl Fn(&Watched) -> bool + Send + Sync + 'static,
+    ) -> PastReader {
+        let trimmed = self.cluster.catalog_copy().log_head().map(|head| head.trimmed).unwrap_or_default();
+        let from = EventPosition::first_at(from.min(now)).max(EventPosition::first_after(trimmed));
+        let mut merge = Merge::new(Arc::clone(self), Scope::Everything, from);
+        merge.history = Some(HistoryMerge { read, is_wanted: Box::new(is_wanted), lost: BTreeMap::new() });
+        PastReader { streams: Arc::clone(self), merge, now, trimmed }
+    }
+
+    /// See `CatalogCopy::ended_shards`.
+    pub(crate) async fn ended_shards(&self, name: &Namespace) -> Result<Vec<(ShardId, Option<String>)>> {
+        CatalogCopy::read(self.cluster.catalog_replica()).await?.ended_shards(name)
+    }
+}
+
+impl PastReader {
+    /// The next events. `None` at the end.
+    pub(crate) async fn next(&mut self, cx: &OperationContext) -> Result<Option<Vec<PastEvent>>> {
+        let (ChangeStreams { cluster, feed, .. }, goal) =
+            (&*self.streams, EventPosition::first_after(self.now));
+        let (mut reached, mut since) = (self.merge.next, cluster.clock.monotonic());
+        while self.merge.next < goal {
+            cluster.yield_and_check_deadline(cx).await?;
+            let mut reports = feed.changes();
+            let Step { changes, wait } = self.merge.step(cx).await?;
+            let events = changes.into_iter().filter(|change| change.position < goal).filter_map(into_event);
+            let events = Vec::from_iter(events);
+            if !events.is_empty() {
+                return Ok(Some(events));
+            }
+            if self.merge.next > reached {
+                (reached, since) = (self.merge.next, cluster.clock.monotonic());
+            } else if cluster.clock.monotonic().since(since)
+                >= Duration::from_millis(cluster.time_left_ms(cx))
+            {
+                return Err(unavailable());
+            }
+            if let Some(wait) = wait.filter(|_| self.merge.next < goal) {
+                feed.ask(Demand { time: wait.time.max(self.now), ..Demand::default() });
+                let _ = tokio::time::timeout(PAUSE, reports.changed()).await;
+            }
+        }
+        Ok(None)
+    }
+
+    /// What it has missed so far.
+    pub(crate) fn into_losses(self) -> Losses {
+        let collections = self.merge.history.map(|history| history.lost).unwrap_or_default();
+        Losses { all: Some(self.trimmed).filter(|trimmed| *trimmed != Timestamp::default()), collections }
+    }
+}
+
+fn into_event(change: Arc<Change>) -> Option<PastEvent> {
+    let Change { position, wall_ms, what, .. } = Arc::into_inner(change)?;
+    let What::Document { collection, event, transaction } = what else { return None };
+    Some(PastEvent { collection, logged: LoggedEvent { position, wall_ms, event, transaction } })
+}
+
+fn unavailable() -> Error {
+    Error::new(
+        Code::HOST_UNREACHABLE,
+        "The history cannot be read, because a shard has no primary. See psdb status",
+    )
+}

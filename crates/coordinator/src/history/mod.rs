@@ -1,0 +1,81 @@
+//! The history, and undo (`docs/decisions/100-history-and-undo.md`).
+//!
+//! Events have the stamp of their statement, and what they have overwritten. `listing` adds them up by statement, and `versions` follows
+//! one document. An `undo` takes these steps:
+//!
+//! 1. The `survey` finds the chosen statements in outlines of the events, and checks that their history is whole.
+//! 2. `drops` brings back the collections that they have dropped.
+//! 3. The `plan` sorts their events, and all later ones of the same documents, by document. The `course` of each document says what is left
+//!    to take back, and which later writes are in the way.
+//! 4. `apply` sends that as ordinary writes. Each is conditional, so the shard finds the writes that the plan has not seen.
+//!
+//! Always holds: a client learns nothing of a collection outside its `sight`, not even the author of a statement.
+
+mod sight;
+mod shown;
+mod tally;
+mod spool;
+
+mod listing;
+mod versions;
+mod forget;
+
+mod pending;
+mod course;
+mod step;
+mod report;
+mod survey;
+mod drops;
+mod plan;
+mod apply;
+mod progress;
+mod undo;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use access::Authority;
+use base::Result;
+use bson::Document;
+use cluster::command::history::HistoryCommand;
+use cluster::{Cluster, OperationContext};
+use controller::Definitions;
+use shard::client::ShardClient;
+
+use crate::changes::ChangeStreams;
+use crate::reads::Reads;
+use crate::transactions::Transactions;
+use crate::writes::Writes;
+
+/// Executes `psdbHistory` and `psdbUndo`.
+pub struct History {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) client: Arc<ShardClient>,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) writes: Arc<Writes>,
+    pub(crate) changes: Arc<ChangeStreams>,
+    pub(crate) reads: Arc<Reads>,
+}
+
+impl History {
+    /// `psdbHistory`. `authority` is `None` if nobody's privileges are checked.
+    pub async fn history(
+        &self,
+        cx: &OperationContext,
+        command: HistoryCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> Result<Document> {
+        self.cluster.offload(cx).await;
+        match command {
+            HistoryCommand::Statements(choice, limit) => self.list(cx, &choice, limit, authority).await,
+            HistoryCommand::Versions { namespace, id, choice, limit } => {
+                self.versions(cx, (&namespace, id), &choice, limit, authority).await
+            }
+            HistoryCommand::Unfinished => self.list_unfinished(authority).await,
+            HistoryCommand::Forget(namespace) => self.forget(cx, &namespace, authority).await,
+        }
+    }
+}

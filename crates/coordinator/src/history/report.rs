@@ -1,0 +1,163 @@
+//! What an undo has done, or would do: its counts, a few examples, and its conflicts.
+//!
+//! Always holds: every conflict is counted, and those in the client's range are listed as far as a reply has room.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use base::{CollectionId, Namespace};
+use bson::{Bson, Document, doc};
+use document::DocBuf;
+use document::edit::{Edit, EditKind};
+
+use super::course::{Conflict, Remedy};
+use super::shown::{Dates, LISTED_BYTES_MAX, long};
+use super::step::{Step, id_of};
+
+const EXAMPLES_MAX: usize = 5;
+/// Most fields of an example.
+const FIELDS_MAX: usize = 10;
+/// An example leaves larger values out.
+const VALUE_BYTES_MAX: usize = 4 * 1024;
+
+/// See the module's comment.
+#[derive(Clone)]
+pub(super) struct Report {
+    dates: Dates,
+    /// The names that the collections have when the undo writes to them.
+    pub(super) names: BTreeMap<CollectionId, Namespace>,
+    /// The dropped collections that come back.
+    pub(super) restored: Vec<Document>,
+    reverted: u64,
+    reinserted: u64,
+    removed: u64,
+    /// The documents that an earlier run has done.
+    pub(super) already_undone: u64,
+    /// Those that a preview could not try against unique indexes and validators.
+    pub(super) unchecked: u64,
+    examples: Vec<Document>,
+    conflict_count: u64,
+    overwritten: u64,
+    listed: Range<u64>,
+    conflicts: Vec<Document>,
+    conflict_bytes: usize,
+}
+
+impl Report {
+    pub(super) fn new(listed: Range<u64>, dates: Dates) -> Report {
+        Report {
+            dates,
+            names: BTreeMap::new(),
+            restored: Vec::new(),
+            reverted: 0,
+            reinserted: 0,
+            removed: 0,
+            already_undone: 0,
+            unchecked: 0,
+            examples: Vec::new(),
+            conflict_count: 0,
+            overwritten: 0,
+            listed,
+            conflicts: Vec::new(),
+            conflict_bytes: 0,
+        }
+    }
+
+    fn place(&self, collection: CollectionId, key: Option<&DocBuf>) -> Document {
+        let mut place = doc! { "collection": self.names.get(&collection).map(Namespace::full_name) };
+        place.extend(key.map(|key| ("id".to_owned(), id_of(key))));
+        place
+    }
+
+    /// Counts a step that was written, or would be.
+    pub(super) fn add_done(&mut self, step: &Step) {
+        let (action, count) = match step.remedy {
+            Remedy::Revert(_) => ("revert", &mut self.reverted),
+            Remedy::Insert(_) => ("reinsert", &mut self.reinserted),
+            Remedy::Remove(_) => ("remove", &mut self.removed),
+        };
+        *count += 1;
+        // Each kind of step has an example.
+        if *count > 1 && self.examples.len() >= EXAMPLES_MAX {
+            return;
+        }
+        let mut example = self.place(step.collection, Some(&step.key));
+        example.insert("action", action);
+        match &step.remedy {
+            Remedy::Revert(edits) => {
+                example.insert("fields", Vec::from_iter(edits.iter().filter_map(describe).take(FIELDS_MAX)));
+            }
+            Remedy::Insert(document) | Remedy::Remove(document)
+                if document.bytes().len() <= VALUE_BYTES_MAX =>
+            {
+                example.insert("document", document.to_document());
+            }
+            _ => {}
+        }
+        self.examples.push(example);
+    }
+
+    /// Adds a conflict about a document, or about a whole collection.
+    pub(super) fn add_conflict(
+        &mut self,
+        collection: CollectionId,
+        key: Option<&DocBuf>,
+        conflict: Conflict,
+    ) {
+        let is_listed = self.listed.contains(&self.conflict_count) && self.conflict_bytes < LISTED_BYTES_MAX;
+        self.conflict_count += 1;
+        self.overwritten += u64::from(conflict.is_overwritten);
+        if !is_listed {
+            return;
+        }
+        let cut = |mut text: String| {
+            text.truncate(text.floor_char_boundary(VALUE_BYTES_MAX));
+            Bson::String(text)
+        };
+        let mut described = self.place(collection, key);
+        described.extend(conflict.field.map(|field| ("field".to_owned(), cut(field))));
+        described.extend(doc! { "reason": conflict.reason, "overwritten": conflict.is_overwritten });
+        described.extend(
+            conflict.by.map(|(stamp, time)| ("by".to_owned(), self.dates.statement(&stamp, time).into())),
+        );
+        described.extend(conflict.message.map(|message| ("message".to_owned(), cut(message))));
+        self.conflict_bytes += DocBuf::encode(&described).map_or(0, |encoded| encoded.bytes().len() + 8);
+        self.conflicts.push(described);
+    }
+
+    pub(super) fn into_document(self) -> Document {
+        doc! {
+            "collections": self.restored,
+            "reverted": long(self.reverted),
+            "reinserted": long(self.reinserted),
+            "removed": long(self.removed),
+            "alreadyUndone": long(self.already_undone),
+            "unchecked": long(self.unchecked),
+            "examples": self.examples,
+            "conflictCount": long(self.conflict_count),
+            "overwritten": long(self.overwritten),
+            "conflicts": self.conflicts,
+        }
+    }
+}
+
+/// A field with what it has `now`, and what it gets `back`. A side on which it does not exist is absent.
+fn describe(edit: &Edit) -> Option<Document> {
+    let mut described = doc! { "field": Some(edit.field()).filter(|field| field.len() <= VALUE_BYTES_MAX)? };
+    let (now, back) = match &edit.kind {
+        EditKind::Moved(_) => return None,
+        EditKind::Added(now) if edit.size_bytes() <= VALUE_BYTES_MAX => (Some(now), None),
+        EditKind::Set(back, now) if edit.size_bytes() <= VALUE_BYTES_MAX => (Some(now), Some(back)),
+        EditKind::Removed(back, _) if edit.size_bytes() <= VALUE_BYTES_MAX => (None, Some(back)),
+        _ => {
+            described.insert("omitted", true);
+            (None, None)
+        }
+    };
+    for (name, held) in [("now", now), ("back", back)] {
+        described.extend(
+            held.and_then(|held| held.as_raw().get("")).map(|value| (name.to_owned(), value.to_bson())),
+        );
+    }
+    Some(described)
+}

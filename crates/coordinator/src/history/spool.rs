@@ -1,0 +1,96 @@
+//! Sorts the work of an undo by keys, in temporary files if it is large.
+
+use std::cmp::Ordering;
+
+use base::{Code, Error, Result};
+use cluster::command::ReadSpec;
+use cluster::{Cluster, OperationContext};
+use document::EvalContext;
+use document::batch::Flow;
+use document::external_sort::{ExternalSort, SortItem, read_part, write_part};
+use minicbor::{Decode, Encode};
+
+/// What a spool can have.
+pub(super) trait Spooled: Encode<()> + for<'b> Decode<'b, ()> {
+    /// About the memory that it takes besides its own size.
+    fn size_bytes(&self) -> usize;
+}
+
+/// A value with its key. No two have the same key.
+pub(super) struct Keyed<T> {
+    pub(super) key: Vec<u8>,
+    pub(super) value: Box<T>,
+}
+
+/// See the module's comment.
+pub(super) struct Spool<T> {
+    sort: ExternalSort<Keyed<T>>,
+    pub(super) context: EvalContext,
+    /// The number of values that were added.
+    pub(super) count: u64,
+}
+
+impl<T: Spooled> Spool<T> {
+    pub(super) fn new(cluster: &Cluster, cx: &OperationContext) -> Spool<T> {
+        let context = cluster.read_context(cx, None, &ReadSpec::default());
+        Spool { sort: ExternalSort::new("psdbUndo", None), context, count: 0 }
+    }
+
+    pub(super) fn add(&mut self, key: Vec<u8>, value: T) -> Result<()> {
+        self.count += 1;
+        self.sort.add(Keyed { key, value: Box::new(value) }, &self.context)
+    }
+
+    /// Ends the input.
+    pub(super) async fn finish(&mut self, cluster: &Cluster, cx: &OperationContext) -> Result<()> {
+        while self.sort.finish(&self.context)? != Flow::Done {
+            cluster.yield_and_check_deadline(cx).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Keyed<T>>> {
+        self.sort.next_item()
+    }
+}
+
+impl<T: Spooled> SortItem for Keyed<T> {
+    fn memory_bytes(&self) -> usize {
+        // The heap of the sort may be half empty.
+        2 * size_of::<Self>() + size_of::<T>() + self.key.capacity() + self.value.size_bytes()
+    }
+
+    /// Events and steps own their documents.
+    fn unshare(&mut self) {}
+
+    fn write(&self, record: &mut Vec<u8>) -> Result<()> {
+        write_part(&self.key, record);
+        minicbor::encode(&self.value, record)
+            .map_err(|error| Error::new(Code::INTERNAL_ERROR, error.to_string()))
+    }
+
+    fn read(record: &[u8]) -> Option<Keyed<T>> {
+        let (key, value) = read_part(record)?;
+        Some(Keyed { key: key.to_vec(), value: minicbor::decode(value).ok()? })
+    }
+}
+
+impl<T> Ord for Keyed<T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key.cmp(&other.key)
+    }
+}
+
+impl<T> PartialOrd for Keyed<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<T> PartialEq for Keyed<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl<T> Eq for Keyed<T> {}

@@ -1,0 +1,287 @@
+//! Finds the statements that an undo takes back, and checks that it can.
+//!
+//! Always holds: a survey changes nothing. It has all events of a chosen transaction, also outside the client's scope.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use access::{ActionSet, actions};
+use base::{Code, CollectionId, Error, Namespace, Result, Stamp, StatementId, Timestamp};
+use catalog::Catalog;
+use cluster::OperationContext;
+use query::change_log::{HistoryRead, Past, Selection};
+
+use super::History;
+use super::shown::{Dates, events_from};
+use super::sight::Sight;
+use super::tally::{Counts, Tallies};
+use crate::changes::{Losses, PastEvent, PastReader, Watched};
+
+/// Most transactions that one undo takes back.
+const TRANSACTIONS_MAX: usize = 1_000_000;
+
+/// Decides which events an undo takes back.
+pub(super) struct Chooser {
+    pub(super) sight: Sight,
+    pub(super) selection: Selection,
+    /// The chosen transactions.
+    transactions: BTreeSet<StatementId>,
+}
+
+impl Chooser {
+    pub(super) fn new(sight: Sight, selection: Selection) -> Chooser {
+        Chooser { sight, selection, transactions: BTreeSet::new() }
+    }
+
+    /// An undo is chosen only by its id. Otherwise one that is sent again would choose its own first run.
+    pub(super) fn has_statement(&self, stamp: &Stamp, time: Timestamp) -> bool {
+        self.selection.has(stamp, time) && !(self.selection.ids.is_empty() && stamp.author.is_undo())
+    }
+
+    pub(super) fn has(&self, PastEvent { collection, logged }: &PastEvent) -> bool {
+        logged.event.stamp.as_ref().is_some_and(|stamp| {
+            self.has_statement(stamp, logged.statement_time())
+                && (self.transactions.contains(&stamp.statement) || self.sight.sees(&collection.namespace))
+        })
+    }
+}
+
+/// What the chosen statements have done in a collection.
+pub(super) struct Touched {
+    /// Its name at the last of their events.
+    pub(super) name: Namespace,
+    pub(super) counts: Counts,
+    /// About the size of the documents that the undo writes.
+    pub(super) bytes: u64,
+    lacks_past: bool,
+}
+
+/// See the module's comment.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) tallies: Tallies,
+    pub(super) collections: BTreeMap<CollectionId, Touched>,
+    /// No chosen event is older.
+    pub(super) first: Option<Timestamp>,
+    /// The sum of the hashes of the statements' ids.
+    digest: u64,
+    /// Two statements at most for each range of ids.
+    matches: BTreeMap<(StatementId, StatementId), BTreeSet<StatementId>>,
+    /// Whether a statement may have written to collections in which none of its events is left.
+    is_wide: bool,
+    losses: Losses,
+}
+
+impl History {
+    pub(super) async fn survey(
+        &self,
+        cx: &OperationContext,
+        chooser: &mut Chooser,
+        now: Timestamp,
+    ) -> Result<Survey> {
+        let (mut survey, mut first_commit) = (Survey::default(), None);
+        let sight = chooser.sight.clone();
+        let mut reader = self
+            .read_outlines(chooser, (chooser.selection.since, now), move |own| sight.sees(&own.namespace));
+        while let Some(events) = reader.next(cx).await? {
+            for past in &events {
+                let Some(stamp) = past.logged.event.stamp.as_ref().filter(|_| chooser.has(past)) else {
+                    continue;
+                };
+                survey.add(past, stamp, &chooser.selection);
+                if past.logged.transaction.is_some() {
+                    first_commit = first_commit.or(Some(past.logged.position.time));
+                    chooser.transactions.insert(stamp.statement);
+                }
+            }
+            if chooser.transactions.len() > TRANSACTIONS_MAX {
+                return Err(Error::bad_value(
+                    "An undo takes at most a million transactions back. Choose a shorter time",
+                ));
+            }
+        }
+        survey.losses = reader.into_losses();
+        let Some(first_commit) = first_commit else { return Ok(survey) };
+        let sight = chooser.sight.clone();
+        let is_elsewhere = move |own: &Watched| !sight.sees(&own.namespace) && !own.namespace.is_temporary();
+        let mut reader = self.read_outlines(chooser, (first_commit, now), is_elsewhere);
+        while let Some(events) = reader.next(cx).await? {
+            for past in events.iter().filter(|past| chooser.has(past)) {
+                past.logged.event.stamp.iter().for_each(|stamp| survey.add(past, stamp, &chooser.selection));
+            }
+        }
+        let lost = reader.into_losses().collections.into_iter();
+        survey.losses.collections.extend(lost.filter(|(_, (_, until))| *until >= first_commit));
+        Ok(survey)
+    }
+
+    fn read_outlines(
+        &self,
+        chooser: &Chooser,
+        (since, now): (Timestamp, Timestamp),
+        is_wanted: impl Fn(&Watched) -> bool + Send + Sync + 'static,
+    ) -> PastReader {
+        self.changes.read_past(
+            (events_from(since), now),
+            HistoryRead::Outlines(chooser.selection.clone()),
+            is_wanted,
+        )
+    }
+}
+
+impl Survey {
+    fn add(&mut self, past: &PastEvent, stamp: &Stamp, selection: &Selection) {
+        let PastEvent { collection, logged } = past;
+        if self.tallies.add(past, stamp) {
+            self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
+            self.is_wide |= logged.transaction.is_some()
+                || stamp.author.shape().starts_with("bulkWrite")
+                || stamp.author.is_undo();
+            self.add_match(stamp.statement, selection);
+        }
+        let earliest = logged.statement_time().min(logged.position.time);
+        self.first = Some(self.first.map_or(earliest, |first| first.min(earliest)));
+        let touched = self.collections.entry(collection.id).or_insert_with(|| Touched {
+            name: collection.namespace.clone(),
+            counts: Counts::default(),
+            bytes: 0,
+            lacks_past: false,
+        });
+        if touched.name != collection.namespace {
+            touched.name = collection.namespace.clone();
+        }
+        touched.counts.add(&logged.event.change);
+        match logged.event.past {
+            Some(Past::Outline(bytes)) => touched.bytes += u64::from(bytes),
+            _ => touched.lacks_past = true,
+        }
+    }
+
+    /// Notes that the selection has a statement.
+    pub(super) fn add_match(&mut self, statement: StatementId, selection: &Selection) {
+        for range in selection.ids.iter().filter(|(first, last)| (first..=last).contains(&&statement)) {
+            let matches = self.matches.entry(*range).or_default();
+            matches.extend((matches.len() < 2).then_some(statement));
+        }
+    }
+
+    /// The id of the undo as a statement. It is the same whenever the same statements are chosen.
+    pub(super) fn undo_id(&self) -> Option<StatementId> {
+        (self.tallies.count > 0).then(|| StatementId::of_hash(hash(self.digest)))
+    }
+
+    /// Fails unless each range of ids stands for one statement.
+    pub(super) fn check_ids(&self, selection: &Selection, catalog: &Catalog) -> Result<()> {
+        for range @ (first, last) in &selection.ids {
+            let (first, last) = (first.to_string(), last.to_string());
+            let digits = String::from_iter(
+                first.chars().zip(last.chars()).map_while(|(own, other)| (own == other).then_some(own)),
+            );
+            match Vec::from_iter(self.matches.get(range).into_iter().flatten())[..] {
+                [_] => {}
+                [one, other, ..] => {
+                    return Err(Error::bad_value(format!(
+                        "The ids of {one} and {other} both begin with {digits}. Give more digits"
+                    )));
+                }
+                [] => {
+                    let reason = match catalog.keeps_history() {
+                        true => {
+                            "it has changed nothing that you may see, or its events or its dropped collections are no longer kept"
+                        }
+                        false => "the cluster keeps no history (historyEnabled)",
+                    };
+                    return Err(Error::new(
+                        Code::NO_MATCHING_DOCUMENT,
+                        format!("The history has no statement {digits}: {reason}"),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with `Unauthorized` (13) unless the client may write what the undo may have to.
+    pub(super) fn check_rights(&self, sight: &Sight, catalog: &Catalog, is_forced: bool) -> Result<()> {
+        for (id, Touched { name, counts, .. }) in &self.collections {
+            let updates = counts.updated > 0 || counts.deleted > 0 && (counts.inserted > 0 || is_forced);
+            let needs = [
+                (counts.inserted > 0, const { actions("remove") }),
+                (counts.deleted > 0, const { actions("insert") }),
+                (updates, const { actions("update") }),
+            ];
+            let needed = needs
+                .into_iter()
+                .filter(|(is_needed, _)| *is_needed)
+                .fold(ActionSet::EMPTY, |all, (_, one)| all.and(one));
+            sight.check_undo(catalog.collection(*id).map_or(name, |record| &record.namespace), needed)?;
+        }
+        Ok(())
+    }
+
+    /// Takes out the collections whose writes cannot be undone, and returns a sentence about each.
+    pub(super) fn take_refused(&mut self, catalog: &Catalog) -> Vec<String> {
+        let mut refused = Vec::new();
+        self.collections.retain(|id, _| {
+            let Some(record) = catalog.collection(*id) else { return true };
+            let kind = match () {
+                () if record.options.time_series.is_some() => "a time series",
+                () if record.options.capped.is_some() => "a capped collection",
+                () => return true,
+            };
+            refused.push(format!("{} is {kind}, whose writes cannot be undone", record.namespace));
+            false
+        });
+        refused
+    }
+
+    /// A sentence about each part of the history that the undo needs and that is gone.
+    pub(super) fn missing(&self, chooser: &Chooser, catalog: &Catalog, dates: Dates) -> Vec<String> {
+        let is_by_id = !chooser.selection.ids.is_empty();
+        let Some(since) = (if is_by_id { self.first } else { Some(chooser.selection.since) }) else {
+            return Vec::new();
+        };
+        let may_have_written = |id: CollectionId| match catalog.collection(id) {
+            _ if self.collections.contains_key(&id) => true,
+            Some(record) if record.options.time_series.is_some() => false,
+            _ => !is_by_id || self.is_wide,
+        };
+        let mut missing = gaps(&self.losses, since, &may_have_written, (&chooser.sight, dates));
+        let lacking = self.collections.values().filter(|touched| touched.lacks_past);
+        missing.extend(
+            lacking.map(|touched| format!("{} had no room for some of the overwritten values", touched.name)),
+        );
+        missing
+    }
+}
+
+/// A sentence about each loss from a time on.
+pub(super) fn gaps(
+    losses: &Losses,
+    since: Timestamp,
+    matters: &dyn Fn(CollectionId) -> bool,
+    (sight, dates): (&Sight, Dates),
+) -> Vec<String> {
+    let date = |time| dates.date(time).try_to_rfc3339_string().unwrap_or_default();
+    let all = losses
+        .all
+        .filter(|until| *until >= since)
+        .map(|until| format!("the cluster's history begins after {}", date(until)));
+    let describe =
+        |(collection, until): &(Arc<Watched>, Timestamp)| match sight.may_see(&collection.namespace) {
+            true => format!("the history of {} begins after {}", collection.namespace, date(*until)),
+            false => "the history of a collection that you may not see begins later".to_owned(),
+        };
+    let own =
+        losses.collections.values().filter(|(collection, until)| *until >= since && matters(collection.id));
+    all.into_iter().chain(own.map(describe)).collect()
+}
+
+/// The id of the undo of one statement.
+pub(super) fn undo_of(statement: StatementId) -> StatementId {
+    StatementId::of_hash(hash(hash(statement.get())))
+}
+
+fn hash(number: u64) -> u64 {
+    document::key::hash(&number.to_le_bytes())
+}

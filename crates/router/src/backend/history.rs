@@ -1,0 +1,56 @@
+//! The history of statements, and undo (`docs/operate/UNDO.md`).
+
+use std::sync::Arc;
+
+use access::Authority;
+use base::{Author, Result, Stamp};
+use bson::Document;
+use cluster::command::OperationContext;
+use cluster::command::history::{HistoryCommand, UndoCommand};
+use futures::future::BoxFuture;
+
+use crate::Router;
+
+/// The part of [`Backend`](super::Backend) for the history. An `authority` is `None` if nobody's privileges are checked.
+pub trait HistoryBackend: Send + Sync + 'static {
+    /// The stamp of a command that writes. `None` if the cluster keeps no history.
+    fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp>;
+    /// The fields of the reply to `psdbHistory`.
+    fn history<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: HistoryCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> BoxFuture<'a, Result<Document>>;
+    /// The fields of the reply to `psdbUndo`.
+    fn undo<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: UndoCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> BoxFuture<'a, Result<Document>>;
+}
+
+impl HistoryBackend for Router {
+    fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp> {
+        self.cluster.new_stamp(cx, author)
+    }
+
+    fn history<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: HistoryCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> BoxFuture<'a, Result<Document>> {
+        Box::pin(self.coordinator.history.history(cx, command, authority))
+    }
+
+    fn undo<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: UndoCommand,
+        authority: Option<Arc<Authority>>,
+    ) -> BoxFuture<'a, Result<Document>> {
+        Box::pin(self.coordinator.history.undo(cx, command, authority))
+    }
+}

@@ -1,0 +1,100 @@
+//! `psdbHistory`: the largest statements of a period, the versions of a document, or the unfinished undos. Also removes a history.
+
+use access::{Authority, actions};
+use base::{Code, Error, Namespace, Result};
+use bson::Document;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::command::Scope;
+use router::command::history::HistoryCommand;
+use router::peer::CompactCommand;
+
+use super::choice::{self, APPLICATION, LIMIT, SINCE, UNTIL, USER};
+use crate::call::{Audit, Call, Needs, Spec};
+use crate::fields::{Accepts, Field, field};
+use crate::metrics::LatencyKind;
+
+const FIELDS: &[Field] = &[
+    APPLICATION,
+    field("forget", Accepts::Bool),
+    field("id", Accepts::Any),
+    LIMIT,
+    SINCE,
+    field("unfinished", Accepts::Bool),
+    UNTIL,
+    USER,
+];
+
+const LIMIT_DEFAULT: u64 = 20;
+const LIMIT_MAX: u64 = 1_000;
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    latency: LatencyKind::None,
+    needs: Needs::Rule(is_allowed),
+    // A running undo asks for its progress every second.
+    audit: Audit::When(|call| call.fields.bool("unfinished") != Some(true)),
+    ..Spec::asynchronous(
+        "psdbHistory",
+        "The statements that have changed documents, with their authors. Specific to PSDB.",
+        run,
+    )
+};
+
+/// The router checks each collection.
+fn is_allowed(_: &Call<'_>, authority: &Authority) -> Result<bool> {
+    Ok(authority.privileges.allow_one_somewhere(const { actions("psdbHistory") }))
+}
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let command = parse(call)?;
+        let mut fields =
+            call.state.backend.history(&call.context, command.clone(), call.authority.clone()).await?;
+        if let HistoryCommand::Forget(namespace) = command {
+            compact(call, &namespace, &mut fields).await?;
+        }
+        let mut reply = Reply::new();
+        reply.fields(&fields);
+        Ok(reply.ok())
+    }
+    .boxed()
+}
+
+fn parse(call: &Call<'_>) -> Result<HistoryCommand> {
+    let choice = choice::read(call, call.target.decode())?;
+    let limit = choice::limit(call, LIMIT_DEFAULT, LIMIT_MAX)? as usize;
+    let invalid = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
+    let is_set = |name| call.fields.bool(name) == Some(true);
+    let is_alone = FIELDS.iter().filter(|field| call.fields.element(field.name).is_some()).count() == 1;
+    match (choice.scope.clone(), call.fields.value("id")) {
+        _ if (is_set("forget") || is_set("unfinished")) && !is_alone => {
+            invalid("'forget' and 'unfinished' take no other option")
+        }
+        (Scope::Everything, _) if is_set("unfinished") => Ok(HistoryCommand::Unfinished),
+        _ if is_set("unfinished") => invalid("'unfinished' is for the whole cluster: {psdbHistory: 1}"),
+        (Scope::Collection(namespace), _) if is_set("forget") => Ok(HistoryCommand::Forget(namespace)),
+        (Scope::Collection(namespace), Some(id)) => {
+            Ok(HistoryCommand::Versions { namespace, id: id.to_bson(), choice, limit })
+        }
+        (_, id) if id.is_some() || is_set("forget") => {
+            invalid("'id' and 'forget' need the full name of a collection")
+        }
+        _ => Ok(HistoryCommand::Statements(choice, limit)),
+    }
+}
+
+/// Compacts the collection, whose files still have the removed events. Adds the nodes that could not to the reply.
+async fn compact(call: &Call<'_>, namespace: &Namespace, fields: &mut Document) -> Result<()> {
+    let command = CompactCommand { is_dry_run: false, unused_bytes_min: 0 };
+    let skipped = match call.state.backend.compact(&call.context, namespace.clone(), command).await {
+        Ok(compacted) => compacted.skipped,
+        Err(error) if error.code == Code::NAMESPACE_NOT_FOUND => Vec::new(),
+        Err(error) if error.code == Code::OUT_OF_DISK_SPACE => vec![error.message],
+        Err(error) => return Err(error),
+    };
+    fields.insert("notCompacted", skipped);
+    Ok(())
+}

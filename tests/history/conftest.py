@@ -1,0 +1,34 @@
+"""Nodes for the tests of history and undo."""
+
+import pytest
+
+from tests.harness import Cluster, Processes
+from tests.history.support import PROGRAM
+
+
+@pytest.fixture
+def processes(tmp_path):
+    with Processes(tmp_path) as processes:
+        yield processes
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    """Three nodes that keep every dropped collection. A test leaves all of them running."""
+    with Processes(tmp_path_factory.mktemp("cluster")) as processes:
+        cluster = Cluster(processes, PROGRAM, count=3)
+        cluster.await_replicas()
+        with cluster[0].connect() as client:
+            client.admin.command("setParameter", historyDropMinAgeSeconds=0)
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    with cluster[0].connect(appname="tests") as client:
+        yield client
+
+
+@pytest.fixture
+def db(client, request):
+    return client[request.node.originalname[5:45]]
