@@ -49,11 +49,11 @@ def keep_writing(client: Client, own: int, count: int, ended: threading.Event) -
     return done
 
 
-def undo(cluster: Cluster, statement: str, kills: bool) -> None:
+def undo(cluster: Cluster, statement: str, kills: bool, in_batches: bool) -> None:
     def command(node: Node, *words: str) -> list[str]:
         return [node.program, "undo", *words, "--json", "--uri", node.address]
 
-    words = [statement, "--yes", "--batches"]
+    words = [statement, "--yes", *["--batches"] * in_batches]
     if kills:
         with cluster[0].connect() as client, subprocess.Popen(command(cluster[2], *words), env=ENVIRONMENT) as first:
             while not any(2 * each["done"] > each["total"] for each in client.admin.command("psdbHistory", unfinished=True)["unfinished"]):
@@ -90,7 +90,7 @@ def mistakes(processes: Processes, options: argparse.Namespace) -> None:
                 for name, mistake in wrong.items():
                     own_s = timed(mistake)
                     statement = client.admin.command("psdbHistory", items.full_name, id=0, limit=1)["versions"][0]["statement"]
-                    started, running, peak = time.monotonic(), pool.submit(undo, cluster, statement, kills), 0.0
+                    started, running, peak = time.monotonic(), pool.submit(undo, cluster, statement, kills, options.batches), 0.0
                     while not running.done():
                         peak = max(peak, *(memory_mib(node) for node in cluster))
                         time.sleep(0.1)
@@ -173,6 +173,7 @@ def main() -> None:
     parser.add_argument("--only", choices=parts)
     parser.add_argument("--documents", type=int, default=1_000_000)
     parser.add_argument("--bytes", type=int, default=100, help="the text in each document of the mistakes")
+    parser.add_argument("--batches", action="store_true", help="also for fewer than a million documents, which are one transaction")
     parser.add_argument("--kill", action="store_true")
     parser.add_argument("--rounds", type=int, default=300, help="the writes of one count")
     options = parser.parse_args()

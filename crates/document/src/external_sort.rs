@@ -35,9 +35,11 @@ pub struct ExternalSort<T> {
     command: &'static str,
     /// The number of items that are returned at most.
     limit: Option<u64>,
-    /// Without a limit: all items, as long as they arrive in order. That is the worst case of a heap.
-    ascending: VecDeque<T>,
-    /// The greatest item is on top.
+    /// Without a limit: the items as they have arrived.
+    arrived: VecDeque<T>,
+    /// Whether that is their order, so that nothing has to be sorted.
+    is_ascending: bool,
+    /// With a limit: the least items. The greatest of them is on top.
     heap: BinaryHeap<T>,
     memory_bytes: usize,
     /// The memory of the items, or that of the merge, in the node's budget.
@@ -78,7 +80,8 @@ impl<T: SortItem> ExternalSort<T> {
         ExternalSort {
             command,
             limit,
-            ascending: VecDeque::new(),
+            arrived: VecDeque::new(),
+            is_ascending: true,
             heap: BinaryHeap::new(),
             memory_bytes: 0,
             reserved: None,
@@ -98,16 +101,15 @@ impl<T: SortItem> ExternalSort<T> {
             let greatest = self.heap.pop().map_or(0, |greatest| greatest.memory_bytes());
             self.memory_bytes = self.memory_bytes.saturating_sub(greatest);
         }
-        if self.heap.len() + self.ascending.len() >= Batch::ROWS_MAX {
+        if self.heap.len() + self.arrived.len() >= Batch::ROWS_MAX {
             item.unshare();
         }
         self.memory_bytes += item.memory_bytes();
-        let has_only_ascending = self.limit.is_none() && self.heap.is_empty() && self.runs.is_empty();
-        if has_only_ascending && self.ascending.back().is_none_or(|last| *last <= item) {
-            self.ascending.push_back(item);
-        } else {
-            self.use_heap();
+        if self.limit.is_some() {
             self.heap.push(item);
+        } else {
+            self.is_ascending = self.is_ascending && self.arrived.back().is_none_or(|last| *last <= item);
+            self.arrived.push_back(item);
         }
         match cx.reserve_spillable(&mut self.reserved, self.memory_bytes)? {
             true => Ok(()),
@@ -115,9 +117,11 @@ impl<T: SortItem> ExternalSort<T> {
         }
     }
 
-    fn use_heap(&mut self) {
-        if !self.ascending.is_empty() {
-            self.heap = Vec::from(std::mem::take(&mut self.ascending)).into();
+    /// The items in memory, in no order.
+    fn take_items(&mut self) -> Vec<T> {
+        match self.limit {
+            Some(_) => std::mem::take(&mut self.heap).into_vec(),
+            None => std::mem::take(&mut self.arrived).into(),
         }
     }
 
@@ -129,12 +133,11 @@ impl<T: SortItem> ExternalSort<T> {
 
     /// Writes the items in memory to a run.
     pub fn spill(&mut self, cx: &EvalContext) -> Result<()> {
-        self.use_heap();
-        if self.heap.is_empty() {
+        if self.heap.is_empty() && self.arrived.is_empty() {
             return Ok(());
         }
         let (mut run, mut record) = (self.new_run(cx)?, Vec::new());
-        let mut items = std::mem::take(&mut self.heap).into_vec();
+        let mut items = self.take_items();
         items.sort_unstable();
         for item in items {
             // Only check for a cancellation: a sort cannot pause here at a limit of its steps.
@@ -166,7 +169,9 @@ impl<T: SortItem> ExternalSort<T> {
             return self.continue_run(run, cx).map(|()| Flow::More);
         }
         if self.runs.is_empty() {
-            self.merge = Merge::of_items(std::mem::take(&mut self.heap).into_vec());
+            if self.limit.is_some() || !self.is_ascending {
+                self.merge = Merge::of_items(self.take_items());
+            }
             return Ok(Flow::Done);
         }
         self.spill(cx)?;
@@ -213,7 +218,7 @@ impl<T: SortItem> ExternalSort<T> {
 
     /// The next item.
     pub fn next_item(&mut self) -> Result<Option<T>> {
-        if let Some(item) = self.ascending.pop_front() {
+        if let Some(item) = self.arrived.pop_front() {
             return Ok(Some(item));
         }
         let is_over = self.limit.is_some_and(|limit| self.returned >= limit);

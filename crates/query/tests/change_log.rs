@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Code, CollectionId, Epoch, EventPosition, SessionId, ShardId, Timestamp};
+use base::{
+    Author, Code, CollectionId, Epoch, EventPosition, SessionId, ShardId, Stamp, StatementId, Timestamp,
+};
 use bson::{Document, doc};
 use catalog::LogSwitch;
 use document::{DocBuf, diff};
 use proptest::prelude::*;
 use query::Failure;
 use query::change_log::{
-    ARCHIVE_BATCH_BYTES, ArchiveBatch, Change, Event, LogHead, LogId, LogRead, LoggedEvent, PendingEvent,
-    TransactionEvents, TrimLimits, archive_batch, heads, plan_trim, read,
+    ARCHIVE_BATCH_BYTES, ArchiveBatch, Change, Event, HistoryRead, LogHead, LogId, LogRead, LoggedEvent,
+    Past, PendingEvent, Selection, TransactionEvents, TrimLimits, archive_batch, heads, plan_trim, read,
 };
-use query::evaluate::{ConfigChange, ReturnDocument, ShardCommand, ShardReply, WriteOp};
+use query::evaluate::{ConfigChange, ReturnDocument, ShardCommand, ShardReply, WriteOp, WriteRequest};
 use query::state::ShardState;
 use query::transaction::{Decision, TransactionId, TransactionStep};
 
@@ -298,4 +300,32 @@ proptest! {
         let stored: Vec<DocBuf> = shard.documents().iter().map(|stored| DocBuf::encode(stored).expect("small")).collect();
         prop_assert!(rebuilt.values().map(bytes).eq(stored.iter().map(bytes)), "{rebuilt:?} {stored:?}");
     }
+}
+
+#[test]
+fn alike_events_share_an_outline() {
+    let mut shard = logging(false);
+    let stamp = |number, shape| Stamp {
+        statement: StatementId::of_hash(number),
+        began: Timestamp::default(),
+        author: Author::new("ada@admin", "shop", shape),
+    };
+    let mut write = |stamp, ops| _ = shard.write(WriteRequest { stamp: Some(stamp), ..request(ops) });
+    let inserts = |ids: std::ops::Range<i32>| Vec::from_iter(ids.map(|id| insert_op(&doc! { "_id": id })));
+    write(stamp(2, "insert"), inserts(0..50));
+    write(stamp(4, "insert"), inserts(50..53));
+    let delete = |id| shard.delete_op(&doc! { "_id": id }, false, ReturnDocument::None).expect("valid");
+    let mixed = [vec![delete(0), delete(1)], inserts(60..61), vec![delete(2)]].concat();
+    shard.write(WriteRequest { stamp: Some(stamp(6, "bulkWrite")), ..request(mixed) });
+
+    let selection = Selection { until: END.time, ..Selection::default() };
+    let history = Some(HistoryRead::Outlines(selection));
+    let all =
+        LogRead { log: LogId::Own, from: START, until: END, bytes_max: u32::MAX, takes_first: true, history };
+    let Ok(page) = read(&shard.view(), &all, true) else { panic!("the log is whole") };
+    let outline = |events, bytes| Some(Past::Outline { events, bytes });
+    assert_eq!(
+        Vec::from_iter(page.events.into_iter().map(|logged| logged.event.past)),
+        [outline(50, 0), outline(3, 0), outline(2, 28), outline(1, 0), outline(1, 14)]
+    );
 }

@@ -14,6 +14,7 @@ use cluster::retry::{aborts_transaction, ends_command};
 use document::edit::Edit;
 use document::{Collation, RawDoc};
 use futures::FutureExt;
+use futures::future::join;
 
 use super::History;
 use super::course::{Conflict, Remedy};
@@ -40,7 +41,7 @@ pub(super) enum Mode {
 }
 
 /// Gets each step when it has ended.
-type Ended<'a> = &'a mut (dyn FnMut(&Step, Option<Conflict>) + Send);
+type Ended<'a> = &'a mut (dyn FnMut(Step, Option<Conflict>) + Send);
 
 /// Sends steps in one context.
 struct Writer<'a> {
@@ -78,33 +79,54 @@ impl History {
         }
     }
 
-    /// Tries a batch in a transaction that is never committed, if the collection may refuse a step.
-    async fn try_out(&self, cx: &OperationContext, batch: Vec<Step>, report: &mut Report) -> Result<()> {
-        let catalog = self.cluster.catalog_copy();
+    /// The next steps of a plan. None are left if the batch is empty.
+    async fn next_batch(
+        &self,
+        cx: &OperationContext,
+        (plan, batcher): (&mut Plan, &mut Batcher),
+        report: &mut Report,
+    ) -> Result<Vec<Step>> {
+        let mut documents = 0;
+        while !plan.is_done() {
+            if let Some(batch) = plan.next(report)?.and_then(|step| batcher.add(step)) {
+                return Ok(batch);
+            }
+            documents += 1;
+            if documents % TRIAL_BATCH.0 == 0 {
+                self.cluster.yield_and_check_deadline(cx).await?;
+            }
+        }
+        Ok(batcher.take())
+    }
+
+    /// Tries a batch in a transaction that is never committed, if the collection may refuse a step. Returns the number of steps that
+    /// could not be tried.
+    async fn try_out(&self, cx: &OperationContext, batch: Vec<Step>, ended: Ended<'_>) -> Result<u64> {
+        let (catalog, mut unchecked) = (self.cluster.catalog_copy(), 0);
         let record = batch.first().and_then(|step| catalog.collection(step.collection));
         if let Some(record) = record.filter(|record| may_refuse(record)) {
             for _ in (0..TRIALS_MAX).take_while(|_| record.state == CollectionState::Active) {
                 let Some(transaction) = self.transactions.begin_internal(cx, record).await? else { continue };
                 let (mut writer, mut ends) = (Writer::new(self, transaction.cx.clone()), Vec::new());
-                let ended: Ended<'_> = &mut |step, conflict| ends.push((step.clone(), conflict));
-                let tried = match writer.write(batch.clone(), ended).await {
-                    Ok(()) => writer.write_waiting(ended).await,
+                let on_trial: Ended<'_> = &mut |step, conflict| ends.push((step, conflict));
+                let tried = match writer.write(batch.clone(), on_trial).await {
+                    Ok(()) => writer.write_waiting(on_trial).await,
                     failed => failed,
                 };
                 match tried {
                     Ok(()) => {
-                        ends.into_iter().for_each(|(step, conflict)| note(report, &step, conflict));
-                        return Ok(());
+                        ends.into_iter().for_each(|(step, conflict)| ended(step, conflict));
+                        return Ok(0);
                     }
                     Err(error) if aborts_transaction(&error) || error.code == Code::TRANSACTION_TOO_LARGE => {
                     }
                     Err(error) => return Err(error),
                 }
             }
-            report.unchecked += batch.len() as u64;
+            unchecked = batch.len() as u64;
         }
-        batch.iter().for_each(|step| report.add_done(step));
-        Ok(())
+        batch.into_iter().for_each(|step| ended(step, None));
+        Ok(unchecked)
     }
 }
 
@@ -120,25 +142,25 @@ impl Writer<'_> {
         passed: &AtomicU64,
     ) -> Result<()> {
         let limits = if mode == Mode::Preview { TRIAL_BATCH } else { BATCH };
-        let (mut batcher, mut documents) = (Batcher::new(limits), 0);
-        loop {
-            let batch = match plan.is_done() {
-                true => Some(batcher.take()),
-                false => plan.next(report)?.and_then(|step| batcher.add(step)),
+        let (history, cx, mut batcher) = (self.history, self.cx.clone(), Batcher::new(limits));
+        let mut batch = history.next_batch(&cx, (plan, &mut batcher), report).await?;
+        while !batch.is_empty() {
+            let (reached, mut ends) = (plan.passed, Vec::with_capacity(batch.len()));
+            let ended: Ended<'_> = &mut |step, conflict| ends.push((step, conflict));
+            let write = async {
+                match mode {
+                    Mode::Preview => history.try_out(&cx, batch, ended).await,
+                    _ => self.write(batch, ended).await.map(|()| 0),
+                }
             };
-            documents += 1;
-            if documents % TRIAL_BATCH.0 == 0 {
-                self.history.cluster.yield_and_check_deadline(&self.cx).await?;
-            }
-            match batch {
-                None => continue,
-                Some(batch) if batch.is_empty() => break,
-                Some(batch) if mode == Mode::Preview => self.history.try_out(&self.cx, batch, report).await?,
-                Some(batch) => self.write(batch, &mut |step, conflict| note(report, step, conflict)).await?,
-            }
-            passed.store(plan.passed, Ordering::Relaxed);
+            // The next batch is planned while the shards write this one.
+            let (unchecked, next) = join(write, history.next_batch(&cx, (plan, &mut batcher), report)).await;
+            report.unchecked += unchecked?;
+            ends.into_iter().for_each(|(step, conflict)| note(report, &step, conflict));
+            passed.store(reached, Ordering::Relaxed);
+            batch = next?;
         }
-        self.write_waiting(&mut |step, conflict| note(report, step, conflict)).await
+        self.write_waiting(&mut |step, conflict| note(report, &step, conflict)).await
     }
 
     /// Writes steps of one collection. Those that meet a later write to one field are sent again without it.
@@ -155,8 +177,8 @@ impl Writer<'_> {
             for (at, (step, is_matched)) in std::mem::take(&mut steps).into_iter().zip(matched).enumerate() {
                 match errors.next_if(|(failed, _)| *failed == at) {
                     Some((_, error)) => steps.extend(self.after_error(step, error, ended)?),
-                    None if is_matched || matches!(step.remedy, Remedy::Insert(_)) => ended(&step, None),
-                    None => ended(&step, Some(Conflict::new("laterWrite"))),
+                    None if is_matched || matches!(step.remedy, Remedy::Insert(_)) => ended(step, None),
+                    None => ended(step, Some(Conflict::new("laterWrite"))),
                 }
             }
         }
@@ -208,7 +230,7 @@ impl Writer<'_> {
                 let field =
                     error.details.as_deref().and_then(|details| RawDoc::new(details).get("field")?.as_str());
                 ended(
-                    &step,
+                    step.clone(),
                     Some(Conflict { field: field.map(str::to_owned), ..Conflict::new("laterWrite") }),
                 );
                 if let (Remedy::Revert(edits), Some(field)) = (&mut step.remedy, field) {
@@ -217,8 +239,8 @@ impl Writer<'_> {
                     return Ok((1..before).contains(&edits.len()).then_some(step));
                 }
             }
-            Code::DOCUMENT_VALIDATION_FAILURE => ended(&step, refused("validator")),
-            _ => ended(&step, refused("refused")),
+            Code::DOCUMENT_VALIDATION_FAILURE => ended(step, refused("validator")),
+            _ => ended(step, refused("refused")),
         }
         Ok(None)
     }
@@ -230,12 +252,10 @@ impl Writer<'_> {
             let is_final = round == 0 || waiting.count == 0 || waiting.count >= before;
             waiting.finish(cluster, &self.cx).await?;
             let mut batcher = Batcher::new(BATCH);
-            while let Some(step) = waiting.next()?.map(|keyed| *keyed.value) {
+            while let Some(mut step) = waiting.next()?.map(|keyed| *keyed.value) {
                 if is_final {
-                    ended(
-                        &step,
-                        Some(Conflict { message: step.refusal.clone(), ..Conflict::new("uniqueKey") }),
-                    );
+                    let conflict = Conflict { message: step.refusal.take(), ..Conflict::new("uniqueKey") };
+                    ended(step, Some(conflict));
                 } else if let Some(batch) = batcher.add(step) {
                     self.write(batch, ended).await?;
                 }

@@ -150,9 +150,9 @@ impl Survey {
         if touched.name != collection.namespace {
             touched.name = collection.namespace.clone();
         }
-        touched.counts.add(&logged.event.change);
+        touched.counts.add(&logged.event);
         match logged.event.past {
-            Some(Past::Outline(bytes)) => touched.bytes += u64::from(bytes),
+            Some(Past::Outline { bytes, .. }) => touched.bytes += u64::from(bytes),
             _ => touched.lacks_past = true,
         }
     }

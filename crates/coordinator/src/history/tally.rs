@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::{Author, Stamp, StatementId, Timestamp};
 use bson::Document;
-use query::change_log::Change;
+use query::change_log::{Change, Event};
 
 use super::shown::{Dates, long};
 use crate::changes::{PastEvent, Watched};
@@ -28,12 +28,12 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub(super) fn add(&mut self, change: &Change) {
-        *match change {
+    pub(super) fn add(&mut self, event: &Event) {
+        *match event.change {
             Change::Insert(_) => &mut self.inserted,
             Change::Replace(_) | Change::Update { .. } => &mut self.updated,
             Change::Delete => &mut self.deleted,
-        } += 1;
+        } += event.count();
     }
 
     pub(super) fn total(self) -> u64 {
@@ -76,7 +76,8 @@ impl Tallies {
             collections: Vec::new(),
             authors: Vec::new(),
         });
-        tally.counts.add(&logged.event.change);
+        let is_first = tally.counts.total() == 0;
+        tally.counts.add(&logged.event);
         if tally.collections.len() < PARTS_MAX
             && tally.collections.iter().all(|known| known.id != collection.id)
         {
@@ -88,7 +89,6 @@ impl Tallies {
         {
             tally.authors.push(stamp.author.clone());
         }
-        let is_first = tally.counts.total() == 1;
         self.count += u64::from(is_first);
         is_first
     }

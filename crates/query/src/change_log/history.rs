@@ -21,16 +21,23 @@ pub enum Past {
     /// The reverse of the update's diff, and the size of the old version.
     #[n(1)]
     Diff(#[n(0)] DocBuf, #[n(1)] u32),
-    /// Only in an outline: an undo can take the event back, and writes about so many bytes.
+    /// Only in an outline: an undo can take its events back.
     #[n(2)]
-    Outline(#[n(0)] u32),
+    Outline {
+        /// How many consecutive events it stands for. They have one kind, one stamp and one time.
+        #[n(0)]
+        events: u32,
+        /// About the size of the documents that an undo writes.
+        #[n(1)]
+        bytes: u32,
+    },
 }
 
 impl Past {
     pub(super) fn document(&self) -> Option<&DocBuf> {
         match self {
             Past::Document(document) | Past::Diff(document, _) => Some(document),
-            Past::Outline(_) => None,
+            Past::Outline { .. } => None,
         }
     }
 }
@@ -87,7 +94,16 @@ impl Event {
             Change::Replace(_) | Change::Update { .. } => Change::Replace(empty()),
             Change::Delete => Change::Delete,
         };
-        Event { stamp: self.stamp, past: bytes.map(Past::Outline), ..Event::new(change, None) }
+        let past = bytes.map(|bytes| Past::Outline { events: 1, bytes });
+        Event { stamp: self.stamp, past, ..Event::new(change, None) }
+    }
+
+    /// The number of events that it stands for.
+    pub fn count(&self) -> u64 {
+        match self.past {
+            Some(Past::Outline { events, .. }) => events.into(),
+            _ => 1,
+        }
     }
 }
 
@@ -96,6 +112,24 @@ impl LoggedEvent {
     pub fn statement_time(&self) -> Timestamp {
         let stamp = self.event.stamp.as_ref().filter(|_| self.transaction.is_none());
         stamp.map_or(self.position.time, |stamp| stamp.began)
+    }
+
+    /// Lets an outline also stand for the next one of its page, if they are alike. Returns whether it does.
+    pub(super) fn absorb(&mut self, next: &LoggedEvent) -> bool {
+        let (Some(Past::Outline { events, bytes }), Some(Past::Outline { bytes: more, .. })) =
+            (&mut self.event.past, &next.event.past)
+        else {
+            return false;
+        };
+        let has_same_stamp = |(own, next): (&Stamp, &Stamp)| {
+            (own.statement, own.began) == (next.statement, next.began) && next.author.size_bytes() == 0
+        };
+        let is_alike = self.position.time == next.position.time
+            && self.event.change == next.event.change
+            && self.transaction == next.transaction
+            && self.event.stamp.as_ref().zip(next.event.stamp.as_ref()).is_some_and(has_same_stamp);
+        let sums = events.checked_add(1).zip(bytes.checked_add(*more)).filter(|_| is_alike);
+        sums.inspect(|sums| (*events, *bytes) = *sums).is_some()
     }
 }
 

@@ -111,6 +111,9 @@ pub fn read(reader: &dyn Reader, read: &LogRead, is_checked: bool) -> Result<Log
             };
             let Some(mut logged) = selected else { continue };
             sent.omit(&mut logged.event);
+            if page.events.last_mut().is_some_and(|last| last.absorb(&logged)) {
+                continue;
+            }
             bytes += logged.event.size_bytes();
             if bytes > read.bytes_max as usize && !(read.takes_first && page.events.is_empty()) {
                 return Ok(LogPage { next: position, ..page });

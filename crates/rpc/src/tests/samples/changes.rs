@@ -44,7 +44,8 @@ pub(super) fn revert() -> UpdateSpec {
 fn events() -> impl Iterator<Item = Event> {
     let update = Change::Update { diff: document(), checksum: u32::MAX };
     let of_stored = |change| Event { before: Some(document()), ..Event::new(change, Some(document())) };
-    let pasts = [Past::Document(document()), Past::Diff(document(), 9), Past::Outline(u32::MAX)];
+    let pasts =
+        [Past::Document(document()), Past::Diff(document(), 9), Past::Outline { events: 2, bytes: u32::MAX }];
     let stamped = pasts.map(|past| Event {
         stamp: Some(stamp()),
         past: Some(past),
