@@ -2,7 +2,7 @@
 
 `mistakes`: three nodes, 12 shards, and clients that keep writing another field. A wrong `updateMany` and a wrong `deleteMany` are undone
 with `psdb undo`. With `--kill`, the node of each undo and its command are killed half way, and `psdb undo --resume` finishes it.
-`costs`: the instructions of one node for single writes to documents of 1 KB, counted by valgrind, and the bytes of their events.
+`costs`: the instructions of one node for single writes to documents of 1 KB, counted by valgrind, and the bytes of their events on disk.
 """
 
 import argparse
@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from pymongo import MongoClient
+from pymongo.collection import Collection
 
 from bench import usage
 from tests.harness import ENVIRONMENT, Client, Cluster, Node, Processes, Word, until
@@ -131,39 +132,49 @@ class CountedNode(Node):
         return int(until(lambda: re.findall(r"^(?:totals|summary): (\d+)", newest.read_text(), re.MULTILINE), "the count")[-1])
 
 
-def count_writes(node: CountedNode, has_history: bool, rounds: int) -> dict[str, tuple[float, float]]:
-    """The instructions and the bytes of the log for each kind of write."""
-    client = node.connect(appname="benchmark", heartbeatFrequencyMS=600_000)
-    client.admin.command("setParameter", historyEnabled=has_history)
-    items = client.shop[f"items{has_history:d}"]
-    writes: dict[str, Callable[[int], object]] = {
-        "insert": lambda n: items.insert_one(document(n, 920)),
-        "update": lambda n: items.update_one({"_id": n}, {"$set": {"f3": random.randbytes(57).hex() + "0"}}),
-        "delete": lambda n: items.delete_one({"_id": n}),
-    }
+Write = Callable[[Collection[Any], int], object]
+WRITES: dict[str, Write] = {
+    "insert": lambda items, n: items.insert_one(document(n, 920)),
+    "update": lambda items, n: items.update_one({"_id": n}, {"$set": {"f3": random.randbytes(57).hex() + "0"}}),
+    "delete": lambda items, n: items.delete_one({"_id": n}),
+}
 
+
+def instructions_of(write: Write, items: Collection[Any], node: CountedNode, rounds: int) -> float:
+    counts = []
+    for part in range(4):
+        for number in range(part * rounds, (part + 1) * rounds):
+            write(items, number)
+        counts.append(node.instructions())
+    # The first part is a warm-up, and background work only adds instructions.
+    return min(counts[1:]) / rounds
+
+
+def event_bytes_of(write: Write, items: Collection[Any], rounds: int) -> float:
     def log_bytes() -> int:
-        return int(client.admin.command("serverStatus")["changeStreams"]["logBytes"])
+        items.database.command("compact", items.name)
+        return int(items.database.command("collStats", items.name)["psdbChangeLogSize"])
 
-    results = {}
-    for name, write in writes.items():
-        before, counts = log_bytes(), []
-        for part in range(4):
-            for number in range(part * rounds, (part + 1) * rounds):
-                write(number)
-            counts.append(node.instructions())
-        # The first part is a warm-up, and background work only adds instructions.
-        results[name] = (min(counts[1:]) / rounds, (log_bytes() - before) / (4 * rounds))
-    return results
+    before = log_bytes()
+    for number in range(rounds):
+        write(items, number)
+    return (log_bytes() - before) / rounds
 
 
 def costs(processes: Processes, options: argparse.Namespace) -> None:
-    node = CountedNode(processes, options.program, "counted").start()
-    without, with_history = (count_writes(node, has_history, options.rounds) for has_history in (False, True))
+    counted, plain = CountedNode(processes, options.program, "counted").start(), Node(processes, options.program, "plain").start()
+    clients = [node.connect(appname="benchmark", heartbeatFrequencyMS=600_000) for node in (counted, plain)]
+    collections = {has_history: [client.shop.create_collection(f"items{has_history:d}") for client in clients] for has_history in (False, True)}
     print("| write | instructions without a history | with one | more | bytes of its event without | with |\n|---|--:|--:|--:|--:|--:|")
-    for name, (plain, plain_bytes) in without.items():
-        counted, stored = with_history[name]
-        print(f"| {name} | {plain:,.0f} | {counted:,.0f} | {100 * (counted / plain - 1):.1f}% | {plain_bytes:,.0f} | {stored:,.0f} |", flush=True)
+    for name, write in WRITES.items():
+        counts, sizes = [], []
+        for has_history, (counted_items, plain_items) in collections.items():
+            for client in clients:
+                client.admin.command("setParameter", historyEnabled=has_history)
+            counts.append(instructions_of(write, counted_items, counted, options.rounds))
+            sizes.append(event_bytes_of(write, plain_items, 10 * options.rounds))
+        more = 100 * (counts[1] / counts[0] - 1)
+        print(f"| {name} | {counts[0]:,.0f} | {counts[1]:,.0f} | {more:.1f}% | {sizes[0]:,.0f} | {sizes[1]:,.0f} |", flush=True)
 
 
 def main() -> None:
