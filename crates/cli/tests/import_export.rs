@@ -80,6 +80,56 @@ fn records_with_one_key_take_effect_in_their_order() {
 }
 
 #[test]
+fn new_ids_follow_the_rows() {
+    let node = NodeProcess::start(&[]);
+    let rows =
+        |numbers: std::ops::Range<u32>| numbers.map(|number| format!("{number}\n")).collect::<String>();
+    for (numbers, more) in [(0..300, &[][..]), (300..600, &[]), (600..700, &["--upsert-fields", "n"])] {
+        let import = node.run(
+            &[&["import", "t.c", "--batch", "7", "--format", "csv", "--columns", "n"], more].concat(),
+            &rows(numbers),
+        );
+        assert_eq!(import.code, 0, "{}", import.stderr);
+    }
+    let sorted = node.ok(&["export", "t.c", "--sort", "{_id: 1}", "--format", "csv", "--columns", "n"]);
+    assert_eq!(sorted, format!("n\n{}", rows(0..700)));
+}
+
+#[test]
+fn the_option_that_a_warning_names_settles_it() {
+    for (input, option, first) in [
+        ("price;lat\n3,50;52.520\n", "--decimal-mark lat:point", r#"{"price":3.5,"lat":52.52}"#),
+        (r#"{"total": 1, "data": {"items": [{"a": 1}]}}"#, "--records data.items", r#"{"a":1}"#),
+        (
+            "name,city\n# new, today\nAda,Bonn\nBob,Ulm\n",
+            "--skip-rows comments",
+            r#"{"name":"Ada","city":"Bonn"}"#,
+        ),
+        ("Ada,Bonn\nBob,Ulm\n", "--no-header", r#"{"column1":"Ada","column2":"Bonn"}"#),
+        ("a\tb\nx\t1\t2\n", "--row-names", r#"{"column1":"x","a":1,"b":2}"#),
+    ] {
+        let mut words = vec!["import", "t.c", "--dry-run"];
+        let doubted = run(&words, input);
+        assert!(
+            doubted.code == 0 && doubted.stderr.contains(&format!("; see {option}")),
+            "{}",
+            doubted.stderr
+        );
+        words.extend(option.split(' '));
+        let settled = run(&words, input);
+        assert!(
+            settled.stdout.starts_with(first) && !settled.stderr.contains("warning"),
+            "{}",
+            settled.stderr
+        );
+    }
+    assert_eq!(
+        run(&["import", "t.c", "--dry-run", "--skip-rows", "notes", "--keep-rows", "notes"], "").code,
+        2
+    );
+}
+
+#[test]
 fn upserts_and_merges_find_documents_by_chosen_fields() {
     let node = NodeProcess::start(&[]);
     let import = |options: &str, input: &str, code, words: &str| {
@@ -153,8 +203,11 @@ fn export_replaces_a_file_only_when_it_succeeds() {
     assert_eq!(std::fs::read_to_string(&file).expect("reads").lines().count(), 1_500);
     assert_eq!(file.metadata().expect("exists").permissions().mode() & 0o777, 0o640);
     let named = |name: &str| node.files().path(name).to_string_lossy().into_owned();
-    assert_eq!(node.run(&["export", "t.c", "--file", &named("out.xlsx")], "").code, 2);
-    assert!(!node.files().path("out.xlsx").exists());
+    assert_eq!(node.run(&["export", "t.c", "--file", &named("out.xlsm")], "").code, 2);
+    assert!(!node.files().path("out.xlsm").exists());
+    assert_eq!(node.run(&["export", "t.c", "--file", &named("out.xlsx")], "").code, 0);
+    let import = node.run(&["import", "t.book", "--file", &named("out.xlsx")], "");
+    assert!(import.stderr.contains("  _id: int\n1,500 documents in"), "{}", import.stderr);
     let table = node.run(&["export", "t.c", "--file", &named("OUT.CSV.GZ")], "");
     assert!(table.code == 0 && table.stderr.contains("lose some types"), "{}", table.stderr);
     let import = node.run(&["import", "t.copy", "--file", &named("OUT.CSV.GZ")], "");

@@ -13,6 +13,7 @@ use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 use crate::buffer::Buffer;
 use crate::options::Encoding;
 use crate::problem::{Problem, Setting};
+use crate::warning::Doubt;
 
 /// Number of bytes from which an encoding is guessed.
 const SAMPLE_BYTES: usize = 256 * 1024;
@@ -43,11 +44,11 @@ impl TextEncoding {
         self.chosen.get().unwrap_or(UTF_8).name()
     }
 
-    /// A warning if the encoding was guessed since the last call.
-    pub(crate) fn take_warning(&self) -> Option<Problem> {
+    /// A doubt if the encoding was guessed since the last call.
+    pub(crate) fn take_doubt(&self) -> Option<Doubt> {
         self.is_guess.take().then(|| {
             let text = format!("the text is not UTF-8, and is read as {}, which is a guess", self.name());
-            Problem::new(text).see(Setting::Encoding)
+            Doubt::new(text, Setting::Encoding)
         })
     }
 

@@ -13,6 +13,11 @@ pub(crate) fn needs_guard(text: &str) -> bool {
         || text.trim_start().starts_with(['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'])
 }
 
+/// The text of a cell such as `="01234"`, by which programs keep a spreadsheet from making a number of it.
+pub(crate) fn constant(cell: &str) -> Option<&str> {
+    cell.strip_prefix("=\"")?.strip_suffix('"').filter(|text| !text.contains('"'))
+}
+
 /// The text of a guarded cell, or `None` for another cell.
 pub(crate) fn unguarded(cell: &str) -> Option<&str> {
     cell.strip_prefix(GUARD).filter(|text| needs_guard(text))

@@ -1,20 +1,22 @@
 //! Reads and writes the files in which people exchange documents: JSON, delimited text, BSON dumps and Excel workbooks.
 //!
 //! A [`Reader`] finds the compression, the encoding and the format from the content. It reads a table twice: first to choose one
-//! type for each column, then to convert the rows. Its memory does not grow with the number of records. A guess that could be wrong
-//! becomes a [`Problem`], which names the [`Setting`] that overrides it. A [`Writer`] writes what a reader reads back.
+//! type for each column, then to convert the rows. Its memory does not grow with the number of records. Wherever another plausible
+//! reading gives other data, it warns and names the [`Setting`] (`warning`). A [`Writer`] writes what a reader reads back.
 //!
 //! This crate knows no server and no command line. No input makes it panic. `docs/use/IMPORT.md` states the rules.
 
 // What the caller chooses, and what it is told.
 mod options;
 mod problem;
+mod warning;
 mod name;
 
 // From a file to text.
 mod source;
 mod buffer;
 mod zip;
+mod zip_writer;
 mod packing;
 mod encoding;
 
@@ -23,6 +25,7 @@ mod raw;
 mod number;
 mod date;
 mod formula;
+mod words;
 
 // The formats.
 mod record;
@@ -37,10 +40,12 @@ mod reader;
 mod writer;
 
 pub use name::{Compression, FileName};
-pub use options::{ColumnType, DateOrder, DecimalMark, Encoding, Format, Quotes, ReadOptions};
+pub use options::{
+    ColumnType, DateOrder, DecimalMark, Encoding, Format, MergedCells, Quotes, ReadOptions, RowKind,
+};
 pub use problem::{Error, Problem, Setting};
 pub use reader::Reader;
 pub use record::Record;
 pub use source::Source;
 pub use table::Column;
-pub use writer::{WriteOptions, Writer};
+pub use writer::{WriteOptions, Writer, Written};

@@ -13,7 +13,7 @@ pub enum Format {
     Tsv,
     /// A sequence of BSON documents, as `mongodump` writes it.
     Bson,
-    /// An Excel workbook. It is only read.
+    /// An Excel workbook.
     Xlsx,
 }
 
@@ -28,12 +28,14 @@ impl Format {
         ("xlsx", Format::Xlsx),
     ];
 
-    /// Those that can be written.
-    pub const WRITABLE: &[(&str, Format)] = Format::NAMES.split_at(Format::NAMES.len() - 1).0;
-
     /// Whether it is CSV or TSV.
     pub fn is_delimited(self) -> bool {
         matches!(self, Format::Csv | Format::Tsv)
+    }
+
+    /// Whether it has rows and columns.
+    pub fn is_table(self) -> bool {
+        self.is_delimited() || self == Format::Xlsx
     }
 }
 
@@ -128,6 +130,47 @@ impl DateOrder {
         &[("dmy", DateOrder::DayFirst), ("mdy", DateOrder::MonthFirst), ("ymd", DateOrder::YearFirst)];
 }
 
+/// A kind of row that may not be data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowKind {
+    /// It begins with `#` or `//`.
+    Comment,
+    /// It repeats the header.
+    Header,
+    /// Its first value is a word such as `Total`.
+    Total,
+    /// Only the first of its cells has a value.
+    Note,
+    /// It is hidden or filtered out in a workbook.
+    Hidden,
+}
+
+impl RowKind {
+    /// All kinds by their names.
+    pub const NAMES: &[(&str, RowKind)] = &[
+        ("comments", RowKind::Comment),
+        ("headers", RowKind::Header),
+        ("totals", RowKind::Total),
+        ("notes", RowKind::Note),
+        ("hidden", RowKind::Hidden),
+    ];
+}
+
+/// Which rows get the value of cells that are merged over several rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MergedCells {
+    /// Each one.
+    Repeat,
+    /// Only the first one.
+    First,
+}
+
+impl MergedCells {
+    /// Both choices by their names.
+    pub const NAMES: &[(&str, MergedCells)] =
+        &[("repeat", MergedCells::Repeat), ("first", MergedCells::First)];
+}
+
 /// An encoding of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encoding(pub(crate) &'static encoding_rs::Encoding);
@@ -150,6 +193,8 @@ pub struct ReadOptions {
     pub format: Option<Format>,
     /// The encoding of text. A byte order mark overrides it.
     pub encoding: Option<Encoding>,
+    /// JSON: the dotted path of the records in each outermost document. `*` stands for every field, and `.` alone for that document.
+    pub records: Option<String>,
     /// The character between cells.
     pub delimiter: Option<u8>,
     /// The meaning of quotes.
@@ -160,6 +205,14 @@ pub struct ReadOptions {
     pub skip_lines: Option<u64>,
     /// Whether the first row has the names of the columns. With `columns`, the default is that it has not.
     pub header: Option<bool>,
+    /// Whether the header lacks a name for the first column.
+    pub row_names: bool,
+    /// The kinds of rows that are not data.
+    pub skip_rows: Vec<RowKind>,
+    /// The kinds of rows that are data. So are the others, with a warning.
+    pub keep_rows: Vec<RowKind>,
+    /// What becomes of merged cells.
+    pub merged_cells: Option<MergedCells>,
     /// The names of the columns.
     pub columns: Vec<String>,
     /// The columns whose types are given.
@@ -168,6 +221,8 @@ pub struct ReadOptions {
     pub only_strings: bool,
     /// The decimal mark of all columns.
     pub decimal_mark: Option<DecimalMark>,
+    /// The columns that have a decimal mark of their own.
+    pub column_marks: Vec<(String, DecimalMark)>,
     /// The order of day and month in all columns.
     pub date_order: Option<DateOrder>,
     /// The first of the hundred years that two digits can mean.

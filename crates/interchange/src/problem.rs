@@ -2,18 +2,20 @@
 
 use std::io;
 
-use crate::options::ColumnType;
+use crate::options::{ColumnType, DecimalMark, ReadOptions, RowKind};
 
 /// Longest excerpt of the input in a message, in characters.
 const EXCERPT_CHARACTERS_MAX: usize = 60;
 
-/// A field of [`ReadOptions`](crate::ReadOptions) that overrides a guess. The caller knows how its user sets it.
+/// A field of [`ReadOptions`] that overrides a guess. The caller knows how its user sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Setting {
     /// `format`
     Format,
     /// `encoding`
     Encoding,
+    /// This value of `records`.
+    Records(String),
     /// `delimiter`
     Delimiter,
     /// `quotes`
@@ -24,12 +26,20 @@ pub enum Setting {
     SkipLines,
     /// This value of `header`.
     Header(bool),
+    /// `row_names`
+    RowNames,
+    /// This entry in `skip_rows` or `keep_rows`.
+    SkipRows(RowKind),
+    /// `merged_cells`
+    MergedCells,
     /// `columns`
     Columns,
     /// This entry in `types`.
     Type(String, ColumnType),
     /// `decimal_mark`
     DecimalMark,
+    /// This entry in `column_marks`.
+    ColumnMark(String, DecimalMark),
     /// `date_order`
     DateOrder,
     /// `first_year`
@@ -40,6 +50,34 @@ pub enum Setting {
     Flat,
     /// `array_indexes`
     ArrayIndexes,
+}
+
+impl Setting {
+    /// Whether `options` decide it, in either way.
+    pub(crate) fn is_given(&self, options: &ReadOptions) -> bool {
+        match self {
+            Setting::Format => options.format.is_some(),
+            Setting::Encoding => options.encoding.is_some(),
+            Setting::Records(_) => options.records.is_some(),
+            Setting::Delimiter => options.delimiter.is_some(),
+            Setting::Quotes => options.quotes.is_some(),
+            Setting::Sheet => options.sheet.is_some(),
+            Setting::SkipLines => options.skip_lines.is_some(),
+            Setting::Header(_) => options.header.is_some() || !options.columns.is_empty(),
+            Setting::RowNames => options.row_names,
+            Setting::SkipRows(kind) => options.skip_rows.contains(kind) || options.keep_rows.contains(kind),
+            Setting::MergedCells => options.merged_cells.is_some(),
+            Setting::Columns => !options.columns.is_empty(),
+            Setting::Type(column, _) => options.types.iter().any(|(name, _)| name == column),
+            Setting::DecimalMark => options.decimal_mark.is_some(),
+            Setting::ColumnMark(column, _) => options.column_marks.iter().any(|(name, _)| name == column),
+            Setting::DateOrder => options.date_order.is_some(),
+            Setting::FirstYear => options.first_year.is_some(),
+            Setting::Missing => options.missing.is_some(),
+            Setting::Flat => options.flat,
+            Setting::ArrayIndexes => options.array_indexes,
+        }
+    }
 }
 
 /// Something that is wrong with the input, or doubtful.
@@ -119,9 +157,9 @@ impl Tally {
         self.count > 0
     }
 
-    /// Says `what` the cases are, if there are any.
-    pub(crate) fn warning(&self, what: &str) -> Option<Problem> {
-        self.any().then(|| Problem::new(format!("{what}: {self}")))
+    /// Itself, if there is a case.
+    pub(crate) fn cases(&self) -> Option<&Tally> {
+        self.any().then_some(self)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::problem::{Error, Problem, Setting};
 use crate::record::{Record, Take};
 use crate::source::Source;
 use crate::table::{self, Column, Delimited, Dialect, Heading, Survey, Table, Trial};
+use crate::warning::{Notice, Warnings};
 use crate::{dump, zip};
 
 /// An input whose format is known, and for a table also the type of each column.
@@ -22,7 +23,7 @@ pub struct Reader {
     content: Content,
     /// What was found, in the order of the layers.
     findings: Vec<String>,
-    warnings: Vec<Problem>,
+    warnings: Warnings,
 }
 
 /// The layers under a format.
@@ -37,22 +38,39 @@ impl Input {
     fn text(&mut self) -> Result<Buffer<'_>, Error> {
         Ok(self.encoding.decode(self.packing.open(&mut self.source)?)?)
     }
+
+    /// Passes on the records.
+    fn pass(&mut self, content: &Content, warnings: &mut Warnings, take: Take<'_>) -> Result<(), Error> {
+        match content {
+            Content::Nothing => Ok(()),
+            Content::Dump => dump::read(self.packing.open(&mut self.source)?, take),
+            Content::Json { layout, path } => {
+                json::read(self.text()?, *layout, path.as_deref(), take, warnings)
+            }
+            Content::Delimited { dialect, table } => {
+                table.read(&mut Delimited::new(self.text()?, *dialect), take)
+            }
+            Content::Sheet { workbook, skip_lines, verbatim, table } => {
+                table.read(&mut Sheet::open(&mut self.source, workbook, *skip_lines, *verbatim)?, take)
+            }
+        }
+    }
 }
 
 enum Content {
     Nothing,
     Dump,
-    Json(Layout),
+    Json { layout: Layout, path: Option<String> },
     Delimited { dialect: Dialect, table: Table },
     Sheet { workbook: Box<Workbook>, skip_lines: u64, verbatim: bool, table: Table },
 }
 
 impl Content {
-    /// A warning if some options mean nothing for this content.
-    fn unused(&self, options: &ReadOptions) -> Option<Problem> {
+    /// What this content is not, if some options are only for that.
+    fn unused(&self, options: &ReadOptions) -> Option<&'static str> {
         let is_sheet = matches!(self, Content::Sheet { .. });
         let is_delimited = matches!(self, Content::Delimited { .. });
-        let is_text = is_delimited || matches!(self, Content::Json(_));
+        let is_json = matches!(self, Content::Json { .. });
         let for_tables =
             !(options.types.is_empty() && options.columns.is_empty() && options.missing.is_none())
                 || options.skip_lines.is_some()
@@ -63,16 +81,19 @@ impl Content {
                 || options.first_year.is_some()
                 || options.array_indexes
                 || options.flat
+                || !(options.skip_rows.is_empty()
+                    && options.keep_rows.is_empty()
+                    && options.column_marks.is_empty())
                 || options.verbatim;
-        let for_delimited = options.delimiter.is_some() || options.quotes.is_some();
+        let for_delimited = options.delimiter.is_some() || options.quotes.is_some() || options.row_names;
         let unused = [
             (for_tables && !is_sheet && !is_delimited, "a table"),
             (for_delimited && !is_delimited, "delimited text"),
-            (options.sheet.is_some() && !is_sheet, "a workbook"),
-            (options.encoding.is_some() && !is_text, "text"),
+            ((options.sheet.is_some() || options.merged_cells.is_some()) && !is_sheet, "a workbook"),
+            (options.records.is_some() && !is_json, "JSON"),
+            (options.encoding.is_some() && !is_delimited && !is_json, "text"),
         ];
-        let (_, what) = unused.iter().find(|(is_unused, _)| *is_unused)?;
-        Some(Problem::new(format!("the input is not {what}, so the options for that have no effect")))
+        unused.into_iter().find(|(is_unused, _)| *is_unused).map(|(_, what)| what)
     }
 }
 
@@ -80,12 +101,16 @@ impl Reader {
     /// Examines the input. That reads all of a table, and only the start of JSON or BSON.
     pub fn open(source: Source, name: FileName, options: &ReadOptions) -> Result<Reader, Error> {
         let input = Input { source, packing: Packing::Plain, encoding: TextEncoding::new(&[], None) };
-        let mut reader =
-            Reader { input, content: Content::Nothing, findings: Vec::new(), warnings: Vec::new() };
+        let mut reader = Reader {
+            input,
+            content: Content::Nothing,
+            findings: Vec::new(),
+            warnings: Warnings::new(options),
+        };
         reader.content = reader.examine(name, options)?;
         reader.findings.extend(reader.input.packing.describe());
-        reader.warnings.splice(..0, reader.input.encoding.take_warning());
-        reader.warnings.extend(reader.content.unused(options));
+        reader.warnings.doubt(reader.input.encoding.take_doubt());
+        reader.warnings.notice(Notice::UnusedOptions, reader.content.unused(options));
         Ok(reader)
     }
 
@@ -102,9 +127,9 @@ impl Reader {
         }
     }
 
-    /// The doubts so far that were not taken before.
+    /// The warnings so far that were not taken before.
     pub fn take_warnings(&mut self) -> Vec<Problem> {
-        std::mem::take(&mut self.warnings)
+        self.warnings.take()
     }
 
     /// The source, for its length and to observe the progress.
@@ -122,7 +147,9 @@ impl Reader {
         mut check: impl FnMut(RawDocumentBuf) -> Result<RawDocumentBuf, Problem>,
     ) -> Result<(), Error> {
         let (mut valid, mut invalid, mut is_last_valid, mut fault) = (0_u64, 0_u64, true, None);
-        self.pass(&mut |Record { number, document }| {
+        // The last pass gives the same warnings again.
+        let mut warnings = Warnings::new(&ReadOptions::default());
+        self.input.pass(&self.content, &mut warnings, &mut |Record { number, document }| {
             let document = document.and_then(&mut check);
             is_last_valid = document.is_ok();
             let joins_lines =
@@ -142,7 +169,7 @@ impl Reader {
                 Err(Problem { text: format!("most records are invalid, such as {}", fault.text), ..fault }
                     .into())
             }
-            (_, Content::Json(Layout::Array)) => Ok(()),
+            (_, Content::Json { layout: Layout::Array, path: None }) => Ok(()),
             _ if valid == 0 => Err(Error::content("the input has no records")),
             (_, Content::Delimited { table: Table { cut_line: Some(line), .. }, .. }) => Err(Error::content(
                 format!("line {line} lacks cells and its line end: the input seems truncated"),
@@ -154,25 +181,9 @@ impl Reader {
     /// Passes on the records until the end, or until `take` returns false. Returns the warnings that were not taken before.
     pub fn read(mut self, take: &mut dyn FnMut(Record) -> bool) -> Result<Vec<Problem>, Error> {
         self.input.source.stop_keeping();
-        let rounded = self.pass(take)?;
-        self.warnings.extend(self.input.encoding.take_warning().into_iter().chain(rounded));
-        Ok(self.warnings)
-    }
-
-    fn pass(&mut self, take: Take<'_>) -> Result<Option<Problem>, Error> {
-        let input = &mut self.input;
-        match &self.content {
-            Content::Nothing => {}
-            Content::Dump => dump::read(input.packing.open(&mut input.source)?, take)?,
-            Content::Json(layout) => return json::read(input.text()?, *layout, take),
-            Content::Delimited { dialect, table } => {
-                table.read(&mut Delimited::new(input.text()?, *dialect), take)?
-            }
-            Content::Sheet { workbook, skip_lines, verbatim, table } => {
-                table.read(&mut Sheet::open(&mut input.source, workbook, *skip_lines, *verbatim)?, take)?;
-            }
-        }
-        Ok(None)
+        self.input.pass(&self.content, &mut self.warnings, take)?;
+        self.warnings.doubt(self.input.encoding.take_doubt());
+        Ok(self.warnings.take())
     }
 
     fn examine(&mut self, mut name: FileName, options: &ReadOptions) -> Result<Content, Error> {
@@ -237,7 +248,7 @@ impl Reader {
             self.findings.push(name.to_owned());
             self.findings
                 .extend(Some(self.input.encoding.name()).filter(|name| *name != "UTF-8").map(str::to_owned));
-            return Ok(Content::Json(layout));
+            return Ok(Content::Json { layout, path: options.records.clone() });
         }
         if !is_table_asked {
             detect::refuse_text(text.peek(HEAD_BYTES)?, name.foreign)?;
@@ -266,7 +277,7 @@ impl Reader {
             // The rows are too long for the trial, or the skipped lines are.
             sample = table::sample(&mut Delimited::new(self.input.text()?, dialect))?;
         }
-        let heading = Heading::find(&sample, options, &mut self.warnings)?;
+        let heading = Heading::find(&sample, Some(dialect.delimiter), options, &mut self.warnings)?;
         dialect.skip_lines = dialect.skip_lines.max(heading.line - 1);
         let survey = loop {
             let mut rows = Delimited::new(self.input.text()?, dialect);
@@ -274,7 +285,7 @@ impl Reader {
             match rows.quote_use.better(dialect).filter(|_| options.quotes.is_none()) {
                 Some(quotes) => dialect.quotes = quotes,
                 None => {
-                    self.warnings.extend(rows.quote_use.warnings());
+                    rows.quote_use.conclude(&mut self.warnings);
                     break survey?;
                 }
             }
@@ -301,7 +312,7 @@ impl Reader {
         let mut workbook = Workbook::open(source, package, options.sheet.as_deref(), &mut self.warnings)?;
         let skip_lines = options.skip_lines.unwrap_or_default();
         let sample = table::sample(&mut Sheet::open(source, &workbook, skip_lines, verbatim)?)?;
-        let mut heading = Heading::find(&sample, options, &mut self.warnings)?;
+        let mut heading = Heading::find(&sample, None, options, &mut self.warnings)?;
         if options.columns.is_empty() {
             heading.widen(&sample);
         }

@@ -1,44 +1,62 @@
-//! Writes documents as JSON, delimited text or BSON, and compresses them.
+//! Writes documents as JSON, delimited text, BSON or a workbook, and compresses them.
 //!
 //! Delimited text is written so that a [`Reader`](crate::Reader) gets the same text back: a string that looks like another type has
 //! quotes, and one that a spreadsheet would run has an apostrophe.
 
 use std::collections::HashMap;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Seek, Write};
 
 use bson::{Bson, Document};
 use flate2::write::GzEncoder;
 use protocol::literal::json::{self, Form};
+use tempfile::SpooledTempFile;
 
+use crate::excel::SheetWriter;
 use crate::formula;
 use crate::name::Compression;
 use crate::options::Format;
 use crate::table::{Scratch, has_syntax, is_deceptive, is_path};
 
+/// Most bytes of the documents before the header that are kept in memory. The others wait in a temporary file.
+const WAITING_BYTES_MAX: usize = 8 << 20;
+/// Most omitted paths that are remembered.
+const OMITTED_MAX: usize = 1000;
+
 /// How to write a file.
 #[derive(Clone, Debug)]
 pub struct WriteOptions {
-    /// Any format but a workbook.
+    /// The format.
     pub format: Format,
     /// The compression of the whole file.
     pub compression: Option<Compression>,
     /// JSON: whether every number keeps its type.
     pub canonical: bool,
-    /// Delimited text: the dotted paths to write. If there is none, those of the first [`Writer::HEADER_DOCUMENTS`] documents.
+    /// Tables: the dotted paths to write. If there is none, those of the first [`Writer::HEADER_DOCUMENTS`] documents.
     pub columns: Vec<String>,
     /// Delimited text: whether text that a spreadsheet would run as a formula gets no apostrophe.
     pub verbatim: bool,
+}
+
+/// What a complete file lacks.
+#[derive(Debug)]
+pub struct Written {
+    /// The paths that were omitted, because only later documents have them.
+    pub omitted: Vec<String>,
+    /// A sentence for each kind of value that a workbook has as text.
+    pub as_text: Vec<String>,
 }
 
 /// See the module's comment.
 pub struct Writer {
     out: BufWriter<Sink>,
     options: WriteOptions,
-    records: u64,
+    records: usize,
     /// The paths that the documents have had. `None` if the options give the columns.
     paths: Option<Paths>,
-    /// Documents that wait until the columns are known. `None` after the header.
-    waiting: Option<Vec<Document>>,
+    /// The BSON of the documents that wait until the columns are known. `None` after the header.
+    waiting: Option<SpooledTempFile>,
+    /// A workbook has it after the header.
+    sheet: Option<SheetWriter>,
     line: String,
     scratch: Scratch,
 }
@@ -50,9 +68,6 @@ impl Writer {
     /// Writes to `out`, which need not be buffered.
     pub fn new(out: Box<dyn Write>, options: WriteOptions) -> io::Result<Writer> {
         let sink = match options.compression {
-            _ if options.format == Format::Xlsx => {
-                return Err(io::Error::other("a workbook cannot be written"));
-            }
             None => Sink::Plain(out),
             Some(Compression::Gzip) => Sink::Gzip(GzEncoder::new(out, flate2::Compression::default())),
             Some(Compression::Zstd) => {
@@ -65,7 +80,8 @@ impl Writer {
             out: BufWriter::with_capacity(1 << 16, sink),
             records: 0,
             paths: options.columns.is_empty().then(Paths::default),
-            waiting: options.format.is_delimited().then(Vec::new),
+            waiting: options.format.is_table().then(|| SpooledTempFile::new(WAITING_BYTES_MAX)),
+            sheet: None,
             options,
             line: String::new(),
             scratch: Scratch::default(),
@@ -88,8 +104,8 @@ impl Writer {
                 if let Some(paths) = &mut self.paths {
                     paths.place(&document, "", &mut []);
                 }
-                waiting.push(document);
-                if self.paths.is_none() || waiting.len() == Writer::HEADER_DOCUMENTS {
+                waiting.write_all(&document.to_vec().map_err(io::Error::other)?)?;
+                if self.paths.is_none() || self.records == Writer::HEADER_DOCUMENTS {
                     self.write_header()?;
                 }
                 Ok(())
@@ -97,35 +113,44 @@ impl Writer {
         }
     }
 
-    /// Completes the file. Returns the paths that were omitted, because only later documents have them.
-    pub fn finish(mut self) -> io::Result<Vec<String>> {
+    /// Completes the file.
+    pub fn finish(mut self) -> io::Result<Written> {
         if self.options.format == Format::Json {
             writeln!(self.out, "{}", if self.records == 0 { "[]" } else { "\n]" })?;
         }
         self.write_header()?;
+        let as_text = self.sheet.map_or(Ok(Vec::new()), |sheet| sheet.finish(&mut self.out))?;
         match self.out.into_inner().map_err(io::IntoInnerError::into_error)? {
             Sink::Plain(out) => out,
             Sink::Gzip(encoder) => encoder.finish()?,
             Sink::Zstd(encoder) => encoder.finish()?,
         }
         .flush()?;
-        Ok(self.paths.map_or_else(Vec::new, |mut paths| paths.ordered.split_off(self.options.columns.len())))
+        let omitted =
+            self.paths.map_or_else(Vec::new, |mut paths| paths.ordered.split_off(self.options.columns.len()));
+        Ok(Written { omitted, as_text })
     }
 
     /// Writes the header and the waiting documents, unless that was done.
     fn write_header(&mut self) -> io::Result<()> {
-        let Some(waiting) = self.waiting.take() else { return Ok(()) };
+        let Some(mut waiting) = self.waiting.take() else { return Ok(()) };
         if let Some(paths) = &self.paths {
             self.options.columns.clone_from(&paths.ordered);
         }
-        if self.options.columns.is_empty() {
+        if self.options.format == Format::Xlsx {
+            self.sheet = Some(SheetWriter::begin(&self.options.columns, &mut self.out)?);
+        } else if self.options.columns.is_empty() {
             return Ok(());
+        } else {
+            for name in &self.options.columns {
+                push_cell(name, true, false, &self.options, &mut self.line);
+            }
+            self.end_line()?;
         }
-        for name in &self.options.columns {
-            push_cell(name, true, false, &self.options, &mut self.line);
-        }
-        self.end_line()?;
-        waiting.iter().try_for_each(|document| self.write_row(document))
+        waiting.rewind()?;
+        let mut waiting = BufReader::new(waiting);
+        (0..self.records)
+            .try_for_each(|_| self.write_row(&Document::from_reader(&mut waiting).map_err(io::Error::other)?))
     }
 
     /// Dates and ids are written without their types.
@@ -135,6 +160,9 @@ impl Writer {
         match &mut self.paths {
             Some(paths) => paths.place(document, "", &mut cells),
             None => cells.iter_mut().zip(columns).for_each(|(cell, path)| *cell = lookup(document, path)),
+        }
+        if let Some(sheet) = &mut self.sheet {
+            return sheet.row(columns, &cells, &mut self.out);
         }
         for (path, cell) in columns.iter().zip(cells) {
             let text = match cell {
@@ -203,6 +231,12 @@ impl Paths {
                 && (!self.has_cell(&path, cells.len()) || self.has_cells(inner, &path, cells.len()))
             {
                 self.place(inner, &format!("{path}."), cells);
+                continue;
+            }
+            if !cells.is_empty()
+                && self.ordered.len() >= cells.len() + OMITTED_MAX
+                && !self.has_cell(&path, cells.len())
+            {
                 continue;
             }
             let position = self.positions.get(&path).copied().unwrap_or_else(|| {

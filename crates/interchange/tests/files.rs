@@ -4,8 +4,10 @@ mod support;
 
 mod containers;
 mod corpus;
+mod doubts;
 mod json;
 mod layouts;
 mod types;
 mod workbooks;
+mod wrappers;
 mod writing;

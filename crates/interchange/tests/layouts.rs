@@ -1,6 +1,6 @@
 //! Delimiters, quotes, headers and names of delimited text.
 
-use interchange::{Format, Quotes, Setting, Source};
+use interchange::{Format, Quotes, RowKind, Setting, Source};
 
 use crate::support::{csv, is_refused, options, read, read_source, read_with};
 
@@ -45,7 +45,7 @@ fn the_delimiter_is_the_one_that_gives_a_regular_table() {
         .has("{name: 'Ada', tags: 'a;b;c'}, {name: 'Bob', tags: 'd;e;f'}")
         .is_clean();
     csv("price\n3,50\n4\n").has("{price: 3.5}, {price: 4.0}").is_clean();
-    csv("tags\na;b\nc;d\n").has("{tags: 'a;b'}, {tags: 'c;d'}").warns("one column", Some(Setting::SkipLines));
+    csv("tags\na;b\nc;d\n").has("{tags: 'a;b'}, {tags: 'c;d'}").warns("one column", Some(Setting::Delimiter));
     csv("name\nSmith, John\nAda\n").has("{name: 'Ada'}").rejects(&[(1, "2 cells, but there are only 1")]);
     csv("[Name],[Age]\nAda,36\n").has("{'[Name]': 'Ada', '[Age]': 36}").is_clean();
 }
@@ -126,7 +126,7 @@ fn only_paths_are_nested() {
 #[test]
 fn rows_that_may_not_be_data_get_a_warning() {
     csv("a,b\nx,1\ny\n").has("{a: 'x', b: 1}, {a: 'y'}").warns("fewer cells", None);
-    csv("a,b\nx,1\nTotal,1\n").warns("may be a sum", None);
+    csv("a,b\nx,1\nTotal,1\n").warns("may be a sum", Some(Setting::SkipRows(RowKind::Total)));
     read_with("a.csv", "a,b\n x ,'=1\n", options!(verbatim: true)).has(r#"{a: ' x ', b: "'=1"}"#);
 }
 

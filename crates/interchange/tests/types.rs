@@ -100,8 +100,8 @@ fn a_doubt_about_a_column_names_the_cell() {
 #[test]
 fn the_decimal_mark_comes_from_the_column_or_the_file() {
     csv("name;price\r\nTee;3,50\r\n").has("{name: 'Tee', price: 3.5}").is_clean();
-    csv("n;p\n12.500;3,5\n").has("{n: 12500, p: 3.5}").is_clean();
-    csv("n;p\n12.500;3.5\n").has("{n: 12.5, p: 3.5}").is_clean();
+    csv("n;p\n12,500;3,5\n").has("{n: 12.5, p: 3.5}").is_clean();
+    csv("n;p\n12.501;3.5\n").has("{n: 12.501, p: 3.5}").is_clean();
     csv("a,n\nx,12.500\n").has("{a: 'x', n: 12.5}").is_clean();
     csv("a;n\nx;12.500\n").has("{a: 'x', n: 12500}").warns("ambiguous", Some(Setting::DecimalMark));
     csv("a,n\nx,\"12,500\"\n").has("{a: 'x', n: 12500}").warns("ambiguous", Some(Setting::DecimalMark));
@@ -193,11 +193,11 @@ fn the_null_of_a_database_is_missing_in_every_column() {
 }
 
 #[test]
-fn a_decimal_comma_from_another_column_is_doubtful_except_between_semicolons() {
-    for delimiter in ["\t", "|"] {
+fn a_decimal_comma_from_another_column_is_doubtful() {
+    for delimiter in ["\t", "|", ";"] {
         csv(&"n;p\n12.500;3,5\n".replace(';', delimiter))
             .has("{n: 12500, p: 3.5}")
-            .warns("\"n\" is ambiguous", Some(Setting::DecimalMark));
+            .warns("\"n\" is ambiguous", Some(Setting::ColumnMark("n".to_owned(), DecimalMark::Point)));
     }
 }
 
@@ -213,7 +213,8 @@ fn lists_and_codes_never_become_numbers_silently() {
     for cells in [&["80,443", "22", "25,465,587"][..], &["80,8081"], &["1,2", "3"], &["1.200.300"]] {
         read_with("a.tsv", table(cells), options!()).warns("may be a list", Some(Setting::DecimalMark));
     }
-    csv("p,n\n\"80,443\",1.5\n").warns("may be a list", Some(Setting::DecimalMark));
+    csv("p,n\n\"80,443\",1.5\n")
+        .warns("may be a list", Some(Setting::ColumnMark("p".to_owned(), DecimalMark::Comma)));
     column(&["3", "1.200"], options!(), &["3.0", "1.2"]).warns("ambiguous", Some(Setting::DecimalMark));
     column(&["1,234,567", "3.0"], typed(ColumnType::Int), &["1234567", "3"]).is_clean();
     column(&["1.000"], typed(ColumnType::Int), &[]).rejects(&[(1, "int")]);

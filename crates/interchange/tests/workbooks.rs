@@ -1,6 +1,6 @@
 //! Excel workbooks, which the tests assemble from their XML parts.
 
-use interchange::{ColumnType, DecimalMark, Setting, Source};
+use interchange::{ColumnType, DecimalMark, MergedCells, RowKind, Setting, Source};
 
 use crate::support::{is_refused, options, read, read_source, read_with, zip};
 
@@ -210,18 +210,30 @@ fn merged_cells_are_repeated_downwards() {
     };
     merged(&["a|b|c", "x|1|1.5", "|2", "", "|3", "|4"], &["C2:C3", "A2:A5"])
         .has("{a: 'x', b: 1, c: 1.5}, {a: 'x', b: 2, c: 1.5}, {a: 'x', b: 3}, {b: 4}")
-        .warns("repeated", None);
+        .warns("repeated", Some(Setting::MergedCells));
     merged(&["a|b", "x|1", "y"], &["A3:XFD1048576"])
         .has("{a: 'x', b: 1}, {a: 'y'}")
         .warns("first column", None);
-    merged(&["a|b", "|c", "x|y"], &["A1:A2"]).warns("header has merged", Some(Setting::SkipLines));
+    merged(&["a|b", "|c", "x|y"], &["A1:A2"]).warns("header has merged", Some(Setting::Columns));
     assert_eq!(merged(&["Title", "a|b", "x|1"], &["A1:B1"]).has("{a: 'x', b: 1}").warnings.len(), 1);
+}
+
+#[test]
+fn options_settle_hidden_rows_merged_cells_and_ids() {
+    let hidden = book(&(grid(&["v", "1"]) + r#"<row hidden="1"><c><v>2</v></c></row>"#), "", "");
+    read("-", &hidden).has("{v: 1}, {v: 2}").warns("hidden", Some(Setting::SkipRows(RowKind::Hidden)));
+    read_with("-", &hidden, options!(skip_rows: vec![RowKind::Hidden])).has("{v: 1}").is_clean();
+    let merged = book(&(grid(&["a|b", "x|1", "|2"]) + r#"<mergeCell ref="A2:A3"/>"#), "General", "");
+    read_with("-", merged, options!(merged_cells: Some(MergedCells::First)))
+        .has("{a: 'x', b: 1}, {b: 2}")
+        .is_clean();
+    read("-", book(&grid(&["_id", "a07f1f77bcf86cd799439011"]), "", ""))
+        .warns("ObjectId", Some(Setting::Type("_id".to_owned(), ColumnType::ObjectId)));
 }
 
 #[test]
 fn what_a_spreadsheet_shows_otherwise_gets_a_warning() {
     for (row, words) in [
-        (r#"<row hidden="1"><c><v>1</v></c></row>"#, "hidden"),
         (r#"<row><c t="str"><f>A1</f></c></row>"#, "no stored result"),
         ("<row><c><f>1+1</f><v>0</v></c></row>", "never have been computed"),
     ] {

@@ -1,10 +1,10 @@
 //! What is written is read back.
 
 use bson::{Document, doc};
-use interchange::{FileName, Format, Problem, Setting, WriteOptions, Writer};
+use interchange::{FileName, Format, Problem, Setting, WriteOptions, Writer, Written};
 use protocol::literal;
 
-use crate::support::{Outcome, read};
+use crate::support::{Outcome, options, read, read_with};
 
 fn write(name: &str, verbatim: bool, documents: &[Document]) -> Vec<u8> {
     let (name, file) = (FileName::of(name.as_ref()), tempfile::NamedTempFile::new().expect("a file"));
@@ -18,7 +18,7 @@ fn write(name: &str, verbatim: bool, documents: &[Document]) -> Vec<u8> {
     };
     let mut writer = Writer::new(Box::new(file.reopen().expect("opens")), options).expect("a writer");
     documents.iter().for_each(|document| writer.write(document.clone()).expect("writes"));
-    assert!(writer.finish().expect("writes").is_empty());
+    assert!(writer.finish().expect("writes").omitted.is_empty());
     std::fs::read(file.path()).expect("reads")
 }
 
@@ -111,4 +111,67 @@ fn strings_come_back_if_every_cell_has_quotes() {
             |it: &Problem| matches!(it.settings.first(), Some(Setting::Type(name, _)) if name == first);
         assert!(outcome.has(documents).warnings.iter().any(names_types), "{outcome:?}");
     }
+}
+
+#[test]
+fn a_workbook_keeps_text_and_types() {
+    let text = "{_id: ObjectId('507f1f77bcf86cd799439011'), zip: '01234', code: '1E5', t: 'true', j: '[1]', n: -5, \
+        big: 9007199254740993, x: 0.30000000000000004, ok: false, a: [1, 'b'], exact: Decimal128('0.12345678901234567890'), \
+        d: {at: ISODate('2024-03-05T10:00:00.123Z'), born: ISODate('1815-12-10'), last: ISODate('9999-12-31T23:59:59.999Z')}}";
+    let document = literal::parse_document(text).expect("a literal");
+    read("-", write("a.xlsx", false, &[document])).has(text).is_clean();
+    for text in [
+        "=1+1",
+        "'=1",
+        "=\"1\"",
+        " a\r\nb\t",
+        "<&>",
+        "\0\u{1}\u{ffff}",
+        "_x0041_",
+        "_x0041\u{1}",
+        "NULL",
+        "😀",
+    ] {
+        let documents = [doc! { "_id": 1, "=v": text }];
+        let outcome = read_with("-", write("a.xlsx", false, &documents), options!(verbatim: true));
+        outcome.is_clean();
+        assert_eq!(outcome.documents, documents);
+    }
+    let wide: Document =
+        (0..800).map(|number| (format!("name{number}"), bson::Bson::Int32(number))).collect();
+    assert_eq!(read("-", write("a.xlsx", false, std::slice::from_ref(&wide))).documents, [wide]);
+    read("-", write("a.xlsx", false, &[])).has("").is_clean();
+}
+
+fn workbook(documents: impl IntoIterator<Item = Document>) -> std::io::Result<Written> {
+    let options = WriteOptions {
+        format: Format::Xlsx,
+        compression: None,
+        canonical: false,
+        columns: Vec::new(),
+        verbatim: false,
+    };
+    let mut writer = Writer::new(Box::new(std::io::sink()), options)?;
+    documents.into_iter().try_for_each(|document| writer.write(document))?;
+    writer.finish()
+}
+
+#[test]
+fn what_a_spreadsheet_cannot_hold_is_reported_or_refused() {
+    let as_text = |value: &str| {
+        let document = literal::parse_document(&format!("{{v: {value}}}")).expect("a literal");
+        workbook([document]).expect("writes").as_text.concat()
+    };
+    for value in ["999999999999999", "1e300", "Decimal128('1.50')", "ISODate('1900-03-01')"] {
+        assert_eq!(as_text(value), "");
+    }
+    for value in ["1000000000000001", "NaN", "5e-324", "Decimal128('1e-999')", "ISODate('1900-02-28')"] {
+        assert!(as_text(value).contains("written as text: \"v: "), "{value}");
+    }
+    let refusal = |written: std::io::Result<Written>| written.expect_err("refused").to_string();
+    assert!(workbook([doc! { "v": "é".repeat(32_767) }]).is_ok());
+    assert!(refusal(workbook([doc! { "v": "😀".repeat(16_384) }])).contains("\"v\" in row 2"));
+    let wide = (0..16_385).map(|number| (format!("c{number}"), bson::Bson::Null)).collect();
+    assert!(refusal(workbook([wide])).contains("16384 columns"));
+    assert!(refusal(workbook(std::iter::repeat_n(doc! {}, 1 << 20))).contains("1048575 documents"));
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bson::{Document, doc};
 use client::Client;
-use interchange::{FileName, Format, WriteOptions, Writer};
+use interchange::{FileName, Format, WriteOptions, Writer, Written};
 
 use super::file_options::one_of;
 use super::input;
@@ -19,11 +19,12 @@ use crate::output;
 /// Number of documents in a batch.
 const BATCH_DOCUMENTS: u32 = 1000;
 
-/// Write a collection as JSON lines, a JSON array, CSV, TSV or BSON.
+/// Write a collection as JSON lines, a JSON array, CSV, TSV, an Excel workbook or BSON.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     psdb export geo.cities --file cities.jsonl\n  \
     psdb export geo.cities --filter '{country: \"IS\"}' --format csv --columns name,population\n  \
+    psdb export shop.orders --file orders.xlsx          # text stays text in a spreadsheet\n  \
     psdb export shop.orders --canonical > orders.jsonl   # keeps the width of every number")]
 pub(super) struct Arguments {
     #[command(flatten)]
@@ -34,7 +35,7 @@ pub(super) struct Arguments {
     #[arg(long, short, default_value = "-")]
     file: PathBuf,
     /// The format [default: by the file's extension, otherwise JSON lines].
-    #[arg(long, value_parser = one_of(Format::WRITABLE))]
+    #[arg(long, value_parser = one_of(Format::NAMES))]
     format: Option<Format>,
     /// Export only the documents that match.
     #[arg(long, default_value = "{}", value_name = "JSON")]
@@ -45,7 +46,7 @@ pub(super) struct Arguments {
     /// Write canonical Extended JSON, in which every number keeps its type.
     #[arg(long)]
     canonical: bool,
-    /// CSV: the fields to write, dotted for nested ones [default: the fields of the first documents].
+    /// CSV and workbooks: the fields to write, dotted for nested ones [default: the fields of the first documents].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     columns: Vec<String>,
     /// CSV: write no apostrophe before text that a spreadsheet would run as a formula, such as =1+1.
@@ -76,7 +77,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Some(file) => Box::new(file.writer().map_err(named)?),
         None => Box::new(std::io::stdout().lock()),
     };
-    let is_table = options.format.is_delimited();
+    let format = options.format;
     let mut writer = Writer::new(out, options)?;
     let bar = output::progress(Some(total), "{bar:40} {pos}/{len} documents, {rate}");
     let mut written = 0u64;
@@ -86,7 +87,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         bar.inc(1);
     }
     bar.finish_and_clear();
-    let omitted = writer.finish()?;
+    let Written { omitted, as_text } = writer.finish()?;
     file.map_or(Ok(()), OutputFile::finish).map_err(named)?;
     if !omitted.is_empty() {
         let (first, omitted) = (Writer::HEADER_DOCUMENTS, omitted.join(", "));
@@ -94,10 +95,12 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             "fields that the first {first} documents lack were omitted, see --columns: {omitted}"
         ));
     }
-    if is_table {
-        output::warn(
-            "note: CSV and TSV lose some types; for an exact copy, use --canonical JSON or a .bson file",
-        );
+    as_text.iter().for_each(|sentence| output::warn(format!("warning: {sentence}")));
+    if format.is_table() {
+        let tables = if format.is_delimited() { "CSV and TSV" } else { "workbooks" };
+        output::warn(format!(
+            "note: {tables} lose some types; for an exact copy, use --canonical JSON or a .bson file"
+        ));
     }
     output::warn(output::documents(written));
     Ok(())
@@ -112,14 +115,14 @@ async fn exists(client: &Client, database: &str, name: &str) -> Result<bool, Fai
 /// The format is the given one, or that of the file's name. A name that promises what cannot be written is refused.
 fn write_options(arguments: &Arguments) -> Result<WriteOptions, Failure> {
     let name = FileName::of(&arguments.file);
-    let unwritable = match (arguments.format, name.format) {
-        (Some(_), _) => None,
-        (None, Some(Format::Xlsx)) => Some("Excel"),
-        (None, _) => name.foreign,
-    };
+    // Excel does not open a workbook without macros under that name.
+    let has_macros =
+        arguments.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("xlsm"));
+    let unwritable =
+        name.foreign.or(has_macros.then_some("Macro-enabled Excel")).filter(|_| arguments.format.is_none());
     if let Some(format) = unwritable {
         return Err(Failure::usage(format!(
-            "{format} files are not written; use a name with .csv, .tsv, .jsonl, .json or .bson, perhaps with .gz or .zst after it"
+            "{format} files are not written; use a name with .csv, .tsv, .xlsx, .jsonl, .json or .bson, perhaps with .gz or .zst after it"
         )));
     }
     Ok(WriteOptions {

@@ -2,9 +2,10 @@
 //!
 //! `interchange` knows no command line. It names the [`Setting`] that may help, and [`explain`] translates that to an option.
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use interchange::{
-    ColumnType, DateOrder, DecimalMark, Encoding, Error, Format, Problem, Quotes, ReadOptions, Setting,
+    ColumnType, DateOrder, DecimalMark, Encoding, Error, Format, MergedCells, Problem, Quotes, ReadOptions,
+    RowKind, Setting,
 };
 
 use crate::failure::Failure;
@@ -18,6 +19,10 @@ pub(super) struct FileOptions {
     /// The encoding of text without a byte order mark, such as utf-8, windows-1252 or shift_jis [default: by the content].
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<Encoding>,
+    /// JSON: the field that has the records, as in data.items, or features for GeoJSON. "users.*" takes the documents in users, with
+    /// their names as ids [default: ".", the outermost documents].
+    #[arg(long, value_name = "PATH", value_parser = NonEmptyStringValueParser::new())]
+    records: Option<String>,
     /// The character between cells, or "tab" [default: by the content].
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter, help_heading = "Tables")]
     delimiter: Option<u8>,
@@ -36,6 +41,18 @@ pub(super) struct FileOptions {
     /// The first row is data.
     #[arg(long, help_heading = "Tables")]
     no_header: bool,
+    /// The header has no cell above the first column, as R writes it.
+    #[arg(long, conflicts_with_all = ["no_header", "columns"], help_heading = "Tables")]
+    row_names: bool,
+    /// Omit rows that begin with # or //, repeat the header, begin with a word like Total, have only a first cell, or are hidden.
+    #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = one_of(RowKind::NAMES), help_heading = "Tables")]
+    skip_rows: Vec<RowKind>,
+    /// Import such rows without a warning.
+    #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = one_of(RowKind::NAMES), help_heading = "Tables")]
+    keep_rows: Vec<RowKind>,
+    /// Whether each row of merged cells gets their value, or only the first [default: repeat].
+    #[arg(long, value_name = "ROWS", value_parser = one_of(MergedCells::NAMES), help_heading = "Tables")]
+    merged_cells: Option<MergedCells>,
     /// The names of the columns, if the file has no header. With --header, they replace its names.
     #[arg(long, value_delimiter = ',', value_name = "NAMES", help_heading = "Tables")]
     columns: Vec<String>,
@@ -46,9 +63,10 @@ pub(super) struct FileOptions {
     /// Import all other values as strings.
     #[arg(long, help_heading = "Tables")]
     no_types: bool,
-    /// The character before the fraction of a number [default: by the content].
-    #[arg(long, value_name = "MARK", value_parser = one_of(DecimalMark::NAMES), help_heading = "Tables")]
-    decimal_mark: Option<DecimalMark>,
+    /// The character before the fraction of a number: point or comma. Repeat the option for single columns, as in lat:point
+    /// [default: by the content].
+    #[arg(long, value_name = "[COLUMN:]MARK", value_parser = column_mark, help_heading = "Tables")]
+    decimal_mark: Vec<(Option<String>, DecimalMark)>,
     /// Whether 01/02/03 has the day, the month or the year first [default: by the other dates].
     #[arg(long, value_name = "ORDER", value_parser = one_of(DateOrder::NAMES), help_heading = "Tables")]
     date_order: Option<DateOrder>,
@@ -70,14 +88,26 @@ pub(super) struct FileOptions {
     /// Make arrays of names such as tags.0, instead of tags[0].
     #[arg(long, conflicts_with = "flat", help_heading = "Tables")]
     array_indexes: bool,
-    /// Keep the spaces around cells, and the apostrophe before a formula.
+    /// Keep the spaces around cells, the apostrophe before a formula, and all of ="01234".
     #[arg(long, help_heading = "Tables")]
     verbatim: bool,
 }
 
-impl From<FileOptions> for ReadOptions {
-    fn from(options: FileOptions) -> ReadOptions {
-        ReadOptions {
+impl TryFrom<FileOptions> for ReadOptions {
+    type Error = Failure;
+
+    fn try_from(options: FileOptions) -> Result<ReadOptions, Failure> {
+        if let Some(kind) = options.skip_rows.iter().find(|kind| options.keep_rows.contains(kind)) {
+            let kind = name_of(RowKind::NAMES, *kind);
+            return Err(Failure::usage(format!("{kind} is given for both --skip-rows and --keep-rows")));
+        }
+        let marks = options.decimal_mark;
+        Ok(ReadOptions {
+            records: options.records,
+            row_names: options.row_names,
+            skip_rows: options.skip_rows,
+            keep_rows: options.keep_rows,
+            merged_cells: options.merged_cells,
             format: options.format,
             encoding: options.encoding,
             delimiter: options.delimiter,
@@ -88,14 +118,15 @@ impl From<FileOptions> for ReadOptions {
             columns: options.columns,
             types: options.types.into_iter().flat_map(|types| types.0).collect(),
             only_strings: options.no_types,
-            decimal_mark: options.decimal_mark,
+            decimal_mark: marks.iter().rfind(|(column, _)| column.is_none()).map(|(_, mark)| *mark),
+            column_marks: marks.into_iter().filter_map(|(column, mark)| Some((column?, mark))).collect(),
             date_order: options.date_order,
             first_year: options.first_year,
             missing: options.missing,
             flat: options.flat,
             array_indexes: options.array_indexes,
             verbatim: options.verbatim,
-        }
+        })
     }
 }
 
@@ -109,6 +140,17 @@ pub(super) fn one_of<T: Copy + Send + Sync>(
 
 fn named<T: Copy>(names: &[(&str, T)], given: &str) -> Option<T> {
     names.iter().find(|(name, _)| name.eq_ignore_ascii_case(given)).map(|(_, value)| *value)
+}
+
+fn name_of<T: PartialEq>(names: &[(&'static str, T)], value: T) -> &'static str {
+    names.iter().find(|(_, known)| *known == value).map_or("", |(name, _)| name)
+}
+
+fn column_mark(text: &str) -> Result<(Option<String>, DecimalMark), &'static str> {
+    let (column, name) = text.rsplit_once(':').map_or((None, text), |(column, name)| (Some(column), name));
+    let mark =
+        named(DecimalMark::NAMES, name).ok_or("give point or comma, or a column with it, as in lat:point")?;
+    Ok((column.map(str::to_owned), mark))
 }
 
 fn encoding(label: &str) -> Result<Encoding, &'static str> {
@@ -157,12 +199,14 @@ pub(super) fn explain(problem: &Problem) -> String {
 
 fn option(setting: &Setting) -> String {
     let name = match setting {
-        Setting::Type(column, kind) if column.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c)) => {
-            return format!("--types {column}:{}", kind.name());
+        Setting::Type(column, kind) => return with_value("--types", &format!("{column}:{}", kind.name())),
+        Setting::ColumnMark(column, mark) => {
+            return with_value("--decimal-mark", &format!("{column}:{}", name_of(DecimalMark::NAMES, *mark)));
         }
-        Setting::Type(column, kind) => {
-            return format!("--types '{}:{}'", column.replace('\'', "'\\''"), kind.name());
-        }
+        Setting::Records(path) => return with_value("--records", path),
+        Setting::SkipRows(kind) => return with_value("--skip-rows", name_of(RowKind::NAMES, *kind)),
+        Setting::RowNames => "--row-names",
+        Setting::MergedCells => "--merged-cells",
         Setting::Format => "--format",
         Setting::Encoding => "--encoding",
         Setting::Delimiter => "--delimiter",
@@ -180,6 +224,15 @@ fn option(setting: &Setting) -> String {
         Setting::ArrayIndexes => "--array-indexes",
     };
     name.to_owned()
+}
+
+/// An option with its value, as a shell needs it.
+fn with_value(option: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    match value.chars().all(|c| c.is_alphanumeric() || "_-.:".contains(c)) {
+        true => format!("{option}{separator}{value}"),
+        false => format!("{option}{separator}'{}'", value.replace('\'', "'\\''")),
+    }
 }
 
 impl From<Error> for Failure {

@@ -29,6 +29,7 @@ const PREVIEW_DOCUMENTS: u64 = 10;
     psdb import shop.orders --file orders.csv --dry-run\n  \
     psdb import shop.orders --file orders.csv --types day:date --drop\n  \
     psdb import shop.items --file prices.csv --mode merge --upsert-fields sku\n  \
+    psdb import geo.places --file places.geojson --records features\n  \
     curl -s https://example.com/items.json | psdb import shop.items\n\n\
     What was found, and any doubt about it, is reported on standard error. So are refused records, with the reason and their \
     number (for JSON lines: their line), and the exit code is then 1.")]
@@ -86,7 +87,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let options = LoadOptions { batch: batch as usize, stop_on_error, mode, key };
     let (database, collection) = split_namespace(&namespace)?;
     let client = if dry_run { None } else { Some(target.connect()?) };
-    let examined = examine(&file, &file_options.into(), drop.then_some(&options));
+    let examined = examine(&file, &file_options.try_into()?, drop.then_some(&options));
     let reader = examined.map_err(|failure| match drop {
         true => Failure { message: format!("{}\n{namespace} was not changed.", failure.message), ..failure },
         false => failure,

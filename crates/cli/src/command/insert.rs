@@ -47,6 +47,7 @@ async fn from_stdin(arguments: &Arguments) -> Result<(), Failure> {
     let options = ReadOptions {
         format: Some(Format::Jsonl),
         encoding: Some(Encoding::UTF_8),
+        records: Some(".".to_owned()),
         ..ReadOptions::default()
     };
     let reader = Reader::open(Source::from_pipe(Box::new(std::io::stdin())), FileName::default(), &options)?;

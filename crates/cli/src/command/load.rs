@@ -2,7 +2,8 @@
 //!
 //! One thread reads and parses the input, and several tasks send batches. Every record that the parser or the server
 //! refuses is reported on standard error with its number and the reason. The memory is bounded, because the reader
-//! waits for the senders. Records with the same key take effect in the order of the input (`load_order`).
+//! waits for the senders. Records with the same key take effect in the order of the input (`load_order`),
+//! and new ids ascend in that order (`load_ids`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tokio::task::JoinHandle;
 
 use super::file_options::explain;
 use super::load_check::KeyCheck;
+use super::load_ids::RecordIds;
 use super::load_mode::{LoadMode, RecordKey};
 use super::load_order::{RecordBatch, RecordWrites, UniqueKeys, fields_of};
 use crate::collection::Collection;
@@ -41,6 +43,13 @@ pub(crate) struct LoadOptions {
     pub(crate) mode: LoadMode,
     /// By which a record finds its document.
     pub(crate) key: RecordKey,
+}
+
+impl LoadOptions {
+    /// Whether only the server knows which records become new documents, and so makes their ids.
+    fn has_upsert_ids(&self) -> bool {
+        self.mode != LoadMode::Insert && !self.key.0.iter().any(|path| path == "_id")
+    }
 }
 
 impl Default for LoadOptions {
@@ -184,7 +193,7 @@ pub(super) fn progress(source: &mut Source) -> ProgressBar {
     bar
 }
 
-/// Prints the doubts about an input.
+/// Prints the warnings about an input.
 pub(super) fn warn(warnings: &[Problem]) {
     warnings.iter().for_each(|warning| output::warn(format!("warning: {}", explain(warning))));
 }
@@ -201,6 +210,7 @@ impl Load {
         let (mut batch, mut encoded, mut hashes) = (RecordBatch::default(), Vec::new(), Vec::new());
         let mut check = KeyCheck::new(options.mode, &options.key);
         let mut admit = |record| check.admit(record);
+        let mut ids = RecordIds::new();
         let mut warnings =
             input.read(&mut |Record { number, document }| match document.and_then(&mut admit) {
                 Ok(document) => {
@@ -210,7 +220,11 @@ impl Load {
                     let is_update = statement.is_some();
                     batch.add(
                         number,
-                        statement.unwrap_or(document),
+                        match statement {
+                            Some(statement) => statement,
+                            None if options.has_upsert_ids() => document,
+                            None => ids.complete(document),
+                        },
                         is_update,
                         (!options.stop_on_error).then_some(&hashes),
                     );
@@ -232,8 +246,8 @@ impl Load {
     }
 
     async fn send_all(self: &Arc<Load>, mut receiver: mpsc::Receiver<RecordBatch>) -> Result<(), Failure> {
-        // To stop at the first error, no later batch may be in progress.
-        let senders = if self.options.stop_on_error { 1 } else { SENDERS };
+        // To stop at the first error, no later batch may be in progress. Nor may it be for the server's ids to ascend.
+        let senders = if self.options.stop_on_error || self.options.has_upsert_ids() { 1 } else { SENDERS };
         let mut running = Running { batches: VecDeque::new(), outcome: Ok(true) };
         while running.finish(running.batches.len() / senders).await
             && let Some(batch) = receiver.recv().await.map(Arc::new)

@@ -35,6 +35,7 @@ mod keys;
 mod kv;
 mod load;
 mod load_check;
+mod load_ids;
 mod load_mode;
 mod load_order;
 mod manual;

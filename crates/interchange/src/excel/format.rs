@@ -12,12 +12,15 @@ use crate::problem::Error;
 const FORMATS_MAX: usize = 1 << 20;
 /// As in `0 ###/###`.
 const FRACTION_SYMBOLS_MAX: usize = 8;
+/// The format by which an export marks text that stands for another type, such as an array. It shows every cell unchanged.
+pub(super) const LITERAL_FORMAT: &str = "General;\\-General;General;@";
 
 /// Says what a cell's number means.
 #[derive(Clone, Copy, Default)]
 pub(super) struct NumberFormat {
     conditional: [Option<(Condition, Style)>; 2],
     otherwise: Style,
+    pub(super) is_literal: bool,
 }
 
 /// The formats, by the positions that cells refer to.
@@ -64,7 +67,7 @@ impl NumberFormat {
             *slot = Some((condition, section.style()));
             section = Section::read(&mut rest);
         }
-        NumberFormat { conditional, otherwise: section.style() }
+        NumberFormat { conditional, otherwise: section.style(), is_literal: code == LITERAL_FORMAT }
     }
 
     pub(super) fn style(&self, number: f64) -> Style {

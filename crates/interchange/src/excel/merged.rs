@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 
 use crate::buffer::RECORD_BYTES_MAX;
-use crate::problem::{Error, Problem, Setting, Tally};
+use crate::problem::{Error, Setting, Tally};
 use crate::table::{Heading, Marking, Row};
+use crate::warning::{Doubt, Notice, Warnings};
 
 const RANGES_MAX: usize = 1 << 22;
 
@@ -58,14 +59,13 @@ impl MergedRanges {
     }
 
     /// The spans in the order of their first rows.
-    pub(super) fn conclude(mut self, warnings: &mut Vec<Problem>) -> Vec<Span> {
-        if self.in_header.any() {
-            let text =
-                format!("the header has merged cells, so it may have several rows: {}", self.in_header);
-            warnings.push(Problem::new(text).see(Setting::SkipLines).see(Setting::Columns));
-        }
-        warnings.extend(self.down.warning("the value of merged cells is repeated in each of their rows"));
-        warnings.extend(self.across.warning("the value of merged cells is only in their first column"));
+    pub(super) fn conclude(mut self, warnings: &mut Warnings) -> Vec<Span> {
+        let what = "the header has merged cells, so it may have several rows";
+        warnings
+            .doubt(Doubt::about(&self.in_header, what, Setting::Columns).map(|it| it.or(Setting::SkipLines)));
+        let what = "the value of merged cells is repeated in each of their rows";
+        warnings.doubt(Doubt::about(&self.down, what, Setting::MergedCells));
+        warnings.notice(Notice::MergedColumns, self.across.cases());
         self.spans.sort_unstable();
         self.spans
     }

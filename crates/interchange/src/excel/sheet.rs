@@ -9,10 +9,11 @@ use super::workbook::Workbook;
 use super::xml::{Tag, Xml, attribute, damaged, is_set};
 use crate::buffer::RECORD_BYTES_MAX;
 use crate::date::WrittenDate;
-use crate::options::ReadOptions;
-use crate::problem::{Error, Problem, Tally};
+use crate::options::{MergedCells, ReadOptions};
+use crate::problem::{Error, Tally};
 use crate::source::Source;
 use crate::table::{CELLS_MAX, Heading, Marking, Row, Rows, Survey};
+use crate::warning::{Notice, Warnings};
 
 /// All rows together may have this many bytes, or this multiple of the file. A few bytes can repeat a long text, or skip thousands of cells.
 const ROWS_BYTES_FREE: u64 = 1 << 30;
@@ -47,17 +48,16 @@ pub(crate) struct Sheet<'a> {
     /// Only the survey has it, and collects `merged`.
     heading: Option<&'a Heading>,
     merged: MergedRanges,
-    doubts: Doubts,
+    gaps: Gaps,
 }
 
-/// Where the rows may differ from what a spreadsheet shows.
+/// Cells that may lack the value that a spreadsheet shows.
 #[derive(Default)]
-struct Doubts {
+struct Gaps {
     /// Formulas without a stored result, and those with the result 0, which libraries store in its place.
     uncomputed: Tally,
     zeros: Tally,
     has_other_results: bool,
-    hidden: Tally,
     /// Dates on day 0, which a formula gives for an empty cell.
     dayless: Tally,
 }
@@ -81,7 +81,7 @@ impl<'a> Sheet<'a> {
             repeater: Repeater::new(&workbook.spans),
             heading: None,
             merged: MergedRanges::default(),
-            doubts: Doubts::default(),
+            gaps: Gaps::default(),
         })
     }
 
@@ -92,23 +92,21 @@ impl<'a> Sheet<'a> {
         skip_lines: u64,
         heading: &Heading,
         options: &ReadOptions,
-        warnings: &mut Vec<Problem>,
+        warnings: &mut Warnings,
     ) -> Result<Survey, Error> {
-        let (survey, merged, doubts) = {
+        let (survey, merged, gaps) = {
             let mut rows = Sheet::open(source, workbook, skip_lines, options.verbatim)?;
             rows.heading = Some(heading);
-            (Survey::run(&mut rows, heading, options)?, rows.merged, rows.doubts)
+            (Survey::run(&mut rows, heading, options)?, rows.merged, rows.gaps)
         };
-        warnings.extend(doubts.uncomputed.warning("a formula has no stored result, so its cell is empty"));
-        if workbook.properties.needs_computing && !doubts.has_other_results {
-            warnings.extend(
-                doubts.zeros.warning("all formulas have the result 0, and may never have been computed"),
-            );
+        let may_be_uncomputed = workbook.properties.needs_computing && !gaps.has_other_results;
+        warnings.notice(Notice::UncomputedFormula, gaps.uncomputed.cases());
+        warnings.notice(Notice::ZeroFormulas, gaps.zeros.cases().filter(|_| may_be_uncomputed));
+        warnings.notice(Notice::DayZero, gaps.dayless.cases());
+        let spans = merged.conclude(warnings);
+        if options.merged_cells != Some(MergedCells::First) {
+            workbook.spans = spans;
         }
-        warnings.extend(doubts.hidden.warning("rows that are hidden or filtered out are imported too"));
-        warnings
-            .extend(doubts.dayless.warning("a date is on day 0, so it may stand for no date or for a time"));
-        workbook.spans = merged.conclude(warnings);
         Ok(survey)
     }
 
@@ -181,9 +179,9 @@ impl<'a> Sheet<'a> {
         }
         match self.stored.as_str() {
             _ if !has_formula => {}
-            "" if !has_value || storage != Storage::Text => self.doubts.uncomputed.add(&self.text, self.line),
-            "0" => self.doubts.zeros.add(&self.text, self.line),
-            _ => self.doubts.has_other_results = true,
+            "" if !has_value || storage != Storage::Text => self.gaps.uncomputed.add(&self.text, self.line),
+            "0" => self.gaps.zeros.add(&self.text, self.line),
+            _ => self.gaps.has_other_results = true,
         }
         self.text.clear();
         let stored = self.stored.as_str();
@@ -193,7 +191,7 @@ impl<'a> Sheet<'a> {
                 let style = format.style(number);
                 style.write(number, stored.trim(), self.workbook.properties.is_1904, &mut self.text);
                 if style == Style::Date && (0.0..1.0).contains(&number) {
-                    self.doubts.dayless.add(&self.text, self.line);
+                    self.gaps.dayless.add(&self.text, self.line);
                 }
                 return Ok(Marking::Number);
             }
@@ -209,7 +207,8 @@ impl<'a> Sheet<'a> {
             }
             Storage::Number | Storage::Text | Storage::Error | Storage::Date => self.text.push_str(stored),
         }
-        Ok(if matches!(storage, Storage::Shared | Storage::Text) { Marking::Text } else { Marking::Bare })
+        let is_text = matches!(storage, Storage::Shared | Storage::Text) && !format.is_literal;
+        Ok(if is_text { Marking::Text } else { Marking::Bare })
     }
 }
 
@@ -219,14 +218,12 @@ impl Rows for Sheet<'_> {
             let Tag::Open(tag) = tag else { continue };
             match (tag.local_name().as_ref(), self.heading) {
                 (b"mergeCell", Some(heading)) => self.merged.add(&attribute(&tag, b"ref"), heading)?,
-                (b"row", heading) => {
+                (b"row", _) => {
                     self.line = attribute(&tag, b"r").parse::<u32>().map_or(self.line + 1, u64::from);
                     if self.line > self.skip_lines {
-                        let is_hidden = heading.is_some() && is_set(&tag, b"hidden");
+                        let is_hidden = is_set(&tag, b"hidden");
                         self.row(row)?;
-                        if is_hidden && !row.is_blank() {
-                            self.doubts.hidden.add(row.cell(0).text, row.line);
-                        }
+                        row.is_hidden = is_hidden;
                         return Ok(true);
                     }
                 }

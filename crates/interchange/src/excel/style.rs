@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
-const DAY_MS: i64 = 86_400_000;
+pub(super) const DAY_MS: i64 = 86_400_000;
 /// The numbers of 1 January 1970 in the two date systems, and of the day after 31 December 9999.
-const EPOCH_1900: i64 = 25_569;
+pub(super) const EPOCH_1900: i64 = 25_569;
 const EPOCH_1904: i64 = 24_107;
-const DAYS_MAX: f64 = 2_958_466.0;
+pub(super) const DAYS_MAX: f64 = 2_958_466.0;
 /// From this many days on, a time is that of a date. Below, it is a sum of hours.
 const TIME_DAYS_MAX: f64 = 367.0;
 

@@ -7,6 +7,7 @@ use super::strings::SharedStrings;
 use super::xml::{Tag, Xml, attribute, damaged, is_set};
 use crate::problem::{Error, Problem, Setting, excerpt};
 use crate::source::Source;
+use crate::warning::{Doubt, Warnings};
 use crate::zip::Entry;
 
 /// Most sheets that a message names.
@@ -43,7 +44,7 @@ impl Workbook {
         source: &mut Source,
         package: &Package<'_>,
         wanted: Option<&str>,
-        warnings: &mut Vec<Problem>,
+        warnings: &mut Warnings,
     ) -> Result<Workbook, Error> {
         let (mut sheets, properties) = sheets(Xml::open(source, package.workbook)?)?;
         let link = |sheet: &SheetEntry| {
@@ -67,9 +68,9 @@ impl Workbook {
                 .find(|sheet| sheet.is_visible)
                 .ok_or_else(|| damaged("it has no visible sheet"))?,
         };
-        if wanted.is_none() && sheets.len() > 1 {
+        if sheets.len() > 1 {
             let text = format!("only {} is read of the sheets {names}", excerpt(&chosen.name));
-            warnings.push(Problem::new(text).see(Setting::Sheet));
+            warnings.doubt(Doubt::new(text, Setting::Sheet));
         }
         let formats =
             package.only("styles").map(|part| format::read(Xml::open(source, part)?)).transpose()?;

@@ -72,6 +72,26 @@ pub(super) fn array_element(bytes: &[u8], _complete: bool) -> Option<usize> {
     Some(from + bytes.get(from..)?.iter().position(|byte| matches!(byte, b',' | b'\n' | b'\r' | b']'))?)
 }
 
+/// The length of a bracket, a colon, a name, or a value that is neither a document nor an array.
+pub(super) fn token(bytes: &[u8], _complete: bool) -> Option<usize> {
+    let (mut at, mut parentheses) = (0, 0_usize);
+    loop {
+        match *bytes.get(at)? {
+            quote @ (b'"' | b'\'') if at == 0 => return closing(bytes, at, quote),
+            b'{' | b'}' | b'[' | b']' | b':' if at == 0 => return Some(1),
+            b'/' if at == 0 => at = closing(bytes, at, b'/')? - 1,
+            quote @ (b'"' | b'\'') if parentheses > 0 => at = closing(bytes, at, quote)? - 1,
+            b'(' => parentheses += 1,
+            b')' => parentheses = parentheses.saturating_sub(1),
+            b'{' | b'}' | b'[' | b']' | b':' | b',' | b'/' | b'"' | b'\n' | b'\r' if parentheses == 0 => {
+                return Some(at.max(1));
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+}
+
 enum Extent {
     /// The bracket or the comment is closed before this position.
     Closed(usize),

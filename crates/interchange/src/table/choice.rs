@@ -2,12 +2,15 @@
 //!
 //! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text.
 
+use super::class::MissingWords;
 use super::column::Column;
 use super::header::Heading;
 use super::profile::{Numbers, Profile, TextHint};
 use crate::date::USUAL_FIRST_YEAR;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
+use crate::warning::{Doubt, Warnings};
+use crate::words::names_a_code;
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -21,7 +24,9 @@ pub(super) struct Chooser<'c> {
     /// The decimal mark and the order of dates of the columns that leave no doubt, if they agree.
     evident_mark: Option<DecimalMark>,
     evident_order: Option<DateOrder>,
-    warnings: &'c mut Vec<Problem>,
+    /// The words that may stand for a missing value even among text: this writer uses them so in other columns, or all do.
+    missing_words: MissingWords,
+    warnings: &'c mut Warnings,
 }
 
 impl<'c> Chooser<'c> {
@@ -31,7 +36,7 @@ impl<'c> Chooser<'c> {
         options: &'c ReadOptions,
         delimiter: Option<u8>,
         heading: &Heading,
-        warnings: &'c mut Vec<Problem>,
+        warnings: &'c mut Warnings,
     ) -> Chooser<'c> {
         let numeric = profiles.iter().filter(|profile| profile.given.is_some() || !profile.texts.any());
         let has_bare = profiles.iter().any(|profile| profile.has_bare);
@@ -46,13 +51,16 @@ impl<'c> Chooser<'c> {
             has_bare,
             evident_mark: unanimous(numeric.filter_map(Profile::evident_mark)),
             evident_order: unanimous(profiles.iter().filter_map(evident_order)),
+            missing_words: profiles
+                .iter()
+                .filter(|profile| profile.numbers.any() && !profile.texts.any())
+                .fold(MissingWords::unmistakable(), |words, profile| words.with(profile.bare_missing)),
             warnings,
         }
     }
 
     pub(super) fn column(&mut self, name: String, profile: &Profile) -> Result<Column, Problem> {
-        let given_mark = self.options.decimal_mark;
-        let known_mark = given_mark.or(profile.evident_mark()).or(self.evident_mark);
+        let known_mark = profile.given_mark.or(profile.evident_mark()).or(self.evident_mark);
         // Spreadsheets write semicolons where the comma is the decimal mark.
         let usual_mark = if self.delimiter == Some(b';') { DecimalMark::Comma } else { DecimalMark::Point };
         let mut column = Column {
@@ -80,8 +88,14 @@ impl<'c> Chooser<'c> {
         if profile.given.is_none() && column.kind != ColumnType::String && profile.missing.any() {
             column.omits_missing = true;
             self.warn(&column, format!("has no value for {}", profile.missing), Setting::Missing);
+        } else if profile.given.is_none() && profile.bare_missing.meets(self.missing_words) {
+            self.warn(
+                &column,
+                format!("has text that may stand for no value: {}", profile.missing),
+                Setting::Missing,
+            );
         }
-        if profile.dates.short_years.any() && self.options.first_year.is_none() {
+        if profile.dates.short_years.any() {
             let (last, dates) = (USUAL_FIRST_YEAR + 99, &profile.dates.short_years);
             let text =
                 format!("has years of two digits, which are read as {USUAL_FIRST_YEAR} to {last}: {dates}");
@@ -132,6 +146,11 @@ impl<'c> Chooser<'c> {
                 );
                 return ColumnType::String;
             }
+            // A workbook has no other way to store an id, and with a string, an upsert would miss its document.
+            if kind == ColumnType::ObjectId && profile.is_id && self.delimiter.is_none() {
+                self.warn(column, format!("is text, but {} may be an ObjectId", usual.first), as_type);
+                return ColumnType::String;
+            }
             column.remark = Some(Problem::new("the file marks its values as text").see(as_type));
             return ColumnType::String;
         }
@@ -142,15 +161,14 @@ impl<'c> Chooser<'c> {
         if let Some((other, _)) = classes.iter().find(|(tally, other)| tally.any() && *other != kind) {
             // One word at the top is rather a second header, or a unit.
             let is_at_top = other.count == 1 && other.first_line == self.header_line + 1;
-            self.warn(column, format!("is text because of {other}"), as_type);
-            if is_at_top && let Some(warning) = self.warnings.last_mut() {
-                warning.settings.push(Setting::SkipLines);
-            }
+            let doubt = doubt(column, format!("is text because of {other}"), as_type);
+            self.warnings.doubt(doubt.or(is_at_top.then_some(Setting::SkipLines)));
             return ColumnType::String;
         }
         // The spreadsheet has not taken these texts for numbers, so their marks may be those of another country.
         let foreign = &profile.with_comma.marked;
-        if self.delimiter.is_none() && self.options.decimal_mark.is_none() && foreign.any() {
+        if self.delimiter.is_none() && profile.given_mark.is_none() && profile.declared.any() && foreign.any()
+        {
             self.warn(
                 column,
                 format!("is text, because it has text cells among its numbers: {foreign}"),
@@ -159,7 +177,7 @@ impl<'c> Chooser<'c> {
             return ColumnType::String;
         }
         let kind = match kind {
-            ColumnType::Double => self.infer_number(column, profile.with(column.mark)),
+            ColumnType::Double => self.infer_number(column, profile),
             ColumnType::Date if profile.too_precise.any() => {
                 let text =
                     format!("is text, because a date would round {} to milliseconds", profile.too_precise);
@@ -168,20 +186,31 @@ impl<'c> Chooser<'c> {
             }
             kind => kind,
         };
-        if self.delimiter.is_none() && kind != ColumnType::String && profile.declared.any() {
+        if kind != ColumnType::String && profile.declared.any() {
             let text = format!("has text cells that are converted to {}: {}", kind.name(), profile.declared);
             self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
         }
         kind
     }
 
-    fn infer_number(&mut self, column: &mut Column, numbers: &Numbers) -> ColumnType {
+    fn infer_number(&mut self, column: &mut Column, profile: &Profile) -> ColumnType {
+        let numbers = profile.with(column.mark);
         if numbers.misfits.any() {
+            let setting = match (profile.given_mark, profile.with(other(column.mark)).misfits.any()) {
+                (None, _) => Setting::DecimalMark,
+                (_, false) => Setting::ColumnMark(column.name.clone(), other(column.mark)),
+                (_, true) => Setting::Type(column.name.clone(), ColumnType::String),
+            };
             self.warn(
                 column,
                 format!("is text, because {} has another decimal mark", numbers.misfits),
-                Setting::DecimalMark,
+                setting,
             );
+            return ColumnType::String;
+        }
+        if numbers.month_years > 0 && numbers.month_years == numbers.marked.count && !numbers.codes.any() {
+            let text = format!("is text, because {} may be a month and a year", numbers.marked.first);
+            self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::Double));
             return ColumnType::String;
         }
         let mut text_because = |tally: &Tally, reason: &str, kind| {
@@ -211,14 +240,8 @@ impl<'c> Chooser<'c> {
                 ColumnType::Decimal
             }
             (true, false) => {
-                // Neither a fixed number of digits nor the fewest: the zero may mean something, as in a version.
-                if numbers.padded.any() && numbers.scales.is_some_and(|(fewest, most)| fewest < most) {
-                    let setting = Setting::Type(column.name.clone(), ColumnType::String);
-                    self.warn(
-                        column,
-                        format!("has numbers, so the last zero of {} is lost", numbers.padded),
-                        setting,
-                    );
+                if let Some(text) = may_be_code(column, numbers) {
+                    self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
                 }
                 ColumnType::Double
             }
@@ -228,9 +251,16 @@ impl<'c> Chooser<'c> {
     fn explain_numbers(&mut self, column: &mut Column, profile: &Profile, is_mark_known: bool) {
         let numbers = profile.with(column.mark);
         let is_comma = column.mark == DecimalMark::Comma;
+        let (is_own, is_between_semicolons) =
+            (profile.evident_mark().is_some(), self.delimiter == Some(b';'));
         // A program that writes `3` does not write `1.200` for 1.2. And in a workbook, such a text is not the program's.
-        let is_point_doubtful = profile.evident_mark().is_none()
-            && (self.delimiter.is_none() || (numbers.padded.any() && numbers.has_unmarked));
+        let are_all_padded = numbers.padded.count == numbers.marked.count;
+        let is_point_doubtful = !is_own
+            && !is_comma
+            && (self.delimiter.is_none()
+                || (numbers.padded.any() && numbers.has_unmarked)
+                || (is_between_semicolons && are_all_padded)
+                || (!is_mark_known && numbers.marked.count > 1 && (are_all_padded || numbers.has_unmarked)));
         if !numbers.marked.any() || !(is_comma || numbers.has_groups || is_point_doubtful) {
             return;
         }
@@ -238,23 +268,24 @@ impl<'c> Chooser<'c> {
             true => "a decimal comma, and points between thousands",
             false => "a decimal point, and commas between thousands",
         };
-        let is_between_semicolons = self.delimiter == Some(b';');
         // Only a column with both marks, as in `1,234.5`, cannot have lists such as `80,443` or codes such as `1.200.300`.
         let may_be_text = profile.given.is_none()
             && match (numbers.has_groups, numbers.has_fractions) {
                 (true, true) => false,
-                (true, false) => !is_comma || profile.evident_mark().is_some(),
+                (true, false) => !is_comma || is_own,
                 (false, _) => is_comma && !is_between_semicolons,
             };
-        // The column from which the mark is taken may have such lists.
-        let is_borrowed = is_comma && !is_between_semicolons && profile.evident_mark().is_none();
-        if self.options.decimal_mark.is_none() && (!is_mark_known || may_be_text || is_borrowed) {
-            let other = if may_be_text { ", but may be a list or a code" } else { "" };
-            let text = format!("is ambiguous: {} is read with {reading}{other}", numbers.marked.first);
-            self.warn(column, text, Setting::DecimalMark);
-            if may_be_text && let Some(warning) = self.warnings.last_mut() {
-                warning.settings.push(Setting::Type(column.name.clone(), ColumnType::String));
-            }
+        // Another column proves little: it may have such lists, or come from another program, as coordinates beside prices do.
+        let is_borrowed = !is_own && (is_point_doubtful || numbers.has_groups || !is_between_semicolons);
+        if profile.given_mark.is_none() && (!is_mark_known || may_be_text || is_borrowed) {
+            let rather = if may_be_text { ", but may be a list or a code" } else { "" };
+            let text = format!("is ambiguous: {} is read with {reading}{rather}", numbers.marked.first);
+            let setting = match is_mark_known && !is_own {
+                true => Setting::ColumnMark(column.name.clone(), other(column.mark)),
+                false => Setting::DecimalMark,
+            };
+            let as_text = may_be_text.then(|| Setting::Type(column.name.clone(), ColumnType::String));
+            self.warnings.doubt(doubt(column, text, setting).or(as_text));
         } else {
             column.remark.get_or_insert_with(|| Problem::new(format!("with {reading}")));
         }
@@ -282,7 +313,31 @@ impl<'c> Chooser<'c> {
     }
 
     fn warn(&mut self, column: &Column, what: String, setting: Setting) {
-        self.warnings.push(Problem::new(format!("the column {} {what}", excerpt(&column.name))).see(setting));
+        self.warnings.doubt(doubt(column, what, setting));
+    }
+}
+
+fn doubt(column: &Column, what: String, setting: Setting) -> Doubt {
+    Doubt::new(format!("the column {} {what}", excerpt(&column.name)), setting)
+}
+
+fn other(mark: DecimalMark) -> DecimalMark {
+    if mark == DecimalMark::Point { DecimalMark::Comma } else { DecimalMark::Point }
+}
+
+/// Why the fractions of a column may be the second parts of versions, periods or other codes.
+fn may_be_code(column: &Column, numbers: &Numbers) -> Option<String> {
+    let has_code_name =
+        column.mark == DecimalMark::Point && numbers.marked.any() && names_a_code(&column.name);
+    // Neither a fixed number of digits nor the fewest: the zero may mean something.
+    if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
+        Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
+    } else if numbers.year_months > 0 && numbers.year_months == numbers.marked.count {
+        Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))
+    } else {
+        let loses_nothing = numbers.has_groups || numbers.scales.is_none();
+        (has_code_name && !loses_nothing)
+            .then(|| format!("has numbers, but {} may be a code", numbers.marked.first))
     }
 }
 

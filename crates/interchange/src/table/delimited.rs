@@ -3,10 +3,11 @@
 //! Lines end with LF, CRLF or CR, and spaces may surround a quoted cell. A general CSV parser hides what is needed here: whether a
 //! cell had quotes, whether they were well-formed, and whether the input ended between them.
 
-use super::row::{Marking, Row, Rows};
+use super::row::{COMMENT_MARKS, Marking, Row, Rows};
 use crate::buffer::{Buffer, RECORD_BYTES_MAX, count_lines, next_line};
 use crate::options::Quotes;
 use crate::problem::{Error, Problem, Setting, Tally};
+use crate::warning::{Doubt, Warnings};
 
 /// Opens and closes a block of code in Markdown.
 pub(super) const FENCE: &str = "```";
@@ -20,6 +21,8 @@ pub(crate) struct Dialect {
     pub(crate) skip_lines: u64,
     /// Whether the table is in a Markdown fence.
     pub(super) is_fenced: bool,
+    /// Whether comments are skipped before they are split, so that their quotes mean nothing.
+    pub(super) skips_comments: bool,
     pub(super) verbatim: bool,
 }
 
@@ -54,14 +57,14 @@ impl QuoteUse {
         self.stray.count
     }
 
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = Problem> {
-        [
+    pub(crate) fn conclude(&self, warnings: &mut Warnings) {
+        for (what, cells) in [
             ("a quote does not enclose its cell", &self.stray),
             ("a quoted cell has tabs and line ends", &self.merged),
             ("two quotes, which may be ditto or inch marks, join lines that look like rows", &self.joined),
-        ]
-        .into_iter()
-        .filter_map(|(what, tally)| Some(tally.warning(what)?.see(Setting::Quotes)))
+        ] {
+            warnings.doubt(Doubt::about(cells, what, Setting::Quotes));
+        }
     }
 }
 
@@ -97,7 +100,9 @@ impl Rows for Delimited<'_> {
         while !self.text.peek(1)?.is_empty() {
             let (window, complete) = (self.text.window(), self.text.has_ended());
             let is_fence = self.dialect.is_fenced && window.starts_with(FENCE.as_bytes());
-            if self.line <= self.dialect.skip_lines || is_fence {
+            let is_comment = self.dialect.skips_comments
+                && COMMENT_MARKS.iter().any(|mark| window.starts_with(mark.as_bytes()));
+            if self.line <= self.dialect.skip_lines || is_fence || is_comment {
                 match next_line(window, 0, complete).or(complete.then_some(window.len())) {
                     Some(length) => {
                         self.text.consume(length);

@@ -1,17 +1,20 @@
 //! Finds the syntax of delimited text: tries each usual delimiter on the first rows, and takes the one that gives the most regular table.
 
 use super::delimited::{Delimited, Dialect, FENCE};
-use super::header::table_start;
+use super::header::{has_row_names, table_start};
 use super::row::{self, Row};
 use crate::buffer::{Buffer, next_line};
 use crate::number;
-use crate::options::{DecimalMark, Format, Quotes, ReadOptions};
-use crate::problem::{Error, Problem, Setting};
+use crate::options::{DecimalMark, Format, Quotes, ReadOptions, RowKind};
+use crate::problem::{Error, Setting};
+use crate::warning::{Doubt, Warnings};
 
 /// Number of bytes that are tried.
 const SAMPLE_BYTES: usize = 1 << 20;
 /// Of two that fit equally well the first one wins, because it is rarer in text.
 const DELIMITERS: [u8; 4] = *b"\t;|,";
+/// These are never chosen, because text has them too.
+const RARE_DELIMITERS: [char; 5] = [' ', ':', '^', '~', '\u{1f}'];
 
 /// The first rows in one dialect.
 pub(crate) struct Trial {
@@ -29,7 +32,7 @@ impl Trial {
         mut text: Buffer<'_>,
         options: &ReadOptions,
         named: Option<Format>,
-        warnings: &mut Vec<Problem>,
+        warnings: &mut Warnings,
     ) -> Result<Trial, Error> {
         let is_complete = text.peek(SAMPLE_BYTES)?.len() < SAMPLE_BYTES;
         let head = text.window();
@@ -40,6 +43,7 @@ impl Trial {
                 quotes: options.quotes.unwrap_or(Quotes::Doubled),
                 skip_lines: options.skip_lines.unwrap_or_default().max(lead_lines),
                 is_fenced,
+                skips_comments: options.skip_rows.contains(&RowKind::Comment),
                 verbatim: options.verbatim,
             };
             Trial::run(head, is_complete, dialect, options)
@@ -59,7 +63,7 @@ impl Trial {
             (Some(best), Some(second)) if best.score == second.score => {
                 let (best, second) = (best.dialect.delimiter_name(), second.dialect.delimiter_name());
                 let text = format!("the delimiter is taken to be {best}, but {second} fits as well");
-                warnings.push(Problem::new(text).see(Setting::Delimiter));
+                warnings.doubt(Doubt::new(text, Setting::Delimiter));
             }
             (Some(_), _) => {}
             (None, _) => return run(single_column(&trials, named, warnings)),
@@ -77,7 +81,10 @@ impl Trial {
         }
         let table = sample.get(table_start(&sample, options)..).unwrap_or_default();
         let columns = match options.columns.len() {
-            0 => table.first().map_or(0, Row::len),
+            0 => {
+                table.first().map_or(0, Row::len)
+                    + usize::from(has_row_names(table, dialect.delimiter, options))
+            }
             given => given,
         };
         let fit = |row: &Row| match row.fault.is_none() && row.width() <= columns && row.len() > 1 {
@@ -95,7 +102,7 @@ impl Trial {
 }
 
 /// The delimiter for a header with one name.
-fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Vec<Problem>) -> u8 {
+fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Warnings) -> u8 {
     let rows = |delimiter| {
         let trial = trials.iter().find(|trial| trial.dialect.delimiter == delimiter);
         trial.and_then(|trial| trial.sample.get(1..)).unwrap_or_default()
@@ -113,10 +120,30 @@ fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Vec<Pro
         if rows.len() > 1 && rows.iter().all(|row| row.len() > 1) {
             let name = trial.dialect.delimiter_name();
             let text = format!("the header has one column, but each row below it has {name}");
-            warnings.push(Problem::new(text).see(Setting::SkipLines).see(Setting::Delimiter));
+            warnings.doubt(Doubt::new(text, Setting::Delimiter).or(Setting::SkipLines));
         }
     }
+    let whole = trials.iter().find(|trial| trial.dialect.delimiter == chosen);
+    if let Some(rare) =
+        whole.and_then(|trial| RARE_DELIMITERS.into_iter().find(|rare| splits(&trial.sample, *rare)))
+    {
+        let text = format!("the table has one column, but {:?} would split each row alike", rare.to_string());
+        warnings.doubt(Doubt::new(text, Setting::Delimiter));
+    }
     chosen
+}
+
+/// Whether `delimiter` gives all `rows` the same number of cells. Names have spaces too, so a space must also give a number.
+fn splits(rows: &[Row], delimiter: char) -> bool {
+    let parts = |row| Row::label(row).split(delimiter).filter(|part| delimiter != ' ' || !part.is_empty());
+    let [first, below @ ..] = rows else { return false };
+    let is_number = |part: &str| number::read(part, DecimalMark::Point, &mut String::new()).is_some();
+    let width = parts(first).count();
+    width > 1
+        && !below.is_empty()
+        && below
+            .iter()
+            .all(|row| parts(row).count() == width && (delimiter != ' ' || parts(row).any(is_number)))
 }
 
 /// The number of lines before the table that are syntax, whether a Markdown fence is among them, and the delimiter that Excel's

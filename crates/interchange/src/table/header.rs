@@ -1,14 +1,16 @@
 //! Finds the header among the first rows of a table, and the names of the columns.
 //!
-//! The header is the first row, unless that is clearly a title or clearly data. Both exceptions give a warning, and so does
+//! The header is the first row, unless that is clearly a title, a comment or data. These exceptions give a doubt, and so does
 //! a header that may be one of them.
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::class::{Class, Scratch, has_syntax};
+use super::evidence::{self, Verdict};
 use super::row::{Marking, Row};
 use crate::options::ReadOptions;
 use crate::problem::{Error, Problem, Setting, excerpt};
+use crate::warning::{Doubt, Warnings};
 
 /// Most rows above a header.
 const TITLE_ROWS_MAX: usize = 30;
@@ -22,14 +24,17 @@ pub(crate) struct Heading {
     pub(super) is_quoted: bool,
     /// Empty where a column has no name.
     pub(super) names: Vec<String>,
+    /// The cells of the header, if there is one.
+    pub(super) written: Vec<String>,
 }
 
 impl Heading {
-    /// `sample` has the first rows that are not blank, after the lines that the options skip.
+    /// `sample` has the first rows that are not blank, after the lines that the options skip. A workbook has no `delimiter`.
     pub(crate) fn find(
         sample: &[Row],
+        delimiter: Option<u8>,
         options: &ReadOptions,
-        warnings: &mut Vec<Problem>,
+        warnings: &mut Warnings,
     ) -> Result<Heading, Error> {
         let given = options.header.or((!options.columns.is_empty()).then_some(false));
         let (titles, table) = sample.split_at(table_start(sample, options));
@@ -39,40 +44,52 @@ impl Heading {
                 has_header: false,
                 is_quoted: false,
                 names: options.columns.clone(),
+                written: Vec::new(),
             });
         };
         if let Some(title) = titles.first() {
-            let title = title.cells().map(|cell| cell.text).find(|text| !text.is_empty()).unwrap_or_default();
             let text = format!(
                 "the table begins in line {}, and {} above it is skipped",
                 first.line,
-                excerpt(title)
+                excerpt(title.label())
             );
-            warnings.push(Problem::new(text).see(Setting::SkipLines));
+            warnings.doubt(Doubt::new(text, Setting::SkipLines));
         }
-        let has_header = given.unwrap_or_else(|| is_header(first, below, warnings));
+        let has_row_names = given != Some(false)
+            && options.columns.is_empty()
+            && delimiter.is_some_and(|delimiter| has_row_names(table, delimiter, options));
+        if has_row_names {
+            let text = format!(
+                "line {} has one name too few, so the first column is read as the names of the rows",
+                first.line
+            );
+            warnings.doubt(Doubt::new(text, Setting::RowNames).or(Setting::Columns));
+        }
+        let has_header = given.unwrap_or_else(|| has_row_names || is_header(first, below, warnings));
         if has_header && let Some(fault) = &first.fault {
             return Err(Problem { text: format!("the header: {}", fault.text), ..fault.clone() }.into());
         }
-        let may_be_title =
-            first.filled() == 1 && below.first().is_some_and(|row| row.filled() > first.width());
-        if has_header && may_be_title && given.is_none() && options.skip_lines.is_none() {
-            let text = format!(
-                "line {} is read as the header, but has only one name and may be a title",
-                first.line
-            );
-            warnings.push(Problem::new(text).see(Setting::SkipLines));
+        let is_alone = first.filled() == 1 && below.first().is_some_and(|row| row.filled() > first.width());
+        let other = match first.cell(0).text.split_once(' ') {
+            _ if is_alone => Some("has only one name and may be a title"),
+            Some(("#" | "//", _)) if first.is_comment() => Some("may be a comment"),
+            _ => None,
+        };
+        if let Some(other) = other.filter(|_| has_header && given.is_none() && !options.row_names) {
+            let text = format!("line {} is read as the header, but {other}", first.line);
+            warnings.doubt(Doubt::new(text, Setting::SkipLines));
         }
+        let written: Vec<_> = first.cells().filter(|_| has_header).map(|cell| cell.text.to_owned()).collect();
         let names = match (options.columns.is_empty(), has_header) {
             (false, _) => options.columns.clone(),
-            (true, true) => first.cells().map(|cell| cell.text.to_owned()).collect(),
+            (true, true) => has_row_names.then(String::new).into_iter().chain(written.clone()).collect(),
             (true, false) => vec![String::new(); table.iter().map(Row::len).max().unwrap_or_default()],
         };
         check(&names)?;
         let is_quoted = has_header
             && first.cells().all(|cell| cell.text.is_empty() || cell.marking.has_quotes())
             && first.cells().any(|cell| cell.marking.has_quotes() && !has_syntax(cell.text));
-        Ok(Heading { line: first.line, has_header, is_quoted, names })
+        Ok(Heading { line: first.line, has_header, is_quoted, names, written })
     }
 
     /// Adds the columns that only the rows of `sample` have. A workbook stores no empty cells at the end of its header.
@@ -97,15 +114,63 @@ fn check(names: &[String]) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Whether the header has no cell above the first column, as R writes it.
+pub(super) fn has_row_names(table: &[Row], delimiter: u8, options: &ReadOptions) -> bool {
+    let Some((header, below)) = table.split_first().filter(|_| !options.row_names) else {
+        return options.row_names;
+    };
+    let mut names = HashSet::new();
+    // Without quotes, a comma too many is rather a decimal comma, or a part of a text.
+    let is_name = |row: &Row| delimiter != b',' || row.cell(0).marking == Marking::QuotedNeedlessly;
+    header.len() > 1
+        && header.filled() == header.len()
+        && is_name(header)
+        && below.iter().any(|row| row.width() > header.len())
+        && below
+            .iter()
+            .all(|row| row.len() == header.len() + 1 && is_name(row) && names.insert(row.cell(0).text))
+}
+
 /// The number of rows above the table.
 pub(super) fn table_start(sample: &[Row], options: &ReadOptions) -> usize {
     let has_no_header = !options.header.unwrap_or(options.columns.is_empty());
-    let Some(first) = sample.first().filter(|_| options.skip_lines.is_none() && !has_no_header) else {
+    if options.skip_lines.is_some() || has_no_header {
         return 0;
-    };
+    }
+    let comments = comment_rows(sample);
+    comments + title_rows(sample.get(comments..).unwrap_or_default())
+}
+
+fn usual_width(rows: &[Row]) -> usize {
     let mut widths = BTreeMap::<usize, usize>::new();
-    sample.iter().for_each(|row| *widths.entry(row.width()).or_default() += 1);
-    let usual = widths.into_iter().max_by_key(|(_, count)| *count).map_or(0, |(width, _)| width);
+    rows.iter().for_each(|row| *widths.entry(row.width()).or_default() += 1);
+    widths.into_iter().max_by_key(|(_, count)| *count).map_or(0, |(width, _)| width)
+}
+
+/// The number of comments at the start. The last one may be the header, as in `#name,age`.
+fn comment_rows(sample: &[Row]) -> usize {
+    let (comments, rest) = sample.split_at(sample.iter().take_while(|row| row.is_comment()).count());
+    let (Some(last), Some((next, below))) = (comments.last(), rest.split_first()) else { return 0 };
+    // They are values, such as `#12`.
+    if below.iter().filter(|row| row.is_comment()).count() * 2 > below.len() {
+        return 0;
+    }
+    let mut scratch = Scratch::default();
+    let is_header = |next: &Row, scratch: &mut Scratch| {
+        values(next, &classes(next, scratch)).is_empty()
+            && matches!(evidence::weigh(next, below, scratch), Verdict::Header)
+    };
+    let is_spaced = last.cell(0).text.contains(' ');
+    let fits =
+        last.len() >= usual_width(rest) && last.len() <= next.len() && last.filled() * 2 > usual_width(rest);
+    let is_comment =
+        !fits || ((is_spaced || comments.len() > 1) && !below.is_empty() && is_header(next, &mut scratch));
+    comments.len() - usize::from(!is_comment)
+}
+
+fn title_rows(sample: &[Row]) -> usize {
+    let Some(first) = sample.first() else { return 0 };
+    let usual = usual_width(sample);
     // A data frame's header lacks only the name of its index.
     if first.width() >= usual && (first.filled() * 2 > usual || first.filled() + 1 >= first.width()) {
         return 0;
@@ -123,11 +188,10 @@ pub(super) fn table_start(sample: &[Row], options: &ReadOptions) -> usize {
                 above == 1 && (previous.len() == row.len() || previous.cell(0).marking == Marking::Text);
             let has_values =
                 (0..row.width()).any(|column| class_below(below, column, &mut scratch).is_some());
-            let is_comment = above == 1 && previous.cell(0).text.starts_with('#');
             // Numbers alone, as in `3,4`, may be one column with a decimal comma.
             let has_names = texts == row.filled()
                 || (above == 1 && (is_padded_title || texts > 0) && are_labels(&values(row, &classes)));
-            let is_header = (has_names && (follows_gap || is_padded_title || is_comment || has_values))
+            let is_header = (has_names && (follows_gap || is_padded_title || has_values))
                 || (follows_gap && above * 2 <= row.filled());
             return if is_header { position } else { 0 };
         }
@@ -136,35 +200,43 @@ pub(super) fn table_start(sample: &[Row], options: &ReadOptions) -> usize {
     0
 }
 
-/// False if `first` has the same kinds of values as the rows below it. A column without one kind of values says nothing.
-fn is_header(first: &Row, below: &[Row], warnings: &mut Vec<Problem>) -> bool {
+/// False if `first` resembles the rows below it.
+fn is_header(first: &Row, below: &[Row], warnings: &mut Warnings) -> bool {
     let mut scratch = Scratch::default();
-    let classes = classes(first, &mut scratch);
+    let line = first.line;
+    let (is_header, text) = match weigh_values(first, below, &mut scratch) {
+        Verdict::Header => return true,
+        Verdict::Open(cell) => {
+            (true, format!("line {line} is read as the header, although {} in it may be data", excerpt(cell)))
+        }
+        Verdict::Data(cell) => (
+            false,
+            format!("line {line} is read as data and not as a header, because it has {}", excerpt(cell)),
+        ),
+    };
+    warnings
+        .doubt(Doubt::new(text, Setting::Header(!is_header)).or((!is_header).then_some(Setting::Columns)));
+    is_header
+}
+
+/// Decides by the numbers and other values in `first`, if it has any. A column without one kind of values says nothing.
+fn weigh_values<'r>(first: &'r Row, below: &[Row], scratch: &mut Scratch) -> Verdict<'r> {
+    let classes = classes(first, scratch);
     let values = values(first, &classes);
-    let has_id = first.cells().any(|cell| cell.text.eq_ignore_ascii_case("id") || cell.text == "_id");
-    let Some(value) = values.first().filter(|_| !has_id) else { return true };
+    let id = first.cells().position(|cell| cell.text.eq_ignore_ascii_case("id") || cell.text == "_id");
+    if id.is_some_and(|column| evidence::is_name(first, below, column, scratch)) {
+        return Verdict::Header;
+    }
+    let Some(value) = values.first() else { return evidence::weigh(first, below, scratch) };
     let (mut agrees, mut differs) = (false, false);
     for (column, class) in classes.into_iter().enumerate() {
-        match (class, class_below(below, column, &mut scratch)) {
+        match (class, class_below(below, column, scratch)) {
             (None | Some(Class::Missing), _) | (_, None) => {}
             (class, below) if class == below => agrees = true,
             _ => differs = true,
         }
     }
-    let is_header = differs || !agrees || are_labels(&values);
-    let (line, value) = (first.line, excerpt(value));
-    warnings.push(match is_header {
-        true => {
-            Problem::new(format!("line {line} is read as the header, although {value} in it may be data"))
-                .see(Setting::Header(false))
-        }
-        false => {
-            Problem::new(format!("line {line} is read as data and not as a header, because it has {value}"))
-                .see(Setting::Header(true))
-                .see(Setting::Columns)
-        }
-    });
-    is_header
+    if differs || !agrees || are_labels(&values) { Verdict::Open(value) } else { Verdict::Data(value) }
 }
 
 /// The cells of `row` that are neither text nor missing.

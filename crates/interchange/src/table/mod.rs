@@ -6,7 +6,9 @@
 mod row;
 mod delimited;
 mod class;
+mod evidence;
 mod header;
+mod extra;
 mod dialect;
 mod column;
 mod profile;
@@ -20,23 +22,22 @@ use crate::options::{ColumnType, ReadOptions};
 use crate::problem::{Error, Problem, Setting, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
+use crate::warning::{Notice, Warnings};
 use choice::Chooser;
 pub(crate) use class::{Scratch, has_syntax, is_deceptive};
 pub use column::Column;
 pub(crate) use delimited::{Delimited, Dialect};
 pub(crate) use dialect::Trial;
+use extra::{ExtraRows, RowFilter};
 pub(crate) use header::Heading;
 pub(crate) use path::is_path;
 use profile::Profile;
 pub(crate) use row::{CELLS_MAX, Marking, Row, Rows, sample};
 use shape::Shape;
 
-/// What a row with sums begins with, in lower case.
-const TOTALS: [&str; 7] = ["total", "totals", "grand total", "sum", "summe", "gesamt", "subtotal"];
-
 /// A table whose columns are known.
 pub(crate) struct Table {
-    has_header: bool,
+    filter: RowFilter,
     shape: Shape,
     /// The last line, if it lacks both cells and its line end.
     pub(crate) cut_line: Option<u64>,
@@ -49,8 +50,8 @@ pub(crate) struct Survey {
     /// Rows with fewer cells than there are columns.
     short: Tally,
     cut_line: Option<u64>,
-    /// The last row, if it seems to have sums.
-    total: Tally,
+    filter: RowFilter,
+    extra: ExtraRows,
 }
 
 impl Survey {
@@ -62,22 +63,25 @@ impl Survey {
     ) -> Result<Survey, Error> {
         let names = complete_names(&heading.names);
         let given = options.only_strings.then_some(ColumnType::String);
-        let new_profile = |name: &String| Profile { given, is_id: name == "_id", ..Profile::default() };
+        let new_profile = |name: &String| Profile {
+            given,
+            given_mark: options.decimal_mark,
+            is_id: name == "_id",
+            ..Profile::default()
+        };
         let mut profiles: Vec<Profile> = names.iter().map(new_profile).collect();
         for (name, kind) in &options.types {
-            let Some(profile) = position_of(name, &names).and_then(|position| profiles.get_mut(position))
-            else {
-                return Err(Error::Options(Problem::new(format!(
-                    "a type is given, but there is no column {name:?}"
-                ))));
-            };
-            profile.given = Some(*kind);
+            profile_of(name, "a type", &names, &mut profiles)?.given = Some(*kind);
+        }
+        for (name, mark) in &options.column_marks {
+            profile_of(name, "a decimal mark", &names, &mut profiles)?.given_mark = Some(*mark);
         }
         let named = heading.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         let missing = options.missing.as_deref().unwrap_or_default();
         let (mut short, mut cut_line, mut scratch) = (Tally::default(), None, Scratch::default());
-        let (mut label, mut last_line) = (String::new(), 0);
-        each_row(rows, heading.has_header, &mut |row| {
+        let (filter, mut extra) = (RowFilter::new(heading, options), ExtraRows::default());
+        each_row(rows, &filter, &mut |row| {
+            extra.add(row, &filter);
             if row.fault.is_some() || row.width() > names.len() {
                 return true;
             }
@@ -85,23 +89,14 @@ impl Survey {
                 short.add(row.cell(0).text, row.line);
                 cut_line = row.is_unterminated.then_some(row.line);
             }
-            label.clear();
-            last_line = row.line;
             for (cell, profile) in row.cells().zip(&mut profiles) {
                 if !cell.text.is_empty() && !missing.iter().any(|word| word == cell.text) {
                     profile.add(cell, row.line, options.missing.is_none(), &mut scratch);
-                    if label.is_empty() {
-                        label.push_str(cell.text);
-                    }
                 }
             }
             true
         })?;
-        let mut total = Tally::default();
-        if TOTALS.contains(&label.trim_end_matches(':').to_lowercase().as_str()) {
-            total.add(&label, last_line);
-        }
-        Ok(Survey { names, profiles, short, cut_line, total })
+        Ok(Survey { names, profiles, short, cut_line, filter, extra })
     }
 
     /// Chooses the types. A workbook has no `delimiter`.
@@ -110,7 +105,7 @@ impl Survey {
         heading: &Heading,
         options: &ReadOptions,
         delimiter: Option<u8>,
-        warnings: &mut Vec<Problem>,
+        warnings: &mut Warnings,
     ) -> Result<Table, Error> {
         let mut chooser = Chooser::new(&self.profiles, options, delimiter, heading, warnings);
         let mut columns = Vec::new();
@@ -123,16 +118,10 @@ impl Survey {
             columns.push(column);
         }
         // A workbook stores no empty cells.
-        if delimiter.is_some() && self.short.any() {
-            warnings
-                .push(Problem::new(format!("a row has fewer cells than there are columns: {}", self.short)));
-        }
-        if self.total.any() {
-            warnings
-                .push(Problem::new(format!("the last row is imported, but may be a sum: {}", self.total)));
-        }
+        warnings.notice(Notice::ShortRow, self.short.cases().filter(|_| delimiter.is_some()));
+        self.extra.conclude(warnings);
         Ok(Table {
-            has_header: heading.has_header,
+            filter: self.filter,
             shape: Shape::new(columns, options, warnings),
             cut_line: self.cut_line.filter(|_| delimiter.is_some() && self.short.count == 1),
         })
@@ -149,7 +138,7 @@ impl Table {
     pub(crate) fn read(&self, rows: &mut dyn Rows, take: Take<'_>) -> Result<(), Error> {
         let (mut out, mut scratch, mut number) = (RawWriter::default(), Scratch::default(), 0);
         let columns = self.shape.columns.len();
-        each_row(rows, self.has_header, &mut |row| {
+        each_row(rows, &self.filter, &mut |row| {
             let document = match &row.fault {
                 Some(fault) => Err(fault.clone()),
                 None if row.width() > columns => {
@@ -158,7 +147,13 @@ impl Table {
                     let text = format!(
                         "{cells} cells, but there are only {columns} columns (line {line} ends with {extra})"
                     );
-                    Err(Problem::new(text).see(Setting::Delimiter).see(Setting::SkipLines))
+                    let problem = Problem::new(text).see(Setting::Delimiter).see(Setting::SkipLines);
+                    // Under such a header, the first row is already too long.
+                    Err(if number == 0 && cells == columns + 1 {
+                        problem.see(Setting::RowNames)
+                    } else {
+                        problem
+                    })
                 }
                 None => self.shape.document(row, &mut out, &mut scratch),
             };
@@ -168,19 +163,32 @@ impl Table {
     }
 }
 
-/// Visits the rows that are neither blank nor the header, while `visit` returns true.
+/// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true.
 fn each_row(
     rows: &mut dyn Rows,
-    mut is_header: bool,
+    filter: &RowFilter,
     visit: &mut dyn FnMut(&Row) -> bool,
 ) -> Result<(), Error> {
-    let mut row = Row::default();
+    let (mut row, mut is_header) = (Row::default(), filter.has_header());
     while rows.next(&mut row)? {
-        if !row.is_blank() && !std::mem::take(&mut is_header) && !visit(&row) {
+        if !row.is_blank() && !std::mem::take(&mut is_header) && !filter.skips(&row) && !visit(&row) {
             break;
         }
     }
     Ok(())
+}
+
+/// The profile of the column for which the options give `what`.
+fn profile_of<'p>(
+    name: &str,
+    what: &str,
+    names: &[String],
+    profiles: &'p mut [Profile],
+) -> Result<&'p mut Profile, Error> {
+    let profile = position_of(name, names).and_then(|position| profiles.get_mut(position));
+    profile.ok_or_else(|| {
+        Error::Options(Problem::new(format!("{what} is given, but there is no column {name:?}")))
+    })
 }
 
 /// The column with this name, or else the only one that has it in another letter case.

@@ -1,6 +1,6 @@
 //! What all cells of one column look like, in constant memory. `choice` derives the column's type from it.
 
-use super::class::{Class, Scratch, has_syntax, is_deceptive, is_missing};
+use super::class::{Class, MissingWords, Scratch, has_syntax, is_deceptive, is_missing};
 use super::row::{Cell, Marking};
 use crate::date::WrittenDate;
 use crate::number;
@@ -28,6 +28,9 @@ pub(super) struct Numbers {
     pub(super) exceeds_decimal: bool,
     /// Numbers such as `1.10`.
     pub(super) padded: Tally,
+    /// The numbers of cells such as `10.2024`, and such as `2024.10`.
+    pub(super) month_years: u64,
+    pub(super) year_months: u64,
     /// The fewest and the most digits of the fractions.
     pub(super) scales: Option<(usize, usize)>,
 }
@@ -43,6 +46,10 @@ impl Numbers {
             self.has_unmarked = true;
         } else if cell.marking != Marking::Number {
             self.marked.add(text, line);
+            if let Some((before, after)) = text.split_once('.') {
+                self.month_years += u64::from(is_period(after, before));
+                self.year_months += u64::from(is_period(before, after));
+            }
         }
         if spelling.is_code {
             self.codes.add(text, line);
@@ -80,6 +87,13 @@ impl Numbers {
     }
 }
 
+/// Whether these may be a year and one of its quarters, months or weeks.
+fn is_period(year: &str, part: &str) -> bool {
+    let is_in =
+        |text: &str, range: std::ops::RangeInclusive<u16>| text.parse().is_ok_and(|it| range.contains(&it));
+    year.len() == 4 && part.len() <= 2 && is_in(year, 1900..=2100) && is_in(part, 1..=53)
+}
+
 /// The dates of a column that was given this type.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dates {
@@ -94,6 +108,7 @@ pub(super) struct Dates {
 pub(super) struct Profile {
     /// The type that the options give.
     pub(super) given: Option<ColumnType>,
+    pub(super) given_mark: Option<DecimalMark>,
     pub(super) is_id: bool,
     /// Whether a cell is not empty.
     pub(super) is_used: bool,
@@ -114,6 +129,8 @@ pub(super) struct Profile {
     pub(super) json: Tally,
     pub(super) missing: Tally,
     pub(super) texts: Tally,
+    /// Those of the `missing` that the file does not mark as text.
+    pub(super) bare_missing: MissingWords,
     /// What the first text could be, if the user says so.
     pub(super) first_text: TextHint,
     pub(super) with_point: Numbers,
@@ -149,7 +166,12 @@ impl Profile {
             return self.add_number(Cell { text: &number::undecorated(text), ..cell }, line, scratch);
         }
         let tally = match class {
-            Class::Missing if finds_missing => return self.missing.add(text, line),
+            Class::Missing if finds_missing => {
+                if cell.marking == Marking::Bare {
+                    self.bare_missing = self.bare_missing.with(MissingWords::of(text));
+                }
+                return self.missing.add(text, line);
+            }
             Class::Number => {
                 self.add_number(cell, line, scratch);
                 &mut self.numbers

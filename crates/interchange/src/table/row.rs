@@ -9,6 +9,8 @@ use crate::problem::{Error, Problem};
 
 /// Most cells in a row.
 pub(crate) const CELLS_MAX: usize = 100_000;
+/// What a comment begins with.
+pub(super) const COMMENT_MARKS: [&str; 2] = ["#", "//"];
 
 /// What the file says about a cell beside its text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +21,7 @@ pub(crate) enum Marking {
     Quoted,
     /// It has quotes that its content does not need. Some writers mark text in this way, and others quote everything.
     QuotedNeedlessly,
-    /// It is text: by its type in a workbook, or by the apostrophe before a formula.
+    /// It is text: by its type in a workbook, by the apostrophe before a formula, or as in `="01234"`.
     Text,
     /// It is a number in a workbook, and so has a decimal point in every country.
     Number,
@@ -66,6 +68,8 @@ pub(crate) struct Row {
     pub(crate) next_line: u64,
     /// Whether the input ends in it, without a line end.
     pub(crate) is_unterminated: bool,
+    /// Whether a workbook does not show it.
+    pub(crate) is_hidden: bool,
     /// Why it is invalid.
     pub(crate) fault: Option<Problem>,
 }
@@ -96,6 +100,17 @@ impl Row {
     /// The number of cells that are not empty.
     pub(crate) fn filled(&self) -> usize {
         self.cells.iter().filter(|(range, _)| !range.is_empty()).count()
+    }
+
+    /// The first cell that is not empty.
+    pub(super) fn label(&self) -> &str {
+        self.cells().map(|cell| cell.text).find(|text| !text.is_empty()).unwrap_or_default()
+    }
+
+    /// Whether it begins like a comment.
+    pub(super) fn is_comment(&self) -> bool {
+        let first = self.cell(0);
+        !first.marking.has_quotes() && COMMENT_MARKS.iter().any(|mark| first.text.starts_with(mark))
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -133,7 +148,7 @@ impl Row {
         }
     }
 
-    /// Removes the spaces around cells without quotes, and if `unguards`, the apostrophes before formulas.
+    /// Removes the spaces around cells without quotes, and if `unguards`, what marks a cell as text for a spreadsheet.
     pub(crate) fn tidy(&mut self, unguards: bool) {
         for (range, marking) in &mut self.cells {
             let mut text = self.text.get(range.clone()).unwrap_or_default();
@@ -146,6 +161,8 @@ impl Row {
             }
             if unguards && let Some(rest) = formula::unguarded(text) {
                 (range.start, *marking) = (range.end - rest.len(), Marking::Text);
+            } else if unguards && let Some(inner) = formula::constant(text) {
+                (*range, *marking) = (range.end - 1 - inner.len()..range.end - 1, Marking::Text);
             }
         }
     }

@@ -12,6 +12,7 @@ use super::row::Row;
 use crate::options::ReadOptions;
 use crate::problem::{Problem, Setting, excerpt};
 use crate::raw::RawWriter;
+use crate::warning::{Doubt, Warnings};
 
 /// A field that has a column's values, the fields of a nested document, the elements of an array, or one of them in each row.
 #[derive(Default)]
@@ -36,14 +37,14 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn new(columns: Vec<Column>, options: &ReadOptions, warnings: &mut Vec<Problem>) -> Shape {
+    pub(super) fn new(columns: Vec<Column>, options: &ReadOptions, warnings: &mut Warnings) -> Shape {
         let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
         let paths = paths(&names, options);
         let is_numbered = |path: &[Step<'_>]| path.iter().skip(1).any(|step| *step == Step::Field("0"));
         if let Some((name, _)) = names.iter().zip(&paths).find(|(_, path)| is_numbered(path)) {
             let text =
                 format!("the column {} gives a document with the field \"0\", and no array", excerpt(name));
-            warnings.push(Problem::new(text).see(Setting::ArrayIndexes));
+            warnings.doubt(Doubt::new(text, Setting::ArrayIndexes));
         }
         let mut fields = vec![Field::default()];
         let mut known = HashMap::new();

@@ -1,0 +1,65 @@
+//! What the name of a column or a field says. A name is split into words at spaces, punctuation and the humps of `camelCase`.
+
+/// Words that often name a column, and are seldom a whole cell of data.
+const NAMES: &str = "abbr abbreviation account action address age alias amount answer area artist author body brand capital category \
+    city class code color colour column comment company content continent count country county currency customer date day \
+    definition department description destination details district domain email employee field file filename firstname gender \
+    genre group host hostname iata icao id index input iso item key kind label language lastname lat latitude level link locale \
+    location login longitude lon mail manager message model month name nickname note notes number output owner parent password \
+    path phone position price product prompt province quantity question region response role score sentence sex size sku source \
+    state status street subject summary surname symbol tag tags target team term text time timestamp title topic total \
+    translation type unit url user username value version website word year zip \
+    adresse bezeichnung datum kategorie kunde land nachname ort stadt titel vorname \
+    apellido ciudad cidade città cognome dirección naam nom nombre nome pais país pays prénom ville \
+    город имя название фамилия 名前 名称 地址 城市 姓名 氏名 住所 이름";
+
+/// Words that name a column whose points separate parts, as in a version.
+const CODES: &str = "chapter clause code date datum firmware icd id kapitel paragraph release revision section sku ver version";
+
+/// The usual names of an array of records.
+const LISTS: &str = "data docs documents entries features hits records results rows value";
+
+/// Words in the names that a page of an API has beside its records.
+const PAGING: &str = "bbox count crs cursor incomplete info limit link links meta metadata more next odata offset page pages \
+    pagination paging prev previous shards success timed took total";
+
+fn has(list: &str, word: &str) -> bool {
+    list.split(' ').any(|known| known == word)
+}
+
+/// In lower case, without digits.
+fn words(name: &str) -> Vec<String> {
+    let (mut spaced, mut previous) = (String::new(), ' ');
+    for character in name.chars() {
+        spaced.extend((previous.is_lowercase() && character.is_uppercase()).then_some(' '));
+        spaced.extend(character.to_lowercase());
+        previous = character;
+    }
+    spaced.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+}
+
+/// Whether `text` is a usual name as a whole, such as `City`, `E-mail` or `x`.
+pub(crate) fn is_usual_name(text: &str) -> bool {
+    let is_variable = text.len() == 1 && text.bytes().all(|byte| byte.is_ascii_lowercase());
+    is_variable || has(NAMES, &words(text).concat())
+}
+
+/// Whether a word of `text` is a usual name. `Product name` has one, but so has `Kansas City`.
+pub(crate) fn has_usual_name(text: &str) -> bool {
+    words(text).iter().any(|word| has(NAMES, word))
+}
+
+/// Whether the last word of `path` is a usual name of an array of records.
+pub(crate) fn names_a_list(path: &str) -> bool {
+    words(path).last().is_some_and(|word| has(LISTS, word))
+}
+
+/// Whether a field with this name may describe a page of records.
+pub(crate) fn names_paging(name: &str) -> bool {
+    words(name).iter().any(|word| has(PAGING, word))
+}
+
+/// Whether a column with this name may have codes such as `1.10`.
+pub(crate) fn names_a_code(name: &str) -> bool {
+    words(name).last().is_some_and(|word| has(CODES, word))
+}

@@ -1,0 +1,172 @@
+//! Wherever another plausible reading gives other data, a warning names the option that settles it. Ordinary files get none.
+
+use interchange::{ColumnType, DecimalMark, ReadOptions, RowKind, Setting};
+
+use crate::support::{csv, options, read, read_with};
+
+/// Checks that the table has a doubt with this setting, and none when the setting is given.
+#[track_caller]
+fn is_settled_by(text: &str, setting: Setting) {
+    csv(text).warns("", Some(setting.clone()));
+    let options = match setting {
+        Setting::Header(has_header) => options!(header: Some(has_header)),
+        Setting::SkipLines => options!(skip_lines: Some(1)),
+        Setting::SkipRows(kind) => options!(skip_rows: vec![kind]),
+        Setting::Type(column, kind) => options!(types: vec![(column, kind)]),
+        Setting::ColumnMark(column, mark) => options!(column_marks: vec![(column, mark)]),
+        Setting::DecimalMark => options!(decimal_mark: Some(DecimalMark::Comma)),
+        Setting::Missing => options!(missing: Some(vec!["NULL".to_owned(), "NA".to_owned()])),
+        Setting::Delimiter => options!(delimiter: Some(b' ')),
+        other => panic!("no options for {other:?}"),
+    };
+    read_with("a.csv", text, options).is_clean();
+}
+
+#[test]
+fn ordinary_tables_get_no_warning() {
+    for text in [
+        "name,city\nAda,Bonn\nBob,Ulm\n",
+        "Name,Lieblingsfarbe\nAda,Rot\nBob,Blau\n",
+        "First Name,Last Name\nAda,Lovelace\nAlan,Turing\n",
+        "given,family\nAda,Lovelace\nAlan,Turing\n",
+        "Spieler,Tore\nAda,3\nBob,4\n",
+        "Wer,Wann\nAda,2024-03-05\nBob,2024-03-06\n",
+        "Person,Kontakt\nAda,ada@example.com\nBob,bob@example.com\n",
+        "Country,ISO,IATA\nPeru,PER,LIM\nChad,TCD,NDJ\n",
+        "Country,1/22/20,1/23/20\nPeru,1,2\nChad,3,4\n",
+        "#,Name\n1,Ada\n2,Bob\n",
+        "#name,count\nAda,1\nBob,2\n",
+        "colour,count\n#ff0000,1\nred,2\n",
+        "title,year\nThe Lord of the Rings,1954\nA Tale of Two Cities,\n",
+        "name,price,lat\na,3.50,52.520\nb,4.20,48.137\n",
+        "name;price;weight\na;3,50;1,250\nb;4,20;0,500\n",
+        "name,price\na,1999.99\nb,12.2024\nc,2019.5\n",
+        "name,code\nNamibia,NA\nPeru,PE\n",
+    ] {
+        csv(text).is_clean();
+    }
+}
+
+#[test]
+fn a_first_row_of_text_is_the_header_only_with_evidence() {
+    for text in [
+        "Ada,Bonn\nBob,Ulm\nCy,Rome\n",
+        "Ada,Bonn\nBob,Ulm\n",
+        "Ada,Bonn\n",
+        "apple\nbanana\ncherry\n",
+        "Kansas City,Missouri\nBoise,Idaho\nReno,Nevada\n",
+        "Boise,ID\nReno,NV\nSalem,OR\n",
+        "Ada,F\nBob,M\nCy,M\n",
+        "de la Cruz,Bonn\nSmith,Ulm\nJones,Rome\n",
+        "Tee,A-17\nMate,B-4\n",
+    ] {
+        is_settled_by(text, Setting::Header(false));
+    }
+    for text in [
+        "\"Kingdom of the Netherlands\",\"NL\",\"NLD\"\n\"Peru\",\"PE\",\"PER\"\n\"Chad\",\"TD\",\"TCD\"\n",
+        "Boise,ID,235684\nReno,NV,264165\nSalem,OR,175535\n",
+        "Ada,2024-03-05\nBob,2024-03-06\nCy,2024-04-01\n",
+        "Ada,ada@example.com\nBob,bob@example.com\nCy,cy@example.com\n",
+        "Ada,10:30\nBob,11:00\nCy,9:15\n",
+        "Ada,Bonn\nBob,Ulm\nCy,Bonn\n",
+    ] {
+        let outcome = csv(text);
+        outcome.warns("as data", Some(Setting::Header(true)));
+        assert_eq!(outcome.documents.len(), 3, "{text}");
+    }
+}
+
+#[test]
+fn comments_above_the_table_are_no_header() {
+    for comments in
+        ["# exported today, by Ada\n", "# a, b, c\n# units: s, m\n", "// by Ada\n", "#version 2\n#a,b\n"]
+    {
+        csv(&format!("{comments}t,x\n1,2\n3,4\n"))
+            .has("{t: 1, x: 2}, {t: 3, x: 4}")
+            .warns("is skipped", Some(Setting::SkipLines));
+    }
+    csv("# by Ada\n#t,x\n1,2\n3,4\n").has("{'#t': 1, x: 2}, {'#t': 3, x: 4}");
+    csv("# t,x\n1,2\n3,4\n").warns("may be a comment", Some(Setting::SkipLines));
+    let long = format!("{}t,x\n# a,\"b\n1,2\n", "# text\n".repeat(300));
+    read_with("-", long, options!(skip_rows: vec![RowKind::Comment])).has("{t: 1, x: 2}").is_clean();
+}
+
+#[test]
+fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
+    for (row, kind) in [
+        ("# paused, by Ada", RowKind::Comment),
+        ("#Cy,Rome", RowKind::Comment),
+        ("name,city", RowKind::Header),
+        ("Total,two", RowKind::Total),
+        ("Source: census,", RowKind::Note),
+        ("\nCensus,", RowKind::Note),
+    ] {
+        let text = format!("name,city\nAda,Bonn\nBob,Ulm\n{row}\n");
+        is_settled_by(&text, Setting::SkipRows(kind));
+        read_with("a.csv", &text, options!(skip_rows: vec![kind]))
+            .has("{name: 'Ada', city: 'Bonn'}, {name: 'Bob', city: 'Ulm'}");
+        let kept = read_with("a.csv", &text, options!(keep_rows: vec![kind]));
+        assert!(kept.documents.len() == 3 && kept.warnings.is_empty(), "{kept:?}");
+    }
+}
+
+#[test]
+fn a_header_may_lack_the_name_of_the_first_column() {
+    let rows = "{column1: 'Ada', height: 170, weight: 60}, {column1: 'Bob', height: 180, weight: 80}";
+    let (quoted, bare) = (
+        "\"height\",\"weight\"\n\"Ada\",170,60\n\"Bob\",180,80\n",
+        "height,weight\nAda,170,60\nBob,180,80\n",
+    );
+    for text in [quoted.to_owned(), quoted.replace(',', "\t"), bare.replace(',', "\t")] {
+        read("-", text).has(rows).warns("one name too few", Some(Setting::RowNames));
+    }
+    assert!(csv(bare).rejected[0].1.settings.contains(&Setting::RowNames));
+    read_with("-", bare, options!(row_names: true)).has(rows).is_clean();
+    csv("name,price\nTee,3,50\n").has("");
+}
+
+#[test]
+fn a_formula_that_is_only_text_gives_that_text() {
+    csv("name,zip\na,=\"01234\"\nb,\"=\"\"90210\"\"\"\nc,=\"\"\n")
+        .has("{name: 'a', zip: '01234'}, {name: 'b', zip: '90210'}, {name: 'c'}")
+        .is_clean();
+    csv("name,v\na,=\"x\"&\"y\"\n").has(r#"{name: 'a', v: '="x"&"y"'}"#);
+    read_with("a.csv", "name,v\na,=\"1\"\n", options!(verbatim: true)).has(r#"{name: 'a', v: '="1"'}"#);
+    is_settled_by("name,zip\na,=\"90210\"\nb,10115\n", Setting::Type("zip".to_owned(), ColumnType::String));
+}
+
+#[test]
+fn periods_and_versions_never_become_numbers_silently() {
+    let months = "name;v\na;1.2024\nb;10.2024\nc;11.2020\n";
+    csv(months).has("{name: 'a', v: '1.2024'}, {name: 'b', v: '10.2024'}, {name: 'c', v: '11.2020'}");
+    is_settled_by(months, Setting::Type("v".to_owned(), ColumnType::Double));
+    for (name, first, second) in [
+        ("v", "2024.10", "2024.11"),
+        ("v", "1.9", "1.10"),
+        ("appVersion", "1.10", "1.11"),
+        ("icd9", "250.1", "401.9"),
+    ] {
+        let text = format!("name,{name}\na,{first}\nb,{second}\n");
+        is_settled_by(&text, Setting::Type(name.to_owned(), ColumnType::String));
+    }
+}
+
+#[test]
+fn each_column_may_have_its_own_decimal_mark() {
+    let text = "name;price;lat\na;3,50;52.520\nb;4,20;48.137\n";
+    is_settled_by(text, Setting::ColumnMark("lat".to_owned(), DecimalMark::Point));
+    let own = options!(column_marks: vec![("lat".to_owned(), DecimalMark::Point)]);
+    read_with("a.csv", text, ReadOptions { decimal_mark: Some(DecimalMark::Comma), ..own })
+        .has("{name: 'a', price: 3.5, lat: 52.52}, {name: 'b', price: 4.2, lat: 48.137}");
+    let stock = Setting::ColumnMark("stock".to_owned(), DecimalMark::Comma);
+    is_settled_by("lat;stock\n52.52;1.200\n48.1;3.400\n", stock);
+    is_settled_by("name\tstock\na\t1.200\nb\t3.400\n", Setting::DecimalMark);
+    is_settled_by("name\tstock\na\t1.234\nb\t3.456\nc\t850\n", Setting::DecimalMark);
+}
+
+#[test]
+fn text_that_may_be_no_value_or_several_gets_a_warning() {
+    is_settled_by("name,city\nAda,Bonn\nBob,NULL\n", Setting::Missing);
+    csv("city,age\nBonn,NA\nNA,36\n").warns("\"city\" has text", Some(Setting::Missing));
+    is_settled_by("name age\nAda 36\nBob 41\n", Setting::Delimiter);
+}
