@@ -9,9 +9,14 @@ const NAMES: &str = "abbr abbreviation account action address age alias amount a
     path phone position price product prompt province quantity question region response role score sentence sex size sku source \
     state status street subject summary surname symbol tag tags target team term text time timestamp title topic total \
     translation type unit url user username value version website word year zip \
+    activity animal article book course device event food fruit grade job member occupation order person player project reason \
+    result room school service species supplier task vendor \
     adresse bezeichnung datum kategorie kunde land nachname ort stadt titel vorname \
     apellido ciudad cidade città cognome dirección naam nom nombre nome pais país pays prénom ville \
     город имя название фамилия 名前 名称 地址 城市 姓名 氏名 住所 이름";
+
+/// Those of them that also end proper names.
+const PROPER: &str = "city company county day district group province school service state street team";
 
 /// Words that name a column whose points separate parts, as in a version.
 const CODES: &str = "chapter clause code date datum firmware icd id kapitel paragraph release revision section sku ver version";
@@ -44,9 +49,10 @@ pub(crate) fn is_usual_name(text: &str) -> bool {
     is_variable || has(NAMES, &words(text).concat())
 }
 
-/// Whether a word of `text` is a usual name. `Product name` has one, but so has `Kansas City`.
+/// Whether a word of `text` is a usual name, as in `Product Name` and unlike in `Kansas City`.
 pub(crate) fn has_usual_name(text: &str) -> bool {
-    words(text).iter().any(|word| has(NAMES, word))
+    let may_be_proper = text.rsplit_once(' ').is_some_and(|(_, last)| last.starts_with(char::is_uppercase));
+    words(text).iter().any(|word| has(NAMES, word) && !(may_be_proper && has(PROPER, word)))
 }
 
 /// Whether the last word of `path` is a usual name of an array of records.

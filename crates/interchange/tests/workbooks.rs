@@ -227,6 +227,7 @@ fn options_settle_hidden_rows_merged_cells_and_ids() {
     read_with("-", merged, options!(merged_cells: Some(MergedCells::First)))
         .has("{a: 'x', b: 1}, {b: 2}")
         .is_clean();
+    read("-", book(&grid(&["#|name|notes", "1|Ada"]), "General", "")).has("{'#': 1, name: 'Ada'}").is_clean();
     read("-", book(&grid(&["_id", "a07f1f77bcf86cd799439011"]), "", ""))
         .warns("ObjectId", Some(Setting::Type("_id".to_owned(), ColumnType::ObjectId)));
 }

@@ -13,6 +13,8 @@ use crate::words;
 /// The weight of evidence that suffices alone, and of evidence that most columns must have.
 const STRONG: usize = 2;
 const WEAK: usize = 1;
+/// A longer word is seldom a code by chance.
+const CODE_BYTES_MAX: usize = 3;
 /// Longer texts are compared by their start.
 const COMPARED_BYTES_MAX: usize = 256;
 
@@ -79,7 +81,10 @@ impl Vote {
             || (has_digit(top) && cells.iter().any(|text| pattern(text) == pattern(top)))
         {
             // `ID` is a name, and also Idaho.
-            Vote { name: 0, data: if usual > 0 { 0 } else { WEAK } }
+            Vote {
+                name: if top.len() > CODE_BYTES_MAX { usual } else { 0 },
+                data: if usual > 0 { 0 } else { WEAK },
+            }
         } else if alike * 5 <= cells.len() && looks.iter().any(|other| *other != Look::Words) {
             Vote { name: usual + STRONG, data: 0 }
         } else {
@@ -146,7 +151,7 @@ fn pattern(text: &str) -> Vec<char> {
 fn is_code_among(top: &str, cells: &[&str]) -> bool {
     let is_code = match casing(top) {
         [true, false, _] => !cells.is_empty(),
-        [false, true, _] => top.len() <= 3 && cells.len() > 1,
+        [false, true, _] => top.len() <= CODE_BYTES_MAX && cells.len() > 1,
         _ => false,
     };
     is_code && cells.iter().all(|text| text.len() == top.len() && casing(text) == casing(top))

@@ -161,8 +161,9 @@ fn comment_rows(sample: &[Row]) -> usize {
             && matches!(evidence::weigh(next, below, scratch), Verdict::Header)
     };
     let is_spaced = last.cell(0).text.contains(' ');
-    let fits =
-        last.len() >= usual_width(rest) && last.len() <= next.len() && last.filled() * 2 > usual_width(rest);
+    let fits = last.len() >= usual_width(rest)
+        && (last.len() <= next.len() || !is_spaced)
+        && last.filled() * 2 > usual_width(rest);
     let is_comment =
         !fits || ((is_spaced || comments.len() > 1) && !below.is_empty() && is_header(next, &mut scratch));
     comments.len() - usize::from(!is_comment)
