@@ -84,11 +84,9 @@ fn new_ids_follow_the_rows() {
     let node = NodeProcess::start(&[]);
     let rows =
         |numbers: std::ops::Range<u32>| numbers.map(|number| format!("{number}\n")).collect::<String>();
-    for (numbers, more) in [(0..300, &[][..]), (300..600, &[]), (600..700, &["--upsert-fields", "n"])] {
-        let import = node.run(
-            &[&["import", "t.c", "--batch", "7", "--format", "csv", "--columns", "n"], more].concat(),
-            &rows(numbers),
-        );
+    for (numbers, more) in [(0..300, ""), (300..600, ""), (600..700, " --upsert-fields n")] {
+        let words = format!("import t.c --batch 7 --format csv --columns n{more}");
+        let import = node.run(&words.split(' ').collect::<Vec<_>>(), &rows(numbers));
         assert_eq!(import.code, 0, "{}", import.stderr);
     }
     let sorted = node.ok(&["export", "t.c", "--sort", "{_id: 1}", "--format", "csv", "--columns", "n"]);

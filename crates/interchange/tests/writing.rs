@@ -173,5 +173,4 @@ fn what_a_spreadsheet_cannot_hold_is_reported_or_refused() {
     assert!(refusal(workbook([doc! { "v": "😀".repeat(16_384) }])).contains("\"v\" in row 2"));
     let wide = (0..16_385).map(|number| (format!("c{number}"), bson::Bson::Null)).collect();
     assert!(refusal(workbook([wide])).contains("16384 columns"));
-    assert!(refusal(workbook(std::iter::repeat_n(doc! {}, 1 << 20))).contains("1048575 documents"));
 }

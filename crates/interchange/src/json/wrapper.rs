@@ -8,8 +8,9 @@ use crate::problem::{Error, Setting, excerpt};
 use crate::warning::Doubt;
 use crate::words::{names_a_list, names_paging};
 
-/// Deepest level of documents that is searched.
+/// The deepest level and the longest path that are searched.
 const DEPTH_MAX: usize = 16;
+const PATH_BYTES_MAX: usize = 256;
 
 /// The most likely place of the records in a document.
 #[derive(Default)]
@@ -95,7 +96,7 @@ impl Wrapper {
                 cursor.peek()?;
                 self.note_field(&name, cursor.window());
             }
-            if depth < DEPTH_MAX && cursor.eat(b'{')? {
+            if depth < DEPTH_MAX && prefix.len() + name.len() < PATH_BYTES_MAX && cursor.eat(b'{')? {
                 first_field = self.search(cursor, &format!("{prefix}{name}."), depth + 1)?;
             } else if cursor.eat(b'[')? {
                 let has_records = match cursor.peek()? {
@@ -135,7 +136,8 @@ impl Wrapper {
 
     fn add(&mut self, path: String, bytes: u64) {
         self.all_bytes += bytes;
-        if bytes > self.bytes && !(self.is_geojson && self.path == "features") {
+        let has_features = self.is_geojson && self.path == "features";
+        if bytes > self.bytes && !has_features {
             (self.path, self.bytes) = (path, bytes);
         }
     }
