@@ -33,7 +33,7 @@ pub(super) async fn show(
     ))?;
     if operations > 0 && sampled > 0 {
         let header = ["key", "to one shard", "by time", "values", "most frequent", "missing", "arrays"];
-        let rows = Vec::from_iter(documents(&report, "candidates").map(row));
+        let rows = Vec::from_iter(documents(&report, "candidates").map(|candidate| row(&report, candidate)));
         output::say(
             table::fitted_rows(&header, &rows, &["by time", "arrays"], output::table_width()) + "\n",
         )?;
@@ -48,11 +48,20 @@ pub(super) async fn show(
         .map_or(Ok(()), |suggestion| output::say(format!("\n  {}", text(suggestion, "command"))))
 }
 
-fn row(candidate: &Document) -> Vec<String> {
+/// The key of a candidate, with the option by which it differs from the present key if it has the same fields.
+fn label(report: &Document, candidate: &Document) -> String {
+    let is_present = |candidate: &Document| candidate.get_bool("present").unwrap_or(false);
+    let has_present_fields = documents(report, "candidates")
+        .any(|other| is_present(other) && other.get("key") == candidate.get("key"));
+    let option = if has_present_fields && !is_present(candidate) { " with --unique-ids" } else { "" };
+    format!("{}{option}", text(candidate, "keyText"))
+}
+
+fn row(report: &Document, candidate: &Document) -> Vec<String> {
     let percent = |name| format!("{:.1}%", 100.0 * candidate.get_f64(name).unwrap_or(0.0));
     let present = if candidate.get_bool("present").unwrap_or(false) { " (present)" } else { "" };
     vec![
-        format!("{}{present}", text(candidate, "keyText")),
+        format!("{}{present}", label(report, candidate)),
         percent("oneShardShare"),
         percent("oneShardTimeShare"),
         output::grouped(count(candidate, "distinctValues")),
@@ -66,7 +75,7 @@ fn row(candidate: &Document) -> Vec<String> {
 fn notes(report: &Document) -> Vec<String> {
     let mut notes = Vec::new();
     for candidate in documents(report, "candidates") {
-        let key = text(candidate, "keyText");
+        let key = label(report, candidate);
         let drawbacks = candidate.get_array("drawbacks").into_iter().flatten().filter_map(Bson::as_str);
         notes.extend(drawbacks.map(|drawback| format!("{key}: {drawback}")));
         notes.extend(

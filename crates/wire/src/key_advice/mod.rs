@@ -179,6 +179,15 @@ impl Analysis {
                 fields.len(),
             )
         });
+        // The present fields are also a candidate with unique ids, which is worth a row only if it gains something.
+        let is_present = |rating: &Rating<'_>| rating.candidate.key == self.layout.key;
+        let reached =
+            ratings.iter().find(|rating| is_present(rating)).map_or(0, |present| present.one_shard.count);
+        ratings.retain(|rating| {
+            is_present(rating)
+                || rating.candidate.key.fields != self.layout.key.fields
+                || rating.one_shard.count > reached
+        });
         let mut report = doc! { "ns": &self.layout.namespace };
         report.extend(self.verdict(&ratings));
         report.extend(doc! {

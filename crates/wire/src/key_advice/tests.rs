@@ -39,6 +39,16 @@ fn advice(layout: Layout, commands: &[(usize, &str)]) -> String {
 const TO_USER: &str = "psdb reshard shop.c --key '{user: 1}' --unique-ids";
 
 #[test]
+fn the_present_key_has_a_row_with_unique_ids_only_if_these_gain_something() {
+    let rows = |commands: &[(usize, &str)]| {
+        let report = report(sharded_by("user"), commands);
+        let candidates = report.get_array("candidates").expect("listed").iter().filter_map(Bson::as_document);
+        candidates.filter(|candidate| candidate.get_str("keyText").ok() == Some("{user: 1}")).count()
+    };
+    assert_eq!((rows(&[BY_USER]), rows(&[BY_USER, BY_ID])), (1, 2));
+}
+
+#[test]
 fn the_key_is_chosen_for_the_operations_without_a_unique_key() {
     let commands = [
         BY_ID,

@@ -1,10 +1,11 @@
 //! The shape of a command: its fields without their values, for the log, for grouping slow queries, and for statistics.
 //!
-//! `{ find: "orders", filter: { qty: { $gt: ? } }, limit: ? }`. Of an array, only the first element is shown, except for
-//! stages and clauses. Documents to insert are only counted.
+//! `{ find: "orders", filter: { qty: { $gt: ? } }, limit: ? }`. Of a list of values, only the first one is shown. Documents to
+//! insert are only counted. `role` says what is no value, such as a path or a joined collection.
 //!
 //! The log needs only this text. Statistics keep a [`QueryShape`] for each statement, which can also be analysed.
 
+mod role;
 mod mask;
 pub(super) mod statements;
 
@@ -12,15 +13,21 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use bson::{Document, doc};
-use document::{DocBuf, DocRef, RawDoc, Value};
+use document::value::RawElement;
+use document::{DocBuf, RawDoc, Value};
 use protocol::message::{Request, Sequence};
 use protocol::value::is_truthy;
 
-use self::statements::{Content, Statement};
+use self::mask::ANY_VALUE;
+use self::role::Role;
+use self::statements::{Content, Statement, elements};
 use crate::summary::is_secret;
 
 /// The longest shape, in bytes.
 const BYTES_MAX: usize = 1024;
+/// The commands whose fields have roles. All fields of others are values.
+const WITH_ROLES: [&str; 8] =
+    ["find", "aggregate", "count", "distinct", "findAndModify", "update", "delete", "bulkWrite"];
 /// The largest command of a [`QueryShape`], in bytes.
 const MASKED_BYTES_MAX: usize = 8 * 1024;
 
@@ -75,11 +82,6 @@ fn is_hidden(name: &[u8]) -> bool {
     matches!(name, b"$clusterTime" | b"$db" | b"$readPreference" | b"lsid" | b"comment")
 }
 
-/// Whether each element of an array with this name belongs to the shape.
-fn has_clauses(name: &[u8]) -> bool {
-    matches!(name, b"pipeline" | b"$and" | b"$or" | b"$nor")
-}
-
 /// The fields of a statement of `update` or `delete`, with placeholders for their values.
 pub(super) fn masked(command: &'static str, fields: RawDoc<'_>) -> Document {
     Statement { command, database: "", collection: b"", content: Content::Fields(fields), share: (1, 1) }
@@ -105,14 +107,15 @@ pub(crate) fn brief(name: &'static str, request: &Request) -> Cow<'static, str> 
     };
     let (mut text, mut is_many) = (String::with_capacity(128), false);
     text.push_str(name);
-    for (field, value) in all.first().into_iter().flat_map(|first| first.iter()) {
-        match field {
-            "q" | "u" | "query" | "update" | "pipeline" => {
+    for field in all.first().into_iter().flat_map(|first| elements(*first)) {
+        let is_set = || field.decode().is_some_and(|value| is_truthy(&value));
+        match field.name {
+            b"q" | b"u" | b"query" | b"update" | b"pipeline" => {
                 text.push_str(if text.len() == name.len() { "(" } else { ", " });
-                add_named(&mut text, field, &value);
+                add(&mut text, field, Role::of_field(field.name));
             }
-            "multi" => is_many = is_truthy(&value),
-            "limit" => is_many = !is_truthy(&value),
+            b"multi" => is_many = is_set(),
+            b"limit" => is_many = !is_set(),
             _ => {}
         }
     }
@@ -128,26 +131,23 @@ pub(crate) fn brief(name: &'static str, request: &Request) -> Cow<'static, str> 
 
 fn text(body: RawDoc<'_>, sequences: &[Sequence]) -> String {
     let mut text = String::from("{ ");
-    for (position, (name, value)) in body.iter().enumerate() {
-        if is_hidden(name.as_bytes()) {
-            continue;
-        }
-        match value {
-            Value::String(target) if position == 0 => {
-                field(&mut text, name, |text| push(text, format_args!("{target:?}")))
+    let has_roles = body.iter().next().is_some_and(|(command, _)| WITH_ROLES.contains(&command));
+    let role = |name: &[u8]| if has_roles { Role::of_field(name) } else { Role::Value };
+    for (position, element) in elements(body).enumerate().filter(|(_, element)| !is_hidden(element.name)) {
+        field(&mut text, element.name, |text| match element.decode() {
+            Some(Value::String(target)) if position == 0 => push(text, format_args!("{target:?}")),
+            Some(Value::Array(documents)) if element.name == b"documents" => {
+                push(text, format_args!("[{}]", documents.len()));
             }
-            Value::Array(documents) if name == "documents" => {
-                field(&mut text, name, |text| push(text, format_args!("[{}]", documents.len())));
-            }
-            value => field(&mut text, name, |text| add_named(text, name, &value)),
-        }
+            _ => add(text, element, role(element.name)),
+        });
     }
     for sequence in sequences {
         let first = sequence.documents.first().filter(|_| sequence.name != "documents");
-        field(&mut text, &sequence.name, |text| match first {
+        field(&mut text, sequence.name.as_bytes(), |text| match first {
             Some(first) => {
                 push(text, format_args!("[{}: ", sequence.documents.len()));
-                add_document(text, first.as_doc());
+                add_document(text, first.as_raw(), role(sequence.name.as_bytes()));
                 text.push(']');
             }
             None => push(text, format_args!("[{}]", sequence.documents.len())),
@@ -157,7 +157,7 @@ fn text(body: RawDoc<'_>, sequences: &[Sequence]) -> String {
     text
 }
 
-fn field(text: &mut String, name: &str, value: impl FnOnce(&mut String)) {
+fn field(text: &mut String, name: &[u8], value: impl FnOnce(&mut String)) {
     if text.len() > BYTES_MAX {
         if !text.ends_with("...") {
             text.push_str("...");
@@ -165,7 +165,7 @@ fn field(text: &mut String, name: &str, value: impl FnOnce(&mut String)) {
         return;
     }
     let separator = if text.ends_with("{ ") { "" } else { ", " };
-    text.extend([separator, name, ": "]);
+    text.extend([separator, &String::from_utf8_lossy(name), ": "]);
     value(text);
 }
 
@@ -173,43 +173,45 @@ fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
     text.write_fmt(part).expect("writing to a string does not fail");
 }
 
-fn add_named(text: &mut String, name: &str, value: &Value<'_>) {
-    let (true, Value::Array(parts)) = (has_clauses(name.as_bytes()), value) else {
-        return add(text, value);
-    };
-    text.push('[');
-    for (position, part) in parts.iter().enumerate() {
-        if text.len() > BYTES_MAX {
-            break;
-        }
-        text.push_str(if position > 0 { ", " } else { "" });
-        add(text, &part);
+fn add(text: &mut String, element: RawElement<'_>, role: Role) {
+    if element.is_document() {
+        return add_document(text, RawDoc::new(element.value), role);
     }
-    text.push(']');
-}
-
-fn add(text: &mut String, value: &Value<'_>) {
-    match value {
-        Value::Document(document) => add_document(text, *document),
-        Value::Array(elements) => match elements.iter().next() {
-            Some(first) => {
-                text.push('[');
-                add(text, &first);
-                text.push(']');
-            }
-            None => text.push_str("[]"),
-        },
+    if element.is_array() {
+        return add_array(text, RawDoc::new(element.value), role.of_array(element.name));
+    }
+    match (role.keeps(element) && element.value != ANY_VALUE).then(|| element.decode()).flatten() {
+        Some(Value::String(name)) => push(text, format_args!("{name:?}")),
+        Some(Value::Boolean(flag)) => push(text, format_args!("{flag}")),
+        Some(Value::Int32(number)) => push(text, format_args!("{number}")),
+        Some(Value::Int64(number)) => push(text, format_args!("{number}")),
+        Some(Value::Double(number)) => push(text, format_args!("{number}")),
         _ => text.push('?'),
     }
 }
 
-fn add_document(text: &mut String, document: DocRef<'_>) {
-    if document.is_empty() {
+fn add_array(text: &mut String, array: RawDoc<'_>, role: Role) {
+    text.push('[');
+    for (position, element) in elements(array).enumerate() {
+        if position > 0 && (role.is_list() || text.len() > BYTES_MAX) {
+            break;
+        }
+        if role.includes(element, position, 1) {
+            text.push_str(if position > 0 { ", " } else { "" });
+            add(text, element, role.of_element());
+        }
+    }
+    text.push(']');
+}
+
+fn add_document(text: &mut String, document: RawDoc<'_>, role: Role) {
+    if elements(document).next().is_none() {
         text.push_str("{}");
         return;
     }
     text.push_str("{ ");
-    document.iter().for_each(|(name, value)| field(text, name, |text| add_named(text, name, &value)));
+    elements(document)
+        .for_each(|member| field(text, member.name, |text| add(text, member, role.of_member(member))));
     text.push_str(" }");
 }
 

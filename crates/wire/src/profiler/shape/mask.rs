@@ -1,8 +1,7 @@
 //! Takes the values out of a statement. One walk makes either a fingerprint, without allocating, or the masked fields.
 //!
 //! A value becomes `"?"`, and a regular expression an empty one, or `^x` if an index can serve its prefix.
-//! An array keeps two elements, which tell one value from several.
-//! What only says how a statement works stays: directions of sorts, hints, `multi`, and the names of fields.
+//! A list of values keeps two elements, which tell one value from several. What only says how a statement works stays (`role`).
 //! Always holds: statements that differ only in values have the same fingerprint.
 
 use bson::spec::ElementType;
@@ -10,41 +9,23 @@ use bson::{Bson, Document};
 use document::RawDoc;
 use document::value::{RawElement, RawFields};
 
+use super::is_hidden;
+use super::role::Role;
 use super::statements::{Content, Statement};
-use super::{has_clauses, is_hidden};
 
 /// About the most bytes of nested fields. Further ones are left out.
-const NESTED_BYTES_MAX: usize = 2_048;
+const NESTED_BYTES_MAX: usize = 6_144;
 /// What a field takes besides its name.
 const FIELD_BYTES: usize = 8;
-/// The longest value that stays.
-const KEPT_BYTES_MAX: usize = 256;
-const DEPTH_MAX: u8 = 16;
+const DEPTH_MAX: u8 = 32;
+/// The elements that a list of values keeps.
+const LISTED_VALUES: usize = 2;
 
 /// The values that stand for others, in BSON.
-const ANY_VALUE: &[u8] = b"\x02\0\0\0?\0";
+pub(super) const ANY_VALUE: &[u8] = b"\x02\0\0\0?\0";
 const ANY_REGEX: &[u8] = b"\0\0";
 const PREFIX_REGEX: &[u8] = b"^x\0\0";
 const PREFIX_PATTERN: &[u8] = b"\x03\0\0\0^x\0";
-
-/// What a value is to its statement.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
-    /// A filter, an expression or a constant.
-    Query,
-    /// Stages, or the clauses of a logical operator.
-    Clauses,
-    /// The stages of a pipeline, and one of them.
-    Stages,
-    Stage,
-    /// It has no values of documents, and stays.
-    Structure,
-    /// Operators, a pipeline or a replacement.
-    Update,
-    /// The paths of an update operator, and what it gives one of them.
-    Assignments,
-    Assigned,
-}
 
 /// Receives the masked fields.
 trait Sink {
@@ -94,16 +75,13 @@ impl Statement<'_> {
         let mut walk = Walk { sink, bytes_left: NESTED_BYTES_MAX };
         while let Some(field) = fields.next_element() {
             let role = match field.name {
-                b"filter" | b"q" => Role::Query,
+                b"filter" | b"q" => Role::Filter,
                 b"txnNumber" | b"autocommit" | b"startTransaction" => continue,
                 // Some drivers send these defaults, and others do not.
                 b"multi" | b"upsert" if field.value == [0] => continue,
-                b"sort" | b"hint" | b"key" | b"multi" | b"upsert" | b"remove" => Role::Structure,
                 b"limit" if self.command == "delete" => Role::Structure,
-                b"u" | b"update" | b"updateMods" => Role::Update,
-                b"pipeline" => Role::Stages,
                 name if is_hidden(name) => continue,
-                _ => Role::Query,
+                name => Role::of_field(name),
             };
             walk.field(field, role, 0);
         }
@@ -130,7 +108,7 @@ impl<S: Sink> Walk<S> {
             && field.value.get(4..).is_some_and(has_prefix)
         {
             self.sink.kept(RawElement { value: PREFIX_PATTERN, ..field });
-        } else if role == Role::Structure && field.value.len() <= KEPT_BYTES_MAX {
+        } else if role.keeps(field) {
             self.bytes_left = self.bytes_left.saturating_sub(field.value.len());
             self.sink.kept(field);
         } else {
@@ -140,7 +118,7 @@ impl<S: Sink> Walk<S> {
 
     fn nested(&mut self, outer: RawElement<'_>, role: Role, depth: u8) {
         let (mut fields, is_array) = (RawDoc::new(outer.value).iter(), outer.is_array());
-        let (role, count_max) = match (role, is_array) {
+        let (role, values) = match (role, is_array) {
             _ if depth == DEPTH_MAX => return self.sink.masked(outer.name),
             // Documents that are written have too many forms, and their names may be data.
             (Role::Assigned, false) => return self.sink.masked(outer.name),
@@ -148,26 +126,21 @@ impl<S: Sink> Walk<S> {
                 return self.sink.masked(outer.name);
             }
             (Role::Assigned, true) => (role, 0),
-            (Role::Update, true) => (Role::Stages, usize::MAX),
-            (Role::Query, true) if has_clauses(outer.name) => (Role::Clauses, usize::MAX),
-            (Role::Query, true) => (role, 2),
-            _ => (role, usize::MAX),
+            (_, true) => (role.of_array(outer.name), LISTED_VALUES),
+            (_, false) => (role, 0),
         };
         self.sink.open();
-        for _ in 0..count_max {
+        for position in 0.. {
             let Some(mut field) = fields.next_element() else { break };
-            let inner = match (role, field.name) {
-                (Role::Structure, _) | (Role::Stage, b"$sort" | b"$unset") | (Role::Update, b"$rename") => {
-                    Role::Structure
-                }
-                (Role::Stages, _) => Role::Stage,
-                (Role::Update, _) => Role::Assignments,
-                (Role::Assignments, path) => {
-                    field.name = before_number(path);
-                    Role::Assigned
-                }
-                _ => Role::Query,
+            let inner = match is_array {
+                false => role.of_member(field),
+                true if role.includes(field, position, values) => role.of_element(),
+                true if role.is_list() => break,
+                true => continue,
             };
+            if role == Role::Assignments {
+                field.name = before_number(field.name);
+            }
             let Some(left) = self.bytes_left.checked_sub(field.name.len() + FIELD_BYTES) else { break };
             self.bytes_left = left;
             self.field(field, inner, depth + 1);

@@ -118,7 +118,7 @@ pub(in crate::profiler) fn documents<'r>(request: &'r Request, name: &str) -> Sm
         .collect()
 }
 
-fn elements(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
+pub(super) fn elements(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
     let mut fields = document.iter();
     std::iter::from_fn(move || fields.next_element())
 }

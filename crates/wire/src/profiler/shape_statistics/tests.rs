@@ -54,7 +54,14 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
         "{find: 'c', filter: {_id: VALUE, a: 1}}",
         "{find: 'd', filter: {a: VALUE}}",
         "{find: 'c', filter: {sort: VALUE, key: {$eq: {$sort: VALUE}}}}",
-        "{aggregate: 'c', pipeline: [{$match: {a: VALUE}}, {$set: {b: '$secret'}}], let: {hint: VALUE}}",
+        "{aggregate: 'c', pipeline: [{$match: {a: VALUE}}, {$set: {b: {$literal: '$secret'}}}], let: {hint: VALUE}}",
+        "{aggregate: 'c', pipeline: [{$match: {a: '$secret', b: {$eq: {$expr: '$secret'}}}}, {$documents: [{from: VALUE, a: '$secret'}]}]}",
+        "{aggregate: 'c', pipeline: [{$set: {from: VALUE, sortBy: VALUE, a: '$2secret', b: '$a$secret', c: {$push: {field: VALUE}}}}]}",
+        "{aggregate: 'c', pipeline: [{$bucket: {groupBy: '$a', boundaries: [VALUE], default: VALUE}}, {$project: {a: VALUE}}]}",
+        "{aggregate: 'c', pipeline: [{$lookup: {from: 'd', let: {as: VALUE}, pipeline: [{$match: {from: VALUE}}]}}]}",
+        "{aggregate: 'c', pipeline: [{$search: {moreLikeThis: {like: {path: VALUE}}, text: {path: 't', query: VALUE}}}]}",
+        "{aggregate: 'c', pipeline: [{$vectorSearch: {path: 'v', filter: {path: VALUE}, queryVector: [VALUE]}}]}",
+        "{find: 'c', filter: {$expr: {$eq: ['$a', VALUE]}}, projection: {a: {$elemMatch: {b: '$secret'}}}}",
         "{update: 'c', updates: [{q: {}, u: {secret: VALUE}}]}",
         "{update: 'c', updates: [{q: {}, u: {$set: {a: {secret: VALUE}, 'b.1secret': [VALUE]}}}]}",
         "{insert: 'c', documents: [{secret: VALUE}]}",
@@ -69,6 +76,57 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
         let kept = shape.command.to_document().to_string();
         assert!(totals.count == 2 && !kept.contains("secret"), "{kept}");
     }
+    for command in commands.iter().filter(|command| !command.contains("secret: ")) {
+        let (name, request) = request(&command.replace("VALUE", "'secret'"));
+        let logged = crate::profiler::shape::of(name, &request);
+        assert!(!logged.contains("secret"), "{logged}");
+    }
+}
+
+#[test]
+fn reports_that_differ_in_a_path_or_a_collection_have_different_shapes() {
+    for stage in [
+        "{$group: {_id: '$NAME', n: {$sum: 1}}}",
+        "{$group: {_id: null, n: {$sum: {$cond: [{$gt: ['$a', 1]}, 0, '$NAME']}}}}",
+        "{$group: {_id: null, n: {$top: {sortBy: {a: 1}, output: [1, 2, 3, '$NAME']}}}}",
+        "{$sortByCount: '$NAME'}",
+        "{$project: {a: {b: '$$ROOT.NAME'}}}",
+        "{$replaceWith: {$getField: 'NAME'}}",
+        "{$match: {$or: [{a: 1}, {b: 1}, {$expr: {$gt: ['$a', '$NAME']}}]}}",
+        "{$unwind: '$NAME'}",
+        "{$unwind: {path: '$NAME'}}",
+        "{$unset: ['a', 'b', 'NAME']}",
+        "{$lookup: {from: 'NAME', localField: 'a', foreignField: 'b', as: 'c'}}",
+        "{$lookup: {from: 'd', localField: 'a', foreignField: 'NAME', as: 'c'}}",
+        "{$lookup: {from: 'd', pipeline: [{$limit: 1}, {$skip: 1}, {$count: 'NAME'}], as: 'c'}}",
+        "{$graphLookup: {from: 'd', startWith: '$NAME'}}",
+        "{$unionWith: 'NAME'}",
+        "{$facet: {a: [{$limit: 1}, {$skip: 1}, {$bucketAuto: {groupBy: '$NAME', buckets: 2}}]}}",
+        "{$setWindowFields: {partitionBy: '$NAME'}}",
+        "{$merge: {into: {db: 'd', coll: 'NAME'}}}",
+        "{$out: 'NAME'}",
+        "{$search: {compound: {must: [{}, {}, {text: {path: ['t', 'NAME'], query: 'q'}}]}}}",
+        "{$rankFusion: {input: {pipelines: {a: [{$vectorSearch: {index: 'NAME'}}]}}}}",
+    ] {
+        let commands = ["city", "state"]
+            .map(|name| format!("{{aggregate: 'c', pipeline: [{}]}}", stage.replace("NAME", name)));
+        let shapes = workload(&[(2, &commands[0]), (1, &commands[1])]).shapes;
+        assert_eq!(shapes.len(), 2, "{stage}");
+        let (name, request) = request(&commands[0]);
+        let text = shapes[0].shape.text();
+        assert!(text.contains("city") && text == crate::profiler::shape::of(name, &request), "{text}");
+    }
+}
+
+#[test]
+fn the_length_of_a_list_of_constants_in_an_expression_makes_no_shape() {
+    let commands = ["1, 2", "1, 2, 3, 4"]
+        .map(|list| format!("{{find: 'c', filter: {{$expr: {{$in: ['$a', [{list}]]}}}}}}"));
+    let shapes = workload(&[(1, &commands[0]), (1, &commands[1])]).shapes;
+    assert_eq!(
+        Vec::from_iter(shapes.iter().map(|report| report.shape.text())),
+        [r#"{ find: "c", filter: { $expr: { $in: ["$a", [?]] } } }"#]
+    );
 }
 
 #[test]
