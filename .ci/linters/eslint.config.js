@@ -11,6 +11,15 @@ export default [
   // The console's tests contain functions that run in the page.
   { files: ["console/src/**", "tests/console/**"], languageOptions: { globals: globals.browser } },
   {
+    files: ["crates/cli/src/shell/js/**"],
+    rules: {
+      "no-restricted-syntax": [
+        "error",
+        { selector: "Literal[regex]:not(CallExpression[callee.name='quiet'] > Literal)", message: "Use quiet() of regexp.js." },
+      ],
+    },
+  },
+  {
     files: ["tests/drivers/mongosh/**"],
     languageOptions: { sourceType: "script", globals: { ...globals.mongo, MinKey: "readonly", MaxKey: "readonly" } },
   },

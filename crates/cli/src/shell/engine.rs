@@ -24,8 +24,10 @@ pub(super) const SCRIPT_STACK_BYTES: usize = 16 << 20;
 const REPORT_BYTES: usize = 16 << 20;
 
 /// Each module imports only those before it.
-const MODULES: [(&str, &str); 15] = [
+const MODULES: [(&str, &str); 17] = [
     ("host", include_str!("js/host.js")),
+    ("regexp", include_str!("js/regexp.js")),
+    ("calls", include_str!("js/calls.js")),
     ("dates", include_str!("js/dates.js")),
     ("buffer", include_str!("js/buffer.js")),
     ("bson", include_str!("js/bson.js")),

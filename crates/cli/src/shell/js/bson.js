@@ -3,6 +3,7 @@
 import { Buffer } from "./buffer.js";
 import "./dates.js";
 import { INSPECT, bsonError, callable, extend, host, invalid, isObject, isPsdb } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** The method that gives the name of a constructor of `protocol::literal`, and its arguments (see convert.rs). */
 export const LOWER = Symbol("lower");
@@ -39,7 +40,7 @@ export class ObjectId extends BSONValue {
     else throw bsonError(`ObjectId: ${JSON.stringify(id)} is not 24 hexadecimal digits`);
   }
   /** @type {(id: unknown) => boolean} */
-  static isValid = (id) => (id instanceof Uint8Array ? id.length === 12 : /^[\da-f]{24}$/i.test(id));
+  static isValid = (id) => (id instanceof Uint8Array ? id.length === 12 : quiet(/^[\da-f]{24}$/i).test(id));
   /** @type {(seconds: number) => ObjectId} */
   static createFromTime = (seconds) => new ObjectId((seconds >>> 0).toString(16).padStart(8, "0").padEnd(24, "0"));
   /** @type {(hex: string) => ObjectId} */
@@ -78,7 +79,7 @@ const LONG_MAX = 2n ** 63n - 1n;
 
 /** @type {(value: Whole) => bigint} A number is truncated, and ends at the limits of 64 bits. */
 function big(value) {
-  if (typeof value === "string" && !/^[+-]?\d+$/.test(value)) throw bsonError(`${JSON.stringify(value)} is not a 64-bit integer`);
+  if (typeof value === "string" && !quiet(/^[+-]?\d+$/).test(value)) throw bsonError(`${JSON.stringify(value)} is not a 64-bit integer`);
   if (typeof value === "string" || typeof value === "bigint") return BigInt(value);
   if (value?.high !== undefined) return (BigInt(value.high) << 32n) + BigInt(value.low >>> 0);
   return value >= 2 ** 63 ? LONG_MAX : BigInt(Math.max(Math.trunc(value) || 0, -(2 ** 63)));
@@ -300,7 +301,7 @@ export class UUID extends Binary {
   }
   /** @param {boolean} withDashes */
   toHexString(withDashes = true) {
-    return this.buffer.toHex().replace(/(.{8})(.{4})(.{4})(.{4})/, withDashes ? "$1-$2-$3-$4-" : "$&");
+    return this.buffer.toHex().replace(quiet(/(.{8})(.{4})(.{4})(.{4})/), withDashes ? "$1-$2-$3-$4-" : "$&");
   }
   /** @param {string} [encoding] */
   toString(encoding) {
@@ -375,7 +376,7 @@ export class Encoded extends BSONValue {
   }
 }
 
-const ISO_DATE = /^(\d{4})-?(\d\d)-?(\d\d)(?:[T ](\d\d)(?::?(\d\d)(?::?(\d\d)(\.\d+)?)?)?(?:Z|([+-]\d\d):?(\d\d)?)?)?$/;
+const ISO_DATE = quiet(/^(\d{4})-?(\d\d)-?(\d\d)(?:[T ](\d\d)(?::?(\d\d)(?::?(\d\d)(\.\d+)?)?)?(?:Z|([+-]\d\d):?(\d\d)?)?)?$/);
 
 /** @param {string | number | Date} [text] Without a zone, it is in UTC. @returns {Date} */
 function ISODate(text = Date.now()) {

@@ -1,11 +1,12 @@
 // The part of Node's `Buffer` that converts between bytes and text.
 
 import { INSPECT, host } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @typedef {{encode(text: string): ArrayLike<number>, decode(bytes: Uint8Array): string}} Encoding */
 
 /** @type {(text: string) => Uint8Array} As in Node, both alphabets are read, and other characters are skipped. */
-const fromBase64 = (text) => Uint8Array.fromBase64(text.replaceAll("-", "+").replaceAll("_", "/").replace(/[^\w+/]/g, ""));
+const fromBase64 = (text) => Uint8Array.fromBase64(text.replaceAll("-", "+").replaceAll("_", "/").replace(quiet(/[^\w+/]/g), ""));
 
 /** @type {Encoding} */
 const latin1 = {
@@ -71,6 +72,6 @@ export class Buffer extends Uint8Array {
     return { type: "Buffer", data: [...this] };
   }
   [INSPECT]() {
-    return `<Buffer${this.toHex().replace(/../g, " $&")}>`;
+    return `<Buffer${this.toHex().replace(quiet(/../g), " $&")}>`;
   }
 }

@@ -1,6 +1,8 @@
 // The older way to write in bulk: `initializeOrderedBulkOp()` collects the operations of one `bulkWrite`.
 
+import { namingMissing } from "./calls.js";
 import { INSPECT, invalid } from "./host.js";
+import { quiet } from "./regexp.js";
 
 export class Bulk {
   /** @type {object[]} */
@@ -32,6 +34,7 @@ export class Bulk {
     };
     const operation = (kind, name) => (value) => this.#add(kind, { ...fields, ...(name && { [name]: value }) });
     const found = {
+      __proto__: namingMissing("the find of a bulk operation"),
       upsert: option("upsert"),
       arrayFilters: option("arrayFilters"),
       collation: option("collation"),
@@ -57,7 +60,7 @@ export class Bulk {
 
   toJSON() {
     const count = (pattern) => this.#operations.filter((operation) => pattern.test(Object.keys(operation)[0])).length;
-    return { nInsertOps: count(/^insert/), nUpdateOps: count(/^(update|replace)/), nRemoveOps: count(/^delete/) };
+    return { nInsertOps: count(quiet(/^insert/)), nUpdateOps: count(quiet(/^(update|replace)/)), nRemoveOps: count(quiet(/^delete/)) };
   }
 
   /** @param {number} _depth @param {object} _options @param {(value: unknown) => string} inspect */
@@ -65,3 +68,5 @@ export class Bulk {
     return inspect(this.toJSON());
   }
 }
+
+Object.setPrototypeOf(Bulk.prototype, namingMissing("a bulk operation"));

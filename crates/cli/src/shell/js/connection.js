@@ -2,8 +2,10 @@
 //
 // Every transaction reads a snapshot and commits on a majority, which satisfies any read or write concern that a script asks for.
 
+import { namingMissing } from "./calls.js";
 import { database } from "./database.js";
 import { INSPECT, NO_DATA, host, invalid, namedError } from "./host.js";
+import { quiet } from "./regexp.js";
 import { awaited } from "./tasks.js";
 
 /** How long `withTransaction` retries, as in the drivers. */
@@ -130,7 +132,7 @@ export class Mongo {
   }
   /** @param {string} mode @param {object[]} [tags] */
   setReadPref(mode, tags) {
-    if (!/^((primary|secondary)(Preferred)?|nearest)$/.test(mode) || tags?.length) {
+    if (!quiet(/^((primary|secondary)(Preferred)?|nearest)$/).test(mode) || tags?.length) {
       throw invalid('setReadPref takes a mode such as "secondaryPreferred", and no tags');
     }
     host("link", this._link, "readPreference", mode);
@@ -152,9 +154,12 @@ export class Mongo {
   }
 }
 
+Object.setPrototypeOf(Session.prototype, namingMissing("a session"));
+Object.setPrototypeOf(Mongo.prototype, namingMissing("a connection"));
+
 /** @type {(address: string | number, user?: string, password?: string) => any} The database of an address. One word is a database. */
 export function connect(address, user, password) {
-  const mongo = new Mongo(typeof address === "string" && /^[\w-]+$/.test(address) ? `127.0.0.1/${address}` : address);
+  const mongo = new Mongo(typeof address === "string" && quiet(/^[\w-]+$/).test(address) ? `127.0.0.1/${address}` : address);
   const db = mongo.getDB(host("link", mongo._link, "database") ?? "test");
   if (user !== undefined) db.auth(user, password);
   return db;

@@ -4,6 +4,7 @@
 
 import * as bson from "./bson.js";
 import { NO_DATA, bsonError, host, isPsdb, shell } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @type {WeakMap<Date | RegExp, string[]>} What JavaScript cannot hold of these values. */
 const originals = new WeakMap();
@@ -76,7 +77,7 @@ const RAISERS = {
     return date;
   },
   // The driver of mongosh takes BSON's `s` for JavaScript's `g`, in both directions.
-  RegExp: (pattern, flags) => regex(pattern, isPsdb ? flags : flags.replace(/[^ims]/g, "").replace("s", "g")),
+  RegExp: (pattern, flags) => regex(pattern, isPsdb ? flags : flags.replace(quiet(/[^ims]/g), "").replace("s", "g")),
   Symbol: (name) => (isPsdb ? new bson.BSONSymbol(name) : name),
   DBRef: ({ $ref, $id, $db, ...fields }) => new bson.DBRef($ref, $id, $db, fields),
 };
@@ -96,7 +97,8 @@ function lower(value) {
   // mongosh stores an invalid date as the start of 1970.
   if (value instanceof Date) return originals.get(value) ?? ["Date", isPsdb ? "invalid" : "0"];
   if (value instanceof RegExp) {
-    return originals.get(value) ?? ["RegExp", value.source, isPsdb ? value.flags : value.flags.replace(/[^gim]/g, "").replace("g", "s")];
+    const flags = isPsdb ? value.flags : value.flags.replace(quiet(/[^gim]/g), "").replace("g", "s");
+    return originals.get(value) ?? ["RegExp", value.source, flags];
   }
   if (value instanceof Uint8Array) return ["BinData", 0, value.toBase64()];
   if (value instanceof Promise) throw bsonError("a promise is not a value; await it");

@@ -1,6 +1,8 @@
 // The cursor that scripts see. cursor.rs has its request, and this class has the documents that were fetched and not yet returned.
 
+import { isCalled, missingMethod } from "./calls.js";
 import { NO_DATA, extend, host, invalid, isPsdb, shell } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @typedef {{handle(method: string, ...args: unknown[]): any, writes: boolean, verbosity: ?string}} Opened See engine.rs. */
 
@@ -128,8 +130,8 @@ export class Cursor {
   /** @param {string} name A property that the class lacks. In `psdb shell`, a cursor has the length and the elements of an array. */
   #missing(name) {
     if (this.#opened.verbosity) return this.finish()[name];
-    if (!isPsdb) return undefined;
-    if (!/^(length|\d+)$/.test(name)) return this.#call(name, []);
+    if (!isPsdb) return isCalled(name) ? missingMethod(() => this.#call(name, [])) : undefined;
+    if (!quiet(/^(length|\d+)$/).test(name)) return this.#call(name, []);
     if (!this.#rest.isDone || this.#maps.length) [this.#ahead, this.#maps] = [[...this].reverse(), []];
     return name === "length" ? this.#ahead.length : this.#ahead.at(-1 - name);
   }

@@ -8,6 +8,7 @@ import { Cursor } from "./cursor.js";
 import { TARGET } from "./database.js";
 import "./globals.js";
 import { host, isObject, shell } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @type {(value: unknown) => boolean} */
 const isNumber = (value) => typeof value === "number" || isLong(value) || value instanceof Double;
@@ -61,7 +62,7 @@ shell.receiver = (value, name) => {
 
 /** @type {(written: unknown, radix?: number) => unknown} */
 function exactInteger(written, radix = 0) {
-  const [digits] = (radix === 0 || radix === 10 ? /^\s*[+-]?\d{16,19}(?!\d)/.exec(written) : null) ?? [];
+  const [digits] = (radix === 0 || radix === 10 ? quiet(/^\s*[+-]?\d{16,19}(?!\d)/).exec(written) : null) ?? [];
   return digits && BigInt.asIntN(64, BigInt(digits)) === BigInt(digits) ? shell.long(BigInt(digits)) : whole(parseInt(written, radix));
 }
 

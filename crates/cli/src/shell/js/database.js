@@ -1,6 +1,7 @@
 // Databases, collections, `sh` and `rs`. Most of their methods come from the tables in `method/`, and any other name is a collection.
 
 import { Bulk } from "./bulk.js";
+import { isCalled, missingMethod } from "./calls.js";
 import { Cursor } from "./cursor.js";
 import { INSPECT, NO_DATA, extend, host, invalid, isObject, isPsdb, native, shell } from "./host.js";
 
@@ -97,12 +98,14 @@ export const METHODS = {
 
 /** @type {(target: Target, name: string, method?: Function) => unknown} In `psdb shell`, `db.stats` is a method and a collection. */
 function member(target, name, method) {
-  if (name.startsWith("_") && !isPsdb) return name === "_name" ? (target.name ?? target.database) : undefined;
   // Calling a collection gives an error that suggests a method. In mongosh, its `typeof` must be "object".
-  const call = PROBED.has(name) ? undefined : (method ?? (() => invoke(target, name, [])));
+  const fail = () => invoke(target, name, []);
+  const missing = !isPsdb && isCalled(name) ? missingMethod(fail) : undefined;
+  if (name.startsWith("_") && !isPsdb) return name === "_name" ? (target.name ?? target.database) : missing;
+  const call = missing ?? (PROBED.has(name) ? undefined : (method ?? fail));
   if (target.owner !== "Database" && target.owner !== "Collection") return call;
   const path = target.name === undefined ? name : `${target.name}.${name}`;
-  return handle({ ...target, owner: "Collection", name: path, method: method && name }, isPsdb ? call : {});
+  return handle({ ...target, owner: "Collection", name: path, method: method && name }, isPsdb ? call : missing);
 }
 
 /** @type {(target: Target, base?: object) => any} */

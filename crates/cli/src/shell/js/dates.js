@@ -4,6 +4,7 @@
 // A clock is a local time in milliseconds, counted as if it were in UTC.
 
 import { extend, host } from "./host.js";
+import { quiet } from "./regexp.js";
 
 const EngineDate = Date;
 const engineParse = Date.parse;
@@ -11,7 +12,7 @@ const engineOffset = Date.prototype.getTimezoneOffset;
 const DAY_MS = 86_400_000;
 
 /** @type {(text: string) => boolean} A day in the form of ISO 8601 is in UTC. */
-export const hasZone = (text) => /GMT|UTC|Z$|:[\d.]+ ?([AP]M )?([+-]\d|[A-Z]{2}T)|^\d{4}(-\d\d){0,2}$/.test(text);
+export const hasZone = (text) => quiet(/GMT|UTC|Z$|:[\d.]+ ?([AP]M )?([+-]\d|[A-Z]{2}T)|^\d{4}(-\d\d){0,2}$/).test(text);
 
 /** @type {(instant: number) => number} The milliseconds by which the clock is behind UTC. */
 const offsetAt = (instant) => host("zoneOffset", instant) * -1000;
@@ -51,7 +52,7 @@ extend(Date.prototype, {
     return isNaN(this) ? NaN : (offsetAt(+this) / 60_000) | 0;
   },
   toDateString() {
-    return clockOf(this).toUTCString().replace(/, (\d+) (\w+) (\S+).*/, " $2 $1 $3");
+    return clockOf(this).toUTCString().replace(quiet(/, (\d+) (\w+) (\S+).*/), " $2 $1 $3");
   },
   toTimeString() {
     if (isNaN(this)) return "Invalid Date";

@@ -2,10 +2,11 @@
 
 import { BSONRegExp, BSONValue, Binary, DBRef, Double, Int32, Long } from "./bson.js";
 import { NO_DATA, bsonError, host, isObject } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @typedef {{relaxed?: boolean}} Options */
 
-const WRAPPER = /^\$(oid|date|numberDecimal|uuid|binary|timestamp|symbol|code|minKey|maxKey)$/;
+const WRAPPER = quiet(/^\$(oid|date|numberDecimal|uuid|binary|timestamp|symbol|code|minKey|maxKey)$/);
 
 /** @type {(document: object, change: (value: unknown) => unknown) => object} */
 const mapFields = (document, change) => Object.fromEntries(Object.entries(document).map(([name, value]) => [name, change(value)]));

@@ -9,6 +9,7 @@ import { EJSON } from "./ejson.js";
 import { callable, extend, global, host, invalid, isObject, isPsdb, say, shell, view } from "./host.js";
 import "./locale.js";
 import { load, modules, path, requireFrom } from "./node.js";
+import { quiet } from "./regexp.js";
 import { complete, timers } from "./tasks.js";
 
 /** The version of mongosh that `tests/shell` compares with. */
@@ -130,7 +131,7 @@ export function run(script) {
 
 /** @type {(stack: string) => string} Names the line of an error in a file of `load` or `require`. The session knows only its own text. */
 export function loadedPlace(stack) {
-  const [, file, line] = /[ (](?:<script \d+>|(\/.*?)):(\d+)/.exec(stack) ?? [];
+  const [, file, line] = quiet(/[ (](?:<script \d+>|(\/.*?)):(\d+)/).exec(stack) ?? [];
   return !file ? "" : isPsdb ? `, in ${file}, line ${line}` : `\n    at ${file}:${line}`;
 }
 

@@ -1,6 +1,7 @@
 // Values as mongosh prints them, which is the layout of Node's `util.inspect`. Scripts compare and search this text.
 
 import { INSPECT, isObject } from "./host.js";
+import { quiet } from "./regexp.js";
 
 const WIDTH = 80;
 const ESCAPES = { "\n": "\\n", "\t": "\\t", "\r": "\\r", "\b": "\\b", "\f": "\\f", "\\": "\\\\" };
@@ -17,17 +18,17 @@ export const unabridged = new WeakSet();
 function quoted(text) {
   const mark = ["'", '"', "`"].find((candidate) => !text.includes(candidate)) ?? "'";
   const escape = (c) => ESCAPES[c] ?? `\\x${c.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
-  return mark + text.replace(/[\p{Cc}\\]/gu, escape).replaceAll(mark, `\\${mark}`) + mark;
+  return mark + text.replace(quiet(/[\p{Cc}\\]/gu), escape).replaceAll(mark, `\\${mark}`) + mark;
 }
 
 /** @type {(name: string) => string} */
-const label = (name) => (name === "__proto__" ? "['__proto__']" : /^[a-z_]\w*$/i.test(name) ? name : quoted(name));
+const label = (name) => (name === "__proto__" ? "['__proto__']" : quiet(/^[a-z_]\w*$/i).test(name) ? name : quoted(name));
 
 /** @type {(value: any, indent: number) => string | undefined} The text of a value that has no parts. */
 function scalar(value, indent) {
   if (typeof value === "string") {
     const isLong = value.length > Math.max(16, WIDTH - indent - 4) && value.includes("\n");
-    return (isLong ? value.split(/(?<=\n)/) : [value]).map(quoted).join(` +\n${" ".repeat(indent + 2)}`);
+    return (isLong ? value.split(quiet(/(?<=\n)/)) : [value]).map(quoted).join(` +\n${" ".repeat(indent + 2)}`);
   }
   if (typeof value?.[INSPECT] === "function") return String(value[INSPECT](0, {}, inspect));
   if (typeof value === "function") return value.name ? `[Function: ${value.name}]` : "[Function (anonymous)]";

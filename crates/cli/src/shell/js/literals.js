@@ -9,6 +9,7 @@ import { hasZone } from "./dates.js";
 import { EJSON } from "./ejson.js";
 import { extend, host, isObject, isValueClass, shell } from "./host.js";
 import { inspect } from "./inspect.js";
+import { quiet } from "./regexp.js";
 
 // Constructors refuse what they cannot hold, and a date without a zone is in UTC.
 
@@ -20,7 +21,7 @@ const NativeDate = Date;
 function date(...parts) {
   const [first] = parts;
   if (parts.length === 1 && typeof first === "string") {
-    if (/^\s*\d{4}-\d\d-\d\d/.test(first)) return construct("Date", first);
+    if (quiet(/^\s*\d{4}-\d\d-\d\d/).test(first)) return construct("Date", first);
     if (!hasZone(first)) parts = [`${first} UTC`];
   }
   const made = new NativeDate(...parts);
@@ -90,7 +91,7 @@ for (const { prototype } of [Long, Double]) {
 }
 
 /** @type {(json?: string) => string | undefined} Indented JSON has `1e+21` where a line has `1e21`. */
-const signExponents = (json) => json?.replace(/(\de)(\d+,?)(?=\n|$)/g, "$1+$2");
+const signExponents = (json) => json?.replace(quiet(/(\de)(\d+,?)(?=\n|$)/g), "$1+$2");
 
 /** @type {(line: string, indent?: number | string) => string} Indents JSON, and keeps its number types and its order. */
 function indented(line, indent) {
@@ -101,7 +102,7 @@ function indented(line, indent) {
     if (token.length > 1) return token;
     return token === ":" ? ": " : "]}".includes(token) ? margin(-1) + token : token + margin(token === "," ? 0 : 1);
   };
-  return unit ? signExponents(line.replace(/"(?:[^"\\]+|\\.)*"|\[\]|\{\}|[[\]{},:]/g, spaced)) : line;
+  return unit ? signExponents(line.replace(quiet(/"(?:[^"\\]+|\\.)*"|\[\]|\{\}|[[\]{},:]/g), spaced)) : line;
 }
 
 /** @type {(this: object, name: string, value: any) => unknown} */

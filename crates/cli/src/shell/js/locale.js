@@ -1,24 +1,25 @@
 // The engine has no `Intl`, and its own methods ignore the locale. These follow en-US, and refuse what they cannot do.
 
 import { extend } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @type {(method: string, locale?: string, options?: object, known?: string[]) => void} */
 function check(method, locale = "en", options = {}, known = []) {
-  const other = /^en(-US)?$/.test(locale) ? Object.keys(options).find((name) => !known.includes(name)) : locale;
+  const other = quiet(/^en(-US)?$/).test(locale) ? Object.keys(options).find((name) => !known.includes(name)) : locale;
   if (other) throw new RangeError(`${method} does not support ${other}: the shell has no Intl`);
 }
 
 /** @type {((text: string) => string)[]} Letters decide first, then accents, and then lower case comes before upper case. */
 const SORT_KEYS = [
-  (text) => text.replace(/\p{M}/gu, "").toLowerCase().replace(/[^\p{L}\p{N}]/gu, "\0$&"),
+  (text) => text.replace(quiet(/\p{M}/gu), "").toLowerCase().replace(quiet(/[^\p{L}\p{N}]/gu), "\0$&"),
   (text) => text.toLowerCase(),
-  (text) => text.replace(/\p{Ll}/gu, "0"),
+  (text) => text.replace(quiet(/\p{Ll}/gu), "0"),
 ];
 /** How many of these keys a `sensitivity` compares. */
 const KEY_COUNTS = { base: 1, accent: 2, variant: 3 };
 
 /** @type {(text: string) => string} Puts its length before each number, so that 9 sorts before 10. */
-const withLengths = (text) => text.replace(/0*(\d+)/g, (_, digits) => `${digits.length}`.padStart(10, "0") + digits);
+const withLengths = (text) => text.replace(quiet(/0*(\d+)/g), (_, digits) => `${digits.length}`.padStart(10, "0") + digits);
 
 extend(String.prototype, {
   /** @param {string} other @param {string} [locale] @param {object} [options] */
@@ -41,8 +42,8 @@ extend(Number.prototype, {
     const { minimumFractionDigits: least = 0, maximumFractionDigits: most = Math.max(least, 3) } = options;
     if (!(Math.abs(this) < 1e21)) return String(this);
     const [whole, digits = ""] = this.toFixed(most).split(".");
-    const fraction = digits.replace(/0+$/, "").padEnd(least, "0");
-    return whole.replace(/\d(?=(\d{3})+$)/g, "$&,") + (fraction && `.${fraction}`);
+    const fraction = digits.replace(quiet(/0+$/), "").padEnd(least, "0");
+    return whole.replace(quiet(/\d(?=(\d{3})+$)/g), "$&,") + (fraction && `.${fraction}`);
   },
 });
 

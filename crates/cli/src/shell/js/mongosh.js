@@ -6,6 +6,7 @@ import { EJSON } from "./ejson.js";
 import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
 import { exhaustion, extend, global, host, isObject, say, shell, view } from "./host.js";
 import { inspect, unabridged } from "./inspect.js";
+import { quiet } from "./regexp.js";
 
 /** @type {(given: any) => unknown} The driver of mongosh takes an `_id` that is null or undefined for a missing one. */
 function withIds(given) {
@@ -43,7 +44,7 @@ function argumentsOf(method, args) {
   // mongosh ignores a direction in the second argument.
   if (method === "sort" && args.length) return [sortOrder(first)];
   if (method === "limit" && first < 0) return [-first];
-  if (isObject(second) && /^(create|ensure)Index/.test(method)) {
+  if (isObject(second) && quiet(/^(create|ensure)Index/).test(method)) {
     return args.with(1, Object.fromEntries(Object.entries(second).filter(([, value]) => value !== undefined)));
   }
   if (third?.returnOriginal === undefined) return args;

@@ -4,6 +4,7 @@ import { BSONValue, UUID } from "./bson.js";
 import { Buffer } from "./buffer.js";
 import { host, isObject, namedError } from "./host.js";
 import { inspect } from "./inspect.js";
+import { quiet } from "./regexp.js";
 import { evaluate } from "./tasks.js";
 
 const { directory, hostname, ...facts } = host("process");
@@ -31,12 +32,12 @@ export const path = {
   },
   join: (...parts) => path.normalize(parts.filter(Boolean).join("/")),
   resolve: (...parts) => parts.reduce((base, part) => path.join(path.isAbsolute(part) ? "" : base, part), directory),
-  dirname: (name) => name.replace(/\/*[^/]*\/*$/, "") || (path.isAbsolute(name) ? "/" : "."),
+  dirname: (name) => name.replace(quiet(/\/*[^/]*\/*$/), "") || (path.isAbsolute(name) ? "/" : "."),
   basename(name, suffix) {
     const last = name.split("/").findLast(Boolean) ?? "";
     return suffix && last.endsWith(suffix) ? last.slice(0, -suffix.length) : last;
   },
-  extname: (name) => /.(\.[^.]*)$/.exec(path.basename(name))?.[1] ?? "",
+  extname: (name) => quiet(/.(\.[^.]*)$/).exec(path.basename(name))?.[1] ?? "",
 };
 
 /** @typedef {string | {encoding?: string, flag?: string, recursive?: boolean, withFileTypes?: boolean}} FileOptions */
@@ -54,7 +55,7 @@ const writer = (flag) => (name, data, options) => {
 const fs = {
   readFileSync(name, options) {
     const [file, encoding] = [name === 0 ? "/dev/stdin" : name, encodingIn(options)];
-    if (/^utf-?8$/i.test(encoding)) return host("file", "readText", file);
+    if (quiet(/^utf-?8$/i).test(encoding)) return host("file", "readText", file);
     const { buffer } = host("file", "read", file);
     return encoding ? buffer.toString(encoding) : buffer;
   },
@@ -170,7 +171,7 @@ export const modules = {
 const required = new Map();
 
 /** @type {(file: string) => string} */
-const source = (file) => host("file", "readText", file).replace(/^\ufeff/, "");
+const source = (file) => host("file", "readText", file).replace(quiet(/^\ufeff/), "");
 
 /** @type {(name: string) => true} Runs a file in the global scope. */
 export function load(name) {
@@ -181,9 +182,10 @@ export function load(name) {
 
 /** @type {(name: string, folder: string) => unknown} `folder` is that of the file that asks. */
 export function requireFrom(name, folder) {
-  const builtIn = { __proto__: null, ...modules, "fs/promises": fs.promises, buffer: { Buffer } }[name.replace(/^node:/, "")];
+  const builtIn = { __proto__: null, ...modules, "fs/promises": fs.promises, buffer: { Buffer } }[name.replace(quiet(/^node:/), "")];
   if (builtIn) return builtIn;
-  const candidates = /^[./]/.test(name) ? ["", ".js", ".json", "/index.js"].map((ending) => path.resolve(folder, name) + ending) : [];
+  const isLocal = quiet(/^[./]/).test(name);
+  const candidates = isLocal ? ["", ".js", ".json", "/index.js"].map((ending) => path.resolve(folder, name) + ending) : [];
   const file = candidates.find((candidate) => fs.existsSync(candidate) && fs.statSync(candidate).isFile());
   if (!file) {
     const message = `Cannot find module '${name}'; the shell has local files, and ${Object.keys(modules).join(", ")}`;

@@ -7,6 +7,7 @@ import { installCommands, loadedPlace, run, settings, showTopic, state } from ".
 import { INSPECT, exhaustion, host, invalid, isObject, isValueClass, reports, say, shell, view } from "./host.js";
 import { inspect } from "./inspect.js";
 import "./literals.js";
+import { quiet } from "./regexp.js";
 import { awaited } from "./tasks.js";
 
 /** @typedef {{value: any, sentence?: string, table?: object[], method?: string, elements?: unknown[]}} Result See perform.rs. */
@@ -44,7 +45,7 @@ function format(value) {
     if (isData) return host(view.json ? "json" : "format", value);
   } catch (error) {
     // A cycle or a function has no literal, but a person can still look at it.
-    if (view.json || !/circular|is not a value|date is invalid|expression option/.test(error?.message)) throw error;
+    if (view.json || !quiet(/circular|is not a value|date is invalid|expression option/).test(error?.message)) throw error;
   }
   return host("harmless", inspect(value));
 }

@@ -4,6 +4,7 @@
 // they do not keep the shell from ending. A rejection that nobody handles is an error of the script.
 
 import { global, host, native, shell } from "./host.js";
+import { quiet } from "./regexp.js";
 
 /** @type {Map<number, {due: number, period?: number, fire(): void}>} */
 const pending = new Map();
@@ -69,7 +70,7 @@ export function awaited(value) {
 /** @type {(script: Script) => unknown} Returns the value of its last statement. */
 export function evaluate({ code, awaits, name, path }) {
   const { __filename, __dirname } = global;
-  if (path) Object.assign(global, { __filename: path, __dirname: path.replace(/\/[^/]*$/, "") || "/" });
+  if (path) Object.assign(global, { __filename: path, __dirname: path.replace(quiet(/\/[^/]*$/), "") || "/" });
   try {
     const result = native.evaluate(code, name, awaits);
     return awaited(awaits ? awaited(result).value : result);

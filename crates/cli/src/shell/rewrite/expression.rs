@@ -338,6 +338,15 @@ impl<'t> Rewriter<'t> {
         }
     }
 
+    /// Tells the objects of the shell that their member at `index` is called, so that they can name a missing one (`js/calls.js`).
+    fn announce_call(&mut self, index: usize) {
+        let name = self.word_at(index);
+        if !name.contains(['#', '\\']) && (self.word_at(index - 2), name) != ("new", "target") {
+            self.replace(index - 1, if self.word_at(index - 1) == "." { "" } else { "?." });
+            self.replace(index, format!("[$shell.called=\"{name}\"]"));
+        }
+    }
+
     /// `.name`, with its arguments if it is called. A pipeline that writes is deferred until the methods of its cursor end, so that
     /// `aggregate([{$out: ..}]).explain()` writes nothing. Returns whether it still is.
     fn property(&mut self, first: usize, is_deferred: bool) -> Parsed<bool> {
@@ -385,6 +394,8 @@ impl<'t> Rewriter<'t> {
             || (self.is_direct() && DIRECT_METHODS.contains(&name))
         {
             self.pass_receiver(first, index, "receiver");
+        } else if !self.is_psdb() || Owner::ALL.iter().all(|owner| method::find(*owner, name).is_none()) {
+            self.announce_call(index);
         }
         // In `toArray().size()`, the method is still that of the cursor.
         let is_for_array = matches!(following, "pretty" | "map" | "forEach")
