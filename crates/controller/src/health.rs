@@ -24,6 +24,7 @@ use base::{LogIndex, MonoTime, NodeId, ReplicaId, Result, ShardId};
 use bson::{Bson, DateTime, Document, doc};
 use catalog::locality::Domain;
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
+use cluster::build_progress::{self, INDEX_BUILDS};
 use cluster::command::BackupStatus;
 use cluster::command::config_database::number_of_hash;
 use cluster::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport};
@@ -214,12 +215,19 @@ impl HealthMonitor {
                 expiry::problem(&picture, sightings),
                 incomplete.problem(sightings),
             ];
-            let mut reply = verdict::of(&picture, &backups, others.into_iter().flatten(), sightings);
+            let is_removed = self.cluster.peers.is_removed()
+                || catalog.node(self.cluster.node).is_some_and(|record| !record.is_member());
+            let mut reply = match is_removed {
+                true => verdict::of_removed_node(&picture, sightings),
+                false => verdict::of(&picture, &backups, others.into_iter().flatten(), sightings),
+            };
             reply.extend(incomplete.describe());
             reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));
             reply.insert("tasks", tasks::of(&picture, sightings));
             reply
         };
+        let reports = picture.nodes.iter().flat_map(|seen| &seen.report);
+        reply.insert(INDEX_BUILDS, build_progress::by_index(reports.map(|report| &report.process)));
         reply.extend(picture.describe(with_shards));
         reply.extend(network::describe(&picture));
         reply.extend(doc! {
@@ -404,6 +412,7 @@ impl<'c> Picture<'c> {
             Ok(report) => report.process.clone(),
             Err(reason) => doc! { "reason": reason, "since": self.ago(seen.silence.unwrap_or_default()) },
         });
+        described.remove(INDEX_BUILDS);
         described
     }
 

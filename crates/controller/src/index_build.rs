@@ -12,9 +12,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, CollectionId, IndexId, Namespace, Result, ShardId};
+use base::{Code, CollectionId, IndexId, Namespace, Result};
 use bytes::Bytes;
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
+use cluster::build_progress::{BuildKey, ShardBuild};
 use cluster::retry::ends_command;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
@@ -27,6 +28,7 @@ use storage::Purpose;
 use tokio::sync::Semaphore;
 
 use crate::background::{PENDING_INTERVAL, Running};
+use crate::loads::replica_size;
 
 /// Most documents in one backfill entry. Client writes are executed in between.
 const BACKFILL_BATCH: usize = 500;
@@ -39,9 +41,6 @@ const PURGE_BATCH: usize = 2_000;
 
 /// The pause before the next attempt if a transaction keeps a shard from indexing a document.
 const LOCKED_PAUSE: Duration = Duration::from_millis(5);
-
-/// An index of a collection in a shard.
-type BuildKey = (ShardId, CollectionId, IndexId);
 
 /// The index builds of the shards that this node leads.
 pub(crate) struct IndexBuilds {
@@ -129,7 +128,15 @@ impl IndexBuilds {
     fn builder(&self, record: &CollectionRecord, spec: &IndexSpec, shard: &ShardHandle) -> Builder {
         let (shards, namespace) = (Arc::clone(&self.shards), record.namespace.clone());
         let (cluster, runs) = (Arc::clone(&self.cluster), Arc::clone(&self.runs));
-        Builder { cluster, runs, shards, shard: shard.clone(), namespace, spec: spec.clone() }
+        Builder {
+            cluster,
+            runs,
+            shards,
+            shard: shard.clone(),
+            collection: record.id,
+            namespace,
+            spec: spec.clone(),
+        }
     }
 
     /// Whether the index must still be built, according to the current catalog. This node's copy may be behind.
@@ -218,6 +225,7 @@ struct Builder {
     runs: Arc<Semaphore>,
     shards: Arc<ShardService>,
     shard: ShardHandle,
+    collection: CollectionId,
     namespace: Namespace,
     spec: IndexSpec,
 }
@@ -227,14 +235,17 @@ impl Builder {
         let shard = &self.shard;
         self.write_unlocked(ShardCommand::Configure(ConfigChange::BeginIndex(self.spec.clone()))).await?;
         let (_, state) = shard.read_internal().await?;
-        if is_ready(&state, self.spec.id) {
-            return Ok(());
+        let (documents, _) = replica_size(&self.cluster, shard).await.unwrap_or_default();
+        let key = (shard.shard(), self.collection, self.spec.id);
+        let progress = self.cluster.builds.begin(&self.cluster.catalog_copy(), key, documents);
+        if !is_ready(&state, self.spec.id) {
+            match state.has_buckets() {
+                true => self.add_measurements().await?,
+                false => self.add_documents(&progress).await?,
+            }
+            shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
         }
-        match state.has_buckets() {
-            true => self.add_measurements().await?,
-            false => self.add_documents().await?,
-        }
-        shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
+        progress.finish();
         Ok(())
     }
 
@@ -255,7 +266,7 @@ impl Builder {
         Ok(())
     }
 
-    async fn add_documents(&self) -> Result<()> {
+    async fn add_documents(&self, progress: &ShardBuild) -> Result<()> {
         let shard = &self.shard;
         let mut rest = Some(query::encoding::document_range());
         while let Some(documents) = rest {
@@ -267,16 +278,24 @@ impl Builder {
                 .sorted(RunBuilder::new(self.spec.clone(), state.has_rich_entries, view, documents))
                 .await?;
             let mut left_out = std::mem::take(&mut run.left_out);
+            // The entries are not in the order of their documents, so a piece counts as its share of them.
+            let (mut entries_left, mut documents_left) = (run.entry_count() as u64, run.documents);
             for piece in run.pieces(&changed) {
+                let entries = piece.entry_count() as u64;
+                let documents = documents_left * entries / entries_left;
                 match self.write_unlocked(ShardCommand::AddEntries(Box::new(piece))).await? {
                     ShardReply::LeftOut(keys) => left_out.extend(keys),
                     other => unreachable!("a shard replied to entries with {other:?}"),
                 }
+                progress.add(documents);
+                (entries_left, documents_left) = (entries_left - entries, documents_left - documents);
             }
+            progress.add(documents_left);
             left_out.sort_unstable();
             left_out.dedup();
             for keys in left_out.chunks(BACKFILL_BATCH) {
                 self.backfill(keys).await?;
+                progress.add(keys.len() as u64);
             }
             rest = run.rest;
         }

@@ -124,7 +124,10 @@ impl Scrubber {
         let (host, metrics) = (&self.cluster.host, self.cluster.host.metrics());
         let (known, found_before) = (host.damaged().len(), metrics.damages_found.load(Ordering::Relaxed));
         let listed = || Vec::from_iter(host.replicas().iter().map(|replica| replica.name.shard));
-        self.state.passes.lock().progress = Some((0, listed().len()));
+        {
+            let mut state = self.state.passes.lock();
+            (state.progress, state.bytes_read) = (Some((0, listed().len())), 0);
+        }
         for files in [Files::Store, Files::RaftLog] {
             while !host.verify(files, FILE_STEP_BYTES).await? {
                 self.pace_scrub(FILE_STEP_BYTES).await;
@@ -174,6 +177,7 @@ impl Scrubber {
     }
 
     async fn pace_scrub(&self, bytes: u64) {
+        self.state.passes.lock().bytes_read += bytes;
         let (operations, now) = (self.cluster.host.operations(), self.cluster.clock.monotonic());
         sleep(self.pace.wait(bytes.max(STEP_BYTES_MIN), operations, now)).await;
     }

@@ -20,6 +20,8 @@ pub struct Passes {
     pub waiting: Vec<oneshot::Sender<Document>>,
     /// While a pass runs: the replicas that it is done with, and all of them.
     pub(crate) progress: Option<(usize, usize)>,
+    /// The bytes that were read since the last pass began.
+    pub(crate) bytes_read: u64,
     /// When the last pass ended.
     pub ended: Option<MonoTime>,
     /// Shards whose replica is compared again before the next pass.
@@ -71,6 +73,7 @@ impl ScrubState {
             "running": state.progress.is_some(),
             "replicasDone": number(done as u64),
             "replicasTotal": number(total as u64),
+            "bytesRead": number(state.bytes_read),
             "passes": number(passes),
             "endedSecondsAgo": state.ended.map(|ended| number(now.since(ended).as_secs())),
             "differing": numbers(&state.differing),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::limits::SNAPSHOTS_AT_A_TIME;
@@ -253,5 +253,9 @@ impl Peers for Network {
 
     fn relay(&self, to: NodeId) -> Option<NodeId> {
         self.link(to)?.health().relay
+    }
+
+    fn is_removed(&self) -> bool {
+        self.inner.context.is_removed.load(Ordering::Relaxed)
     }
 }

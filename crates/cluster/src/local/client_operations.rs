@@ -18,6 +18,7 @@ use futures::future::{BoxFuture, join_all};
 use crate::OperationContext;
 use crate::command::config_database::PROFILE_FULL_COMMAND;
 use crate::local::Cluster;
+use crate::local::build_progress::{add_progress, awaits_build, by_index};
 use crate::local::catalog::unanswered;
 use crate::peer::{ClientRequest, PeerReply, PeerRequest};
 
@@ -96,18 +97,33 @@ impl Cluster {
         node: Option<NodeId>,
         request: ClientRequest,
     ) -> Result<Vec<Document>> {
-        if let Some(node) = node {
-            return self.client_operations_on(node, &request).await;
+        let mut replies = match node {
+            Some(node) => vec![self.client_operations_on(node, &request).await?],
+            None => self.client_operations_of_all(&request).await,
+        };
+        let mut operations = Vec::from_iter(replies.iter_mut().flat_map(take_listed));
+        if matches!(request, ClientRequest::List { .. }) && operations.iter().any(awaits_build) {
+            if node.is_some() {
+                replies = self.client_operations_of_all(&request).await;
+            }
+            let builds = by_index(&replies);
+            for operation in operations.iter_mut().filter(|operation| awaits_build(operation)) {
+                add_progress(operation, &builds);
+            }
         }
-        let nodes: Vec<NodeId> =
-            self.catalog_copy().nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
-        let answers = join_all(nodes.into_iter().map(|node| self.client_operations_on(node, &request))).await;
-        Ok(answers.into_iter().flatten().flatten().collect())
+        Ok(operations)
     }
 
-    async fn client_operations_on(&self, node: NodeId, request: &ClientRequest) -> Result<Vec<Document>> {
+    async fn client_operations_of_all(&self, request: &ClientRequest) -> Vec<Document> {
+        let nodes: Vec<NodeId> =
+            self.catalog_copy().nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
+        let answers = join_all(nodes.into_iter().map(|node| self.client_operations_on(node, request))).await;
+        answers.into_iter().flatten().collect()
+    }
+
+    async fn client_operations_on(&self, node: NodeId, request: &ClientRequest) -> Result<Document> {
         if node == self.node {
-            return Ok(self.client_operations_here(request));
+            return Ok(self.reply_with(request, self.client_operations_here(request)));
         }
         let feature = match request {
             ClientRequest::RefreshSessions(_) => Feature::SelfRepair,
@@ -120,7 +136,7 @@ impl Cluster {
         }
         let request = PeerRequest::ClientOperations(request.clone());
         match self.peers.call(node, request, ANSWER_TIMEOUT).await.map_err(unanswered)? {
-            PeerReply::Status(reply) => Ok(listed(reply)),
+            PeerReply::Status(reply) => Ok(reply),
             other => {
                 Err(Error::new(Code::INTERNAL_ERROR, format!("{node} sent an unexpected reply: {other:?}")))
             }
@@ -154,7 +170,15 @@ impl Cluster {
         if matches!(request, ClientRequest::ListProfile(_)) && !self.has(Feature::ProfiledStatements) {
             listed.iter_mut().for_each(|entry| drop(entry.remove(PROFILE_FULL_COMMAND)));
         }
-        doc! { OPERATIONS: listed }
+        self.reply_with(request, listed)
+    }
+
+    fn reply_with(&self, request: &ClientRequest, listed: Vec<Document>) -> Document {
+        let mut reply = doc! { OPERATIONS: listed };
+        if matches!(request, ClientRequest::List { .. }) {
+            reply.extend(self.builds.report(&self.catalog_copy()));
+        }
+        reply
     }
 
     /// What the profilers of all nodes have recorded for a database, in the order of time, as the client of `cx` may see it.
@@ -178,6 +202,10 @@ impl Cluster {
 
 /// The documents in a node's reply.
 pub fn listed(mut reply: Document) -> Vec<Document> {
+    take_listed(&mut reply)
+}
+
+fn take_listed(reply: &mut Document) -> Vec<Document> {
     let Some(Bson::Array(listed)) = reply.remove(OPERATIONS) else { return Vec::new() };
     listed
         .into_iter()

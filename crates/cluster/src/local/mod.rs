@@ -3,6 +3,7 @@
 //!
 //! All three roles of the router share it. It has no state of single operations.
 
+pub mod build_progress;
 pub mod catalog;
 pub mod client_operations;
 pub(crate) mod closed_ahead;
@@ -106,6 +107,8 @@ pub struct Cluster {
     pub far_nodes: far_nodes::FarNodes,
     /// Decides whether a new cluster may be used.
     pub use_check: OnceLock<first_use::UseCheck>,
+    /// How far the index builds of this node's primaries are.
+    pub builds: build_progress::BuildProgress,
     /// The search indexes of this node's replicas.
     pub search: search_indexes::SearchIndexes,
     /// The derived columns of this node's replicas.
@@ -152,6 +155,7 @@ impl Cluster {
             boot,
             id_salt: xxhash_rust::xxh3::xxh3_64(cluster_id.as_bytes()),
             search: search_indexes::SearchIndexes::new(segments),
+            builds: Default::default(),
             work: Default::default(),
             seeds: AtomicU64::new(boot.0),
             entropy,

@@ -582,6 +582,11 @@ pub trait Peers: Send + Sync + 'static {
     fn relay(&self, _to: NodeId) -> Option<NodeId> {
         None
     }
+
+    /// Whether the other nodes refuse this one, because it was removed from the cluster.
+    fn is_removed(&self) -> bool {
+        false
+    }
 }
 
 /// A time without a connection to another node.

@@ -59,6 +59,7 @@ impl HealthMonitor {
             let disk_full_s = self.disk_space.disk_full_for().map(|duration| duration.as_secs());
             let mut process = (self.describe)();
             process.extend(self.scrub.describe_copies());
+            process.extend(self.cluster.builds.report(&self.cluster.catalog_copy()));
             process.extend(self.cluster.clients_status().into_iter().filter(|(name, _)| name == REFUSALS));
             let waiting = self.disk_space.waiting_for_space();
             if !waiting.is_empty() {

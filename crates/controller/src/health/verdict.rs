@@ -66,6 +66,24 @@ pub(super) fn of(
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
         found.into_iter().flatten().chain(others).partition(|problem| problem.is_critical);
     problems.extend(warnings);
+    in_words(picture, &problems)
+}
+
+/// The same on a node that is no member any more. Its picture of the cluster is wrong, and so would be the advice from it.
+pub(super) fn of_removed_node(picture: &Picture<'_>, sightings: &mut Sightings) -> Document {
+    let problem = Problem {
+        is_critical: true,
+        what: "This node was removed from the cluster, and cannot see its state".to_owned(),
+        duration: sightings.see("removed", 0).0,
+        advice: "Ask another node, and stop this one. To add the machine again, start it with an empty data directory and --join."
+            .to_owned(),
+        command: None,
+    };
+    in_words(picture, &[problem])
+}
+
+/// `problems` has the worst one first.
+fn in_words(picture: &Picture<'_>, problems: &[Problem]) -> Document {
     let level = |problem: &Problem| if problem.is_critical { "critical" } else { "warning" };
     let describe = |problem: &Problem| {
         doc! {

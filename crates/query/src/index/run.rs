@@ -80,6 +80,13 @@ pub struct RunPiece {
     pub(crate) arrays: Arrays,
 }
 
+impl RunPiece {
+    /// The number of its entries.
+    pub fn entry_count(&self) -> usize {
+        self.entries.len()
+    }
+}
+
 /// An entry of a run.
 struct Slot {
     /// The beginning of its key after the prefix of the index, which decides most comparisons.
@@ -98,6 +105,7 @@ pub struct RunBuilder {
     arrays: Arrays,
     left_out: Vec<Bytes>,
     left_out_bytes: usize,
+    documents: u64,
     rest: Option<KeyRange>,
 }
 
@@ -107,6 +115,8 @@ pub struct Run {
     bytes: Bytes,
     slots: Vec<Slot>,
     arrays: Arrays,
+    /// The number of documents whose entries it has.
+    pub documents: u64,
     /// The keys of the documents that are left to a backfill.
     pub left_out: Vec<Bytes>,
     /// The documents after the run. `None` if there are none.
@@ -128,6 +138,7 @@ impl RunBuilder {
             arrays,
             left_out,
             left_out_bytes: 0,
+            documents: 0,
             rest: None,
         }
     }
@@ -166,20 +177,26 @@ impl RunBuilder {
                     .push(Slot { head, place: [start, value, self.bytes.len()].map(|offset| offset as u32) });
             }
             add_arrays(&mut self.arrays, &keys.arrays);
+            self.documents += 1;
         }
         Ok(true)
     }
 
     /// Sorts the entries.
     pub fn finish(self) -> Run {
-        let RunBuilder { spec, bytes, mut slots, arrays, left_out, rest, .. } = self;
+        let RunBuilder { spec, bytes, mut slots, arrays, documents, left_out, rest, .. } = self;
         let key = |slot: &Slot| &bytes[slot.place[0] as usize..slot.place[1] as usize];
         slots.sort_unstable_by(|a, b| a.head.cmp(&b.head).then_with(|| key(a).cmp(key(b))));
-        Run { index: spec.id, bytes: bytes.into(), slots, arrays, left_out, rest }
+        Run { index: spec.id, bytes: bytes.into(), slots, arrays, documents, left_out, rest }
     }
 }
 
 impl Run {
+    /// The number of its entries.
+    pub fn entry_count(&self) -> usize {
+        self.slots.len()
+    }
+
     /// All entries in their order. The leader was given `changed` before the run's view was opened.
     pub fn pieces(&self, changed: &Arc<ChangedDocuments>) -> impl Iterator<Item = RunPiece> + Send {
         let mut slots = self.slots.iter().map(|slot| slot.place.map(|offset| offset as usize));
