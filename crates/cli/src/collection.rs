@@ -74,8 +74,13 @@ impl Collection {
         Ok(self.client.run_raw(&self.database, &command, statements).await?.to_document())
     }
 
-    /// Its indexes, as `listIndexes` describes them.
+    /// Its indexes, as `listIndexes` describes them. It has none if it does not exist.
     pub async fn indexes(&self) -> Result<Vec<Document>, ClientError> {
+        // `listIndexes` would fail then, and `psdb top` would show that as an error of a client.
+        let list = bson::doc! { "listCollections": 1, "filter": { "name": &self.name }, "nameOnly": true, "authorizedCollections": true };
+        if self.client.open_cursor(&self.database, list).await?.next().await?.is_none() {
+            return Ok(Vec::new());
+        }
         let mut cursor =
             self.client.open_cursor(&self.database, bson::doc! { "listIndexes": &self.name }).await?;
         let mut indexes = Vec::new();

@@ -10,6 +10,7 @@
 pub mod failure;
 pub mod literal;
 pub mod output;
+mod size;
 pub mod table;
 mod secrets;
 

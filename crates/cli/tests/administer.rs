@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::process::{Finished, NodeFiles, NodeProcess, reserved_address};
+use crate::recover::until;
 
 /// How long a cluster may take to reach the expected state.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -188,6 +189,9 @@ fn a_primary_can_be_moved_and_a_drained_node_can_be_removed() {
         assert_eq!(moved, format!("the primary of {shard} is on {node}\n"));
         assert_eq!(cluster.ok(&["count", "shop.orders"]), "3\n");
     }
+    let refused = cluster.run(&["node", "remove", "n2"]);
+    assert!(refused.code == 1 && refused.stderr.contains("drain"), "{}", refused.stderr);
+    assert!(!refused.stderr.contains("ConflictingOperationInProgress"), "it has waited: {}", refused.stderr);
     let drained = cluster.ok(&["node", "drain", "n4"]);
     assert!(drained.starts_with("n4 is empty"), "{drained}");
     assert!(cluster.ok(&["node", "list"]).contains("n4 is being drained"));
@@ -195,6 +199,10 @@ fn a_primary_can_be_moved_and_a_drained_node_can_be_removed() {
     assert!(!listed.contains("n4"), "{listed}");
     let removed = cluster.ok(&["node", "remove", "n4"]);
     assert_eq!(removed, "n4 was removed from the cluster and can be stopped\n");
+    let status = || cluster.0[3].run(&["status"], "").stdout;
+    until("the removed node says so", || {
+        status().lines().next().is_some_and(|line| line.contains("was removed"))
+    });
     cluster.stop_last();
     assert_eq!(cluster.ok(&["count", "shop.orders"]), "3\n");
     assert!(!cluster.ok(&["node", "list"]).contains("n4"));

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-use crate::process::{NodeProcess, run};
+use crate::process::{NodeProcess, reserved_address, run};
+use crate::recover::until;
 
 #[test]
 fn help_is_grouped_and_available_as_a_manual_and_as_completions() {
@@ -56,5 +57,30 @@ fn common_mistakes_get_a_hint() {
     ] {
         assert!(output.stderr.contains(hint), "{}", output.stderr);
     }
+    node.stop();
+}
+
+#[test]
+fn a_node_without_a_cluster_says_what_it_waits_for() {
+    let (listen, seed) = (reserved_address(), reserved_address());
+    let uri = format!("mongodb://{listen}/?connectTimeoutMS=1000");
+    std::thread::scope(|scope| {
+        let options = ["--listen", &listen, "--peer-listen", "127.0.0.1:0", "--join", &seed];
+        let waiting = scope.spawn(move || NodeProcess::start(&options));
+        let told = scope
+            .spawn(|| until("the reason", || run(&["status", "--uri", &uri], "").stderr.contains(&seed)))
+            .join();
+        // Also after a failure, or the first node would wait for ever.
+        let _first = NodeProcess::start(&["--peer-listen", &seed]);
+        waiting.join().expect("it has joined").ok(&["status"]);
+        told.expect("the status has named the other node");
+    });
+}
+
+#[test]
+fn an_import_into_a_new_collection_leaves_no_error_in_top() {
+    let node = NodeProcess::start(&["--cache-bytes", "32MiB"]);
+    assert_eq!(node.run(&["import", "a.b"], "{\"a\": 1}\n").code, 0);
+    assert!(node.ok(&["top", "--json"]).contains("\"errors\":[]"));
     node.stop();
 }

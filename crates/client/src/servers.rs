@@ -182,18 +182,18 @@ impl Servers {
     /// Opens a connection that is signed in, within `limit`. The inner error says why the server is not available. The
     /// outer one is that of an available server that refuses the user.
     async fn open(&self, host: &HostPort, limit: Duration) -> Result<Result<Socket, String>, ClientError> {
-        let opened = timeout(limit, async {
-            let mut socket = match Socket::open(host, &self.options, limit).await {
-                Ok(socket) => socket,
-                Err(reason) => return Ok(Err(reason)),
-            };
-            match sign_in(&mut socket, &self.options.sign_in, &self.keys).await {
-                Ok(()) => Ok(Ok(socket)),
-                Err(ClientError::Lost(reason)) => Ok(Err(reason)),
-                Err(refused) => Err(refused),
-            }
-        });
-        opened.await.unwrap_or_else(|_| Ok(Err(NO_ANSWER.to_owned())))
+        let began = Instant::now();
+        let mut socket = match Socket::open(host, &self.options, limit).await {
+            Ok(socket) => socket,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        let signing_in = sign_in(&mut socket, &self.options.sign_in, &self.keys);
+        match timeout(limit.saturating_sub(began.elapsed()), signing_in).await {
+            Ok(Ok(())) => Ok(Ok(socket)),
+            Ok(Err(ClientError::Lost(reason))) => Ok(Err(reason)),
+            Ok(Err(refused)) => Err(refused),
+            Err(_) => Ok(Err(NO_ANSWER.to_owned())),
+        }
     }
 
     fn deadline(&self) -> Instant {

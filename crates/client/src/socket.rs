@@ -9,6 +9,7 @@
 use std::io;
 use std::time::Duration;
 
+use base::Code;
 use bson::doc;
 use bson::oid::ObjectId;
 use bytes::{Bytes, BytesMut};
@@ -38,6 +39,9 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(10))
     .with_interval(Duration::from_secs(5))
     .with_retries(4);
+
+/// The pause before a node that has no cluster yet is greeted again.
+const STARTING_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason for a server that has not answered in time.
 pub(crate) const NO_ANSWER: &str = "the server does not answer";
@@ -74,8 +78,16 @@ impl Socket {
         options: &ConnectionString,
         limit: Duration,
     ) -> Result<Socket, String> {
+        let mut silence = NO_ANSWER.to_owned();
         let opened = tokio::time::timeout(limit, async {
-            let (mut socket, primary) = Socket::greet(host, options).await?;
+            let (mut socket, primary) = loop {
+                match Socket::greet(host, options).await {
+                    // The node waits for its cluster, which may form at any moment.
+                    Err(reason) if reason.starts_with(&Code::NOT_YET_INITIALIZED.name()) => silence = reason,
+                    greeted => break greeted?,
+                }
+                tokio::time::sleep(STARTING_PAUSE).await;
+            };
             if let Some(primary) = primary.filter(|_| !socket.server.is_primary && !options.direct) {
                 let greeted = Socket::greet(&primary, options).await;
                 socket = greeted.map_err(|reason| format!("its primary {primary}: {reason}"))?.0;
@@ -85,7 +97,8 @@ impl Socket {
             }
             Err("the server is not a primary: to read from it, set directConnection=true".to_owned())
         });
-        opened.await.unwrap_or_else(|_| Err(NO_ANSWER.to_owned()))
+        let opened = opened.await;
+        opened.unwrap_or(Err(silence))
     }
 
     /// Also returns the primary that the server knows.

@@ -29,6 +29,7 @@ use crate::address::{address, admin_address, peer_port};
 use crate::advertise::Advertise;
 use crate::key_source::KeySource;
 use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
+use crate::size::Size;
 use crate::{Failure, LogFormat, SecurityOptions, TlsMode};
 
 /// The default replication factor.
@@ -38,9 +39,9 @@ const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ConfigFile {
-    pub(crate) cache_bytes: Option<u64>,
-    pub(crate) disk_reserve_bytes: Option<u64>,
-    pub(crate) request_memory: Option<u64>,
+    pub(crate) cache_bytes: Option<Size>,
+    pub(crate) disk_reserve_bytes: Option<Size>,
+    pub(crate) request_memory: Option<Size>,
     pub(crate) max_connections: Option<usize>,
     pub(crate) log_format: Option<LogFormat>,
     /// Turns the change log off for the whole cluster.
@@ -571,6 +572,19 @@ roles = ["storage", "router"]
         assert!(line == 9 && sentence.contains("cannot advertise"), "{line} {sentence}");
         let (_, nodes) = parse(&THREE.replace("127.0.0.1:27019", "localhost:27019")).expect("valid");
         assert_eq!(nodes[2].reached_at, "localhost:27119");
+    }
+
+    #[test]
+    fn a_size_is_a_number_or_has_a_unit() {
+        let (file, _) =
+            parse("cache_bytes = 7\nrequest_memory = '1GiB'\ndisk_reserve_bytes = '0'").expect("valid");
+        let sizes = [file.cache_bytes, file.request_memory, file.disk_reserve_bytes];
+        assert_eq!(sizes.map(|size| size.expect("given").0), [7, 1 << 30, 0]);
+        let wrong = mistakes("cache_bytes = -1\nrequest_memory = 'much'");
+        assert!(
+            wrong.len() == 2 && wrong.iter().all(|(_, sentence)| sentence.contains("is no size")),
+            "{wrong:?}"
+        );
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod surroundings;
 mod draft;
 
 // Options and the configuration file.
+mod size;
 mod address;
 mod roles;
 mod advertise;
@@ -84,5 +85,6 @@ pub use secret_files::open_secret_warning;
 pub use security_options::{
     AdmissionFiles, ClientTls, SecurityOptions, SecuritySettings, TlsMode, create_secret,
 };
+pub use size::{MIB, parse_size};
 pub use system::{OsEntropy, SystemClock};
 pub use wire::{MONGODB_VERSION, StartupParameters};

@@ -133,6 +133,8 @@ pub struct Settings {
     pub join: Vec<String>,
     /// Peer addresses of the other nodes in the configuration file.
     pub others: Vec<String>,
+    /// The names of the nodes in the configuration file, by their peer addresses.
+    pub names: BTreeMap<String, String>,
     /// Whether this node creates the cluster if none is running.
     pub founds: bool,
     /// The call of a member for which this node has abandoned the empty cluster that it had created.
@@ -260,6 +262,7 @@ impl Options {
             authorities_file: self.authorities_file.clone(),
             join: self.join.clone(),
             others: others.map(|(_, other)| other.reached_at.clone()).collect(),
+            names: nodes.iter().map(|node| (node.reached_at.clone(), node.name.clone())).collect(),
             founds: position.is_none_or(|position| position == 0),
             claimed_by: None,
             is_named: name.is_some(),
@@ -270,11 +273,11 @@ impl Options {
             labels,
             cache_bytes: self
                 .cache_bytes
-                .or(file.cache_bytes)
+                .or(file.cache_bytes.map(|size| size.0))
                 .unwrap_or_else(|| default_cache_bytes(machine_memory_bytes())),
             request_memory: self
                 .request_memory
-                .or(file.request_memory)
+                .or(file.request_memory.map(|size| size.0))
                 .unwrap_or_else(|| default_request_memory(machine_memory_bytes())),
             max_connections: self.max_connections.or(file.max_connections).unwrap_or(CONNECTIONS_MAX),
             audit_log,
@@ -283,7 +286,7 @@ impl Options {
             fsync_delay_us: self.fsync_delay_us.unwrap_or(0),
             disk_reserve_bytes: self
                 .disk_reserve_bytes
-                .or(file.disk_reserve_bytes)
+                .or(file.disk_reserve_bytes.map(|size| size.0))
                 .unwrap_or(DISK_RESERVE_BYTES_DEFAULT),
             no_change_log: self.no_change_log || file.no_change_log.unwrap_or(false),
             port_file: self.port_file.clone(),

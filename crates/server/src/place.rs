@@ -15,6 +15,7 @@ use router::peer::PeerFailure;
 use rpc::{InvitationSecret, JoinReply, JoinRequest, Security};
 use storage::Identity;
 use tls::{Credential, Expected};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::address::is_loopback;
@@ -56,6 +57,8 @@ pub(crate) struct JoiningNode<'a> {
     pub(crate) peer: String,
     pub(crate) entropy: &'a dyn Entropy,
     pub(crate) security: &'a Arc<Security>,
+    /// What it waits for, once its first attempt has failed. Clients and `/readyz` are told.
+    pub(crate) waiting: &'a watch::Sender<Option<String>>,
 }
 
 impl JoiningNode<'_> {
@@ -79,6 +82,13 @@ impl JoiningNode<'_> {
                     Some(call) => self.rejoin(&call, &token).await,
                 };
             }
+            // If all nodes answer, the first one is about to form the cluster.
+            let awaited = if standing.silent.is_empty() {
+                others.get(..1).unwrap_or_default()
+            } else {
+                &standing.silent
+            };
+            self.tell("is waiting for the other nodes of its configuration to form the cluster", awaited);
             if attempts % ATTEMPTS_A_LINE == 0 {
                 match self.settings.founds {
                     true => {
@@ -90,6 +100,20 @@ impl JoiningNode<'_> {
             attempts += 1;
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    fn tell(&self, wait: &str, addresses: &[String]) {
+        let named = |address: &String| match self.settings.names.get(address) {
+            Some(name) => format!("{name} ({address})"),
+            None => address.clone(),
+        };
+        // Whoever asks has not signed in.
+        let nodes = match self.settings.auth {
+            true => "its log names them".to_owned(),
+            false => Vec::from_iter(addresses.iter().map(named)).join(", "),
+        };
+        self.waiting
+            .send_replace(Some(format!("this node does not belong to a cluster yet, and {wait}: {nodes}")));
     }
 
     fn found(&self) -> Place {
@@ -126,6 +150,7 @@ impl JoiningNode<'_> {
                     Err(_) => {}
                 }
             }
+            self.tell("is waiting for other nodes to let it join their cluster", seeds);
             attempts += 1;
             tokio::time::sleep(PAUSE).await;
         }

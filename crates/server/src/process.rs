@@ -98,6 +98,10 @@ impl Signals {
     pub(crate) fn listen() -> Result<Signals, Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::Start(format!("cannot handle signals: {error}")));
+        // Operators of MongoDB send these two, whose default is to end the process. A handler outlives its stream.
+        for kind in [SignalKind::user_defined1(), SignalKind::user_defined2()] {
+            drop(listen(kind)?);
+        }
         Ok(Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,

@@ -65,6 +65,7 @@ mod dispatch;
 // Where requests come from, and what else `server` calls.
 mod connection;
 mod listener;
+mod early_clients;
 pub mod browser;
 mod password_reset;
 mod startup_parameters;
@@ -72,6 +73,7 @@ mod service;
 
 pub use access_policy::AccessPolicy;
 pub use doctor::{AccessSetup, CertificateExpiry, NodeSetup};
+pub use early_clients::answer_early_clients;
 pub use encryption::{KeyRequests, NodeEncryption};
 pub use facts::{Effort, Facts, LogEntry, Machine, ProcessRequest};
 pub use history::{DiskSpace, SAMPLE_INTERVAL};

@@ -19,11 +19,11 @@ use crate::connection::{CloseReason, Connection};
 use crate::state::{WireState, stop_requested};
 
 /// The delay after a failed accept, usually because there are no file descriptors left.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The most connections beyond the limit that get a message. Others are closed at once.
-const REFUSALS_MAX: usize = 32;
+pub(crate) const REFUSALS_MAX: usize = 32;
 /// How long a refused client may take to send its first request.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
+pub(crate) const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
 /// How long running commands may take to finish during shutdown, before they are interrupted.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// How long interrupted commands may take to end.

@@ -55,7 +55,7 @@ zonesFromMachines: false
 # Otherwise, the zones of the pods in their order, repeated as often as needed: [a, b, c]. Each pod's volume must keep it there.
 zones: []
 
-# Further variables of `psdb start`, such as PSDB_CACHE_BYTES: "1073741824".
+# Further variables of `psdb start`, such as PSDB_CACHE_BYTES: 1GiB.
 env: {}
 
 storage:

@@ -37,9 +37,9 @@ pub(super) struct Arguments {
     /// Duration of the warm-up in seconds.
     #[arg(long, default_value_t = 5)]
     warm_up: u64,
-    /// Size of a document's values, over ten fields, in bytes.
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=10_000_000))]
-    value_bytes: u32,
+    /// Size of a document's values, over ten fields, in bytes or with a unit.
+    #[arg(long, value_name = "SIZE", default_value_t = 1000, value_parser = |text: &str| crate::size::within(text, 1, 10..=10_000_000))]
+    value_bytes: u64,
     /// Number of documents in each insert of the load.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     batch: u32,

@@ -220,6 +220,14 @@ async fn remove(client: &Client, name: &str) -> Result<(), Failure> {
             }
             // Another node is still taking over its vote in the catalog.
             Err(error) if is_conflict(&error) && began.elapsed() < VOTE_TIMEOUT => {
+                let progress = ask(client, "progress", name).await?;
+                let is_leaving =
+                    text(&progress, "state") != "inUse" && execute::number(&progress, "replicas") == 0;
+                if !is_leaving && !progress.get_bool("dead").unwrap_or(false) {
+                    return Err(Failure::refused(format!(
+                        "{name} is in use: run 'psdb node drain {name}' first, which waits until it can be removed"
+                    )));
+                }
                 tokio::time::sleep(POLL).await;
             }
             Err(error) => return Err(error.into()),

@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::status::duration;
 use crate::failure::Failure;
-use crate::output;
+use crate::{output, size};
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
@@ -48,19 +48,13 @@ pub(super) fn stop_signal() -> Result<BoxFuture<'static, ()>, Failure> {
         .boxed())
 }
 
-pub(super) fn size(bytes: u64) -> String {
-    let (unit, shift) =
-        [("GiB", 30), ("MiB", 20)].into_iter().find(|(_, shift)| bytes >> shift > 0).unwrap_or(("KiB", 10));
-    format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift))
-}
-
 fn describe(Step { name, unit, done, total, bytes }: Step, taken: Duration) -> Option<String> {
     let seconds = taken.as_secs_f64().max(1.0);
     let of_total =
         if total == 0 { String::new() } else { format!(" of {}", output::grouped(total.max(done))) };
     let mut line = format!("{name}: {}{of_total} {unit}", output::grouped(done));
     if bytes > 0 {
-        line += &format!(", {}/s", size((bytes as f64 / seconds) as u64));
+        line += &format!(", {}/s", size::shown((bytes as f64 / seconds) as u64));
     }
     if (1..total).contains(&done) {
         line +=

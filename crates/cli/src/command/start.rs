@@ -139,18 +139,18 @@ pub(super) struct Arguments {
     /// Refuse new passwords with fewer characters.
     #[arg(long, env = "PSDB_PASSWORD_MIN_LENGTH", value_name = "NUMBER")]
     password_min_length: Option<u16>,
-    /// Size of the cache in bytes [default: a quarter of the machine's memory, at most 4 GiB].
-    #[arg(long, env = "PSDB_CACHE_BYTES", value_name = "BYTES")]
+    /// Size of the cache, in bytes or with a unit, as in 256MiB [default: a quarter of the machine's memory, at most 4 GiB].
+    #[arg(long, env = "PSDB_CACHE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     cache_bytes: Option<u64>,
-    /// Memory in bytes for the requests, replies and operations of clients [default: a sixteenth of the machine's memory,
+    /// Memory for the requests, replies and operations of clients [default: a sixteenth of the machine's memory,
     /// between 128 MiB and 4 GiB].
-    #[arg(long, env = "PSDB_REQUEST_MEMORY", value_name = "BYTES")]
+    #[arg(long, env = "PSDB_REQUEST_MEMORY", value_name = "SIZE", value_parser = crate::size::bytes)]
     request_memory: Option<u64>,
     /// Most simultaneous connections of clients [default: 65536].
     #[arg(long, env = "PSDB_MAX_CONNECTIONS", value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
-    /// Free disk space in bytes below which the node transfers its primaries and only deletes and drops [default: 1 GiB].
-    #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "BYTES")]
+    /// Free disk space below which the node transfers its primaries and only deletes and drops [default: 1 GiB].
+    #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     disk_reserve_bytes: Option<u64>,
     /// Turn the change log off for the whole cluster, and with it change streams. This sets the server parameter changeLogEnabled to
     /// false. In an upgrade, that happens before the log begins.

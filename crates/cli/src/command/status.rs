@@ -15,7 +15,7 @@ use crate::execute;
 use crate::failure::Failure;
 use crate::literal::print::printable;
 use crate::output;
-use crate::table;
+use crate::{size, table};
 
 /// Interval of --watch.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,7 +145,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     let (cluster, server) = (part("cluster"), part("server"));
     let mut parts = Vec::from_iter(transactions_table(&cluster));
     parts.extend(stream_status::tables(&cluster));
-    parts.extend(rates.describe_all(tasks(&cluster), Instant::now()));
+    parts.extend(rates.describe_all(tasks(&cluster, &part("health")), Instant::now()));
     parts.extend(upgrade(&cluster));
     parts.extend(notices(&cluster));
     parts.extend(backups(&part("health")));
@@ -309,8 +309,8 @@ struct Task {
     unit: &'static str,
 }
 
-/// The running reshards, replica moves and drains.
-fn tasks(cluster: &Document) -> Vec<Task> {
+/// The running reshards, replica moves, drains and index builds.
+fn tasks(cluster: &Document, health: &Document) -> Vec<Task> {
     let cut = |reshard: &Document| {
         let done = reshard_progress::progress(cluster, reshard);
         let title = format!(
@@ -340,6 +340,11 @@ fn tasks(cluster: &Document) -> Vec<Task> {
         }
         tasks.extend(documents(node, "receiving").map(|each| copy(node, each)));
     }
+    tasks.extend(documents(health, "indexBuilds").map(|build| {
+        let title = format!("The index {} of {} is being built", text(build, "index"), text(build, "ns"));
+        let [done, total] = ["done", "total"].map(|name| execute::number(build, name));
+        Task { title, done, total, unit: "documents" }
+    }));
     tasks
 }
 
@@ -417,7 +422,8 @@ fn notices(cluster: &Document) -> Option<String> {
             && scrub.get_bool("running").unwrap_or(false)
         {
             let [done, total] = ["replicasDone", "replicasTotal"].map(|name| execute::number(scrub, name));
-            lines.push(format!("{name} is being scrubbed: {done} of {total} replicas"));
+            let read = size::shown(execute::number(scrub, "bytesRead").unsigned_abs());
+            lines.push(format!("{name} is being scrubbed: {done} of {total} replicas, {read} read"));
         }
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
@@ -543,7 +549,7 @@ mod tests {
                 {
                     "node": 1, "name": "n1", "health": "up", "warnings": ["it has no --auth"],
                     "replicas": [{ "shard": 7, "replica": 1, "role": "primary", "committed": 300, "members": members }],
-                    "scrub": { "running": true, "replicasDone": 1, "replicasTotal": 2 },
+                    "scrub": { "running": true, "replicasDone": 1, "replicasTotal": 2, "bytesRead": 3 << 20 },
                 },
                 { "node": 2, "name": "n2", "health": "up", "replicas": [{ "shard": 7, "replica": 2, "lastIndex": 10_i64 }] },
                 {
@@ -558,7 +564,7 @@ mod tests {
         assert_eq!(row[3], "n2 (290), n3 (damaged), n4 (no data), n5 (down)");
         assert_eq!(
             notices(&cluster).expect("there are some"),
-            "Warning of n1: it has no --auth\nn1 is being scrubbed: 1 of 2 replicas\n\
+            "Warning of n1: it has no --auth\nn1 is being scrubbed: 1 of 2 replicas, 3.0 MiB read\n\
              Shard s7 is damaged on n3 (waiting): a checksum is wrong"
         );
     }
@@ -572,10 +578,15 @@ mod tests {
                 { "name": "n4", "receiving": [{ "shard": 7_i64, "replica": 9_i64, "bytes": 20_i64 }] },
             ],
         };
-        let said: Vec<String> = tasks(&cluster).iter().map(|task| task.describe(0.0)).collect();
+        let health = doc! { "indexBuilds": [{ "ns": "t.c", "index": "a_1", "done": 5_i64, "total": 9_i64 }] };
+        let said: Vec<String> = tasks(&cluster, &health).iter().map(|task| task.describe(0.0)).collect();
         assert_eq!(
             said,
-            ["n2 is being drained: 3 of 5 replicas", "Shard s7 is being copied to n4: 20 of 50 bytes"]
+            [
+                "n2 is being drained: 3 of 5 replicas",
+                "Shard s7 is being copied to n4: 20 of 50 bytes",
+                "The index a_1 of t.c is being built: 5 of 9 documents"
+            ]
         );
     }
 }

@@ -23,10 +23,11 @@ use crate::failure::Failure;
 use crate::literal::ParseError;
 use crate::literal::json::Form;
 use crate::output;
+use crate::size::{self, MIB};
 
 const MEMORY_VARIABLE: &str = "PSDB_SHELL_MEMORY_MIB";
-const MEMORY_MIB_DEFAULT: usize = 2048;
-const MEMORY_MIB: std::ops::RangeInclusive<usize> = 16..=1 << 20;
+const MEMORY_BYTES_DEFAULT: u64 = 2048 * MIB;
+const MEMORY_BYTES: std::ops::RangeInclusive<u64> = 16 * MIB..=MIB * MIB;
 
 /// How results are printed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -344,13 +345,8 @@ impl Script {
 }
 
 fn memory_bytes() -> Result<usize, Failure> {
-    let mib = std::env::var(MEMORY_VARIABLE).map_or(Ok(MEMORY_MIB_DEFAULT), |text| text.parse());
-    let wrong = || {
-        Failure::usage(format!(
-            "{MEMORY_VARIABLE} must be a number from {} to {}",
-            MEMORY_MIB.start(),
-            MEMORY_MIB.end()
-        ))
-    };
-    Ok(mib.ok().filter(|mib| MEMORY_MIB.contains(mib)).ok_or_else(wrong)? << 20)
+    let given = std::env::var(MEMORY_VARIABLE).map(|text| size::within(&text, MIB, MEMORY_BYTES));
+    let bytes = given.unwrap_or(Ok(MEMORY_BYTES_DEFAULT));
+    let bytes = bytes.map_err(|reason| Failure::usage(reason).context(MEMORY_VARIABLE))?;
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }

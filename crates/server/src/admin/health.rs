@@ -19,6 +19,8 @@ pub(crate) struct NodeView {
     clock: Arc<dyn Clock>,
     started: MonoTime,
     pub(crate) startup: Startup,
+    /// What a node without a cluster waits for.
+    pub(crate) waiting: tokio::sync::watch::Sender<Option<String>>,
     host: OnceLock<Host>,
     running: OnceLock<Running>,
     /// Locked while a page of metrics is collected. A stalled disk may block this, and then blocks only one thread and
@@ -45,6 +47,7 @@ impl NodeView {
             started: clock.monotonic(),
             startup: Startup::new(clock.clone()),
             clock,
+            waiting: Default::default(),
             host: OnceLock::new(),
             running: OnceLock::new(),
             collecting: Arc::default(),
@@ -97,7 +100,9 @@ impl NodeView {
             return missing(&doing?);
         }
         let Some(host) = self.host.get() else {
-            return missing("this node does not belong to a cluster yet");
+            return missing(
+                self.waiting.borrow().as_deref().unwrap_or("this node does not belong to a cluster yet"),
+            );
         };
         let Some(catalog) = host.catalog() else {
             return missing("this node has not received the catalog of the cluster yet");

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the node answers greetings of other nodes before it looks for its cluster, because they may wait for it.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use access::audit::AuditLog;
@@ -10,7 +10,7 @@ use base::{BootId, Entropy, HybridClock, MemoryBudget};
 use rpc::{Presence, Security};
 use storage::DataDirectory;
 use tls::{ClientAcceptor, NodeTls};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -29,6 +29,9 @@ use crate::place::{JoiningNode, Place};
 use crate::security_options::ClientTls;
 use crate::warnings::Warnings;
 use crate::{Failure, OsEntropy, SystemClock, address_book, audit, authorities_file, founding, surroundings};
+
+/// The connections that may wait to be accepted.
+const BACKLOG: u32 = 1_024;
 
 /// The parts of a node that exist before it belongs to a cluster.
 pub(super) struct Foundation {
@@ -78,11 +81,11 @@ impl Foundation {
         surroundings::check_memory(settings.cache_bytes, settings.request_memory, &warnings);
         let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
         let view = Arc::new(NodeView::new(clock.clone()));
-        let clients = bind(settings.listen).await?;
+        let clients = bind_for_clients(&settings, settings.listen).await?;
         let address = local_address(&clients)?;
         let mut clients = vec![clients];
         for ip in &settings.also_listen {
-            clients.push(bind(SocketAddr::new(*ip, address.port())).await?);
+            clients.push(bind_for_clients(&settings, SocketAddr::new(*ip, address.port())).await?);
         }
         let peers = bind(settings.peer_listen).await?;
         let opened = Instant::now();
@@ -116,6 +119,7 @@ impl Foundation {
             peer: published.peer.clone(),
             entropy: entropy.as_ref(),
             security: &security,
+            waiting: &view.waiting,
         };
         let rebuilt = super::rebuild::if_needed(&mut directory, &newcomer).await?;
         let place = match (rebuilt, directory.identity()) {
@@ -125,7 +129,11 @@ impl Foundation {
                 Place::known(identity.clone())
             }
             (None, None) => {
-                let place = newcomer.find_place().await?;
+                let place = tokio::select! {
+                    place = newcomer.find_place() => place?,
+                    never = wire::answer_early_clients(&clients, client_tls.as_ref(), view.waiting.subscribe()) => match never {},
+                };
+                view.waiting.send_replace(None);
                 if let Some(certificate) = &place.certificate {
                     // Before the identity: a node with an identity must be able to connect to its cluster.
                     certificates::join(&directory, &security, certificate)?;
@@ -209,9 +217,25 @@ async fn serve_admin(
 }
 
 async fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address)
-        .await
-        .map_err(|error| Failure::Listen(format!("cannot listen on {address}: {error}")))
+    TcpListener::bind(address).await.map_err(|error| cannot_listen(address, &error))
+}
+
+/// For `mongod`, the address `::` includes IPv4, whatever the default of the system is.
+async fn bind_for_clients(settings: &Settings, address: SocketAddr) -> Result<TcpListener, Failure> {
+    if settings.mongod.is_none() || address.ip() != Ipv6Addr::UNSPECIFIED {
+        return bind(address).await;
+    }
+    let listener = TcpSocket::new_v6().and_then(|socket| {
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    });
+    listener.map_err(|error| cannot_listen(address, &error))
+}
+
+fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
+    Failure::Listen(format!("cannot listen on {address}: {error}"))
 }
 
 fn local_address(listener: &TcpListener) -> Result<SocketAddr, Failure> {

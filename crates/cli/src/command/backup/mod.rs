@@ -18,6 +18,7 @@ use crate::connection::Target;
 use crate::failure::Failure;
 use crate::literal::time;
 use crate::output;
+use crate::size;
 
 /// The exit code if a backup is damaged, or a restored collection differs from it.
 const DAMAGED: u8 = 4;
@@ -107,9 +108,13 @@ struct Create {
     /// Leave out the collections with psdbChangeLog: false. Otherwise they are an error.
     #[arg(long)]
     skip_unlogged: bool,
-    /// Read at most this many MiB of documents in a second.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
-    max_rate: Option<u32>,
+    /// Read at most this much of documents in a second, as in 500KiB. A number without a unit is MiB.
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    max_rate: Option<u64>,
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    size::within(text.strip_suffix("/s").unwrap_or(text), size::MIB, 1 << 10..=size::MIB << 32)
 }
 
 #[derive(clap::Args)]
@@ -260,7 +265,7 @@ async fn run_create(arguments: Create, progress: &Progress) -> Result<(), Failur
         keep: arguments.keep,
         is_full: arguments.full,
         skips_unlogged: arguments.skip_unlogged,
-        bytes_per_second_max: arguments.max_rate.map(|mebibytes| u64::from(mebibytes) << 20),
+        bytes_per_second_max: arguments.max_rate,
         ..create::Options::default()
     };
     let summary =

@@ -7,9 +7,9 @@ use backup::verify::Verdict;
 use backup::{create, restore};
 use bson::{DateTime, Document, doc};
 
-use crate::command::running::size;
 use crate::failure::Failure;
 use crate::output::{self, grouped};
+use crate::size;
 use crate::table;
 
 /// Most drops in the text of a listing.
@@ -34,7 +34,7 @@ pub(super) fn created(summary: &create::Summary, location: &str, is_json: bool) 
         "Stored {} and {} changes ({}) in {location}",
         output::documents(documents),
         grouped(changes),
-        size(bytes)
+        size::shown(bytes)
     );
     print(
         is_json,
@@ -64,7 +64,7 @@ pub(super) fn listing(
         format!("{} to {}  {verdict}", date(span.from_ms), date(span.until_ms))
     };
     let mut lines = Vec::from_iter(spans.iter().map(line));
-    lines.push(format!("The files have {}", size(*bytes)));
+    lines.push(format!("The files have {}", size::shown(*bytes)));
     lines.push(verified_ms.map_or("They were never verified".to_owned(), |ms| {
         format!("They were last verified at {}", date(ms))
     }));
@@ -121,7 +121,7 @@ pub(super) fn pruned(
         "{} {} files ({})",
         if is_trial { "Would remove" } else { "Removed" },
         grouped(*files),
-        size(*bytes)
+        size::shown(*bytes)
     );
     print(
         is_json,
