@@ -12,9 +12,9 @@ from contents import PACKAGING, BuildError, File, Release, Tree
 # The number that existing volumes, key files and security contexts have.
 USER = 999
 TOOLS = (
-    "base64", "basename", "bash", "cat", "chmod", "chown", "cp", "cut", "dash", "date", "dirname", "echo", "env", "false", "grep", "head",
-    "hostname", "id", "ls", "mkdir", "mv", "openssl", "printf", "rm", "sed", "setpriv", "sleep", "stat", "tail", "tee", "test", "timeout",
-    "touch", "tr", "true", "wc", "which",
+    "base64", "basename", "bash", "cat", "chmod", "chown", "cp", "cut", "dash", "date", "dirname", "echo", "env", "false", "find", "grep",
+    "head", "hostname", "id", "ln", "ls", "mkdir", "mktemp", "mv", "openssl", "printenv", "printf", "readlink", "realpath", "rm", "sed",
+    "seq", "setpriv", "sleep", "sort", "stat", "tail", "tee", "test", "timeout", "touch", "tr", "true", "uniq", "wc", "which", "xargs",
 )
 SETTINGS = {
     "User": "0:0",

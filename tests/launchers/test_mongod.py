@@ -1,6 +1,7 @@
 """The process under the name mongod, which `run` has put on the path."""
 
 import signal
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -69,10 +70,12 @@ def test_a_forked_node_serves_rotates_its_log_and_is_shut_down(server: Mongod, t
 
 
 def test_parameters_last_for_one_start(server: Mongod) -> None:
-    for server.options, expected in ((["--setParameter", "ttlMonitorSleepSecs=1", "--slowms", 7], (1, 7)), ([], (60, 100))):
+    options: list[Word] = ["--setParameter", "ttlMonitorSleepSecs=1", "--slowms", 7, "--profile", 2]
+    for server.options, expected in ((options, (1, 7, 2)), ([], (60, 100, 0))):
         with server.start().connect() as client:
             seconds = client.admin.command("getParameter", ttlMonitorSleepSecs=1)["ttlMonitorSleepSecs"]
-            assert (seconds, client.shop.command("profile", -1)["slowms"]) == expected
+            profiler = client.shop.command("profile", -1)
+            assert (seconds, profiler["slowms"], profiler["was"]) == expected
         server.stop()
 
 
@@ -148,6 +151,56 @@ def test_init_scripts_have_their_effect_once_however_the_first_start_ends(server
             assert sorted(item["n"] for item in client.test.items.find()) == [1, 2, 3, 4]
         server.kill()
     assert len(list((server.data / "set-aside").iterdir())) == 1
+
+
+def with_scripts(server: Mongod, tmp_path: Path, scripts: dict[str, str]) -> Mongod:
+    (folder := tmp_path / "scripts").mkdir()
+    for name, text in scripts.items():
+        (folder / name).write_text(text + "\n")
+    server.options = ["--initdb", folder]
+    return server
+
+
+def test_init_scripts_share_one_shell(server: Mongod, tmp_path: Path) -> None:
+    (tmp_path / "name").write_text('a "b" \\ c\n')
+    server.environment = {"NAME_FILE": str(tmp_path / "name")}
+    scripts = {
+        "1.sh": f"""file_env NAME; export MONGO_INITDB_DATABASE=shop; plain=1; cd {tmp_path}
+            add() {{ ${{mongo[@]}} shop --eval "db.c.insertOne({{_id: $(_js_escape "$1")}})"; }}
+            [ -n "$MONGO_INITDB_ROOT_USERNAME" ] || return 0
+            false""",
+        "2.sh": 'add "$plain $NAME"; cat',
+        "3.js": "db.c.insertOne({_id: `3 ${process.env.NAME} ${fs.existsSync('name')}`})",
+        "4.sh": "exit 0",
+        "5.sh": f"""(until [ -e {tmp_path}/serving ] || ! kill -0 $PPID; do sleep 0.05; done
+            "${{mongo[@]}}" shop --eval 'db.c.insertOne({{_id: "5"}})') &""",
+    }
+    with with_scripts(server, tmp_path, scripts).start().connect() as client:
+        (tmp_path / "serving").touch()
+        until(lambda: client.shop.c.find_one({"_id": "5"}), "the job in the background")
+        assert sorted(client.shop.c.distinct("_id")) == ['1 a "b" \\ c', '3 a "b" \\ c true', "5"]
+
+
+@pytest.mark.parametrize("script", ["false\ntrue", "false | true", "echo $UNSET", "return 1", "exit 3", "if", "set +e"])
+def test_a_failure_in_the_shell_of_the_scripts_serves_nobody(server: Mongod, tmp_path: Path, script: str) -> None:
+    with_scripts(server, tmp_path, {"1.sh": script, "2.js": "quit(1)"}).spawn()
+    assert server.process.wait(TIMEOUT_S) == 100
+    assert f"{'2.js' if script == 'set +e' else '1.sh'} has failed" in server.log.read_text()
+
+
+def test_the_log_can_be_a_standard_output_that_cannot_be_opened_again(tmp_path: Path) -> None:
+    ours, theirs = socket.socketpair()
+    ours.settimeout(TIMEOUT_S)
+    words = ["mongod", "--port", "0", "--dbpath", str(tmp_path), "--logpath", "/dev/stdout"]
+    with ours, ours.makefile() as log, subprocess.Popen(words, env=ENVIRONMENT, stdout=theirs.fileno()) as process:
+        theirs.close()
+        try:
+            assert any("Waiting for connections" in line for line in log)
+            process.send_signal(signal.SIGUSR2)
+            assert any("SIGUSR2 is ignored" in line for line in log)
+        finally:
+            process.terminate()
+    assert process.returncode == 0
 
 
 def test_a_root_user_needs_no_scripts(server: Mongod, tmp_path: Path) -> None:

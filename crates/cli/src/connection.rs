@@ -3,7 +3,7 @@
 //! The password of a user comes from `--password`, the connection string, the environment, or a prompt. It is never part of
 //! a message.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
@@ -27,6 +27,8 @@ const NAME_SERVER_VARIABLE: &str = "PSDB_NAME_SERVER";
 const DNS_PORT: u16 = 53;
 /// The variable with the private port of the node whose init script is running. Such scripts expect it at `localhost:27017`.
 pub(crate) const INIT_PORT_VARIABLE: &str = "PSDB_INITDB_PORT";
+/// The variable with the port of that node after its init scripts, for the jobs that they have left in the background.
+pub(crate) const SERVING_PORT_VARIABLE: &str = "PSDB_INITDB_SERVING_PORT";
 
 /// The options for the address, the user and TLS, shared by all subcommands that need a server.
 #[derive(clap::Args, Clone)]
@@ -271,11 +273,17 @@ fn token_file(path: PathBuf) -> TokenSource {
 }
 
 fn redirect_init_script(options: &mut ConnectionString) {
-    if let Some(port) = std::env::var(INIT_PORT_VARIABLE).ok().and_then(|port| port.parse().ok())
+    let port = |name| std::env::var(name).ok()?.parse::<u16>().ok();
+    if let Some(private) = port(INIT_PORT_VARIABLE)
         && let [only] = options.hosts.as_mut_slice()
         && matches!((only.host.as_str(), only.port), ("localhost" | "127.0.0.1" | "::1", 27_017))
     {
-        (only.host, only.port, options.direct) = ("127.0.0.1".to_owned(), port, true);
+        match port(SERVING_PORT_VARIABLE)
+            .filter(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, private)).is_err())
+        {
+            Some(serving) => only.port = serving,
+            None => (only.host, only.port, options.direct) = ("127.0.0.1".to_owned(), private, true),
+        }
     }
 }
 

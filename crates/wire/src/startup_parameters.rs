@@ -26,6 +26,8 @@ pub struct StartupParameters {
     numbers: BTreeMap<&'static str, i32>,
     /// From how many milliseconds on an operation is slow.
     pub slow_ms: Option<i32>,
+    /// The profiling level of databases without one of their own.
+    pub profiling_level: i32,
 }
 
 impl StartupParameters {
@@ -74,7 +76,8 @@ impl StartupParameters {
             changes
                 .push(value.map_or(Ok(SettingChange::reset(name)), |value| SettingChange::set(name, value))?);
         }
-        let mut profiler = Config::read(&settings);
+        state.profiler.set_default_level(self.profiling_level, &settings);
+        let mut profiler = Config::read(&settings, 0);
         let slow_ms = self.slow_ms.unwrap_or(Config::default().slow_ms);
         if std::mem::replace(&mut profiler.slow_ms, slow_ms) != slow_ms {
             changes.extend(profiler.changes("admin", &profiler.database("admin"))?);

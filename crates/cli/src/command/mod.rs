@@ -136,6 +136,10 @@ pub fn main() -> ExitCode {
     let name = words.first().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or_default();
     // Launchers keep their programs under names such as `mongod-x64-debian-8.0.16`.
     match name.split('-').next() {
+        // Init scripts call the file of the program, whatever its name is.
+        Some("mongod") if words.get(1).is_some_and(|word| word == "mongosh") => {
+            mongosh::main(words.split_off(1))
+        }
         Some("mongod") => exit_code(mongod::run(words)),
         Some("mongosh" | "mongo") => mongosh::main(words),
         _ if words.get(1).is_some_and(|word| word == "mongod") => exit_code(mongod::run(words.split_off(1))),

@@ -20,12 +20,14 @@ pub(crate) struct Config {
     pub(crate) slow_ms: i32,
     /// `sampleRate`: the part of the slow operations that is recorded and logged, from 0 to 1.
     pub(crate) sample_rate: f64,
+    /// The level of databases without settings of their own. It is that of the process (`mongod --profile`), and is not stored.
+    default_level: i32,
     /// The databases whose settings are not the default.
     databases: BTreeMap<String, DatabaseConfig>,
 }
 
 /// The settings of the profiler for a database.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct DatabaseConfig {
     /// The profiling level: 0 for no operations, 1 for slow ones, 2 for all.
     pub(crate) level: i32,
@@ -43,14 +45,14 @@ pub(crate) struct OperationFilter {
 
 impl Default for Config {
     fn default() -> Config {
-        Config { slow_ms: 100, sample_rate: 1.0, databases: BTreeMap::new() }
+        Config { slow_ms: 100, sample_rate: 1.0, default_level: 0, databases: BTreeMap::new() }
     }
 }
 
 impl Config {
     /// Reads the settings of the cluster.
-    pub(crate) fn read(settings: &Settings) -> Config {
-        let mut config = Config::default();
+    pub(crate) fn read(settings: &Settings, default_level: i32) -> Config {
+        let mut config = Config { default_level, ..Config::default() };
         if let Some(general) = settings.get(GENERAL).and_then(Bson::as_document) {
             config.slow_ms = general.get_i32("slowms").unwrap_or(config.slow_ms);
             config.sample_rate = general.get_f64("sampleRate").unwrap_or(config.sample_rate);
@@ -70,7 +72,9 @@ impl Config {
         let general = doc! { "slowms": self.slow_ms, "sampleRate": self.sample_rate };
         let name = format!("{DATABASE}{database}");
         let of_database = match own {
-            DatabaseConfig { level: 0, filter: None } => SettingChange::reset(name),
+            DatabaseConfig { level, filter: None } if *level == self.default_level => {
+                SettingChange::reset(name)
+            }
             DatabaseConfig { level, filter } => {
                 let mut value = doc! { "level": *level };
                 value.extend(filter.iter().map(|filter| ("filter".to_owned(), filter.shown.clone().into())));
@@ -82,7 +86,10 @@ impl Config {
 
     /// The settings of a database.
     pub(crate) fn database(&self, name: &str) -> DatabaseConfig {
-        self.databases.get(name).cloned().unwrap_or_default()
+        self.databases
+            .get(name)
+            .cloned()
+            .unwrap_or(DatabaseConfig { level: self.default_level, filter: None })
     }
 
     /// From this duration on, an operation is slow.
@@ -92,7 +99,8 @@ impl Config {
 
     /// Whether operations of any duration may be of interest.
     pub(super) fn concerns_all(&self) -> bool {
-        self.databases.values().any(|database| database.level == 2 || database.filter.is_some())
+        self.default_level == 2
+            || self.databases.values().any(|database| database.level == 2 || database.filter.is_some())
     }
 }
 
@@ -130,18 +138,32 @@ mod tests {
     #[test]
     fn settings_that_were_changed_are_read_again() {
         let mut settings = Settings::default();
-        let config = Config { slow_ms: 7, sample_rate: 0.5, databases: BTreeMap::new() };
+        let config = Config { slow_ms: 7, sample_rate: 0.5, default_level: 0, databases: BTreeMap::new() };
         let filter =
             OperationFilter::parse(&doc! { "op": "query", "$or": [{ "ns": "a.b" }] }).expect("valid");
         let own = DatabaseConfig { level: 1, filter: Some(filter) };
         for change in config.changes("shop", &own).expect("encodes") {
             settings.apply(&change).expect("valid");
         }
-        let read = Config::read(&settings);
+        let read = Config::read(&settings, 0);
         assert_eq!((read.slow_us(), read.sample_rate, read.concerns_all()), (7_000, 0.5, true));
         let DatabaseConfig { level, filter } = read.database("shop");
         let expected = doc! { "op": { "$eq": "query" }, "$or": [{ "ns": { "$eq": "a.b" } }] };
         assert_eq!((level, filter.map(|filter| filter.shown)), (1, Some(expected)));
         assert_eq!(read.database("other").level, 0);
+    }
+
+    #[test]
+    fn a_database_can_turn_off_the_level_of_the_process() {
+        let mut settings = Settings::default();
+        let off = DatabaseConfig { level: 0, filter: None };
+        for change in Config::read(&settings, 2).changes("shop", &off).expect("encodes") {
+            settings.apply(&change).expect("valid");
+        }
+        let read = Config::read(&settings, 2);
+        assert_eq!(
+            (read.database("shop").level, read.database("other").level, read.concerns_all()),
+            (0, 2, true)
+        );
     }
 }

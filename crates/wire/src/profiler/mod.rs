@@ -19,7 +19,7 @@ pub(crate) mod shape_statistics;
 pub(crate) mod slow_queries;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::{Clock, Entropy, MemoryBudget, Timestamp};
@@ -46,6 +46,8 @@ pub(crate) struct Profiler {
     slow_us: AtomicU64,
     /// Whether fast operations may be of interest, too.
     concerns_all: AtomicBool,
+    /// The level of databases without settings of their own.
+    default_level: AtomicI32,
     config: RwLock<Arc<Config>>,
     entries: Mutex<Entries>,
     pub(crate) slow_queries: SlowQueries,
@@ -75,6 +77,7 @@ impl Default for Profiler {
         Profiler {
             slow_us: AtomicU64::new(config.slow_us()),
             concerns_all: AtomicBool::new(false),
+            default_level: AtomicI32::new(0),
             config: RwLock::new(Arc::new(config)),
             entries: Mutex::default(),
             slow_queries: SlowQueries::default(),
@@ -85,9 +88,20 @@ impl Default for Profiler {
 }
 
 impl Profiler {
+    /// What these settings of the cluster mean for this node.
+    pub(crate) fn config_of(&self, settings: &Settings) -> Config {
+        Config::read(settings, self.default_level.load(Ordering::Relaxed))
+    }
+
+    /// Sets the level of databases without settings of their own, for the life of the process.
+    pub(crate) fn set_default_level(&self, level: i32, settings: &Settings) {
+        self.default_level.store(level, Ordering::Relaxed);
+        self.follow(settings);
+    }
+
     /// Follows the settings of the cluster.
     pub(crate) fn follow(&self, settings: &Settings) {
-        let config = Config::read(settings);
+        let config = self.config_of(settings);
         self.slow_us.store(config.slow_us(), Ordering::Relaxed);
         self.concerns_all.store(config.concerns_all(), Ordering::Relaxed);
         *self.config.write() = Arc::new(config);

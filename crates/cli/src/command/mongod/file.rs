@@ -18,7 +18,8 @@ const KEY_BYTES_MAX: usize = 256;
 pub(super) struct Entry {
     /// With its sections, as in `net.port`.
     pub(super) key: String,
-    pub(super) value: String,
+    /// `None` for a list or an alias, which no setting takes.
+    pub(super) value: Option<String>,
     pub(super) line: usize,
 }
 
@@ -48,7 +49,9 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 fn assignments(text: &str) -> Result<Vec<Entry>, Mistake> {
     let entries = lines(text).map(|(line, text)| match text.split_once('=') {
-        Some((key, value)) => Ok(Entry { key: key.trim().to_owned(), value: value.trim().to_owned(), line }),
+        Some((key, value)) => {
+            Ok(Entry { key: key.trim().to_owned(), value: Some(value.trim().to_owned()), line })
+        }
         None => Err((line, "expected 'name = value'".to_owned())),
     });
     entries.collect()
@@ -58,9 +61,9 @@ fn yaml(text: &str) -> Result<Vec<Entry>, Mistake> {
     let (mut parser, mut entries) = (Parser::new_from_str(text), Vec::new());
     // The prefix of each open mapping, and the key whose value comes next.
     let (mut sections, mut pending) = (Vec::<String>::new(), None::<(String, usize)>);
+    let mut next = || parser.next_token().map_err(|error| (error.marker().line(), error.info().to_owned()));
     loop {
-        let (event, mark) =
-            parser.next_token().map_err(|error| (error.marker().line(), error.info().to_owned()))?;
+        let (event, mark) = next()?;
         match (event, pending.take(), sections.last()) {
             (Event::StreamEnd, ..) => return Ok(entries),
             (Event::StreamStart | Event::DocumentStart | Event::DocumentEnd, ..) => {}
@@ -72,11 +75,19 @@ fn yaml(text: &str) -> Result<Vec<Entry>, Mistake> {
             }
             (Event::Scalar(value, style, ..), Some((key, line)), _) => {
                 let is_null = style == TScalarStyle::Plain && matches!(value.as_str(), "~" | "null");
-                entries.push(Entry { key, value: if is_null { String::new() } else { value }, line });
+                entries.push(Entry { key, value: Some(if is_null { String::new() } else { value }), line });
             }
             (Event::Scalar(value, ..), None, None) if value.is_empty() => {}
-            (_, Some((key, line)), _) => {
-                return Err((line, format!("{key} must have one value, and no list or alias")));
+            (event, Some((key, line)), _) => {
+                let mut open_lists = usize::from(matches!(event, Event::SequenceStart(..)));
+                while open_lists > 0 {
+                    match next()?.0 {
+                        Event::SequenceStart(..) => open_lists += 1,
+                        Event::SequenceEnd | Event::StreamEnd => open_lists -= 1,
+                        _ => {}
+                    }
+                }
+                entries.push(Entry { key, value: None, line });
             }
             _ => return Err((mark.line(), "expected 'name: value'".to_owned())),
         }

@@ -11,10 +11,12 @@ use std::str::FromStr;
 use clap::{Arg, ArgAction, ArgMatches};
 
 use super::file::{self, Entry};
+use super::mistakes::Mistakes;
 use super::table::{
     FILE_ONLY, MongodOption, OPTIONS, PARAMETER_FLAGS, PARAMETERS_WITHOUT_EFFECT, Support, Takes,
 };
 use crate::failure::Failure;
+use crate::size;
 
 const SET_PARAMETER: &str = "setParameter";
 /// Pairs of flags that exclude each other. Either one on the command line overrides both in the file.
@@ -51,6 +53,11 @@ impl GivenValue {
         Failure::usage(format!("{}: {reason}", self.origin))
     }
 
+    /// The bytes of a size. `bare` are those of a number without a unit.
+    pub(super) fn size(&self, bare: u64, limits: RangeInclusive<u64>) -> Result<u64, Failure> {
+        size::within(&self.text, bare, limits).map_err(|reason| self.wrong(reason))
+    }
+
     pub(super) fn flag(&self) -> Result<bool, Failure> {
         match self.text.to_ascii_lowercase().as_str() {
             "true" | "1" | "enabled" => Ok(true),
@@ -69,10 +76,12 @@ pub(super) struct Given {
     pub(super) parameters: BTreeMap<String, GivenValue>,
     /// A sentence for each option without an effect.
     pub(super) notes: Vec<String>,
+    /// The options that are refused. They are in none of the other fields.
+    pub(super) mistakes: Mistakes,
 }
 
 impl Given {
-    pub(super) fn read(matches: &ArgMatches) -> Result<Given, Failure> {
+    pub(super) fn read(matches: &ArgMatches, mut mistakes: Mistakes) -> Given {
         let mut flags = Given::default();
         for option in OPTIONS {
             let texts = match option.flag {
@@ -84,16 +93,20 @@ impl Given {
                 flag => matches.get_many::<String>(flag).into_iter().flatten().cloned().collect(),
             };
             for text in texts {
-                flags.add(option, GivenValue { text, origin: format!("--{}", option.flag) })?;
+                mistakes
+                    .or_default(flags.add(option, GivenValue { text, origin: format!("--{}", option.flag) }));
             }
         }
         let mut all = Given::default();
         if let Some(path) = flags.path("config") {
-            for Entry { key, value, line } in file::read(&path)? {
-                all.add_key(
-                    &key,
-                    GivenValue { text: value, origin: format!("{}:{line}: {key}", path.display()) },
-                )?;
+            for Entry { key, value, line } in mistakes.or_default(file::read(&path)) {
+                let origin = format!("{}:{line}: {key}", path.display());
+                mistakes.or_default(match value {
+                    Some(text) => all.add_key(&key, GivenValue { text, origin }),
+                    None => {
+                        Err(Failure::usage("it must have one value, and no list or alias").context(origin))
+                    }
+                });
             }
         }
         for pair in ALTERNATIVES.iter().filter(|pair| pair.iter().any(|flag| flags.get(flag).is_some())) {
@@ -108,9 +121,9 @@ impl Given {
         if let Some(destination) = &all.log_destination
             && all.get("logpath").is_none()
         {
-            return Err(destination.wrong("it needs systemLog.path"));
+            mistakes.add(destination.wrong("it needs systemLog.path"));
         }
-        Ok(all)
+        Given { mistakes, ..all }
     }
 
     fn add_key(&mut self, key: &str, value: GivenValue) -> Result<(), Failure> {

@@ -10,8 +10,9 @@ use std::process::Stdio;
 use server::{FirstUserOptions, Initialisation, Options};
 use tokio::process::Command;
 
+use super::script_shell::{self, ScriptShell};
 use super::{daemon, log};
-use crate::connection::INIT_PORT_VARIABLE;
+use crate::connection::{INIT_PORT_VARIABLE, SERVING_PORT_VARIABLE};
 use crate::failure::Failure;
 
 const USER_VARIABLE: &str = "MONGO_INITDB_ROOT_USERNAME";
@@ -73,9 +74,12 @@ impl InitScripts {
         }
         let has_scripts =
             self.files.iter().filter_map(|path| path.extension()).any(|kind| kind == "js" || kind == "sh");
+        let port = options.resolve()?.listen.port();
         server::initialise(options, has_scripts, async |node| {
+            let (environment, mut shell) =
+                (Environment { node, port, database: &self.database, root: &options.first_user }, None);
             for path in &self.files {
-                self.run(path, node, &options.first_user).await.map_err(|error| {
+                shell = environment.run(path, shell).await.map_err(|error| {
                     format!(
                         "the init script {} has failed ({error}). No client was served, and the next start runs all scripts \
                          again on an empty database",
@@ -83,44 +87,62 @@ impl InitScripts {
                     )
                 })?;
             }
+            if let Some(shell) = shell {
+                shell.end().await;
+            }
             Ok(())
         })
     }
+}
 
-    async fn run(&self, path: &Path, node: SocketAddr, root: &FirstUserOptions) -> std::io::Result<()> {
-        let mut command = match path.extension().and_then(|extension| extension.to_str()) {
-            Some("js") => {
-                let mut shell = Command::new(daemon::own_program()?);
-                let database = crate::address::encode(self.database.as_bytes());
-                shell
-                    .arg0("mongosh")
-                    .arg("--quiet")
-                    .arg(format!("mongodb://{node}/{database}?directConnection=true"));
-                shell
-            }
-            Some("sh") => {
-                let mut shell = Command::new("bash");
-                shell.args(["-e", "-o", "pipefail"]);
-                shell
-            }
-            _ => {
-                log::note(format!("ignoring {}: only .js and .sh files run", path.display()));
-                return Ok(());
-            }
+/// What the scripts are told.
+struct Environment<'a> {
+    /// The private address of the node, and the port on which it will serve afterwards.
+    node: SocketAddr,
+    port: u16,
+    database: &'a str,
+    root: &'a FirstUserOptions,
+}
+
+impl Environment<'_> {
+    /// Runs a file, and returns the shell for the next one. Only a `.sh` file starts a shell, so the others need no bash.
+    async fn run(&self, path: &Path, shell: Option<ScriptShell>) -> std::io::Result<Option<ScriptShell>> {
+        let Some(kind) = path.extension().filter(|kind| *kind == "js" || *kind == "sh") else {
+            log::note(format!("ignoring {}: only .js and .sh files run", path.display()));
+            return Ok(shell);
         };
         // Docker makes a folder when the source of a mounted file is missing.
         if path.is_dir() {
             return Err(ErrorKind::IsADirectory.into());
         }
         log::note(format!("running {}", path.display()));
-        for (name, value) in [(USER_VARIABLE, &root.name), (PASSWORD_VARIABLE, &root.password)] {
-            command.envs(value.iter().map(|value| (name, value)));
+        match shell {
+            Some(shell) => shell.run(path).await,
+            None if kind == "sh" => ScriptShell::start(self.command("bash".as_ref())).await?.run(path).await,
+            None => {
+                let database = crate::address::encode(self.database.as_bytes());
+                let uri = format!("mongodb://{}/{database}?directConnection=true", self.node);
+                let mut mongosh = self.command(&daemon::own_program()?);
+                mongosh.arg0("mongosh").args(["--quiet", &uri]).arg(path).stdin(Stdio::null());
+                script_shell::check(mongosh.status().await?).map(|()| None)
+            }
+        }
+    }
+
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        let [user, password] =
+            [&self.root.name, &self.root.password].map(|value| value.as_deref().unwrap_or_default());
+        for (name, value) in
+            [(USER_VARIABLE, user), (PASSWORD_VARIABLE, password), (DATABASE_VARIABLE, self.database)]
+        {
+            command.env(name, value).env_remove(format!("{name}_FILE"));
         }
         command
-            .env(DATABASE_VARIABLE, &self.database)
-            .env(INIT_PORT_VARIABLE, node.port().to_string())
-            .env_remove("PSDB_URI");
-        let status = command.arg(path).stdin(Stdio::null()).kill_on_drop(true).status().await?;
-        if status.success() { Ok(()) } else { Err(std::io::Error::other(status.to_string())) }
+            .env(INIT_PORT_VARIABLE, self.node.port().to_string())
+            .env(SERVING_PORT_VARIABLE, self.port.to_string())
+            .env_remove("PSDB_URI")
+            .kill_on_drop(true);
+        command
     }
 }

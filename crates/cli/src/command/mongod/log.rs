@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use rustix::stdio::{dup2_stderr, dup2_stdout};
@@ -34,6 +34,9 @@ impl LogFile {
     /// Opens it for appending. With `is_new`, an existing file first gets the time at the end of its name.
     pub(super) fn open(&self, is_new: bool) -> io::Result<File> {
         let open = || {
+            if let Some(stream) = self.standard_stream() {
+                return Ok(stream);
+            }
             // Not a device, nor a link such as /dev/stdout.
             if is_new && self.path.symlink_metadata().is_ok_and(|facts| facts.is_file() && facts.len() > 0) {
                 let time = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%S").to_string();
@@ -45,6 +48,17 @@ impl LogFile {
             File::options().append(true).create(true).mode(0o600).open(&self.path)
         };
         open().map_err(|error| io::Error::other(format!("cannot log to {}: {error}", self.path.display())))
+    }
+
+    /// Standard output or standard error, if the path names one and that is no file. It may not be possible to open it again: it is a
+    /// socket, or a pipe of another user.
+    fn standard_stream(&self) -> Option<File> {
+        let named = self.path.metadata().ok().filter(|facts| !facts.is_file())?;
+        let streams = [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+        let is_named = |stream: &File| {
+            stream.metadata().is_ok_and(|facts| (facts.dev(), facts.ino()) == (named.dev(), named.ino()))
+        };
+        streams.into_iter().flatten().map(File::from).find(is_named)
     }
 
     fn begin(&self, is_new: bool) -> io::Result<()> {
@@ -76,8 +90,16 @@ impl Drop for Redirection {
     }
 }
 
-/// Also without a file, the signal must not end the process. Needs a runtime.
-pub(super) fn rotate_on_signal(file: Option<LogFile>) -> io::Result<()> {
+/// SIGUSR1 rotates the file, and SIGUSR2 asks for a backtrace. Needs a runtime.
+pub(super) fn handle_signals(file: Option<LogFile>) -> io::Result<()> {
+    let mut backtraces = signal(SignalKind::user_defined2())?;
+    tokio::spawn(async move {
+        while backtraces.recv().await.is_some() {
+            note(
+                "SIGUSR2 is ignored: PSDB logs no backtraces. db.currentOp() and 'psdb top' show what the node does",
+            );
+        }
+    });
     let mut requests = signal(SignalKind::user_defined1())?;
     tokio::spawn(async move {
         while requests.recv().await.is_some() {

@@ -5,6 +5,7 @@
 
 // From the options of `mongod` to those of a node.
 mod table;
+mod mistakes;
 mod file;
 mod given;
 mod translate;
@@ -12,6 +13,7 @@ mod translate;
 // The process.
 mod log;
 mod daemon;
+mod script_shell;
 mod initdb;
 
 #[cfg(test)]
@@ -28,6 +30,7 @@ use server::{Initialisation, Options};
 use self::given::Given;
 use self::initdb::InitScripts;
 use self::log::{LogFile, Redirection};
+use self::mistakes::Mistakes;
 use crate::failure::Failure;
 use crate::output;
 
@@ -53,7 +56,7 @@ pub(super) struct Arguments {}
 /// Runs the command line, whose first word is the name of the program.
 pub(super) fn run(words: Vec<OsString>) -> Result<(), Failure> {
     let given = match parse(words) {
-        Ok(matches) => Given::read(&matches),
+        Ok((matches, mistakes)) => Ok(Given::read(&matches, mistakes)),
         Err(error) if error.kind() == ErrorKind::DisplayVersion => {
             return output::say(format!(
                 "db version v{}\nPSDB {}",
@@ -64,7 +67,9 @@ pub(super) fn run(words: Vec<OsString>) -> Result<(), Failure> {
         Err(error) if !error.use_stderr() => return Ok(error.print()?),
         Err(error) => Err(wrong_usage(&error)),
     };
-    if let Some(given) = given.as_ref().ok().filter(|given| given.is_on("shutdown")) {
+    if let Some(given) =
+        given.as_ref().ok().filter(|given| given.is_on("shutdown") && given.mistakes.check().is_ok())
+    {
         return daemon::shut_down(&translate::data_directory(given));
     }
     given.and_then(|given| start(&given)).map_err(|failure| {
@@ -75,13 +80,34 @@ pub(super) fn run(words: Vec<OsString>) -> Result<(), Failure> {
     })
 }
 
-fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+/// Leaves out each unknown flag with its value, and returns these as mistakes.
+fn parse(mut words: Vec<OsString>) -> Result<(ArgMatches, Mistakes), clap::Error> {
     let command = clap::Command::new("mongod").version(server::MONGODB_VERSION).args_override_self(true);
-    Arguments::augment_args(command).try_get_matches_from(words)
+    let (mut command, mut mistakes) = (Arguments::augment_args(command), Mistakes::default());
+    loop {
+        let error = match command.try_get_matches_from_mut(&words) {
+            Ok(matches) => return Ok((matches, mistakes)),
+            Err(error) => error,
+        };
+        let flag = unknown_word(&error).filter(|word| word.starts_with('-'));
+        let is_flag = |word: &OsString| word.to_string_lossy().split('=').next() == flag.as_deref();
+        let Some(position) = words.iter().position(is_flag) else { return Err(error) };
+        mistakes.add(wrong_usage(&error));
+        let has_value =
+            words.get(position + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"));
+        words.drain(position..=position + usize::from(has_value));
+    }
+}
+
+fn unknown_word(error: &clap::Error) -> Option<String> {
+    error
+        .get(ContextKind::InvalidArg)
+        .filter(|_| error.kind() == ErrorKind::UnknownArgument)
+        .map(ToString::to_string)
 }
 
 fn wrong_usage(error: &clap::Error) -> Failure {
-    match error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument) {
+    match unknown_word(error) {
         Some(word) => {
             Failure::usage(format!("PSDB does not have the option '{word}'; --help lists those that it has"))
         }
@@ -129,7 +155,7 @@ fn serve(
     given.notes.iter().for_each(log::note);
     let on_serving = |address: SocketAddr| {
         let cannot = |what: &str, error| server::Failure::Start(format!("cannot {what}: {error}"));
-        log::rotate_on_signal(log_file.cloned()).map_err(|error| cannot("handle SIGUSR1", error))?;
+        log::handle_signals(log_file.cloned()).map_err(|error| cannot("handle signals", error))?;
         if let Some(path) = given.path("pidfilepath") {
             let written = std::fs::write(&path, format!("{}\n", std::process::id()));
             written.map_err(|error| cannot(&format!("write {}", path.display()), error))?;

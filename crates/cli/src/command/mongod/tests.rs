@@ -8,7 +8,8 @@ fn translated(flags: &str, file: &str) -> Result<Options, String> {
     let path = config.path().to_str().expect("text");
     let words = ["mongod", "-f", path].into_iter().chain(flags.split_whitespace());
     let matches = parse(words.map(OsString::from).collect()).map_err(|error| wrong_usage(&error));
-    let options = matches.and_then(|matches| translate::options(&Given::read(&matches)?));
+    let options =
+        matches.and_then(|(matches, mistakes)| translate::options(&Given::read(&matches, mistakes)));
     options.map_err(|failure| failure.message.replace(path, "FILE"))
 }
 
@@ -77,13 +78,43 @@ fn only_insecure_waives_tls_or_signing_in() {
 }
 
 #[test]
+fn sizes_take_units() {
+    let options = translated("--wiredTigerCacheSizeGB 0.25 --oplogSize 2048", "").expect("valid");
+    assert_eq!(options.cache_bytes, Some(256 << 20));
+    assert_eq!(
+        translated("--wiredTigerCacheSizeGB 256MiB --setParameter changeLogNodeMiB=2GiB", ""),
+        Ok(options)
+    );
+}
+
+#[test]
+fn the_profiling_mode_is_a_level() {
+    let options = translated("", "operationProfiling: {mode: slowOp}").expect("valid");
+    assert_eq!(options.mongod.as_ref().map(|parameters| parameters.profiling_level), Some(1));
+    assert_eq!(translated("--profile 1", ""), Ok(options));
+}
+
+#[test]
+fn one_start_names_all_mistakes() {
+    let flags = "--first 1 --second=2 --shardsvr --third --port x --logRotate never --tlsMode x";
+    let file =
+        "net: {bindIp: [a, [b]], prot: 1}\nsetParameter: {one: 1, two: 2}\nsharding: {clusterRole: shardsvr}";
+    let refusal = translated(flags, file).expect_err("refused");
+    let expected =
+        "--first --second --third --shardsvr bindIp prot clusterRole --port .one .two --tlsMode --logRotate";
+    assert_eq!(refusal.lines().count(), expected.split(' ').count(), "{refusal}");
+    assert!(refusal.lines().zip(expected.split(' ')).all(|(line, name)| line.contains(name)), "{refusal}");
+    assert!(translated("", &"x = 1\n".repeat(150)).expect_err("refused").ends_with("and 50 more"));
+}
+
+#[test]
 fn what_cannot_be_honoured_is_refused_with_its_place() {
     for (flags, file, expected) in [
         ("--shardsvr", "", "--shardsvr: this is not supported"),
         ("--storageEngine inMemory", "", "--storageEngine: this is not supported"),
         ("--tlsCRLFile x", "", "PSDB does not have the option '--tlsCRLFile'"),
         ("--port 65536", "", "--port: '65536' is no number"),
-        ("--wiredTigerCacheSizeGB NaN", "", "is no number"),
+        ("--wiredTigerCacheSizeGB NaN", "", "is no size"),
         ("--auth --noauth", "", "contradicts"),
         ("--tlsMode requireTLS --tlsCAFile x", "", "cannot demand a certificate"),
         ("--tlsCertificateKeyFile x", "", "TLS is disabled"),

@@ -9,17 +9,23 @@ use std::path::PathBuf;
 use protocol::sasl::{OIDC, X509};
 use server::{Options, StartupParameters, TlsMode};
 
-use super::given::Given;
+use super::given::{Given, GivenValue};
 use super::initdb;
+use super::log::LogFile;
+use super::mistakes::Mistakes;
 use super::table::PARAMETER_FLAGS;
 use crate::command::start;
 use crate::failure::Failure;
+use crate::size::MIB;
 
 const DATA_DEFAULT: &str = "/data/db";
 const PORT_DEFAULT: u16 = 27_017;
 /// Launchers reserve one port. And no cluster can know a port that the system chooses, so the node need not wait for calls before it
 /// creates its own (`server::founding`).
 const PEER_ADDRESS: &str = "127.0.0.1:0";
+const GIB: u64 = 1_024 * MIB;
+const PROFILING_LEVELS: [(&str, i32); 6] =
+    [("0", 0), ("1", 1), ("2", 2), ("off", 0), ("slowOp", 1), ("all", 2)];
 const TLS_MODES: [(&str, Option<TlsMode>); 4] = [
     ("disabled", None),
     ("allowTLS", Some(TlsMode::Allow)),
@@ -32,28 +38,33 @@ pub(super) fn data_directory(given: &Given) -> PathBuf {
     given.path("dbpath").or_else(variable).unwrap_or_else(|| DATA_DEFAULT.into())
 }
 
+/// Fails with all mistakes, also those of `given`.
 pub(super) fn options(given: &Given) -> Result<Options, Failure> {
-    let mut options = start::options_of_single_node(&data_directory(given))?;
-    let (ips, port) = addresses(given, options.listen.as_deref())?;
+    let mut mistakes = given.mistakes.clone();
+    let mut options = mistakes.or_default(start::options_of_single_node(&data_directory(given)));
+    let (ips, default_port) = mistakes.or_default(addresses(given, options.listen.as_deref()));
+    let port = mistakes.or_default(given.number("port", 0..=u16::MAX)).unwrap_or(default_port);
     options.listen = ips.first().map(|ip| SocketAddr::new(*ip, port).to_string());
     options.also_listen = ips.iter().skip(1).copied().collect();
     options.peer_listen.get_or_insert_with(|| PEER_ADDRESS.to_owned());
     options.replica_set = given.get("replSet").map(|name| name.text.clone()).or(options.replica_set);
-    options.max_connections = given.number("maxConns", 1..=i32::MAX as usize)?.or(options.max_connections);
-    if let Some(gibibytes) = given.number("wiredTigerCacheSizeGB", 0.05..=10_000.0_f64)? {
-        options.cache_bytes = Some((gibibytes * f64::from(1 << 30)) as u64);
-    }
-    set_parameters(given, &mut options)?;
-    set_sign_in(given, &mut options)?;
-    set_tls(given, &mut options)?;
+    let connections = given.number("maxConns", 1..=i32::MAX as usize);
+    options.max_connections = mistakes.or_default(connections).or(options.max_connections);
+    let cache = given.get("wiredTigerCacheSizeGB").map(|size| size.size(GIB, GIB / 20..=10_000 * GIB));
+    options.cache_bytes = mistakes.or_default(cache.transpose()).or(options.cache_bytes);
+    set_parameters(given, &mut options, &mut mistakes);
+    mistakes.or_default(check_mechanisms(given, &options));
+    mistakes.or_default(set_sign_in(given, &mut options));
+    mistakes.or_default(set_tls(given, &mut options));
+    mistakes.or_default(LogFile::of(given));
     options.insecure |= given.is_on("insecure");
     if let Some(ip) = ips.iter().find(|ip| !ip.is_loopback() && !options.insecure) {
-        check_protected(&options, *ip)?;
+        mistakes.or_default(check_protected(&options, *ip));
     }
-    Ok(options)
+    mistakes.check().map(|()| options)
 }
 
-/// The addresses for clients, first the one that the node publishes, and their port. `default` is that of `PSDB_LISTEN`.
+/// The addresses for clients, first the one that the node publishes, and their default port. `default` is that of `PSDB_LISTEN`.
 fn addresses(given: &Given, default: Option<&str>) -> Result<(Vec<IpAddr>, u16), Failure> {
     let default = default.map(server::client_address).transpose()?;
     let default = default.unwrap_or((Ipv4Addr::LOCALHOST, PORT_DEFAULT).into());
@@ -84,7 +95,7 @@ fn addresses(given: &Given, default: Option<&str>) -> Result<(Vec<IpAddr>, u16),
     // A second listener on an address that a wildcard covers would fail. That of IPv6 covers IPv4 too.
     let wildcards = Vec::from_iter(ips.iter().copied().filter(IpAddr::is_unspecified));
     ips.retain(|ip| !wildcards.iter().any(|any| any != ip && (any.is_ipv6() || ip.is_ipv4())));
-    Ok((ips, given.number("port", 0..=u16::MAX)?.unwrap_or(default.port())))
+    Ok((ips, default.port()))
 }
 
 fn any_address(with_ipv6: bool) -> IpAddr {
@@ -105,20 +116,33 @@ fn resolve(host: &str, with_ipv6: bool) -> Result<Vec<IpAddr>, String> {
     }
 }
 
-fn set_parameters(given: &Given, options: &mut Options) -> Result<(), Failure> {
+fn set_parameters(given: &Given, options: &mut Options, mistakes: &mut Mistakes) {
     let mut parameters = StartupParameters::default();
-    parameters.slow_ms = given.number("slowms", -1..=i32::MAX)?;
-    let of_flags = PARAMETER_FLAGS.into_iter().filter_map(|(flag, name)| Some((name, given.get(flag)?)));
-    for (name, value) in of_flags.chain(given.parameters.iter().map(|(name, value)| (name.as_str(), value))) {
+    parameters.slow_ms = mistakes.or_default(given.number("slowms", -1..=i32::MAX));
+    parameters.profiling_level = mistakes.or_default(given.choice("profile", &PROFILING_LEVELS)).unwrap_or(0);
+    let mut set = |name: &str, value: &GivenValue| -> Result<(), Failure> {
+        let text = match name.ends_with("MiB") {
+            true => value.size(MIB, 0..=u64::MAX)?.div_ceil(MIB).to_string(),
+            false => value.text.clone(),
+        };
         match name {
             "enableTestCommands" => options.test_commands = value.flag()?,
             "enableLocalhostAuthBypass" if value.flag()? => {}
-            "oidcIdentityProviders" => options.access.oidc_identity_providers = Some(value.text.clone()),
-            // Checked below, when the providers are known.
+            "oidcIdentityProviders" => options.access.oidc_identity_providers = Some(text),
+            // Checked when the providers are known.
             "authenticationMechanisms" => {}
-            _ => parameters.set(name, &value.text).map_err(|error| value.wrong(error.message))?,
+            _ => parameters.set(name, &text).map_err(|error| value.wrong(error.message))?,
         }
+        Ok(())
+    };
+    let of_flags = PARAMETER_FLAGS.into_iter().filter_map(|(flag, name)| Some((name, given.get(flag)?)));
+    for (name, value) in of_flags.chain(given.parameters.iter().map(|(name, value)| (name.as_str(), value))) {
+        mistakes.or_default(set(name, value));
     }
+    options.mongod = Some(parameters);
+}
+
+fn check_mechanisms(given: &Given, options: &Options) -> Result<(), Failure> {
     if let Some(value) = given.parameters.get("authenticationMechanisms") {
         let mut offered = BTreeSet::from(["SCRAM-SHA-1", "SCRAM-SHA-256"]);
         offered.extend(options.access.oidc_identity_providers.as_ref().map(|_| OIDC));
@@ -133,7 +157,6 @@ fn set_parameters(given: &Given, options: &mut Options) -> Result<(), Failure> {
             )));
         }
     }
-    options.mongod = Some(parameters);
     Ok(())
 }
 

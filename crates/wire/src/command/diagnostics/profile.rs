@@ -39,10 +39,10 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
-        let before = Config::read(&call.state.backend.settings());
+        let before = call.state.profiler.config_of(&call.state.backend.settings());
         let own = before.database(call.database);
         let reply = describe(&before, &own);
-        let mut after = Config::read(&call.state.backend.settings());
+        let mut after = call.state.profiler.config_of(&call.state.backend.settings());
         let mut changed = own.clone();
         // Like MongoDB, ignores other levels.
         if let level @ 0..=2 = level(call)? {
