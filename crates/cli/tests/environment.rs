@@ -116,7 +116,7 @@ fn a_refusal_names_the_variables_in_use() {
     let missing = files.path("missing/authorities");
     for (variable, value, reason) in [
         ("PSDB_AUTH", "maybe", "'maybe'"),
-        ("PSDB_CACHE_BYTES", "1G", "'1G'"),
+        ("PSDB_CACHE_BYTES", "much", "'much'"),
         ("PSDB_NODE", "n1", "--config"),
         ("PSDB_ADVERTISE", "a b", "cannot advertise"),
         ("PSDB_AUTHORITIES_FILE", missing.to_str().expect("UTF-8"), "cannot write"),
