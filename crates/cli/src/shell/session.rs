@@ -314,14 +314,8 @@ impl Script {
         let mut numbers = place.split([':', ')', '\n']).map(|number| number.parse().ok());
         let offset = self.program.original_offset(numbers.next()??, numbers.next().flatten().unwrap_or(1));
         let offset = self.text.floor_char_boundary(offset);
-        // The engine may place the call of a method at its dot, or at its parenthesis.
-        let (before, after) = self.text.split_at(offset);
-        let receiver =
-            before.trim_end_matches(|letter: char| letter.is_alphanumeric() || "_$".contains(letter));
-        match after.starts_with('(') && receiver.ends_with('.') {
-            true => Some(receiver.len()),
-            false => Some(offset + usize::from(after.starts_with('.'))),
-        }
+        // The engine may place the call of a method at its dot.
+        Some(offset + usize::from(self.text[offset..].starts_with('.')))
     }
 
     fn locate(&self, failure: Failure, offset: usize, dialect: Dialect) -> Failure {

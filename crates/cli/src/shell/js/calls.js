@@ -1,7 +1,7 @@
 // Names a missing method of the shell's objects. The engine only says "not a function".
 //
-// The rewriter turns `a.b()` into `a[$shell.called="b"]()`. So an object knows whether a member is about to be called, and `typeof a.b`
-// still tells a script that there is no such method.
+// For `mongosh`, the rewriter turns `a.b()` into `a[$shell.called="b"]()`. So an object knows whether a member is about to be called, and
+// `typeof a.b` still tells a script that there is no such method. In `psdb shell`, every member of a database or a collection is callable.
 
 import { extend, shell } from "./host.js";
 import { quiet } from "./regexp.js";

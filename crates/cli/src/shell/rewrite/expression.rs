@@ -394,7 +394,7 @@ impl<'t> Rewriter<'t> {
             || (self.is_direct() && DIRECT_METHODS.contains(&name))
         {
             self.pass_receiver(first, index, "receiver");
-        } else if !self.is_psdb() || Owner::ALL.iter().all(|owner| method::find(*owner, name).is_none()) {
+        } else if !self.is_psdb() {
             self.announce_call(index);
         }
         // In `toArray().size()`, the method is still that of the cursor.
