@@ -97,6 +97,22 @@ pub fn execution_stats(
     stats
 }
 
+/// How many stages of a pipeline are shown as a part of its read: a `$match`, a `$sort`, or both in this order.
+pub fn stages_in_read(pipeline: &[Bson]) -> usize {
+    let count = |position: usize, name: &str| {
+        usize::from(
+            pipeline.get(position).and_then(Bson::as_document).is_some_and(|stage| stage.contains_key(name)),
+        )
+    };
+    let filters = count(0, "$match");
+    filters + count(filters, "$sort")
+}
+
+/// The `stages` of a pipeline: the explanation of its read, and the later ones as the client wrote them.
+pub fn pipeline_stages(read: Document, later: &[Bson]) -> Vec<Bson> {
+    std::iter::once(doc! { "$cursor": read }.into()).chain(later.iter().cloned()).collect()
+}
+
 /// Adds the derived columns of a read to the scan in one of these sections.
 pub fn show_columns(section: &mut Document, columns: &ColumnPlan, counters: Option<&ColumnCounters>) {
     for name in ["winningPlan", "executionStages", "inputStage"] {

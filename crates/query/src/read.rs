@@ -77,6 +77,10 @@ pub struct ReadSpec {
     /// The hashes of the values of a placement key, if the read goes only to their shard. Since the cluster's version 18.
     #[n(22)]
     pub placed: Option<Vec<u64>>,
+    /// Set if the read serves an `explain`, and so counts as no use of an index or of columns. A shard that explains it stops
+    /// after this many rows. A node may ignore it.
+    #[n(23)]
+    pub explained: Option<u64>,
 }
 
 /// `min` and `max` of a find: a range of keys of the hinted index. The default is the whole index.
@@ -128,6 +132,8 @@ pub struct ReadRequest {
     pub scopes: Vec<HashScope>,
     /// Whether the filter is that of a `$geoNear`, and not a `$near`. A time series allows only the former.
     pub is_geo_near: bool,
+    /// Whether the read serves an `explain`.
+    pub is_explained: bool,
     /// What the reader does with the documents.
     pub demand: Demand,
     /// The only top-level fields that the filter, the sort and the reader need. The documents of the read may lack the others.
@@ -201,6 +207,7 @@ impl ReadSpec {
             index_range,
             allowed_indexes,
             projection,
+            is_explained: self.explained.is_some(),
             demand: self.demand.clone().unwrap_or_default(),
             ..ReadRequest::new(filter, context)
         })
@@ -266,6 +273,7 @@ impl ReadRequest {
             after: Position::start(),
             scopes: Vec::new(),
             is_geo_near: false,
+            is_explained: false,
             demand: Demand::Documents,
             fields: None,
             similar: None,

@@ -24,6 +24,8 @@ mod directory;
 mod entries;
 #[path = "router/examined.rs"]
 mod examined;
+#[path = "router/explained_stages.rs"]
+mod explained_stages;
 #[path = "router/indexes.rs"]
 mod indexes;
 #[path = "router/large_keys.rs"]

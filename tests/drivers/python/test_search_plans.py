@@ -62,6 +62,21 @@ def test_explain_runs_a_search_and_writes_nothing(books):
     assert "executionStats" not in explained(books, [WORD], "queryPlanner")
 
 
+def test_explain_has_the_rows_of_each_stage_after_a_search(books):
+    meta = {"$searchMeta": WORD["$search"]}
+    fusion = {"$rankFusion": {"input": {"pipelines": {"a": [WORD], "b": [similar()]}}}}
+    for stage, hits in ((WORD, 10), (similar(), 3), (meta, 1), (fusion, 11)):
+        stages = explained(books, [stage, {"$count": "n"}])["stages"]
+        assert [each["nReturned"] for each in stages] == [hits, 1]
+        assert stages[0]["executionTimeMillisEstimate"] <= stages[1]["executionTimeMillisEstimate"]
+
+
+def test_an_explained_pipeline_is_no_use_of_an_index(books):
+    books.create_index("year")
+    assert explained(books, [{"$match": {"year": 3}}, {"$count": "n"}])["executionStats"]["totalKeysExamined"] > 0
+    assert not any(each["accesses"]["ops"] for each in books.aggregate([{"$indexStats": {}}]) if each["name"] == "year_1")
+
+
 def test_explain_names_a_misspelt_index_at_any_depth(books):
     wrong = {"$search": {**WORD["$search"], "index": "boks"}}
     fusion = {"$rankFusion": {"input": {"pipelines": {"a": [wrong], "b": [similar()]}}}}

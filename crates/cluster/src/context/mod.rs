@@ -5,6 +5,7 @@ pub mod connection;
 pub mod offload;
 pub mod plan_statistics;
 pub mod read_time;
+pub mod step_statistics;
 pub mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};

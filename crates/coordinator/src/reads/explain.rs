@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Result};
 use bson::{Bson, Document, doc};
 use catalog::view::is_a_view;
@@ -14,10 +15,12 @@ use cluster::resolve::{name_of, sole_shard};
 use document::Collation;
 use document::pipeline::{Pipeline, RouterStage, Stage};
 use futures::future::BoxFuture;
+use query::explain::{pipeline_stages, stages_in_read};
 use query::tree::LogicalPlan;
 use shard::client::unexpected;
 
 use super::explain_search::Searches;
+use super::explain_stages::{Execution, number};
 use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use super::{Reads, legacy};
@@ -32,13 +35,20 @@ pub(super) fn explain<'a>(
     verbosity: Verbosity,
 ) -> BoxFuture<'a, Result<Document>> {
     Box::pin(async move {
-        let mut searches = Searches::default();
-        if let ExplainCommand::Aggregate(aggregate) = &command {
-            let explained = explain_without_shards(reads, aggregate).await?;
+        let (mut command, mut searches, mut execution) = (command, Searches::default(), None);
+        if let ExplainCommand::Aggregate(aggregate) = &mut command {
+            let without_shards = explain_without_shards(reads, aggregate).await?;
             searches = Searches::of(reads, cx, aggregate).await?;
-            if let Some(explained) = explained {
-                return searches.complete(reads, cx, aggregate, verbosity, explained).await;
+            if verbosity > Verbosity::QueryPlanner {
+                execution = execute(reads, cx, aggregate, without_shards.is_none()).await?;
             }
+            if let Some(mut explanation) = without_shards {
+                if let Some(execution) = execution {
+                    execution.add_to(&mut explanation, 0);
+                }
+                return Ok(searches.added_to(explanation));
+            }
+            aggregate.read.explained = execution.as_ref().and_then(Execution::rows_taken);
         }
         let command = legacy::explainable(reads.cluster.version(), command);
         let operation = Operation::Explain(command.clone(), verbosity);
@@ -52,6 +62,9 @@ pub(super) fn explain<'a>(
                 if let Some(index) = reads.advisor.suggest_index(cx, &command, &explanation).await {
                     explanation.insert("suggestedIndex", index);
                 }
+                if let (Some(execution), ExplainCommand::Aggregate(aggregate)) = (execution, &command) {
+                    execution.add_to(&mut explanation, stages_in_read(&aggregate.pipeline));
+                }
                 Ok(searches.added_to(explanation))
             }
             Ok(other) => Err(unexpected(&other)),
@@ -62,6 +75,24 @@ pub(super) fn explain<'a>(
             Err(error) => Err(error),
         }
     })
+}
+
+/// Executes a pipeline for the figures of its stages. `None` if the shards' explanation will have all of them, for a view, which is
+/// explained again without it, and if the shards divide the pipeline themselves.
+async fn execute(
+    reads: &Arc<Reads>,
+    cx: &OperationContext,
+    command: &AggregateCommand,
+    asks_shards: bool,
+) -> Result<Option<Execution>> {
+    let relation = Relation::named(&reads.cluster, cx, &command.namespace).await?;
+    let is_needless = stages_in_read(&command.pipeline) == command.pipeline.len()
+        || matches!(relation, Relation::View)
+        || !reads.cluster.version().has(Feature::ShardParts);
+    if asks_shards && is_needless {
+        return Ok(None);
+    }
+    Execution::run(reads, cx, command, relation).await.map(Some)
 }
 
 /// Checks what only the router can check. Returns the explanation of a pipeline that reads no documents, and `None` for
@@ -152,7 +183,7 @@ async fn explain_on_shards(
         dispatcher.route(cx, Request { takes_any: false, ..request_of(&record, &command)? }).await;
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
-    let operation = Operation::Explain(part_of(command), verbosity);
+    let operation = Operation::Explain(part_of(command.clone()), verbosity);
     let placed = route.targets.first().and_then(|only| only.placed.clone());
     let request = Request { placed, ..Request::of_shards(Kind::Each, route.shards()) };
     let replies = dispatcher.scatter(cx, request, &|_| operation.clone()).await?;
@@ -186,7 +217,28 @@ async fn explain_on_shards(
             doc! { "roundTrips": 2, "keyDirectory": { "keyPattern": spec.key_document(), "shards": named } },
         );
     }
+    add_router_part(&mut explanation, &command);
     Ok(OperationReply::Document(explanation))
+}
+
+/// Adds what the router does with the rows of several shards: the skip and the limit of a find, or the stages of a pipeline.
+fn add_router_part(explanation: &mut Document, command: &ExplainCommand) {
+    match command {
+        ExplainCommand::Read { read, .. } => {
+            if let Ok(stats) = explanation.get_document_mut("executionStats") {
+                let rows = number(stats.get("nReturned")).unsigned_abs().saturating_sub(read.skip);
+                stats.insert("nReturned", rows.min(read.limit.unwrap_or(u64::MAX)).cast_signed());
+            }
+        }
+        ExplainCommand::Aggregate(AggregateCommand { pipeline, .. }) => {
+            let later = &pipeline[stages_in_read(pipeline)..];
+            if !later.is_empty() {
+                // Programs look for the read in the first stage if there are stages, or at the top level if there are shards.
+                explanation.insert("stages", pipeline_stages(explanation.clone(), later));
+            }
+        }
+        ExplainCommand::Count(_) | ExplainCommand::Write { .. } => {}
+    }
 }
 
 /// Combines the explanations of the shards. Each has the name of its shard and node.
@@ -257,14 +309,6 @@ fn executed(stage: &str, stats: &[(&str, &Document)]) -> Document {
         "totalKeysExamined": sum("totalKeysExamined"),
         "totalDocsExamined": sum("totalDocsExamined"),
         "executionStages": { "stage": stage, "shards": each },
-    }
-}
-
-fn number(value: Option<&Bson>) -> i64 {
-    match value {
-        Some(Bson::Int32(number)) => i64::from(*number),
-        Some(Bson::Int64(number)) => *number,
-        _ => 0,
     }
 }
 

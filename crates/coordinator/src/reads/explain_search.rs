@@ -1,20 +1,16 @@
-//! `explain` of searches: which indexes a pipeline names, whether they exist, and what its execution takes.
+//! `explain` of searches: which indexes a pipeline names, and whether they exist.
 //!
 //! A search in an index that does not exist finds nothing and raises no error, so the explanation warns of it, also for the pipelines
-//! within stages. Always holds: an explained pipeline writes nothing.
-
-use std::sync::Arc;
+//! within stages.
 
 use base::{Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::SearchIndexKind;
 use cluster::OperationContext;
-use cluster::command::{AggregateCommand, Verbosity};
+use cluster::command::AggregateCommand;
 
 use super::Reads;
-use super::context::Rows;
-use super::open::Query;
-use super::relation::{Relation, resolve_view};
+use super::relation::resolve_view;
 use super::search::{find_index, uses_segments};
 use super::search_index_list::search_index_rows;
 
@@ -113,21 +109,6 @@ impl Searches {
         }
         explanation
     }
-
-    /// The same for a pipeline that no shard has explained. It is executed if the client wants its statistics.
-    pub(super) async fn complete(
-        self,
-        reads: &Arc<Reads>,
-        cx: &OperationContext,
-        command: &AggregateCommand,
-        verbosity: Verbosity,
-        mut explanation: Document,
-    ) -> Result<Document> {
-        if !self.plans.is_empty() && verbosity != Verbosity::QueryPlanner {
-            explanation.insert("executionStats", execute(reads, cx, command).await?);
-        }
-        Ok(self.added_to(explanation))
-    }
 }
 
 /// Adds the searches of a pipeline and of those within its stages.
@@ -158,37 +139,4 @@ fn collect<'p>(collection: &'p str, pipeline: &'p [Bson], out: &mut Vec<NamedSea
             _ => {}
         }
     }
-}
-
-/// Runs a pipeline up to the stage that writes, and returns its statistics.
-async fn execute(reads: &Arc<Reads>, cx: &OperationContext, command: &AggregateCommand) -> Result<Document> {
-    let mut pipeline = command.pipeline.clone();
-    pipeline.pop_if(|last| {
-        last.as_document().is_some_and(|last| last.contains_key("$out") || last.contains_key("$merge"))
-    });
-    // An execution refuses the options that are only for `explain`.
-    if let Some(first) =
-        pipeline.first_mut().and_then(|first| first.as_document_mut()?.get_document_mut("$vectorSearch").ok())
-    {
-        first.remove("explainOptions");
-    }
-    let (before, started) = (cx.offload.plan_counts(), reads.cluster.clock.monotonic());
-    let query = Query {
-        pipeline: Some(pipeline),
-        ..Query::of_read(command.namespace.clone(), Box::new(command.read.clone()))
-    };
-    let relation = Relation::named(&reads.cluster, cx, &command.namespace).await?;
-    let (mut running, tree) = reads.start(cx, relation, query).await?;
-    let (mut rows, mut returned) = (Rows::new(tree), 0_i64);
-    while rows.next(&mut running).await?.is_some() {
-        returned += 1;
-    }
-    let (after, elapsed) = (cx.offload.plan_counts(), reads.cluster.clock.monotonic().since(started));
-    Ok(doc! {
-        "executionSuccess": true,
-        "nReturned": returned,
-        "executionTimeMillis": i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX),
-        "totalKeysExamined": (after.keys_examined - before.keys_examined).cast_signed(),
-        "totalDocsExamined": (after.docs_examined - before.docs_examined).cast_signed(),
-    })
 }

@@ -115,7 +115,8 @@ async fn run(
 ) -> Result<FoundDocuments> {
     let variables = cx.for_parsing(scope.variables());
     let (_, plan) = LogicalPlan::of_facet(given, input.merged.is_some(), &variables)?;
-    let (mut rows, mut found) = (Rows::new(compile(scope, Box::new(input), plan)?), FoundDocuments::new(&cx));
+    let (mut rows, mut found) =
+        (Rows::new(compile(scope, Box::new(input), plan, None)?), FoundDocuments::new(&cx));
     rows.for_each(&mut cx, &mut |row| found.add(row, &too_much_memory)).await?;
     Ok(found)
 }

@@ -14,6 +14,7 @@
 mod context;
 mod scope;
 mod relation;
+mod trace;
 
 // Leaves.
 mod gather;
@@ -44,8 +45,9 @@ mod cursor;
 pub(crate) mod cursors;
 mod point;
 mod tail;
-mod explain;
 mod explain_search;
+mod explain_stages;
+mod explain;
 
 use std::sync::Arc;
 

@@ -13,13 +13,14 @@ use cluster::command::{ReadSpec, ScanCommand};
 use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::Operation;
 use document::memory::decoded_bytes;
-use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
+use document::pipeline::operator::{NextBatch, Operator, Tree, Values};
 use document::pipeline::{
     Fusion, Pipeline, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
 };
 use document::{DocRef, Value, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use query::execute::Steps;
 use query::tree::{LogicalPlan, Summary, light_input_bytes};
 
 use super::context::RouterContext;
@@ -33,6 +34,7 @@ use super::out::Replace;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use super::scope::Scope;
 use super::summary::{self, ShardSummary};
+use super::trace::Trace;
 use super::union::Union;
 use super::{chunk_read, legacy, search, sources};
 use crate::route::{Kind, Request};
@@ -53,11 +55,21 @@ pub(super) struct Query {
     pub(super) fusion_input: Option<usize>,
     /// Whether the client takes only the first batch.
     pub(super) single_batch: bool,
+    /// Set if it is executed for `explain`.
+    pub(super) trace: Option<Arc<Trace>>,
 }
 
 impl Query {
     pub(super) fn of_read(namespace: Namespace, read: Box<ReadSpec>) -> Query {
-        Query { namespace, read, pipeline: None, summary: None, fusion_input: None, single_batch: false }
+        Query {
+            namespace,
+            read,
+            pipeline: None,
+            summary: None,
+            fusion_input: None,
+            single_batch: false,
+            trace: None,
+        }
     }
 
     /// A pipeline within a stage. Without a collection, its first stage creates the rows.
@@ -181,7 +193,7 @@ impl Opening<'_> {
     }
 
     async fn on_collection(self, record: &Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
-        let Query { namespace, read, pipeline, summary, single_batch, .. } = self.query;
+        let Query { namespace, read, pipeline, summary, single_batch, trace, .. } = self.query;
         let (reads, cx) = (&self.cx.reads, &self.cx.operation);
         let old_version = pipeline
             .as_ref()
@@ -195,7 +207,10 @@ impl Opening<'_> {
                 .optimized(self.variables)?,
         };
         let mut exchange = plan.exchange.take().expect("the plan has a read");
-        reads.cluster.work.count(record, Some(&exchange.read), 1);
+        match &trace {
+            Some(trace) => trace.note_exchange(&exchange),
+            None => reads.cluster.work.count(record, Some(&exchange.read), 1),
+        }
         if let Some(summary) = exchange.summary {
             return Ok(ShardSummary::tree(record, namespace, *exchange.read, summary));
         }
@@ -219,12 +234,17 @@ impl Opening<'_> {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }
         let gather = Gather::new(&reads.dispatcher, cx, routed, scan, exchange.merge);
-        compile(self.scope, Box::new(chunk.into_iter().fold(gather, Gather::of_hashes)), plan)
+        compile(
+            self.scope,
+            Box::new(chunk.into_iter().fold(gather, Gather::of_hashes)),
+            plan,
+            trace.as_deref(),
+        )
     }
 
     fn on_rows(self, rows: Tree<RouterContext>) -> Result<Tree<RouterContext>> {
         let plan = LogicalPlan::new(None, self.query.given(), self.parsed, self.query.summary.clone());
-        compile(self.scope, rows, plan.optimized(self.variables)?)
+        compile(self.scope, rows, plan.optimized(self.variables)?, self.query.trace.as_deref())
     }
 
     /// The first stage creates the rows.
@@ -397,15 +417,19 @@ pub(super) fn compile(
     scope: &Arc<Scope>,
     mut tree: Tree<RouterContext>,
     mut plan: LogicalPlan<'_>,
+    trace: Option<&Trace>,
 ) -> Result<Tree<RouterContext>> {
     let scope = &match plan.stages().filter(|stage| matches!(stage, Stage::Router(_))).count() {
         0 => Arc::clone(scope),
         stages => Arc::new(scope.below(stages)?),
     };
+    let mut steps = Steps::new(trace.map(|trace| trace.observer_of(&plan)));
+    tree = steps.add(tree);
     let (summary, mut stages) = (plan.summary.take(), VecDeque::from(plan.into_stages()));
     loop {
         let simple = stages.iter().take_while(|stage| !matches!(stage, Stage::Router(_))).count();
-        tree = Apply::tree(tree, &Vec::from_iter(stages.drain(..simple)));
+        tree = steps.apply(tree, &Vec::from_iter(stages.drain(..simple)));
+        let waiting = stages.len();
         let Some(Stage::Router(stage)) = stages.pop_front() else { break };
         tree = match stage {
             // These come only first, where they are the leaf.
@@ -433,6 +457,8 @@ pub(super) fn compile(
             RouterStage::Merge(merge) => MergeInto::tree(tree, scope, *merge)?,
             RouterStage::Out(output) => Replace::tree(tree, &scope.database, &output)?,
         };
+        // An operator may do the work of two stages.
+        tree = (stages.len()..waiting).fold(tree, |tree, _| steps.add(tree));
     }
     summary.into_iter().try_fold(tree, summary::of_rows)
 }

@@ -28,6 +28,7 @@ impl Scope {
             variables: read.variables.clone(),
             collation: read.collation.clone(),
             memory_only: read.memory_only,
+            explained: read.explained,
             allowed_indexes: read.allowed_indexes.clone(),
             ..ReadSpec::default()
         };

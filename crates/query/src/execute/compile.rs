@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use document::pipeline::Stage;
-use document::pipeline::operator::{Apply, Tree};
+use document::pipeline::operator::Tree;
 use document::projection::Projection;
 use document::sort::SortSpec;
 use storage::KeyRange;
@@ -13,6 +13,7 @@ use super::count::StoredCount;
 use super::derived::{ColumnPlan, ColumnScan};
 use super::limit::Limit;
 use super::meter::{Meter, Quota};
+use super::observe::{Observer, Steps};
 use super::project::{Annotate, Project, Shown};
 use super::scan::{EntryOrders, Scan, Yield, is_exact};
 use super::search;
@@ -43,6 +44,8 @@ pub struct Output {
     pub quota: Option<Quota>,
     /// How the read would use derived columns.
     pub columns: Option<Arc<ColumnPlan>>,
+    /// For the stages of an explained pipeline.
+    pub observer: Option<Arc<dyn Observer>>,
 }
 
 impl Output {
@@ -126,7 +129,9 @@ pub(super) fn compile(
     if let Some(quota) = quota {
         tree = Meter::tree(tree, quota);
     }
-    Apply::tree(tree, &output.part.stages)
+    let mut steps = Steps::new(output.observer);
+    tree = steps.add(tree);
+    steps.apply(tree, &output.part.stages)
 }
 
 /// The documents of a read after its filter, sort, skip and limit.

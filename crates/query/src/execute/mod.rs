@@ -17,6 +17,7 @@
 //! | `Annotate` | the rows with their metadata, and the sort keys by which the router merges them |
 //! | `Meter` | the same rows, with a pause before stages get too many for a serving thread |
 //! | `Project`, `Apply` | the projection of a find, or the results of stages |
+//! | `Observed` | the same rows, which it counts for `explain` |
 //!
 //! Always holds: no operator waits. Between two batches, a read can change to a newer view, and another read can continue from its
 //! position. Each document is returned at most once. Only a [`point_read`] has no tree.
@@ -34,6 +35,7 @@ mod count;
 mod project;
 mod trial;
 mod meter;
+mod observe;
 mod derived;
 mod compile;
 mod driver;
@@ -56,6 +58,7 @@ pub use driver::{Found, Progress, ShardRead, Slice};
 pub use duplicates::duplicates;
 pub use expired::{expired, expiry_filter};
 pub use meter::Quota;
+pub use observe::{Observer, Steps};
 pub use point::point_read;
 pub use project::Shown;
 pub use validate::{ValidationReport, count_non_compliant, validate};

@@ -35,6 +35,8 @@ pub struct Exchange {
     pub filter: Option<Arc<Filter>>,
     /// The stages that a shard applies to the documents of its read.
     pub stages: Vec<StageSpec>,
+    /// For each of them that a shard runs whole, its position in the client's pipeline. `None` if the planner has added it.
+    pub origins: Vec<Option<usize>>,
     /// What a shard returns instead of its rows.
     pub summary: Option<Summary>,
     /// How the router combines the rows of the shards.
@@ -70,9 +72,18 @@ impl Exchange {
             read,
             filter: None,
             stages: Vec::new(),
+            origins: Vec::new(),
             summary: None,
             merge: Merge::Any,
             is_annotated: false,
+        }
+    }
+
+    /// Adds a stage that a shard runs whole, if there is one.
+    pub(super) fn push(&mut self, stage: Option<StageSpec>, origin: Option<usize>) {
+        if let Some(stage) = stage {
+            self.stages.push(stage);
+            self.origins.push(origin);
         }
     }
 
@@ -114,7 +125,12 @@ impl<'t> LogicalPlan<'t> {
         self.nodes.iter().map(|node| &node.stage)
     }
 
-    /// The same, owned.
+    /// Their positions in the client's pipeline. `None` for one that the planner has added.
+    pub fn origins(&self) -> impl Iterator<Item = Option<usize>> {
+        self.nodes.iter().map(|node| node.origin)
+    }
+
+    /// The stages of the router, owned.
     pub fn into_stages(self) -> Vec<Stage> {
         self.nodes.into_iter().map(|node| node.stage).collect()
     }

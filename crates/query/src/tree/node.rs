@@ -13,6 +13,8 @@ use super::part::{Role, StageSpec};
 pub(super) struct Node<'t> {
     pub(super) stage: Stage,
     pub(super) text: Text<'t>,
+    /// The position of the client's stage whose work it does. Of joined filters, that of the first.
+    pub(super) origin: Option<usize>,
 }
 
 /// Where a stage comes from.
@@ -40,7 +42,7 @@ pub(super) fn of_pipeline(given: &[Bson], parsed: Pipeline) -> Vec<Node<'_>> {
             },
             None => Text::None,
         };
-        nodes.push(Node { stage, text });
+        nodes.push(Node { stage, text, origin });
     }
     nodes
 }

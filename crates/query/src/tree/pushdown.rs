@@ -38,14 +38,14 @@ pub(super) fn filter_into_read(plan: &mut LogicalPlan<'_>, _: &Variables) -> Res
 
 /// A leading `$sort` or `$geoNear` becomes the order of the read, which an index may provide.
 pub(super) fn sort_into_read(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()> {
-    let (Some(exchange), Some(first @ Node { stage, text: Text::Stage { given, .. } })) =
+    let (Some(exchange), Some(first @ Node { stage, text: Text::Stage { given, .. }, .. })) =
         (&mut plan.exchange, plan.nodes.first())
     else {
         return Ok(());
     };
     match (stage, given.get_document("$sort")) {
         (Stage::GeoNear(_), _) => {
-            exchange.stages.extend(first.spec(Role::Whole)?);
+            exchange.push(first.spec(Role::Whole)?, first.origin);
             exchange.merge = Merge::Sorted;
         }
         (Stage::Sort { spec, .. }, _) if spec.metadata().next().is_none() => {
@@ -99,6 +99,7 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
     if needs_search(exchange, &nodes[local..]) {
         return Ok(());
     }
+    let origin = shared.origin;
     let in_role = |role| shared.spec(role).map(|spec| spec.map(|spec| vec![spec]));
     let (shared, merging) = match (&shared.stage, shared.stage.halves()) {
         (Stage::Group(_), Some((_, merging))) if *packs_groups => (in_role(Role::Packed)?, merging),
@@ -116,13 +117,13 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
     for (position, node) in nodes[..local].iter().enumerate() {
         // Each of its rows may become a copy of the document.
         if matches!(node.stage, Stage::Unwind(_)) {
-            exchange.stages.extend(prune(&nodes[position..], variables)?);
+            exchange.push(prune(&nodes[position..], variables)?, None);
         }
-        exchange.stages.extend(node.spec(Role::Whole)?);
+        exchange.push(node.spec(Role::Whole)?, node.origin);
     }
     exchange.stages.extend(shared);
     exchange.merge = Merge::Complete;
-    nodes.splice(..=local, merging.into_iter().map(|stage| Node { stage, text: Text::None }));
+    nodes.splice(..=local, merging.into_iter().map(|stage| Node { stage, text: Text::None, origin }));
     Ok(())
 }
 
@@ -191,10 +192,10 @@ pub(super) fn map_on_shards(plan: &mut LogicalPlan<'_>, variables: &Variables) -
     let (moved, mut is_narrow) = (plan.nodes.iter().take_while(can_move).count(), false);
     for node in plan.nodes.drain(..moved) {
         is_narrow = is_inclusion(&node);
-        exchange.stages.extend(node.spec(Role::Whole)?);
+        exchange.push(node.spec(Role::Whole)?, node.origin);
     }
     if !is_narrow && exchange.read.limit.is_none_or(|limit| limit > UNPRUNED_ROWS_MAX) {
-        exchange.stages.extend(prune(&plan.nodes, variables)?);
+        exchange.push(prune(&plan.nodes, variables)?, None);
     }
     Ok(())
 }

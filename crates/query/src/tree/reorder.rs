@@ -48,7 +48,7 @@ pub(super) fn filter_early(plan: &mut LogicalPlan<'_>, variables: &Variables) ->
             texts.iter().for_each(|text| conditions(text, &mut all));
             is_needed = all.len() > CONDITIONS_MAX;
             for condition in all.into_iter().take(CONDITIONS_MAX) {
-                is_needed |= !move_condition(condition, &mut arranged, variables)?;
+                is_needed |= !move_condition(condition, node.origin, &mut arranged, variables)?;
             }
         }
         // The conditions that have moved stay in it, so that it need not be parsed again.
@@ -76,6 +76,7 @@ fn conditions<'d>(filter: &'d Document, out: &mut Vec<(&'d str, &'d Bson)>) {
 /// Adds a condition as early as possible. Returns false if it can pass no stage.
 fn move_condition(
     (name, value): (&str, &Bson),
+    origin: Option<usize>,
     arranged: &mut Vec<Node<'_>>,
     variables: &Variables,
 ) -> Result<bool> {
@@ -108,7 +109,7 @@ fn move_condition(
     let Some(position) = position else { return Ok(false) };
     let text = text(&name);
     let stage = Stage::Match(Filter::parse(DocRef::Tree(&text), variables)?);
-    insert_filter(position, Node { stage, text: Text::Filters(vec![Cow::Owned(text)]) }, arranged);
+    insert_filter(position, Node { stage, text: Text::Filters(vec![Cow::Owned(text)]), origin }, arranged);
     Ok(true)
 }
 
@@ -116,8 +117,8 @@ fn move_condition(
 fn insert_filter<'t>(position: usize, filter: Node<'t>, arranged: &mut Vec<Node<'t>>) {
     match (position.checked_sub(1).and_then(|before| arranged.get_mut(before)), filter) {
         (
-            Some(Node { stage: Stage::Match(first), text: Text::Filters(texts) }),
-            Node { stage: Stage::Match(second), text: Text::Filters(more) },
+            Some(Node { stage: Stage::Match(first), text: Text::Filters(texts), .. }),
+            Node { stage: Stage::Match(second), text: Text::Filters(more), .. },
         ) if !second.is_search() => {
             *first = std::mem::replace(first, Filter::everything()).and(second);
             texts.extend(more);
@@ -191,7 +192,10 @@ pub(super) fn keep_sort_keys(plan: &mut LogicalPlan<'_>, _: &Variables) -> Resul
             _ => continue,
         };
         let cuts = rows_needed(&nodes[position + 1..]).map_or(0, |(_, stages)| stages);
-        nodes.insert(position + 1 + cuts, Node { stage: Stage::SortKey(spec), text: Text::None });
+        nodes.insert(
+            position + 1 + cuts,
+            Node { stage: Stage::SortKey(spec), text: Text::None, origin: None },
+        );
     }
     Ok(())
 }

@@ -96,6 +96,7 @@ fn read() -> ReadSpec {
         allowed_indexes: vec![Hint::Name("a_1".to_owned())],
         demand: Some(query::demand::Demand::FirstOfEach("a.b".to_owned())),
         placed: Some(vec![0, u64::MAX]),
+        explained: Some(u64::MAX),
     }
 }
 

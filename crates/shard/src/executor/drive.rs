@@ -74,7 +74,9 @@ impl Executor {
         {
             return Err(for_primaries());
         }
-        self.index_uses.count(members.shards(), &plan.access);
+        if !request.is_explained {
+            self.index_uses.count(members.shards(), &plan.access);
+        }
         self.counters.count_plan(cx, &plan);
         Ok(plan)
     }

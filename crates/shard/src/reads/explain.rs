@@ -4,13 +4,15 @@ use base::{Namespace, Result};
 use bson::{Bson, Document, doc};
 use cluster::OperationContext;
 use cluster::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
+use cluster::context::step_statistics::{StepRecorder, StepStatistics};
 use cluster::resolve::{ShardRef, sole_shard};
 use document::DocBuf;
 use document::pipeline::Pipeline;
 use query::demand::Demand;
 use query::execute::{Counters, Found, Output, ShardRead, Slice};
 use query::explain::{
-    EXPLANATION_BYTES_MAX, execution_stats, query_planner, shorten, show_columns, unusable_indexes,
+    EXPLANATION_BYTES_MAX, execution_stats, pipeline_stages, query_planner, shorten, show_columns,
+    stages_in_read, unusable_indexes,
 };
 use query::plan::{Access, Plan, has_index_filter, plan};
 use query::read::ReadRequest;
@@ -89,6 +91,7 @@ impl Reader {
         let mut read = exchange.read.clone();
         if shard_ref.is_some_and(|shard_ref| sole_shard(&shard_ref.record).is_none()) {
             // The documents to skip may be in any shard.
+            read.explained = read.explained.map(|rows| rows.saturating_add(read.skip));
             (read.skip, read.limit) = (0, read.limit.map(|limit| limit.saturating_add(read.skip)));
         }
         let mut request = self.cluster.parse_read(cx, shard_ref, &read)?;
@@ -101,23 +104,13 @@ impl Reader {
         if let Ok(planner) = explained.get_document_mut("queryPlanner") {
             planner.insert("psdbPlan", tree.describe());
         }
-        // The other stages are listed as the client wrote them.
-        let is_in_read = |(stage, name): &(&Bson, &&str)| {
-            stage.as_document().is_some_and(|stage| stage.contains_key(name))
-        };
-        let has_filter = command.pipeline.iter().zip(&["$match"]).filter(is_in_read).count();
-        let sorts = command.pipeline.iter().skip(has_filter).zip(&["$sort"]).filter(is_in_read).count();
-        let (read, taken) = (explained, has_filter + sorts);
-        let later: Vec<Bson> = command.pipeline.iter().skip(taken).cloned().collect();
-        if later.is_empty() {
-            return Ok(read);
-        }
-        let mut all = vec![Bson::Document(doc! { "$cursor": read })];
-        all.extend(later);
-        Ok(doc! { "explainVersion": "1", "stages": all })
+        Ok(match &command.pipeline[stages_in_read(&command.pipeline)..] {
+            [] => explained,
+            later => doc! { "explainVersion": "1", "stages": pipeline_stages(explained, later) },
+        })
     }
 
-    /// The plan of a read, whose stages choose its columns. If it is executed, calls `observe` for each document.
+    /// The plan of a read, whose stages choose its columns. If it is executed, so are they, and `observe` gets each row.
     pub(crate) async fn explain_read(
         &self,
         cx: &OperationContext,
@@ -136,20 +129,20 @@ impl Reader {
             None => None,
         };
         let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));
-        let (mut columns, mut shortcut, mut runs_stages) = (None, None::<&str>, false);
+        let (mut columns, mut shortcut, mut summarizes_buckets) = (None, None::<&str>, false);
+        let recorder = (!part.stages.is_empty()).then(|| StepRecorder::new(&self.cluster.clock));
         let (running, unusable) = match shard {
             Some((members, view, state)) => {
                 let plan = self.views.step_of(&members, plan(&state, &view, &request))?;
                 let unusable = unusable_indexes(&state, &request, &plan);
-                let mut output = Output { is_counted: request.demand == Demand::Number, ..Output::default() };
-                let with_stages = Output { part, ..output.clone() };
-                let whole = (&plan, &*request, &with_stages);
+                let is_counted = request.demand == Demand::Number;
+                let observer = recorder.clone().map(|recorder| recorder as _);
+                let mut output = Output { is_counted, part, observer, ..Output::default() };
+                let whole = (&plan, &*request, &output);
                 columns = self.executor.explained_columns(&members, &(view.clone(), state), whole)?;
                 output.columns.clone_from(&columns);
-                shortcut = with_stages.series_shortcut(&plan, &request);
-                // What a read takes of each bucket depends on them.
-                runs_stages = plan.series.is_some() && with_stages.part.is_blocking() && !output.is_counted;
-                let output = if runs_stages { with_stages } else { output };
+                shortcut = output.series_shortcut(&plan, &request);
+                summarizes_buckets = plan.series.is_some() && output.part.is_blocking() && !is_counted;
                 (Some((members, ShardRead::new(plan, request.clone(), output, view))), unusable)
             }
             None => (None, Vec::new()),
@@ -192,26 +185,34 @@ impl Reader {
         let started = self.cluster.clock.monotonic();
         let mut reply = explanation(running.plan());
         if verbosity > Verbosity::QueryPlanner {
-            let bytes = self.run_to_end(cx, &members, &mut running, observe).await?;
+            let rows_max = read.explained.unwrap_or(u64::MAX);
+            let bytes =
+                self.run_to_end(cx, &members, &mut running, (rows_max, recorder.is_some()), observe).await?;
             let elapsed = self.cluster.clock.monotonic().since(started);
             let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
             let mut counters = running.counters();
-            if runs_stages {
-                counters.returned = counters.matched;
+            let mut sent =
+                doc! { "rows": i64::try_from(counters.returned).unwrap_or(i64::MAX), "bytes": bytes };
+            let mut steps = recorder.map(|recorder| recorder.read()).unwrap_or_default();
+            if let Some(leaf) = steps.first_mut() {
+                // One row may stand for all measurements of a bucket.
+                leaf.rows = if summarizes_buckets { counters.matched } else { leaf.rows };
+                counters.returned = leaf.rows;
+                sent.insert("steps", Vec::from_iter(steps.iter().map(describe_step)));
             }
             reply.insert("executionStats", execution(running.plan(), &counters, elapsed_ms));
-            let rows = i64::try_from(counters.returned).unwrap_or(i64::MAX);
-            reply.insert("psdb", doc! { "rows": rows, "bytes": bytes });
+            reply.insert("psdb", sent);
         }
         Ok(reply)
     }
 
-    /// Executes a read to its end. Returns the bytes of the documents that it found.
+    /// Executes a read to its end, or until it has returned `rows_max` rows. Returns their bytes.
     async fn run_to_end(
         &self,
         cx: &OperationContext,
         members: &Members,
         read: &mut ShardRead,
+        (rows_max, has_stages): (u64, bool),
         observe: Observe<'_>,
     ) -> Result<i64> {
         let mut bytes = 0;
@@ -220,17 +221,23 @@ impl Reader {
             observe(&found.document)
         };
         let mut run_slice = |read: &mut ShardRead| {
+            let left =
+                usize::try_from(rows_max.saturating_sub(read.counters().returned)).unwrap_or(usize::MAX);
             let progress = match read.request().demand {
-                Demand::Number => read.count(&Slice::DEFAULT),
-                _ => read.pull(&Slice::DEFAULT, &mut take),
+                Demand::Number if !has_stages => read.count(&Slice::DEFAULT),
+                _ => read.pull(&Slice { documents_max: left, ..Slice::DEFAULT }, &mut take),
             };
-            // The node's metrics leave out what is only explained.
+            // This read counts neither in the node's metrics nor in the totals of its operation.
             read.take_examined();
             progress
         };
         self.executor.drive(cx, members, read, &mut run_slice).await?;
         Ok(bytes)
     }
+}
+
+fn describe_step(step: &StepStatistics) -> Document {
+    doc! { "rows": step.rows.cast_signed(), "micros": i64::try_from(step.time.as_micros()).unwrap_or(i64::MAX) }
 }
 
 /// The hashes by which clients recognise reads of the same shape. The key also depends on the indexes that the shape cannot use.

@@ -115,7 +115,16 @@ impl ColumnPlan {
         let is_probed = matches!(reading, Reading::Fetched) || limit.is_some() && !plan.sort_needed;
         let probed = if is_probed { (documents / 4).clamp(1, PROBED_MAX) } else { 0 };
         let kept = Kept::from(&paths);
-        Some(ColumnPlan { paths, is_explained: false, kept, filtered, reading, distinct, documents, probed })
+        Some(ColumnPlan {
+            paths,
+            is_explained: request.is_explained,
+            kept,
+            filtered,
+            reading,
+            distinct,
+            documents,
+            probed,
+        })
     }
 
     /// Whether columns would make the rest of a read cheaper that has got so far.

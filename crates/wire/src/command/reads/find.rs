@@ -105,6 +105,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<FindCommand> {
         read: Box::new(ReadSpec {
             demand: None,
             placed: None,
+            explained: None,
             filter: call.document("filter"),
             sort: call.document("sort"),
             projection: call.document("projection"),
