@@ -183,6 +183,32 @@ async fn metrics_outlive_a_restart_and_a_damaged_file_loses_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_removed_stays_in_the_metrics_of_another_one_over_its_restart() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let ash = start(directory.path(), "ash", None).await;
+    let elm = start(directory.path(), "elm", Some(&ash)).await;
+    let knows_elm = |reply: &Document| parts(reply, "nodes").iter().any(|node| text(node, "node") == "elm");
+    await_reply(&ash, doc! { "psdbMetrics": 1 }, &knows_elm).await;
+    run(&ash, "admin", "{psdbNode: 1, drain: 'elm'}").await;
+    await_reply(&ash, doc! { "psdbNode": 1, "remove": "elm" }, &|reply| {
+        reply.get_f64("ok").ok() == Some(1.0)
+    })
+    .await;
+    let _ = elm.stop().await;
+    ash.stop().await.expect("stops");
+
+    let ash = start(directory.path(), "ash", None).await;
+    let has_points = |reply: &Document| {
+        reply.get_array("memoryBytes").into_iter().flatten().any(|bytes| bytes.as_f64() > Some(0.0))
+    };
+    let reply = await_reply(&ash, doc! { "psdbMetrics": 1, "node": "elm" }, &has_points).await;
+    assert!(parts(&reply, "silent").is_empty(), "{reply}");
+    let week = run(&ash, "admin", "{psdbMetrics: 1, seconds: 604800}").await;
+    assert_eq!(week.get_i32("stepSeconds").ok(), Some(2_016));
+    ash.stop().await.expect("stops");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn explain_suggests_an_index_that_the_planner_then_uses() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let node = start(directory.path(), "ash", None).await;

@@ -1,21 +1,29 @@
-//! The metrics of the last hours, in a ring in the memory of each node. `server` saves them, so that they outlive a restart.
+//! The history of the metrics. `server` saves it, so that it outlives a restart.
 //!
-//! A sample has the counters as they were at one moment, so the rate over any period is the difference of two samples of one
-//! process. Latencies are kept as histograms, which can be added up over nodes; percentiles cannot.
+//! Each node has its own samples of the last hours in a ring. A sample has the counters as they were at one moment, so the rate over
+//! any period is the difference of two samples of one process. Each node also collects the points of all nodes in its `archive`. That
+//! gives the older past, and the past of nodes that cannot answer.
 //!
 //! Always holds: other nodes ask for times by their age, so the wall clocks of two nodes are never compared.
 
+mod point;
+mod archive;
 mod saved;
+#[cfg(test)]
+mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use base::MonoTime;
-use base::histogram::BOUNDS_US;
-use bson::spec::BinarySubtype;
-use bson::{Binary, Document, doc};
+use base::{MonoTime, NodeId};
+use bson::Document;
 use parking_lot::Mutex;
+use router::Survey;
 
+use self::archive::Archive;
+pub use self::point::DiskSpace;
+use self::point::{GAUGES, Values, encode_answer};
+pub(crate) use self::point::{POINTS_MAX, Periods, Point, SERIES, points_of, quantile_ms};
 use crate::facts::Effort;
 
 /// How often [`crate::WireState::sample_metrics`] must be called.
@@ -23,38 +31,10 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long samples are kept. They take less than 2 MB.
 pub(crate) const KEPT: Duration = Duration::from_hours(3);
 const SAMPLES_MAX: usize = (KEPT.as_secs() / SAMPLE_INTERVAL.as_secs()) as usize;
-/// Most points in an answer.
-pub(crate) const POINTS_MAX: u32 = 300;
-
-/// The first of the [`Values`]: gauges, and then counters. The buckets of the latencies follow. Nodes send them to each other,
-/// so a change needs a new version of the cluster.
-pub(crate) const SERIES: [&str; 6] =
-    ["memoryBytes", "diskUsedBytes", "diskTotalBytes", "reads", "writes", "errors"];
-const GAUGES: usize = 3;
-const VALUES: usize = SERIES.len() + BOUNDS_US.len() + 1;
-
-/// The values at one time. In a sample, counters are totals; in a point, they are rates per second.
-pub(crate) type Values = [f64; VALUES];
-
-/// The disk space of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// What its store and its Raft log take.
-    pub stored_bytes: u64,
-    /// What is left for them.
-    pub free_bytes: u64,
-}
-
-/// One time of a graph, for one node or several.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Point {
-    pub(crate) values: Values,
-    /// What all nodes store, and what is free on the fullest one. Nodes of older releases do not report it.
-    pub(crate) space: Option<DiskSpace>,
-    /// How many cores all nodes keep busy, and the mean time of an fsync on the slowest one. Older releases report neither.
-    pub(crate) cpu_cores: Option<f64>,
-    pub(crate) fsync_ms: Option<f64>,
-}
+/// How often a node collects the points of a small cluster, and the step of these points.
+pub(crate) const COLLECT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long collected points are kept.
+pub(crate) const ARCHIVED: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Copy)]
 struct Sample {
@@ -68,44 +48,89 @@ struct Sample {
     effort: Effort,
 }
 
-/// The samples, oldest first.
+/// See the module's comment.
 #[derive(Default)]
-pub(crate) struct History(Mutex<VecDeque<Sample>>);
+pub(crate) struct History {
+    /// Oldest first. Whoever needs both locks takes this one first.
+    samples: Mutex<VecDeque<Sample>>,
+    archive: Mutex<Archive>,
+}
 
-/// The monotonic clock may begin with the process. The times of samples begin earlier, to leave room for restored ones.
+/// The monotonic clock may begin with the process. The times of the history begin earlier, to leave room for restored ones.
 fn timeline(now: MonoTime) -> Duration {
-    now.0 + KEPT
+    now.0 + 2 * ARCHIVED
 }
 
 impl History {
     /// Adds a sample, which replaces the oldest one if the ring is full.
     pub(crate) fn add(&self, now: MonoTime, values: Values, space: DiskSpace, effort: Effort) {
-        let mut samples = self.0.lock();
+        let mut samples = self.samples.lock();
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
         samples.push_back(Sample { time: timeline(now), is_final: false, values, space, effort });
     }
 
-    /// Encodes points that are `step` apart, from the one that is `age` old back to the oldest that is known. The point of a
-    /// time at which the node did not run has only zeros, which change no sum.
-    pub(crate) fn answer(&self, now: MonoTime, age: Duration, step: Duration, count: u32) -> Document {
-        let samples = self.0.lock();
-        let (mut points, mut spaces, mut efforts) = (Vec::new(), Vec::new(), Vec::new());
-        let ends =
-            (0..count.min(POINTS_MAX)).map_while(|number| timeline(now).checked_sub(age + step * number));
-        for end in ends.take_while(|end| samples.front().is_some_and(|oldest| oldest.time < *end)) {
-            let Point { values, space, cpu_cores, fsync_ms } =
-                rates(&samples, end.saturating_sub(step), end).unwrap_or_default();
-            let space = space.unwrap_or_default();
-            efforts.extend(
-                [cpu_cores, fsync_ms].into_iter().flat_map(|value| value.unwrap_or(f64::NAN).to_le_bytes()),
-            );
-            points.extend(values.into_iter().flat_map(f64::to_le_bytes));
-            spaces.extend([space.stored_bytes, space.free_bytes].into_iter().flat_map(u64::to_le_bytes));
+    /// The points of this node, back to the oldest that is known.
+    pub(crate) fn answer(&self, own: NodeId, periods: Periods) -> Document {
+        let (samples, archive) = (self.samples.lock(), self.archive.lock());
+        let record =
+            archive.0.values().filter(|record| record.node == own).max_by_key(|record| record.answered_until);
+        encode_answer(periods.iter().map_while(|(begin, end)| {
+            if samples.front().is_some_and(|oldest| oldest.time < end) {
+                return Some(rates(&samples, begin, end));
+            }
+            let record =
+                record.filter(|record| record.spans.first().is_some_and(|oldest| oldest.begin < end))?;
+            Some(record.point(begin, end))
+        }))
+    }
+
+    /// The sums of the points of all nodes, or those of the `only` one. The archive has what is older than a node's answer, and all
+    /// points of the nodes without one.
+    pub(crate) fn sums(&self, periods: Periods, only: Option<&str>, survey: &Survey) -> Vec<Option<Point>> {
+        let (mut sums, mut answered) = (vec![None; periods.count as usize], BTreeMap::new());
+        for answer in &survey.answers {
+            let points = points_of(&answer.documents);
+            answered.insert(&answer.name, points.len());
+            sums.iter_mut()
+                .zip(points)
+                .for_each(|(sum, point)| point.into_iter().for_each(|point| point.add_to(sum)));
         }
-        let binary = |bytes| Binary { subtype: BinarySubtype::Generic, bytes };
-        doc! { "points": binary(points), "space": binary(spaces), "effort": binary(efforts) }
+        for (name, record) in
+            self.archive.lock().0.iter().filter(|(name, _)| only.is_none_or(|only| only == *name))
+        {
+            let older = sums.iter_mut().zip(periods.iter()).skip(answered.get(name).copied().unwrap_or(0));
+            for (sum, (begin, end)) in older {
+                record.point(begin, end).into_iter().for_each(|point| point.add_to(sum));
+            }
+        }
+        sums
+    }
+
+    /// The nodes in the archive, each with the ages of its first and of its last point.
+    pub(crate) fn archived_nodes(&self, now: MonoTime) -> Vec<(String, [Duration; 2])> {
+        let archive = self.archive.lock();
+        let known = archive.0.iter().filter_map(|(name, record)| {
+            let times = [record.spans.first()?.begin, record.spans.last()?.end];
+            Some((name.clone(), times.map(|time| timeline(now).saturating_sub(time))))
+        });
+        known.collect()
+    }
+
+    /// What the archive lacks of a node before these periods. It may lack more after that was added.
+    pub(crate) fn missing_before(&self, name: &str, periods: Periods) -> Option<Periods> {
+        self.archive.lock().missing(name, periods.begin())
+    }
+
+    /// Adds a node's answer to the archive.
+    pub(crate) fn archive(&self, node: (&str, NodeId), periods: Periods, answer: &[Document]) {
+        self.archive.lock().add(node, periods, points_of(answer));
+    }
+
+    /// Brings the archive back within its budget.
+    pub(crate) fn compact(&self, now: MonoTime) {
+        self.archive.lock().compact(timeline(now));
     }
 }
 
@@ -130,145 +155,4 @@ fn rates(samples: &VecDeque<Sample>, begin: Duration, end: Duration) -> Option<P
         cpu_cores: (after.effort != Effort::default()).then(|| grown(|effort| effort.cpu_us) / 1e6 / seconds),
         fsync_ms: (fsyncs > 0.0).then(|| grown(|effort| effort.fsync_us) / 1e3 / fsyncs),
     })
-}
-
-/// Adds the points in a node's answer to those of others.
-pub(crate) fn add_answer(sums: &mut [Option<Point>], answer: &Document) {
-    let words = |name| answer.get_binary_generic(name).map_or(&[][..], |bytes| bytes.as_chunks::<8>().0);
-    let mut spaces = words("space").as_chunks::<2>().0.iter();
-    let mut efforts = words("effort").as_chunks::<2>().0.iter();
-    for (sum, values) in sums.iter_mut().zip(words("points").as_chunks::<VALUES>().0) {
-        let (values, space) = (values.map(f64::from_le_bytes), spaces.next());
-        let known = |word| Some(f64::from_le_bytes(word)).filter(|value| value.is_finite());
-        let [cpu_cores, fsync_ms] = efforts.next().map_or([None; 2], |effort| effort.map(known));
-        if values == Values::default() {
-            continue;
-        }
-        let sum = sum.get_or_insert_default();
-        sum.values.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
-        sum.cpu_cores = sum.cpu_cores.into_iter().chain(cpu_cores).reduce(|all, one| all + one);
-        sum.fsync_ms = sum.fsync_ms.into_iter().chain(fsync_ms).reduce(f64::max);
-        if let Some([stored_bytes, free_bytes]) = space.map(|space| space.map(u64::from_le_bytes)) {
-            let all = sum.space.get_or_insert(DiskSpace { stored_bytes: 0, free_bytes });
-            all.stored_bytes = all.stored_bytes.saturating_add(stored_bytes);
-            all.free_bytes = all.free_bytes.min(free_bytes);
-        }
-    }
-}
-
-/// A quantile of the latencies in milliseconds, interpolated within its bucket. `None` if there were no commands.
-pub(crate) fn quantile_ms(values: &Values, quantile: f64) -> Option<f64> {
-    let buckets = values.get(SERIES.len()..)?;
-    let mut rank = Some(quantile * buckets.iter().sum::<f64>()).filter(|rank| *rank > 0.0)?;
-    let mut lower = 0.0;
-    for (count, upper) in buckets.iter().zip(BOUNDS_US.map(|bound| bound as f64 / 1e3)) {
-        if rank <= *count {
-            return Some(lower + (upper - lower) * rank / count);
-        }
-        (rank, lower) = (rank - count, upper);
-    }
-    Some(lower)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const STEP: Duration = Duration::from_secs(10);
-
-    /// Adds the samples of a process that runs `rate` commands per second in one bucket of latencies. Returns the time then.
-    fn run(history: &History, samples: u32, rate: f64, bucket: usize) -> MonoTime {
-        for time in (0..=samples).map(|number| SAMPLE_INTERVAL * number) {
-            let mut values = Values::default();
-            values[0] = 7.0;
-            values[GAUGES] = rate * time.as_secs_f64();
-            values[SERIES.len() + bucket] = values[GAUGES];
-            let fsyncs = time.as_secs();
-            let effort = Effort { cpu_us: 250_000 * fsyncs, fsyncs, fsync_us: 1_000 * fsyncs * rate as u64 };
-            history.add(
-                MonoTime(time),
-                values,
-                DiskSpace { stored_bytes: 5, free_bytes: samples.into() },
-                effort,
-            );
-        }
-        assert!(history.0.lock().len() <= SAMPLES_MAX);
-        MonoTime(SAMPLE_INTERVAL * samples)
-    }
-
-    fn answer(samples: u32, rate: f64, bucket: usize) -> Document {
-        let history = History::default();
-        history.answer(run(&history, samples, rate, bucket), Duration::ZERO, STEP, 2)
-    }
-
-    fn reads(history: &History, now: MonoTime, step: Duration, count: u32) -> Vec<Option<f64>> {
-        let mut sums = vec![None; count as usize];
-        add_answer(&mut sums, &history.answer(now, Duration::ZERO, step, count));
-        sums.iter().map(|point| Some(point.as_ref()?.values[GAUGES])).collect()
-    }
-
-    #[test]
-    fn rates_and_latencies_are_those_of_all_nodes_that_ran_at_the_time() {
-        let mut sums = [None; 3];
-        add_answer(&mut sums, &answer(10_000, 98.0, 0));
-        add_answer(&mut sums, &answer(3, 2.0, 6));
-        let [Some(newest), Some(older), None] = sums else { panic!("{sums:?}") };
-        assert_eq!(newest.space, Some(DiskSpace { stored_bytes: 10, free_bytes: 3 }));
-        assert_eq!((newest.cpu_cores, newest.fsync_ms), (Some(0.5), Some(98.0)));
-        let (newest, older) = (newest.values, older.values);
-        assert_eq!((newest[0], newest[GAUGES], older[0], older[GAUGES]), (14.0, 100.0, 7.0, 98.0));
-        assert_eq!(quantile_ms(&newest, 0.99), Some(7.5));
-        assert_eq!(quantile_ms(&Values::default(), 0.5), None);
-    }
-
-    #[test]
-    fn the_answer_of_an_older_release_has_no_disk_space() {
-        let (mut sums, mut older) = ([None], answer(3, 2.0, 0));
-        older.remove("space");
-        add_answer(&mut sums, &older);
-        assert_eq!(sums[0].map(|point| (point.values[GAUGES], point.space)), Some((2.0, None)));
-    }
-
-    #[test]
-    fn a_restart_leaves_a_gap_between_the_rates_of_two_processes() {
-        let (first, second) = (History::default(), History::default());
-        let saved = first.encode(run(&first, 10_000, 98.0, 0), 1_000_000);
-        assert!(saved.len() < 200_000, "{} bytes", saved.len());
-        second.restore(MonoTime::default(), 1_025_000, &saved).expect("its own format");
-        let now = run(&second, 10, 2.0, 0);
-        assert_eq!(reads(&second, now, STEP, 6), [Some(2.0), Some(2.0), None, None, Some(98.0), Some(98.0)]);
-        let hours = reads(&second, now, Duration::from_mins(1), 175);
-        assert!(hours[0] == Some(2.0) && hours[1..].iter().all(|rate| *rate == Some(98.0)), "{hours:?}");
-    }
-
-    #[test]
-    fn the_samples_of_format_1_are_restored_without_cpu_and_fsyncs() {
-        let mut saved = [&[1][..], &0_i64.to_le_bytes()].concat();
-        for (age_ms, reads) in [(0, 30.0), (10_000, 0.0)] {
-            let mut words = [0; 27];
-            (words[0], words[7]) = (age_ms, f64::to_bits(reads));
-            saved.extend(words.into_iter().flat_map(u64::to_le_bytes));
-        }
-        let (history, now, mut sums) = (History::default(), MonoTime::default(), [None]);
-        history.restore(now, 0, &saved).expect("a known format");
-        add_answer(&mut sums, &history.answer(now, Duration::ZERO, STEP, 1));
-        assert_eq!(
-            sums[0].map(|point| (point.values[GAUGES], point.cpu_cores, point.fsync_ms)),
-            Some((3.0, None, None))
-        );
-    }
-
-    #[test]
-    fn old_samples_and_other_formats_are_not_restored() {
-        let history = History::default();
-        let saved = history.encode(run(&history, 10, 1.0, 0), 0);
-        let restored = |wall_ms: i64, saved: &[u8]| {
-            let history = History::default();
-            history.restore(MonoTime::default(), wall_ms, saved).map(|()| history.0.lock().len())
-        };
-        assert_eq!((restored(0, &saved), restored(i64::MIN, &saved)), (Some(11), Some(11)));
-        assert_eq!((restored(4 * 3_600_000, &saved), restored(i64::MAX, &saved)), (Some(0), Some(0)));
-        assert_eq!(restored(0, &saved[..saved.len() - 1]), None);
-        assert_eq!(restored(0, &[&[3], &saved[1..]].concat()), None);
-    }
 }

@@ -21,6 +21,7 @@ use crate::call::Spec;
 use crate::clients::{Client, Running};
 use crate::command;
 use crate::command::diagnostics::{psdb_log, psdb_unused_indexes, server_status};
+use crate::history::Periods;
 use crate::metrics::LatencyKind;
 use crate::monitor::{LONGEST_MAX, query_statistics};
 use crate::state::WireState;
@@ -86,7 +87,9 @@ impl ClientOperations for WireState {
             }
             ClientRequest::ListHistory { age_ms, step_ms, points } => {
                 let [age, step] = [*age_ms, *step_ms].map(|ms| Duration::from_millis(ms.into()));
-                return vec![self.history.answer(self.clock.monotonic(), age, step, *points)];
+                return vec![
+                    self.history.answer(node, Periods::new(self.clock.monotonic(), age, step, *points)),
+                ];
             }
             ClientRequest::ListLog { level, limit, after } => {
                 let after_us = after.iter().find(|(of, _)| *of == node).map_or(0, |(_, time_us)| *time_us);

@@ -1,4 +1,4 @@
-//! Records the node's metrics for the console's graphs, and keeps them in the data directory over a restart.
+//! Records the node's metrics for the console's graphs, collects those of all nodes, and keeps them in the data directory over a restart.
 //!
 //! Always holds: the directory is read and written on a thread for blocking work, by one call at a time, and no sample waits for
 //! a write. Without the saved metrics, the graphs are empty and nothing else happens.
@@ -56,6 +56,7 @@ async fn record(state: Arc<WireState>, directory: Arc<DataDirectory>, stopped: o
     };
     tokio::select! {
         () = sample => {}
+        () = state.collect_metrics() => {}
         () = state.choose_keys() => {}
         () = measure_and_save(&state, &directory, &space, stopped) => {}
     }

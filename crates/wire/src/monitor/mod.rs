@@ -4,6 +4,7 @@
 //! and what it answers is bounded, and these commands do not count in what they show.
 
 pub(crate) mod advice;
+mod collector;
 pub(crate) mod query_statistics;
 mod stand_in;
 pub(crate) mod workload;

@@ -14,7 +14,7 @@ use crate::call::{Audit, Call, Needs, Spec};
 use crate::doctor::{DISK_STEP, Evidence, Review, examine};
 use crate::encrypted_fields::admits_clear_text;
 use crate::fields::{Accepts, field};
-use crate::history::{DiskSpace, KEPT, add_answer};
+use crate::history::{DiskSpace, KEPT, points_of};
 use crate::metrics::LatencyKind;
 use crate::state::WireState;
 
@@ -69,8 +69,8 @@ async fn disk_space(state: &WireState) -> Result<BTreeMap<String, Vec<Option<Dis
     let points = (KEPT.as_secs() / DISK_STEP.as_secs()) as u32;
     let request = ClientRequest::ListHistory { age_ms: 0, step_ms: DISK_STEP.as_millis() as u32, points };
     let answers = state.backend.survey(None, request).await?.answers.into_iter().map(|answer| {
-        let mut history = vec![None; points as usize];
-        answer.documents.iter().for_each(|part| add_answer(&mut history, part));
+        let mut history = points_of(&answer.documents);
+        history.resize(points as usize, None);
         (answer.name, history.into_iter().map(|point| point?.space).collect())
     });
     Ok(answers.collect())

@@ -1,19 +1,22 @@
-//! `psdbMetrics`: the history of the metrics of all nodes, or of one, as a column for each series.
+//! `psdbMetrics`: the history of the metrics of all nodes, or of one, as a column for each series. It includes nodes that
+//! are down or were removed.
 //!
 //! The times are multiples of the step, so a client can append the points after `since` to those that it has.
 
+use std::time::Duration;
+
 use access::action;
-use base::{Error, Result};
+use base::{Code, Error, Result};
 use bson::{DateTime, Document, doc};
 use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
-use router::ClientRequest;
+use router::Survey;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
-use crate::history::{KEPT, POINTS_MAX, Point, SAMPLE_INTERVAL, SERIES, add_answer, quantile_ms};
+use crate::history::{ARCHIVED, POINTS_MAX, Periods, Point, SAMPLE_INTERVAL, SERIES, quantile_ms};
 use crate::metrics::LatencyKind;
 use crate::monitor;
 
@@ -27,13 +30,13 @@ pub(crate) const SPEC: Spec = Spec {
     latency: LatencyKind::None,
     needs: Needs::Cluster(action("serverStatus")),
     audit: Audit::Never,
-    ..Spec::asynchronous("psdbMetrics", "The metrics of the last hours. Specific to PSDB.", run)
+    ..Spec::asynchronous("psdbMetrics", "The metrics of the last week. Specific to PSDB.", run)
 };
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let seconds =
-            call.fields.non_negative("seconds")?.unwrap_or(SECONDS_DEFAULT).clamp(1, KEPT.as_secs());
+            call.fields.non_negative("seconds")?.unwrap_or(SECONDS_DEFAULT).clamp(1, ARCHIVED.as_secs());
         let step_s = seconds.div_ceil(u64::from(POINTS_MAX)).next_multiple_of(SAMPLE_INTERVAL.as_secs());
         let (now_ms, step_ms) = (call.state.clock.wall_ms(), step_s as i64 * 1_000);
         let age_ms = now_ms.rem_euclid(step_ms);
@@ -44,19 +47,24 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         };
         let times = (0..seconds.div_ceil(step_s) as i64).map(|number| now_ms - age_ms - number * step_ms);
         let times = Vec::from_iter(times.take_while(|time| *time > since_ms).map(DateTime::from_millis));
-        let request = ClientRequest::ListHistory {
-            age_ms: age_ms as u32,
-            step_ms: step_ms as u32,
-            points: times.len() as u32,
+        let (now, history, only) =
+            (call.state.clock.monotonic(), &call.state.history, call.fields.str("node"));
+        let age = Duration::from_millis(age_ms.unsigned_abs());
+        let periods = Periods::new(now, age, Duration::from_secs(step_s), times.len() as u32);
+        let archived = history.archived_nodes(now);
+        let is_archived = archived.iter().any(|(name, _)| Some(name.as_str()) == only);
+        let survey = match call.state.backend.survey(only, periods.request(now)).await {
+            Err(error) if error.code == Code::NODE_NOT_FOUND && is_archived => Survey::default(),
+            survey => survey?,
         };
-        let survey = call.state.backend.survey(call.fields.str("node"), request).await?;
-        let mut points = vec![None; times.len()];
-        for answer in survey.answers.iter().flat_map(|answer| &answer.documents) {
-            add_answer(&mut points, answer);
-        }
+        let nodes = archived.into_iter().map(|(name, ages)| {
+            let [first, last] = ages.map(|age| monitor::before(now_ms, age.as_millis() as i64));
+            doc! { "node": name, "first": first, "last": last }
+        });
         let mut fields =
             doc! { "stepSeconds": step_s as i32, "time": Vec::from_iter(times.into_iter().rev()) };
-        add_columns(&mut fields, &points);
+        add_columns(&mut fields, &history.sums(periods, only, &survey));
+        fields.insert("nodes", Vec::from_iter(nodes));
         Ok(monitor::reply(fields, survey, 0))
     }
     .boxed()
