@@ -155,8 +155,14 @@ scenario("explain suggests an index, which the query then uses", async () => {
   await sees(page, "was created");
   await query(page, statement, "Explain");
   await sees(page, "Searches the index population_1");
-  await query(page, 'db.cities.aggregate([{$group: {_id: "$country"}}])', "Explain");
-  await sees(page, "then pass through $group");
+  const stages = `{$set: {note: ${JSON.stringify(HOSTILE)}}}, {$group: {_id: "$_id"}}, {$limit: 12}`;
+  await query(page, `db.cities.aggregate([${stages}])`, "Explain");
+  await sees(page, "to return 12 documents");
+  const returns = await page.locator('td[data-title="Returns"]').allInnerTexts();
+  assert.deepEqual([returns[0], returns[1], returns[3]], ["1,200", "1,200", "12"]);
+  await sees(page.getByRole("group", { name: "Stages" }), "<img src=x");
+  assert.equal(await page.locator("main img").count(), 0);
+  await checkAccessibility();
   await query(page, "db.cities.deleteMany({})", "Explain");
   await query(page, 'db.cities.aggregate([{$limit: 1}, {$out: "cities"}])', "Explain");
   assert.match(await cluster.shell("geo", "count cities"), /1,?200/);
@@ -319,6 +325,8 @@ scenario("a collection is followed live, also over a pause and a lost request", 
   await cluster.shell("live", `insert orders {_id: 1, note: ${JSON.stringify(HOSTILE)}}`);
   await sees(changes, "<img src=x");
   assert.equal(await page.locator("main img").count(), 0);
+  const widths = await changes.locator("th").evaluateAll((cells) => cells.map((cell) => cell.offsetWidth));
+  assert.ok(widths[3] > widths[0] + widths[1] + widths[2], `${widths}`);
   await checkAccessibility();
 
   const other = await openPage(browser, cluster.urls[1], complaints);
@@ -449,6 +457,7 @@ scenario("nodes die and come back", async () => {
   await sees(verdict, HEALTHY);
   await cluster.call("kill", 3);
   await sees(verdict, /n3.*Since \d/);
+  await sees(page, /n3 does not answer. Its figures end at/);
   await cluster.call("kill", 2);
   await sees(page.getByRole("banner"), "Critical");
   await button(page, "Sign out").click();

@@ -105,6 +105,14 @@ scenario("a search index is created, tried and dropped, and highlights stay text
   assert.equal(await search.locator("img").count(), 0);
   await checkAccessibility();
 
+  await button(page, "Query").click();
+  const words = 'text: {path: "title", query: "emma"}';
+  await query(page, `[{$search: {${words}}}, {$count: "n"}]`, "Explain");
+  await sees(page, "Searches the search index default of library.books");
+  assert.deepEqual(await page.locator('td[data-title="Returns"]').allInnerTexts(), ["1", "1"]);
+  await query(page, `[{$searchMeta: {index: "<b>wrong</b>", ${words}}}]`, "Explain");
+  await sees(page, "has no search index '<b>wrong</b>'");
+
   await button(page, "Indexes").click();
   await button(page, "New search index").click();
   await dialog.getByLabel("Name").fill("near");
@@ -161,6 +169,30 @@ scenario("an export and an import keep every type, and other files get the comma
   assert.equal(await cluster.shell("shop", "find copy {_id: 1}"), await cluster.shell("geo", "find types"));
 });
 
+scenario("a time series has a chart of all its measurements, and no Edit", async () => {
+  const source = `[${JSON.stringify(HOSTILE)}, "b", "c", "d", "e", "f", "g"][n % 7]`;
+  await cluster.shell(
+    "sensors",
+    'db.createCollection("air", {timeseries: {timeField: "at", metaField: "site"}})',
+    `db.air.insertMany(Array.from({length: 700}, (_, n) => ({at: new Date(n * 60000), site: ${source}, now: {heat: -n}})))`,
+  );
+  await visit(page, "data?db=sensors&collection=air");
+  await sees(result, "A point stands for 5 minutes of 7 sources.");
+  await sees(panel(page, "now.heat"), "-699");
+  await query(page, '{site: {$lt: "c"}}');
+  await sees(result, "A point is the mean of 5 minutes.");
+  await sees(panel(page, "now.heat"), "<img src=x");
+  assert.equal(await page.locator("main img").count(), 0);
+  await checkAccessibility();
+  await button(result, "1 hour").click();
+  await sees(result, "A point is the mean of 30 seconds.");
+  await button(result, "Tree").click();
+  await button(result, "Delete").first().click();
+  assert.equal(await button(result, "Edit").count(), 0);
+  await confirm("Delete");
+  assert.match(await cluster.shell("sensors", "count air", "db.dropDatabase()"), /699/);
+});
+
 scenario("five collections are told apart, and a node has a page whose charts outlive a restart", async () => {
   await visit(page, ITEMS);
   await button(page, "New collection").click();
@@ -184,6 +216,9 @@ scenario("five collections are told apart, and a node has a page whose charts ou
   const stopped = Date.now();
   await cluster.call("stop", 3);
   await sees(panel(page, "Process"), "No answer since");
+  await button(page, "1 week").click();
+  await button(page, "10 min").click();
+  await sees(page, "n3 does not answer. Its figures");
   // If the node is too slow for the first request, the page asks for the whole period again when it answers.
   const answer = page.waitForResponse(async (response) => {
     const request = response.request().postData() ?? "";

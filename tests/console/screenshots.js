@@ -21,6 +21,18 @@ await take("undo");
 await page.keyboard.press("Escape");
 await cluster.shell("mail", "db.dropDatabase()");
 
+await cluster.shell(
+  "weather",
+  'db.createCollection("air", {timeseries: {timeField: "at", metaField: "station"}})',
+  `["Oslo", "Lisbon", "Nairobi"].forEach((station, place) => db.air.insertMany(Array.from({length: 2016}, (_, n) => ({
+    at: new Date(Date.now() - n * 300000), station,
+    celsius: 11 * place - 3 + 4 * Math.sin(n / 45.8 + place) + 2 * Math.sin(n / 300 + 2 * place) + Math.random()}))))`,
+);
+await visit(page, "data?db=weather&collection=air");
+await sees(page, "A point is the mean");
+await take("series");
+await cluster.shell("weather", "db.dropDatabase()");
+
 await cluster.call("open_store", "items");
 await visit(page, "queries");
 await button(page, "10 s").click();
@@ -42,6 +54,14 @@ await button(page, "Map").click();
 await take("data");
 
 await page.emulateMedia({ colorScheme: "light" });
+const report = [
+  "{$match: {population: {$gt: 100000}}}",
+  '{$group: {_id: "$country", cities: {$sum: 1}, people: {$sum: "$population"}}}',
+  "{$sort: {people: -1}}",
+  "{$limit: 12}",
+];
+await query(page, `db.cities.aggregate([\n  ${report.join(",\n  ")}\n])`, "Explain");
+await take("explain");
 await query(page, "db.dropDatabase()");
 await sees(page, "1 collection with");
 await take("question");

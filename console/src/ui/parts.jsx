@@ -81,12 +81,15 @@ export function Select({ label, all, options, value, onChange }) {
   );
 }
 
-/** Chooses one node or all of them. */
-export const NodeSelect = ({ health, ...props }) => (
+/**
+ * Chooses one node or all of them. `former` are the names of nodes that were removed.
+ * @param {{health?: any, former?: string[], value?: string, onChange: (name?: string) => void}} props
+ */
+export const NodeSelect = ({ health, former = [], ...props }) => (
   <Select
     label="Node"
     all="All nodes"
-    options={health?.nodes.toSorted(byName).map((node) => node.name) ?? []}
+    options={[...(health?.nodes.toSorted(byName).map((node) => node.name) ?? []), ...former]}
     {...props}
   />
 );
@@ -180,8 +183,9 @@ export function Paged({ items, size = 25, children }) {
 }
 
 /**
- * A table with pages. A column is `{title, cell(row), kind}`; the kinds are "number", "text" (which wraps) and
- * "actions". A live table with buttons needs `rowKey`, so that the focus stays with its row.
+ * A table with pages. A column is `{title, cell(row), kind}`; the kinds are "number", "text" (which wraps, and
+ * takes the free width), "brief" (an element that wraps early) and "actions". A live table with buttons needs `rowKey`, so
+ * that the focus stays with its row.
  * @param {{label: string, columns: any[], rows: any[], rowKey?: (row: any) => unknown, size?: number, empty?: string}} props
  */
 export function Table({ label, columns, rows, rowKey, size, empty }) {

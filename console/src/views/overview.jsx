@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { byName, bytes, count, duration, number, time } from "../format.js";
 import { link } from "../route.js";
-import { Copyable, Empty, NodeSelect, Panel, Table } from "../ui/parts.jsx";
+import { Copyable, Empty, Panel, Table } from "../ui/parts.jsx";
 import { NodeState } from "./cluster/picture.jsx";
 import { Tasks } from "./cluster/tasks.jsx";
 import { Metrics } from "./metrics.jsx";
@@ -144,11 +144,7 @@ export function Overview({ health, doctor }) {
       {health.level === "ok" && <Readiness doctor={doctor} />}
       <Recommendations recommendations={health.recommendations} />
       <Tasks tasks={health.tasks} />
-      <Metrics
-        node={node}
-        isDisconnected={health.level === "unknown"}
-        tools={<NodeSelect health={health} value={node} onChange={setNode} />}
-      />
+      <Metrics health={health} node={node} onNode={setNode} />
       <Panel title="Nodes">
         <Table
           label="Nodes"

@@ -220,9 +220,7 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
         onNode={(node) => open(NodeDialog, { node })}
       />
       <Tasks tasks={health.tasks} onTask={hasMajority && onTask} />
-      {single?.up && may("serverStatus") && (
-        <Metrics key={node} node={node} isDisconnected={health.level === "unknown"} />
-      )}
+      {single && may("serverStatus") && <Metrics key={node} health={health} node={node} />}
       {!node && (
         <div class="columns">
           <Collections collections={health.collections} open={open} />

@@ -26,6 +26,7 @@ import { FROM_ANY_COPY, OutageNotice } from "./outage.jsx";
 import { Query } from "./query.jsx";
 import { SearchIndexes } from "./search-indexes.jsx";
 import { TrySearch } from "./search.jsx";
+import { loadSeries } from "./series-chart.jsx";
 import { loadPaths, Shape } from "./shape.jsx";
 
 const COLLECTIONS_PER_PAGE = 15;
@@ -47,11 +48,16 @@ async function loadCollections(db, signal) {
 
 const loadStats = async (db, name, signal) => toPlain(await run(db, { collStats: name, ...FROM_ANY_COPY }, signal));
 
-/** Either part may be missing: views have no figures, and some users may not read documents. */
-const loadFacts = async (...collection) => ({
-  stats: await loadStats(...collection).catch(() => undefined),
-  fields: await loadPaths(...collection).catch(() => undefined),
-});
+/** Any part may be missing: views have no figures, and some users may not read documents. */
+async function loadFacts(...collection) {
+  const stats = await loadStats(...collection).catch(() => undefined);
+  const options = stats?.timeseries && (await loadSeries(...collection).catch(() => undefined));
+  const fields = await loadPaths(...collection).catch(() => undefined);
+  return { stats, fields, series: options && { ...options, measurements: stats.count } };
+}
+
+/** A view cannot be written, and the measurements of a time series cannot be replaced. */
+const typeAllows = (type, action) => type !== "view" && (type !== "timeseries" || action !== "update");
 
 /**
  * Asks for one collection after the other. A browser has six connections to a node, and collections without a primary
@@ -125,17 +131,23 @@ function Workspace({ db, collection, collections, outage, version, onChange, onR
   const [filter, setFilter] = useState();
   const [writes, setWrites] = useState(0);
   const [may, mayWrite] = [useMay(), useMayChange()];
-  const typeOf = (name) => collections.find((each) => each.name === name)?.type ?? "collection";
+  const typeOf = (name) =>
+    name?.startsWith("system.buckets.")
+      ? "view"
+      : (collections.find((each) => each.name === name)?.type ?? "collection");
   const mayChange = (action, otherDb = db, name = collection) =>
-    mayWrite(action, otherDb, name) && (otherDb !== db || typeOf(name) !== "view");
+    mayWrite(action, otherDb, name) && (otherDb !== db || typeAllows(typeOf(name), action));
   const isPlain = typeOf(collection) === "collection";
   const isWatchable = collection && isPlain && !isInternal({ name: db }) && may("changeStream", db, collection);
   const hasSearch =
     collection && isPlain && !isInternal({ name: db }) && !outage && may("listSearchIndexes", db, collection);
   const isSearchable = hasSearch && may("find", db, collection);
   const tabs = ["Query", ...(isSearchable ? ["Search"] : []), "Shape", "Indexes", ...(isWatchable ? ["Live"] : [])];
-  const { stats, fields = [] } =
-    useLoad(async (signal) => collection && loadFacts(db, collection, signal), [version]).data ?? {};
+  const {
+    stats,
+    series,
+    fields = [],
+  } = useLoad(async (signal) => collection && loadFacts(db, collection, signal), [version]).data ?? {};
   const names = { collections: collections.map(({ name }) => name), fields };
   function changed(sentence) {
     setOutcome(sentence);
@@ -187,7 +199,7 @@ function Workspace({ db, collection, collections, outage, version, onChange, onR
       <Outcome text={outcome} onDismiss={() => setOutcome()} />
       <div class="stack" hidden={tab !== "Query"}>
         <Query
-          {...{ db, collection, names, outage, writes, mayChange }}
+          {...{ db, collection, series, names, outage, writes, mayChange }}
           onFind={setFilter}
           onRun={() => setOutcome()}
           onChange={changed}

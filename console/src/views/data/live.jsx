@@ -37,7 +37,7 @@ const LEVELS = { opening: "unknown", following: "ok", resuming: "warning", ended
 const COLUMNS = [
   { title: "Time", cell: (row) => time(row.at) },
   { title: "Operation", cell: (row) => row.kind },
-  { title: "Key", kind: "text", cell: (row) => <code>{row.key}</code> },
+  { title: "Key", kind: "brief", cell: (row) => <code>{row.key}</code> },
   { title: "Change", kind: "text", cell: (row) => <code>{row.change}</code> },
 ];
 
@@ -49,10 +49,11 @@ function rowOf(event) {
   const parts = [...(event.get("updateDescription") ?? [])];
   const update = new Map(parts.filter(([, part]) => (part.size ?? part.length) > 0));
   const change = event.get("fullDocument") ?? event.get("to") ?? (update.size ? update : undefined);
+  const key = event.get("documentKey");
   return {
     at: toPlain(event.get("wallTime")),
     kind: event.get("operationType"),
-    key: preview(event.get("documentKey"), 80),
+    key: preview(key?.size === 1 ? key.get("_id") : key, 80),
     change: preview(change, 300),
   };
 }

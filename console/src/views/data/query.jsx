@@ -14,7 +14,7 @@ import { parseStatement } from "../../shell/statement.js";
 import { Dialog } from "../../ui/dialog.jsx";
 import { Editor } from "../../ui/editor.jsx";
 import { Copyable, Failure, Panel, Select } from "../../ui/parts.jsx";
-import { Explanation, planOf } from "./explain.jsx";
+import { Explanation, isExplanation } from "./explain.jsx";
 import { LOSS_WARNING, Losses, realLosses } from "./losses.jsx";
 import { FROM_ANY_COPY } from "./outage.jsx";
 import { Results } from "./results.jsx";
@@ -145,13 +145,14 @@ const Help = () => (
 );
 
 /**
- * `names` are for completion, and `writes` counts those of the buttons. `onFind(filter)` is called after a `find` on the
- * collection, `onRun` before a statement of the user, and `onChange(outcome)` after anything that may have written.
+ * `series` has the options of a time series. `names` are for completion, and `writes` counts those of the buttons.
+ * `onFind(filter)` is called after a `find` on the collection, `onRun` before a statement of the user, and
+ * `onChange(outcome)` after anything that may have written.
  */
-export function Query({ db, collection, names, outage, writes, mayChange, onFind, onRun, onChange }) {
+export function Query({ db, collection, series, names, outage, writes, mayChange, onFind, onRun, onChange }) {
   const opening = collection ? `db${collectionPath(collection)}.find({})` : "";
   const [text, setText] = useState(opening);
-  const [preferred, setPreferred] = useState("Tree");
+  const [preferred, setPreferred] = useState();
   const isUsed = useRef(false);
   const { task, result, question, submit, answer, repeatFind, loadMore, replace } = useStatements({
     db,
@@ -173,7 +174,7 @@ export function Query({ db, collection, names, outage, writes, mayChange, onFind
     onRun();
     submit(statement, explain);
   }
-  const Outcome = result?.help ? Help : result && planOf(result.reply) ? Explanation : Results;
+  const Outcome = result?.help ? Help : result && isExplanation(result.reply) ? Explanation : Results;
   return (
     <>
       <Editor label="Statement" value={text} names={names} onChange={setText} onSubmit={start} />
@@ -195,6 +196,7 @@ export function Query({ db, collection, names, outage, writes, mayChange, onFind
         <Outcome
           key={result.started}
           result={result}
+          series={result.db === db && result.command?.get("find") === collection ? series : undefined}
           preferred={preferred}
           onPrefer={setPreferred}
           onMore={loadMore}

@@ -9,6 +9,7 @@ import { DeleteDialog } from "./changes.jsx";
 import { EditDialog } from "./edit.jsx";
 import { GroupChart, measuresOf } from "./group-chart.jsx";
 import { featuresOf, GeoMap } from "./map.jsx";
+import { measuredPaths, SeriesChart } from "./series-chart.jsx";
 
 const COLUMNS_MAX = 40;
 
@@ -100,13 +101,15 @@ function Extent({ reply, documents, cursor, ms, onMore }) {
 /**
  * Shows a result of the query box, in the `preferred` format unless its statement suggests another one.
  * `onSaved(old, saved)` is called when the user has edited a document, and `onDeleted(old, outcome)` after a deletion.
- * `mayChange(action, db, collection)` says which of these are offered.
+ * `mayChange(action, db, collection)` says which of these are offered. `series` is set for a `find` on a time series.
  */
-export function Results({ result, preferred, onPrefer, onMore, onSaved, onDeleted, mayChange }) {
+export function Results({ result, series, preferred, onPrefer, onMore, onSaved, onDeleted, mayChange }) {
   const { db, command, documents } = result;
   const features = useMemo(() => featuresOf(documents), [documents]);
   const measures = useMemo(() => measuresOf(command, documents), [documents]);
-  const [chosen, setFormat] = useState(result.format ?? (measures.length ? "Chart" : preferred));
+  const paths = useMemo(() => (series ? measuredPaths(documents, series) : []), [documents, series]);
+  const usual = paths.length && documents.length > 1 ? "Chart" : "Tree";
+  const [chosen = result.format ?? (measures.length ? "Chart" : (preferred ?? usual)), setFormat] = useState();
   const [edited, setEdited] = useState();
   const [deleted, setDeleted] = useState();
   const formats = {
@@ -115,6 +118,7 @@ export function Results({ result, preferred, onPrefer, onMore, onSaved, onDelete
     JSON: Json,
     ...(features.length && { Map: GeoMap }),
     ...(measures.length && { Chart: GroupChart }),
+    ...(paths.length && { Chart: SeriesChart }),
   };
   const format = chosen in formats ? chosen : "Tree";
   const Format = formats[format];
@@ -146,7 +150,7 @@ export function Results({ result, preferred, onPrefer, onMore, onSaved, onDelete
         />
       </div>
       {documents.length ? (
-        <Format {...{ documents, features, measures, actions, details }} />
+        <Format {...{ result, documents, features, measures, series, paths, actions, details }} />
       ) : (
         <Empty>No document matches.</Empty>
       )}

@@ -22,12 +22,15 @@ function collect(value, prefix, found) {
   return found;
 }
 
+/** The first value at each path of a document, or of an array of documents. */
+export const valuesByPath = (value) => collect(value, "", new Map());
+
 /** The paths in the first few documents, for completion. This is much cheaper than a sample. */
 export async function loadPaths(db, collection, signal) {
   const { documents } = batchOf(
     await run(db, { find: collection, limit: 50, singleBatch: true, ...FROM_ANY_COPY }, signal),
   );
-  return [...collect(documents, "", new Map()).keys()];
+  return [...valuesByPath(documents).keys()];
 }
 
 /** `{sampled, fields}`. Each field has its `path`, and one of its `values` from each document that has it. */
@@ -42,7 +45,7 @@ async function loadShape(db, collection, signal) {
   );
   closeCursor(cursor);
   const byPath = Map.groupBy(
-    documents.flatMap((document) => [...collect(document, "", new Map())]),
+    documents.flatMap((document) => [...valuesByPath(document)]),
     ([path]) => path,
   );
   const fields = [...byPath].map(([path, found]) => ({ path, values: found.map(([, value]) => value) }));

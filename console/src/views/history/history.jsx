@@ -15,7 +15,7 @@ import { Undo } from "./undo.jsx";
 /** @import { Listing, Stamp, Statement, Version } from "./replies.js" */
 
 /** @type {Record<string, number>} In minutes. */
-const PERIODS = { "10 min": 10, "1 h": 60, "1 day": 1440, All: 0 };
+const PERIODS = { "10 min": 10, "1 hour": 60, "1 day": 1440, All: 0 };
 const LISTED_MAX = 100;
 
 /** @type {(title: string, cell: (row: Statement & Version) => unknown, kind?: string) => object} */
@@ -33,8 +33,8 @@ const COUNTS = [counted("Updated", "updated"), counted("Deleted", "deleted"), co
 const VERSION = [
   column(
     "Write",
-    ({ operation, fields }) => (fields?.length ? `${operation} of ${fields.join(", ")}` : operation),
-    "text",
+    ({ operation, fields }) => <span>{fields?.length ? `${operation} of ${fields.join(", ")}` : operation}</span>,
+    "brief",
   ),
   column("Document", (row) => row.document !== undefined && <code>{preview(row.document, 400)}</code>, "text"),
 ];
@@ -85,7 +85,7 @@ function Lists({ listing: { enabled, statements, dropped, versions, gaps }, onCh
 export function History({ parameters }) {
   const [scope, setScope] = useState(parameters.scope ?? "");
   const [id, setId] = useState("");
-  const [asked, setAsked] = useState({ scope, id, period: "1 h" });
+  const [asked, setAsked] = useState({ scope, id, period: "1 hour" });
   const [chosen, setChosen] = useState(/** @type {Statement | undefined} */ (undefined));
   const listing = useLoad((signal) => load(asked, signal), [asked]);
   const allowed = useMaySomewhere()("psdbUndo");

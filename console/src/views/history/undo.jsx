@@ -55,8 +55,12 @@ const reasonOf = ({ reason, by, message, overwritten }) =>
   ].join("");
 
 const EXAMPLE_COLUMNS = [
-  { title: "For example", cell: placeOf },
-  { title: "Change", kind: "text", cell: (/** @type {Example} */ example) => <code>{effectOf(example)}</code> },
+  { title: "Example", cell: placeOf },
+  {
+    title: "Now → after the undo",
+    kind: "text",
+    cell: (/** @type {Example} */ example) => <code>{effectOf(example)}</code>,
+  },
 ];
 
 const CONFLICT_COLUMNS = [
@@ -109,7 +113,7 @@ export function Undo({ statement, allowed, onDone, onClose }) {
   const flags = Object.keys(options).flatMap((name) => (options[name] ? [`--${name}`] : []));
   const form = (/** @type {{outcome: Outcome}} */ { outcome }) => (
     <Action
-      about={`Preview: ${summary(outcome)}.${outcome.atomic ? "" : " It writes in batches."}`}
+      about={<strong>{`Preview: ${summary(outcome)}.${outcome.atomic ? "" : " It writes in batches."}`}</strong>}
       command={commandLine("psdb", "undo", shortId(statement), ...flags)}
       verb="Undo"
       allowed={allowed}
