@@ -130,9 +130,11 @@ impl Execution {
                 let share = if whole > 0.0 { (time.as_secs_f64() / whole).min(1.0) } else { 1.0 };
                 Some(Figures { rows: *rows, time: leaf.time.mul_f64(share) })
             };
-            let rows = number(read.get_document("executionStats").ok().and_then(|all| all.get("nReturned")));
-            steps
-                .push((Some(0), Some(Figures { rows: rows.unsigned_abs(), ..of_shards(0).unwrap_or(leaf) })));
+            let found = number(read.get_document("executionStats").ok().and_then(|all| all.get("nReturned")));
+            // Each shard finds as many documents as a limit could need. The leaf has those that were passed on.
+            let is_leaf = !trace.has_partial_results() && trace.shard_origins().iter().all(Option::is_none);
+            let of_read = Figures { rows: found.unsigned_abs(), ..of_shards(0).unwrap_or(leaf) };
+            steps.push((Some(0), Some(if is_leaf { leaf } else { of_read })));
             steps.extend(trace.shard_origins().iter().copied().zip((1..).map(of_shards)));
         }
         steps.extend(trace.router_origins().zip((0..).map(of_router)));
