@@ -181,7 +181,7 @@ def test_init_scripts_share_one_shell(server: Mongod, tmp_path: Path) -> None:
         assert sorted(client.shop.c.distinct("_id")) == ['1 a "b" \\ c', '3 a "b" \\ c true', "5"]
 
 
-@pytest.mark.parametrize("script", ["false\ntrue", "false | true", "echo $UNSET", "return 1", "exit 3", "if", "set +e"])
+@pytest.mark.parametrize("script", ["false\ntrue", "false | true", "set -u; echo $UNSET", "return 1", "exit 3", "if", "set +e"])
 def test_a_failure_in_the_shell_of_the_scripts_serves_nobody(server: Mongod, tmp_path: Path, script: str) -> None:
     with_scripts(server, tmp_path, {"1.sh": script, "2.js": "quit(1)"}).spawn()
     assert server.process.wait(TIMEOUT_S) == 100

@@ -2,7 +2,8 @@
 # The shell in which the init scripts run (script_shell.rs). Its argument is the file of the program.
 # Scripts for images of MongoDB are sourced, and use the names that are defined here.
 # shellcheck disable=SC2034
-set -Eeuo pipefail
+# Not -u, which MongoDB's image has: scripts for earlier releases may read unset variables.
+set -Eeo pipefail
 
 readonly -a _psdb_mongosh=("$1" mongosh --host 127.0.0.1 --port 27017 --quiet)
 set -- mongod
