@@ -318,14 +318,23 @@ fn alike_events_share_an_outline() {
     let mixed = [vec![delete(0), delete(1)], inserts(60..61), vec![delete(2)]].concat();
     shard.write(WriteRequest { stamp: Some(stamp(6, "bulkWrite")), ..request(mixed) });
 
-    let selection = Selection { until: END.time, ..Selection::default() };
-    let history = Some(HistoryRead::Outlines(selection));
-    let all =
-        LogRead { log: LogId::Own, from: START, until: END, bytes_max: u32::MAX, takes_first: true, history };
-    let Ok(page) = read(&shard.view(), &all, true) else { panic!("the log is whole") };
+    let outlines = |ids| {
+        let history = Some(HistoryRead::Outlines(Selection { ids, until: END.time, ..Selection::default() }));
+        let all = LogRead {
+            log: LogId::Own,
+            from: START,
+            until: END,
+            bytes_max: 1 << 20,
+            takes_first: true,
+            history,
+        };
+        let Ok(page) = read(&shard.view(), &all, true) else { panic!("the log is whole") };
+        Vec::from_iter(page.events.into_iter().map(|logged| logged.event.past))
+    };
     let outline = |events, bytes| Some(Past::Outline { events, bytes });
     assert_eq!(
-        Vec::from_iter(page.events.into_iter().map(|logged| logged.event.past)),
+        outlines(Vec::new()),
         [outline(50, 0), outline(3, 0), outline(2, 28), outline(1, 0), outline(1, 14)]
     );
+    assert_eq!(outlines(vec![(StatementId::of_hash(4), StatementId::of_hash(4))]), [outline(3, 0)]);
 }

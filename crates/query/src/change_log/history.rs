@@ -185,10 +185,13 @@ impl Selection {
             author.user() == name || author.user().rsplit_once('@').is_some_and(|(own, _)| own == name)
         };
         (self.since..=self.until).contains(&time)
-            && (self.ids.is_empty()
-                || self.ids.iter().any(|(first, last)| (first..=last).contains(&statement)))
+            && self.has_id(*statement)
             && self.user.as_ref().is_none_or(is_user)
             && self.application.as_ref().is_none_or(|name| author.application() == name)
+    }
+
+    fn has_id(&self, id: StatementId) -> bool {
+        self.ids.is_empty() || self.ids.iter().any(|(first, last)| (*first..=*last).contains(&id))
     }
 }
 
@@ -207,7 +210,28 @@ pub enum HistoryRead {
     Everything,
 }
 
+/// Only the ids of the statements in a [`super::Record`]. The types have the positions of its fields, and skip the others.
+#[derive(Decode)]
+struct SkimmedRecord(#[n(1)] Vec<SkimmedStored>);
+#[derive(Decode)]
+struct SkimmedStored(#[n(2)] SkimmedEvent);
+#[derive(Decode)]
+struct SkimmedEvent(#[n(3)] Option<SkimmedStamp>);
+#[derive(Decode)]
+struct SkimmedStamp(#[n(0)] StatementId);
+
 impl HistoryRead {
+    /// Whether the reader wants nothing of a record, as far as that shows without decoding its documents. An id has no time, so its
+    /// search passes the whole log.
+    pub(super) fn skips(&self, record: &[u8]) -> bool {
+        let HistoryRead::Outlines(selection) = self else { return false };
+        let is_other = |SkimmedStored(SkimmedEvent(stamp)): &SkimmedStored| {
+            stamp.as_ref().is_none_or(|SkimmedStamp(id)| !selection.has_id(*id))
+        };
+        !selection.ids.is_empty()
+            && minicbor::decode(record).is_ok_and(|SkimmedRecord(events)| events.iter().all(is_other))
+    }
+
     /// What the reader gets of an event. Raises `lost` if the event has no stamp, and may be one of those that it wants.
     pub(super) fn select(
         &self,

@@ -83,10 +83,16 @@ pub fn read(reader: &dyn Reader, read: &LogRead, is_checked: bool) -> Result<Log
         return Ok(page);
     }
     let (mut bytes, mut examined_bytes, mut sent) = (0, 0, Authors::default());
+    let examined_max = EXAMINED_FACTOR * read.bytes_max as usize;
     for pair in reader.scan(range, Direction::Forward) {
         let (key, value) = pair?;
         let (last, mut stored) = (position_of(&key)?, Authors::default());
-        let Record { wall_ms, events } = minicbor::decode(encoding::decode_record(&key, &value)?)
+        let record = encoding::decode_record(&key, &value)?;
+        if examined_bytes <= examined_max && read.history.as_ref().is_some_and(|own| own.skips(record)) {
+            examined_bytes += record.len();
+            continue;
+        }
+        let Record { wall_ms, events } = minicbor::decode(record)
             .map_err(|error| encoding::damaged(&key, &format!("is not a list of events: {error}")))?;
         for StoredEvent { command, number, mut event, transaction } in events {
             let position = EventPosition { command, number, ..last };
@@ -100,7 +106,7 @@ pub fn read(reader: &dyn Reader, read: &LogRead, is_checked: bool) -> Result<Log
             if position < read.from {
                 continue;
             }
-            if examined_bytes > EXAMINED_FACTOR * read.bytes_max as usize {
+            if examined_bytes > examined_max {
                 return Ok(LogPage { next: position, ..page });
             }
             examined_bytes += event.size_bytes();
