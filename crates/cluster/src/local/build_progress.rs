@@ -82,9 +82,12 @@ impl BuildProgress {
     }
 }
 
+/// The `done` and the `total` of each shard, by its number.
+type ByShard = BTreeMap<i64, (i64, i64)>;
+
 /// `{ns, index, done, total}` for each index in the reports of nodes. A former primary may still report a shard, which counts once.
 pub fn by_index<'r>(reports: impl IntoIterator<Item = &'r Document>) -> Vec<Document> {
-    let mut indexes = BTreeMap::<(&str, &str), BTreeMap<i64, (i64, i64)>>::new();
+    let mut indexes = BTreeMap::<(&str, &str), ByShard>::new();
     let builds = reports.into_iter().flat_map(|report| report.get_array(INDEX_BUILDS)).flatten();
     for build in builds.filter_map(Bson::as_document) {
         let [namespace, index] = ["ns", "index"].map(|name| build.get_str(name).unwrap_or_default());
@@ -92,7 +95,7 @@ pub fn by_index<'r>(reports: impl IntoIterator<Item = &'r Document>) -> Vec<Docu
         let known = indexes.entry((namespace, index)).or_default().entry(shard).or_default();
         *known = (done, total).max(*known);
     }
-    let describe = |((namespace, index), shards): ((&str, &str), BTreeMap<i64, (i64, i64)>)| {
+    let describe = |((namespace, index), shards): ((&str, &str), ByShard)| {
         let sum = |of: fn(&(i64, i64)) -> i64| shards.values().map(of).fold(0, i64::saturating_add);
         doc! { "ns": namespace, "index": index, "done": sum(|shard| shard.0), "total": sum(|shard| shard.1) }
     };
