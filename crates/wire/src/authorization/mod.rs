@@ -29,7 +29,18 @@ pub(crate) fn check(call: &Call<'_>) -> Result<()> {
         return Ok(());
     }
     let message = format!("not authorized on {} to execute command {}", call.database, shape(call.body()));
-    Err(Error::new(Code::UNAUTHORIZED, message))
+    Err(Error::new(Code::UNAUTHORIZED, message + &missing(call.spec.needs).unwrap_or_default()))
+}
+
+/// The end of a refusal, if one action would have allowed the command.
+fn missing(needs: Needs) -> Option<String> {
+    let (action, resource) = match needs {
+        Needs::Cluster(action) => (action, "cluster"),
+        Needs::Database(action) => (action, "database"),
+        Needs::Collection(action) | Needs::FullNamespace(action) => (action, "collection"),
+        Needs::Undeclared | Needs::Nothing | Needs::SignIn | Needs::Rule(_) => return None,
+    };
+    Some(format!(": it needs the action {} on the {resource}", ActionSet::of(action).names().join(", ")))
 }
 
 /// Records in the audit log that a command has failed with `Unauthorized` (13).
