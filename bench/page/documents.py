@@ -1,0 +1,42 @@
+"""A table, and its place in the documents. In the page, it follows the line that names its command. The prose is never changed."""
+
+import dataclasses
+import re
+from collections.abc import Sequence
+
+
+class MissingPlace(Exception):
+    pass
+
+
+@dataclasses.dataclass(frozen=True)
+class Table:
+    header: Sequence[str]
+    rows: Sequence[Sequence[str]]
+    # The README's rows that repeat a figure of this table, by their names.
+    headlines: dict[str, str] = dataclasses.field(default_factory=dict)
+
+    def markdown(self) -> str:
+        def line(cells: Sequence[str]) -> str:
+            return "|" + "".join(f" {cell} |" if cell else " |" for cell in cells) + "\n"
+
+        return line(self.header) + "|---|" + "--:|" * (len(self.header) - 1) + "\n" + "".join(map(line, self.rows))
+
+
+def replace_once(text: str, pattern: str, new: str, lack: str) -> str:
+    changed, count = re.subn(pattern, lambda _: new, text, flags=re.MULTILINE)
+    if count != 1:
+        raise MissingPlace(lack)
+    return changed
+
+
+def with_table(page: str, name: str, origin: str, table: Table) -> str:
+    command = f"`bench/run {name}`"
+    pattern = rf"^{re.escape(command)}:.*\n(?:\n(?:\|.*\n)+)?"
+    return replace_once(page, pattern, f"{command}: {origin}\n\n{table.markdown()}", f"the page needs one line that begins with {command}:")
+
+
+def with_headlines(readme: str, table: Table) -> str:
+    for name, value in table.headlines.items():
+        readme = replace_once(readme, rf"^\| {re.escape(name)} \|.*$", f"| {name} | {value} |", f"the README needs one row '{name}'")
+    return readme
