@@ -86,13 +86,13 @@ impl History {
         }))
     }
 
-    /// The sums of the points of all nodes, or those of the `only` one. The archive has what is older than a node's answer, and all
-    /// points of the nodes without one.
+    /// The sums of the points of all nodes, or those of the `only` one. The archive has what a node's answer lacks: its older past,
+    /// and what it had not saved when it was killed. It also has all points of the nodes without an answer.
     pub(crate) fn sums(&self, periods: Periods, only: Option<&str>, survey: &Survey) -> Vec<Option<Point>> {
         let (mut sums, mut answered) = (vec![None; periods.count as usize], BTreeMap::new());
         for answer in &survey.answers {
             let points = points_of(&answer.documents);
-            answered.insert(&answer.name, points.len());
+            answered.insert(&answer.name, Vec::from_iter(points.iter().map(Option::is_some)));
             sums.iter_mut()
                 .zip(points)
                 .for_each(|(sum, point)| point.into_iter().for_each(|point| point.add_to(sum)));
@@ -100,9 +100,19 @@ impl History {
         for (name, record) in
             self.archive.lock().0.iter().filter(|(name, _)| only.is_none_or(|only| only == *name))
         {
-            let older = sums.iter_mut().zip(periods.iter()).skip(answered.get(name).copied().unwrap_or(0));
-            for (sum, (begin, end)) in older {
-                record.point(begin, end).into_iter().for_each(|point| point.add_to(sum));
+            let mut has_points = answered.get(name).into_iter().flatten().copied();
+            let mut gap_end = Duration::MAX;
+            for (sum, (begin, end)) in sums.iter_mut().zip(periods.iter()) {
+                let archived = match has_points.next() {
+                    Some(true) => {
+                        gap_end = begin;
+                        None
+                    }
+                    // A span that reaches into the next process would hide a short outage.
+                    Some(false) => record.point_of_spans_until(gap_end, begin, end),
+                    None => record.point(begin, end),
+                };
+                archived.into_iter().for_each(|point| point.add_to(sum));
             }
         }
         sums

@@ -45,8 +45,18 @@ pub(super) struct Archive(pub(super) BTreeMap<String, Record>);
 impl Record {
     /// Its point for a period. `None` if the node did not run then.
     pub(super) fn point(&self, begin: Duration, end: Duration) -> Option<Point> {
+        self.point_of_spans_until(Duration::MAX, begin, end)
+    }
+
+    /// The same without the spans that end after `limit`.
+    pub(super) fn point_of_spans_until(
+        &self,
+        limit: Duration,
+        begin: Duration,
+        end: Duration,
+    ) -> Option<Point> {
         let later = self.spans.iter().skip(self.spans.partition_point(|span| span.end <= begin));
-        let within = later.take_while(|span| span.begin < end);
+        let within = later.take_while(|span| span.begin < end && span.end <= limit);
         Point::mean(within.map(|span| (span.end.min(end).saturating_sub(span.begin.max(begin)), &span.point)))
     }
 

@@ -165,6 +165,25 @@ fn a_week_is_kept_over_a_restart_also_of_a_node_that_is_gone() {
 }
 
 #[test]
+fn the_archive_has_what_a_killed_node_had_not_saved_but_hides_no_outage() {
+    let (history, now) = (History::default(), MonoTime(STEP * 10));
+    let point = |reads: f64| {
+        let mut point = Point::default();
+        point.values[GAUGES] = reads;
+        point
+    };
+    let collected = Periods::new(now, Duration::ZERO, STEP * 2, 4);
+    history.archive.lock().add(("ash", OWN), collected, vec![Some(point(1.0)); 4]);
+    let own = [Some(point(2.0)), None, None, None, None, Some(point(2.0))];
+    let documents = vec![encode_answer(own.into_iter())];
+    let mut survey = Survey::default();
+    survey.answers.push(router::NodeAnswer { node: OWN, name: "ash".to_owned(), documents });
+    let sums = history.sums(Periods::new(now, Duration::ZERO, STEP, 6), None, &survey);
+    let reads = Vec::from_iter(sums.iter().map(|sum| sum.map(|sum| sum.values[GAUGES])));
+    assert_eq!(reads, [Some(2.0), None, Some(1.0), Some(1.0), Some(1.0), Some(2.0)]);
+}
+
+#[test]
 fn many_nodes_keep_their_week_within_the_budget() {
     let history = History::default();
     let names = Vec::from_iter((0..20).map(|number| format!("n{number}")));
