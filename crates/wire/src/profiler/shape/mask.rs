@@ -109,6 +109,7 @@ impl<S: Sink> Walk<S> {
         {
             self.sink.kept(RawElement { value: PREFIX_PATTERN, ..field });
         } else if role.keeps(field) {
+            let field = with_plain_number(field);
             self.bytes_left = self.bytes_left.saturating_sub(field.value.len());
             self.sink.kept(field);
         } else {
@@ -147,6 +148,20 @@ impl<S: Sink> Walk<S> {
         }
         self.sink.close(outer.name, is_array);
     }
+}
+
+/// Gives a direction or a flag one type. Drivers write the same `1` as an integer of either size, or as a double.
+#[inline]
+fn with_plain_number(field: RawElement<'_>) -> RawElement<'_> {
+    const PLAIN: [(i32, &[u8]); 3] = [(0, b"\0\0\0\0"), (1, b"\x01\0\0\0"), (-1, b"\xff\xff\xff\xff")];
+    let plain = if field.tag == ElementType::Int64 as u8 {
+        PLAIN.into_iter().find(|(number, _)| field.value == i64::from(*number).to_le_bytes())
+    } else if field.tag == ElementType::Double as u8 {
+        PLAIN.into_iter().find(|(number, _)| field.value == f64::from(*number).to_le_bytes())
+    } else {
+        None
+    };
+    plain.map_or(field, |(_, value)| RawElement { tag: ElementType::Int32 as u8, name: field.name, value })
 }
 
 /// Whether all matches of a pattern begin with the same character.

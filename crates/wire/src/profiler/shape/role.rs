@@ -4,10 +4,13 @@
 //! from a name alone, because a constant may have any field. What is not known here is a value.
 
 use bson::spec::ElementType;
+use document::RawDoc;
 use document::value::RawElement;
 
 /// The longest value that stays.
 const KEPT_BYTES_MAX: usize = 256;
+/// What is nested more deeply in an element of a list is not taken for a constant.
+const CONSTANT_DEPTH_MAX: u8 = 8;
 
 /// See the module's comment.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub(super) enum Role {
     Options,
     /// An operator of `$search`, or a list of them.
     Search,
+    /// The facets of a search, by names that the user has chosen.
+    Facets,
     /// An update or a delete, or a list of them.
     Statement,
     /// Operators, a pipeline or a replacement.
@@ -75,9 +80,7 @@ impl Role {
     /// Whether an element of an array with this role belongs to the shape. Of a list of constants, only the first `constants` do.
     #[inline]
     pub(super) fn includes(self, element: RawElement<'_>, position: usize, constants: usize) -> bool {
-        let is_nested = element.is_document() || element.is_array();
-        position < constants
-            || (!self.is_list() && (self != Role::Expression || is_nested || self.keeps(element)))
+        position < constants || (!self.is_list() && (self != Role::Expression || !is_constant(element, 0)))
     }
 
     /// Whether all elements of an array with this role are alike, so that the first ones stand for the others.
@@ -122,6 +125,7 @@ impl Role {
             (Role::Stage, name) => of_stage(name),
             (Role::Options, _) => of_option(field),
             (Role::Search, name) => of_search_field(name),
+            (Role::Facets, _) => Role::Search,
             (Role::Statement, name) => Role::of_field(name),
             (Role::Update, [b'$', ..]) => Role::Assignments,
             (Role::Assignments, _) => Role::Assigned,
@@ -155,7 +159,24 @@ impl Role {
 /// Whether a string in an expression is a path or a variable. A price or the hash of a password that lacks its `$literal` is neither.
 fn is_path(text: &[u8]) -> bool {
     let name = text.strip_prefix(b"$$").or_else(|| text.strip_prefix(b"$"));
-    name.is_some_and(|name| !name.contains(&b'$') && !name.first().is_some_and(u8::is_ascii_digit))
+    // The fields of a DBRef are the only ones with a dollar sign that a path may have.
+    let is_field = |field: &[u8]| !field.contains(&b'$') || matches!(field, b"$id" | b"$ref" | b"$db");
+    let Some(name) = name.and_then(|name| name.strip_suffix(b"\0")) else { return false };
+    name.split(|byte| *byte == b'.').all(is_field) && !name.first().is_some_and(u8::is_ascii_digit)
+}
+
+/// Whether an expression has no path, and no operator except `$literal`.
+fn is_constant(element: RawElement<'_>, depth: u8) -> bool {
+    if !element.is_document() && !element.is_array() {
+        return !Role::Expression.keeps(element);
+    }
+    let mut fields = RawDoc::new(element.value).iter();
+    depth < CONSTANT_DEPTH_MAX
+        && std::iter::from_fn(|| fields.next_element()).all(|inner| match inner.name {
+            b"$literal" | b"$const" => true,
+            [b'$', ..] => false,
+            _ => is_constant(inner, depth + 1),
+        })
 }
 
 fn of_operator(name: &[u8]) -> Role {
@@ -205,7 +226,9 @@ fn of_option(option: RawElement<'_>) -> Role {
 
 fn of_search_field(name: &[u8]) -> Role {
     match name {
-        b"index" | b"path" | b"defaultPath" => Role::Name,
+        b"index" | b"path" | b"defaultPath" | b"synonyms" => Role::Name,
+        b"sort" => Role::Structure,
+        b"facets" => Role::Facets,
         b"query" | b"value" | b"like" | b"origin" | b"geometry" | b"box" | b"circle" | b"vector"
         | b"queryVector" | b"boundaries" => Role::Value,
         _ => Role::Search,

@@ -60,6 +60,7 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
         "{aggregate: 'c', pipeline: [{$bucket: {groupBy: '$a', boundaries: [VALUE], default: VALUE}}, {$project: {a: VALUE}}]}",
         "{aggregate: 'c', pipeline: [{$lookup: {from: 'd', let: {as: VALUE}, pipeline: [{$match: {from: VALUE}}]}}]}",
         "{aggregate: 'c', pipeline: [{$search: {moreLikeThis: {like: {path: VALUE}}, text: {path: 't', query: VALUE}}}]}",
+        "{aggregate: 'c', pipeline: [{$searchMeta: {facet: {facets: {sort: {path: 'n', boundaries: [VALUE], default: VALUE}}}}}]}",
         "{aggregate: 'c', pipeline: [{$vectorSearch: {path: 'v', filter: {path: VALUE}, queryVector: [VALUE]}}]}",
         "{find: 'c', filter: {$expr: {$eq: ['$a', VALUE]}}, projection: {a: {$elemMatch: {b: '$secret'}}}}",
         "{update: 'c', updates: [{q: {}, u: {secret: VALUE}}]}",
@@ -90,6 +91,10 @@ fn reports_that_differ_in_a_path_or_a_collection_have_different_shapes() {
         "{$group: {_id: null, n: {$sum: {$cond: [{$gt: ['$a', 1]}, 0, '$NAME']}}}}",
         "{$group: {_id: null, n: {$top: {sortBy: {a: 1}, output: [1, 2, 3, '$NAME']}}}}",
         "{$sortByCount: '$NAME'}",
+        "{$sortByCount: '$NAME.$id'}",
+        "{$set: {a: [{k: 1}, {k: 2}, {k: [3, '$NAME']}]}}",
+        "{$search: {text: {path: 't', query: 'q', synonyms: 'NAME'}}}",
+        "{$searchMeta: {facet: {facets: {value: {type: 'string', path: 'NAME'}}}}}",
         "{$project: {a: {b: '$$ROOT.NAME'}}}",
         "{$replaceWith: {$getField: 'NAME'}}",
         "{$match: {$or: [{a: 1}, {b: 1}, {$expr: {$gt: ['$a', '$NAME']}}]}}",
@@ -127,6 +132,30 @@ fn the_length_of_a_list_of_constants_in_an_expression_makes_no_shape() {
         Vec::from_iter(shapes.iter().map(|report| report.shape.text())),
         [r#"{ find: "c", filter: { $expr: { $in: ["$a", [?]] } } }"#]
     );
+}
+
+#[test]
+fn the_length_of_a_list_of_documents_or_arrays_without_paths_makes_no_shape() {
+    for constant in ["{k: 1, l: ['x']}", "[1, 2]", "{$literal: '$a'}"] {
+        let commands = [2, 5].map(|length| {
+            let list = vec![constant; length].join(", ");
+            format!("{{find: 'c', filter: {{$expr: {{$in: ['$a', [{list}]]}}}}}}")
+        });
+        let shapes = workload(&[(1, &commands[0]), (1, &commands[1])]).shapes;
+        assert_eq!(shapes.len(), 1, "{constant}");
+        let (name, request) = request(&commands[1]);
+        assert_eq!(shapes[0].shape.text(), crate::profiler::shape::of(name, &request));
+    }
+}
+
+#[test]
+fn the_direction_of_a_sort_makes_a_shape_but_its_type_does_not() {
+    for stage in ["{$sort: {a: WAY}}", "{$search: {exists: {path: 'a'}, sort: {a: WAY}}}"] {
+        let commands = ["1", "1.0", "NumberLong(1)", "-1", "-1.0"]
+            .map(|way| format!("{{aggregate: 'c', pipeline: [{}]}}", stage.replace("WAY", way)));
+        let shapes = workload(&Vec::from_iter(commands.iter().map(|command| (1, command.as_str())))).shapes;
+        assert_eq!(Vec::from_iter(shapes.iter().map(|report| report.totals.count)), [3, 2], "{stage}");
+    }
 }
 
 #[test]
