@@ -193,6 +193,23 @@ scenario("a time series has a chart of all its measurements, and no Edit", async
   assert.match(await cluster.shell("sensors", "count air", "db.dropDatabase()"), /699/);
 });
 
+scenario("the operations show how far an index build is", async () => {
+  // A real build of this little data ends between two requests of the page.
+  const indexBuilds = [{ ns: "shop.items", index: HOSTILE, done: 250, total: 900 }];
+  await page.route("**/api/command", async (route) => {
+    if (!route.request().postDataJSON().command.psdbHealth) return route.continue();
+    const response = await route.fetch();
+    return route.fulfill({ response, json: { ...(await response.json()), indexBuilds } });
+  });
+  await visit(page, "operations");
+  const builds = panel(page, "Index builds");
+  await sees(builds, "250 of 900 documents");
+  await sees(builds, HOSTILE);
+  await checkAccessibility();
+  await page.unrouteAll({ behavior: "wait" });
+  await builds.waitFor({ state: "detached" });
+});
+
 scenario("five collections are told apart, and a node has a page whose charts outlive a restart", async () => {
   await visit(page, ITEMS);
   await button(page, "New collection").click();

@@ -10,6 +10,7 @@ import { Action, Dialog } from "../ui/dialog.jsx";
 import { IndexAdvice } from "../ui/index-advice.jsx";
 import { AdvisedShape, Client, PLAN, Statement } from "../ui/operation.jsx";
 import { Loaded, Panel, Pause, Table } from "../ui/parts.jsx";
+import { IndexBuilds } from "./index-builds.jsx";
 import { ChangeStreams } from "./streams.jsx";
 
 function EndOperation({ operation, onClose }) {
@@ -117,6 +118,7 @@ export const Operations = ({ health }) => (
     <div class="running">
       <Running />
     </div>
+    <IndexBuilds builds={health?.indexBuilds} />
     <SlowQueries />
     {health && <ChangeStreams nodes={health.nodes} />}
   </>
