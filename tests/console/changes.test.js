@@ -186,11 +186,17 @@ scenario("a time series has a chart of all its measurements, and no Edit", async
   await checkAccessibility();
   await button(result, "1 hour").click();
   await sees(result, "A point is the mean of 30 seconds.");
+  await cluster.shell("sensors", 'db.air.insertOne({at: new Date(699 * 60000), site: "b", now: {heat: "n/a"}})');
+  await query(page, "db.air.find({}, {now: 1, twice: {$multiply: [2, 2]}, list: [{n: {$literal: 1}}]})");
+  await sees(result, "A point stands for 5 minutes of 7 sources.");
+  assert.deepEqual(await result.getByLabel("Field").locator("option").allInnerTexts(), ["now.heat"]);
+  assert.match(await panel(page, "now.heat").innerText(), /-695\s+highest/);
+  await query(page, '{site: {$lt: "c"}}');
   await button(result, "Tree").click();
   await button(result, "Delete").first().click();
   assert.equal(await button(result, "Edit").count(), 0);
   await confirm("Delete");
-  assert.match(await cluster.shell("sensors", "count air", "db.dropDatabase()"), /699/);
+  assert.match(await cluster.shell("sensors", "count air", "db.dropDatabase()"), /700/);
 });
 
 scenario("the operations show how far an index build is", async () => {

@@ -107,7 +107,7 @@ export function Results({ result, series, preferred, onPrefer, onMore, onSaved, 
   const { db, command, documents } = result;
   const features = useMemo(() => featuresOf(documents), [documents]);
   const measures = useMemo(() => measuresOf(command, documents), [documents]);
-  const paths = useMemo(() => (series ? measuredPaths(documents, series) : []), [documents, series]);
+  const paths = useMemo(() => (series ? measuredPaths(result, series) : []), [documents, series]);
   const usual = paths.length && documents.length > 1 ? "Chart" : "Tree";
   const [chosen = result.format ?? (measures.length ? "Chart" : (preferred ?? usual)), setFormat] = useState();
   const [edited, setEdited] = useState();

@@ -5,13 +5,12 @@
 import { useMemo, useState } from "preact/hooks";
 import { readAll } from "../../api.js";
 import { preview, print } from "../../bson/print.js";
-import { toNumber, toPlain } from "../../bson/value.js";
+import { isDocument, toNumber, toPlain } from "../../bson/value.js";
 import { count } from "../../format.js";
 import { useLoad } from "../../hooks.js";
 import { Choice, Empty, Loaded, Select } from "../../ui/parts.jsx";
 import { TimeChart } from "../../ui/time-chart.jsx";
 import { FROM_ANY_COPY } from "./outage.jsx";
-import { valuesByPath } from "./shape.jsx";
 
 /**
  * @typedef {{timeField: string, metaField?: string, measurements?: number}} Series
@@ -43,15 +42,40 @@ export async function loadSeries(db, name, signal) {
 }
 
 /**
- * The paths of the numbers in these measurements, except for those of their sources.
- * @type {(documents: Map<string, unknown>[], series: Series) => string[]}
+ * The paths of the numbers in a value. Those within arrays are left out, because the server takes no mean of them.
+ * @type {(value: unknown, names?: string[]) => string[][]}
  */
-export function measuredPaths(documents, { metaField }) {
-  const isMeasured = (/** @type {string[]} */ names) =>
-    !["_id", metaField].includes(names[0]) && names.every((name) => name && !name.startsWith("$"));
-  const found = documents.slice(0, 100).flatMap((document) => [...valuesByPath(document)]);
-  const numeric = found.filter(([path, value]) => toNumber(value) !== undefined && isMeasured(path.split(".")));
-  return [...new Set(numeric.map(([path]) => path))];
+function numberPaths(value, names = []) {
+  if (!isDocument(value)) return toNumber(value) === undefined ? [] : [names];
+  const fields = [.../** @type {Map<string, unknown>} */ (value)].filter(([name]) => /^[^$.][^.]*$/.test(name));
+  return fields.flatMap(([name, inner]) => numberPaths(inner, [...names, name]));
+}
+
+/**
+ * The paths whose values a projection computes.
+ * @type {(projection: Map<string, any>) => string[]}
+ */
+const computedPaths = (projection) =>
+  [...projection].flatMap(([name, value]) => {
+    if (typeof value === "boolean" || toNumber(value) !== undefined) return [];
+    const isNested = isDocument(value) && ![...value.keys()].some((inner) => inner.startsWith("$"));
+    return isNested ? computedPaths(value).map((inner) => `${name}.${inner}`) : [name];
+  });
+
+/**
+ * The paths of the numbers in the result of a `find`, except for those of their sources. The chart reads the stored
+ * measurements, so it cannot show what the projection computes.
+ * @type {(result: Find & {documents: Map<string, unknown>[]}, series: Series) => string[]}
+ */
+export function measuredPaths({ command, documents }, { metaField }) {
+  const projection = command.get("projection");
+  const others = [
+    "_id",
+    ...(metaField ? [metaField] : []),
+    ...(isDocument(projection) ? computedPaths(projection) : []),
+  ];
+  const found = documents.slice(0, 100).flatMap((document) => numberPaths(document).map((names) => names.join(".")));
+  return [...new Set(found)].filter((path) => !others.some((other) => `${path}.`.startsWith(`${other}.`)));
 }
 
 /**
@@ -117,7 +141,11 @@ async function loadLines(find, series, path, period, signal) {
     { $match: { [timeField]: { $gte: date(first), $lte: date(extent.last) } } },
     { $group: { _id, ...Object.fromEntries(summaries) } },
   ];
-  const groups = await aggregate(find, stages, signal);
+  let groups = await aggregate(find, stages, signal);
+  // Text such as "n/a" is higher than all numbers. Only then is it filtered out, because a filter reads each measurement.
+  const isOther = (/** @type {unknown} */ highest) => highest !== null && toNumber(highest) === undefined;
+  if (!isBySource && groups.some((group) => isOther(group.get("highest"))))
+    groups = await aggregate(find, [{ $match: { [path]: { $type: "number" } } }, ...stages], signal);
   const timeOf = (/** @type {Map<string, any>} */ group) => toPlain(group.get("_id").get("at"));
   const sourceOf = (/** @type {Map<string, any>} */ group) => group.get("_id").get("source") ?? null;
   const time = [...new Set(groups.map(timeOf))].sort((a, b) => a - b);

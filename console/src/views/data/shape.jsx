@@ -23,7 +23,7 @@ function collect(value, prefix, found) {
 }
 
 /** The first value at each path of a document, or of an array of documents. */
-export const valuesByPath = (value) => collect(value, "", new Map());
+const valuesByPath = (value) => collect(value, "", new Map());
 
 /** The paths in the first few documents, for completion. This is much cheaper than a sample. */
 export async function loadPaths(db, collection, signal) {
