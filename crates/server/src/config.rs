@@ -287,6 +287,14 @@ struct Check<'a> {
     advertise: Option<Advertise>,
 }
 
+/// The host of an address. All addresses of loopback are one machine.
+fn machine_of(address: &str) -> &str {
+    match address.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_loopback() => "localhost",
+        _ => address.rsplit_once(':').map_or(address, |(host, _)| host),
+    }
+}
+
 impl Check<'_> {
     fn wrong<T>(&mut self, at: &Spanned<T>, sentence: String) {
         let line = line_of(self.text, at.span().start);
@@ -331,9 +339,6 @@ impl Check<'_> {
             Ok(SocketAddr::new(listen.ip(), peer_port(listen.port())))
         })?;
         let admin = node.admin.as_ref().and_then(|given| self.admin_address(given));
-        if let Some(data) = &node.data {
-            self.once("data directory", data, data.get_ref().display().to_string());
-        }
         let mut storage = node.roles.is_none();
         for role in node.roles.iter().flatten() {
             match role.get_ref().as_str() {
@@ -356,6 +361,10 @@ impl Check<'_> {
             (None, Some(written)) => written.at(peer.port()),
             (None, None) => peer.to_string(),
         };
+        if let Some(data) = &node.data {
+            let place = format!("{}' on '{}", data.get_ref().display(), machine_of(&reached_at));
+            self.once("data directory", data, place);
+        }
         Some(ConfiguredNode {
             name,
             listen,
@@ -572,6 +581,18 @@ roles = ["storage", "router"]
         assert!(line == 9 && sentence.contains("cannot advertise"), "{line} {sentence}");
         let (_, nodes) = parse(&THREE.replace("127.0.0.1:27019", "localhost:27019")).expect("valid");
         assert_eq!(nodes[2].reached_at, "localhost:27119");
+    }
+
+    #[test]
+    fn only_nodes_of_one_machine_need_different_data_directories() {
+        let node = |name, at| format!("[[nodes]]\nname = '{name}'\nlisten = '{at}'\ndata = '/data'\n");
+        let file = |first, second| format!("insecure = true\n{}{}", node("n1", first), node("n2", second));
+        assert!(parse(&file("10.0.0.1:27017", "10.0.0.2:27017")).is_ok());
+        for (first, second) in [("10.0.0.1:27017", "10.0.0.1:27018"), ("127.0.0.2:27017", "localhost:27018")]
+        {
+            let (line, sentence) = mistakes(&file(first, second)).remove(0);
+            assert!(line == 9 && sentence.contains("is already used on line 5"), "{line} {sentence}");
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ const INDENT: usize = 26;
 /// List what stands between a cluster and production. Each finding has its remedy.
 #[derive(clap::Args)]
 #[command(
-    after_help = "It checks copies and machines, backups, users, passwords, auditing, TLS, certificates, disks and clocks, and changes nothing.\n\n\
+    after_help = "It checks copies and machines, backups, users, passwords, auditing, encryption, TLS, certificates, disks and clocks, and changes nothing.\n\n\
     Examples:\n  psdb doctor\n  psdb doctor --uri 127.0.0.1:27018 --json\n\n\
     Exit codes: 0 ready, perhaps with warnings; 1 a problem, or something could not be checked; 2 wrong usage; 3 no server answered."
 )]
@@ -24,7 +24,7 @@ pub(super) struct Arguments {
     /// Print one JSON document.
     #[arg(long)]
     json: bool,
-    /// For a security review: count warnings as problems, and require an audit log and a least length of passwords.
+    /// For a security review: count warnings as problems, and require an audit log, encryption and a least length of passwords.
     #[arg(long)]
     strict: bool,
 }

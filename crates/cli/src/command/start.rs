@@ -139,7 +139,8 @@ pub(super) struct Arguments {
     /// Refuse new passwords with fewer characters.
     #[arg(long, env = "PSDB_PASSWORD_MIN_LENGTH", value_name = "NUMBER")]
     password_min_length: Option<u16>,
-    /// Size of the cache, in bytes or with a unit, as in 256MiB [default: a quarter of the machine's memory, at most 4 GiB].
+    /// Size of the cache, in bytes or with a unit, as in 256MiB [default: a quarter of the machine's memory, but no more than
+    /// it has above 512 MiB; between 64 MiB and 4 GiB].
     #[arg(long, env = "PSDB_CACHE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     cache_bytes: Option<u64>,
     /// Memory for the requests, replies and operations of clients [default: a sixteenth of the machine's memory,
@@ -152,8 +153,8 @@ pub(super) struct Arguments {
     /// Free disk space below which the node transfers its primaries and only deletes and drops [default: 1 GiB].
     #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     disk_reserve_bytes: Option<u64>,
-    /// Turn the change log off for the whole cluster, and with it change streams. This sets the server parameter changeLogEnabled to
-    /// false. In an upgrade, that happens before the log begins.
+    /// Turn the change log off for the whole cluster, and with it change streams, backups and the history. This sets the server parameter
+    /// changeLogEnabled to false. In an upgrade, that happens before the log begins.
     #[arg(long, env = "PSDB_NO_CHANGE_LOG")]
     no_change_log: bool,
     /// Write the port to this file once the node accepts connections.

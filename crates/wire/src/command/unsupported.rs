@@ -69,7 +69,7 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
         ],
     ),
     (
-        "there are no zones",
+        "ranges of keys have no zones; see psdb placement",
         &[
             "addShardToZone",
             "addshardtozone",

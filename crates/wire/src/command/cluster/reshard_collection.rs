@@ -30,7 +30,7 @@ const FIELDS: &[Field] = &[
     refused("shardDistribution", Accepts::Array, Unless::Empty, BY_HASH),
     refused("unique", Accepts::BoolOrNumber, Unless::False, "create a unique index on the fields of the key"),
     field("uniqueIds", Accepts::BoolOrNumber),
-    refused("zones", Accepts::Array, Unless::Empty, "there are no zones"),
+    refused("zones", Accepts::Array, Unless::Empty, "ranges of keys have no zones; see psdb placement"),
 ];
 
 pub(crate) const SPEC: Spec = Spec {

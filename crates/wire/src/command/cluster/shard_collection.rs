@@ -28,7 +28,12 @@ const FIELDS: &[Field] = &[
     ),
     required("key", Accepts::Object),
     field("numInitialChunks", Accepts::Integer),
-    refused("presplitHashedZones", Accepts::BoolOrNumber, Unless::False, "there are no zones"),
+    refused(
+        "presplitHashedZones",
+        Accepts::BoolOrNumber,
+        Unless::False,
+        "ranges of keys have no zones; see psdb placement",
+    ),
     refused("timeseries", Accepts::Object, Unless::Null, "create the time series first, and then shard it"),
     field("unique", Accepts::BoolOrNumber),
     field("uniqueIds", Accepts::BoolOrNumber),
