@@ -18,6 +18,14 @@ const NAMES: &str = "abbr abbreviation account action address age alias amount a
 /// Those of them that also end proper names.
 const PROPER: &str = "city company county day district group province school service state street team";
 
+/// Those of them that are also roles or categories, and so may be a cell of data.
+const ALSO_DATA: &str = "animal article artist author book customer device employee food fruit host manager member owner parent \
+    player school service supplier task user vendor";
+
+/// What people write in a column of numbers or dates if they have no value.
+const PLACEHOLDERS: &str =
+    "ka missing na nd notapplicable notavailable pending tba tbd unbekannt undefined unknown";
+
 /// Words that name a column whose points separate parts, as in a version.
 const CODES: &str = "chapter clause code date datum firmware icd id kapitel paragraph release revision section sku ver version";
 
@@ -47,6 +55,16 @@ fn words(name: &str) -> Vec<String> {
 pub(crate) fn is_usual_name(text: &str) -> bool {
     let is_variable = text.len() == 1 && text.bytes().all(|byte| byte.is_ascii_lowercase());
     is_variable || has(NAMES, &words(text).concat())
+}
+
+/// Whether `text` is a usual name that may also be a cell of data, such as `Manager`.
+pub(crate) fn is_also_data(text: &str) -> bool {
+    has(ALSO_DATA, &words(text).concat())
+}
+
+/// Whether `text` stands in for a value, such as `unknown`, `n.a.` or `?`.
+pub(crate) fn is_placeholder(text: &str) -> bool {
+    text.chars().all(|c| "?.*-\u{2026}\u{2014}".contains(c)) || has(PLACEHOLDERS, &words(text).concat())
 }
 
 /// Whether a word of `text` is a usual name, as in `Product Name` and unlike in `Kansas City`.

@@ -29,6 +29,9 @@ fn ordinary_tables_get_no_warning() {
         "Name,Lieblingsfarbe\nAda,Rot\nBob,Blau\n",
         "First Name,Last Name\nAda,Lovelace\nAlan,Turing\n",
         "given,family\nAda,Lovelace\nAlan,Turing\n",
+        "Customer,Vendor\nAda,Acme\nBob,Initech\n",
+        "user,visits\nada,3\nbob,4\n",
+        "name,type\nid,int\ncity,varchar\n",
         "Spieler,Tore\nAda,3\nBob,4\n",
         "Wer,Wann\nAda,2024-03-05\nBob,2024-03-06\n",
         "Person,Kontakt\nAda,ada@example.com\nBob,bob@example.com\n",
@@ -61,8 +64,13 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         "Ada,F\nBob,M\nCy,M\n",
         "de la Cruz,Bonn\nSmith,Ulm\nJones,Rome\n",
         "Tee,A-17\nMate,B-4\n",
+        "Manager,Ada\nClerk,Bob\nDriver,Cy\n",
+        "Name,Ada\nCity,Bonn\nColour,Red\n",
     ] {
         is_settled_by(text, Setting::Header(false));
+    }
+    for odd in ["unknown", "n.a.", "?", "<5", "12a"] {
+        csv(&format!("Ada,{odd}\nBob,12\nCy,13\n")).warns("may be data", Some(Setting::Header(false)));
     }
     for text in [
         "\"Kingdom of the Netherlands\",\"NL\",\"NLD\"\n\"Peru\",\"PE\",\"PER\"\n\"Chad\",\"TD\",\"TCD\"\n",
@@ -71,6 +79,8 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         "Ada,ada@example.com\nBob,bob@example.com\nCy,cy@example.com\n",
         "Ada,10:30\nBob,11:00\nCy,9:15\n",
         "Ada,Bonn\nBob,Ulm\nCy,Bonn\n",
+        "user1,Ada\nuser2,Bob\nuser3,Cy\n",
+        "Item 1,red\nItem 2,blue\nItem 10,green\n",
     ] {
         let outcome = csv(text);
         outcome.warns("as data", Some(Setting::Header(true)));

@@ -65,18 +65,20 @@ struct Vote {
 impl Vote {
     fn of<'t>(top: &str, below: impl Iterator<Item = &'t str>, scratch: &mut Scratch) -> Vote {
         let is_value = |text: &str| !text.is_empty() && !is_missing(text);
-        if !is_value(top) {
+        if !is_value(top) || words::is_placeholder(top) {
             return Vote::default();
         }
         let (top, cells): (_, Vec<_>) =
             (start(top), below.filter(|text| is_value(text)).map(start).collect());
-        let usual = if words::is_usual_name(top) { STRONG } else { 0 };
+        let usual = usual_weight(top, &cells);
         let (look, looks): (_, Vec<_>) =
             (Look::of(top, scratch), cells.iter().map(|text| Look::of(text, scratch)).collect());
         let alike = looks.iter().filter(|other| **other == look).count();
         let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
         if cells.contains(&top) || (look != Look::Words && alike * 2 > cells.len()) {
             Vote { name: usual, data: STRONG }
+        } else if has_digit(top) && is_numbered_among(top, &cells) {
+            Vote { name: 0, data: STRONG }
         } else if is_code_among(top, &cells)
             || (has_digit(top) && cells.iter().any(|text| pattern(text) == pattern(top)))
         {
@@ -86,12 +88,33 @@ impl Vote {
                 data: if usual > 0 { 0 } else { WEAK },
             }
         } else if alike * 5 <= cells.len() && looks.iter().any(|other| *other != Look::Words) {
-            Vote { name: usual + STRONG, data: 0 }
+            // `12a` and `<5` above numbers may be unusual values.
+            let may_be_value = look != Look::Date
+                && top
+                    .trim_start_matches(['<', '>', '=', '~', ' '])
+                    .starts_with(|c: char| c.is_ascii_digit());
+            Vote { name: usual + if may_be_value { WEAK } else { STRONG }, data: 0 }
         } else {
             let is_hint = words::has_usual_name(top) || stands_out(top, &cells);
             Vote { name: usual.max(if is_hint { WEAK } else { 0 }), data: 0 }
         }
     }
+}
+
+/// The weight of `top` as a usual name. It is low among other such names, as in a list of keys and their values.
+fn usual_weight(top: &str, cells: &[&str]) -> usize {
+    if !words::is_usual_name(top) {
+        return 0;
+    }
+    let names = cells.iter().filter(|text| text.len() > 1 && words::is_usual_name(text)).count();
+    if words::is_also_data(top) || names * 2 > cells.len() { WEAK } else { STRONG }
+}
+
+/// Whether most `cells` differ from `top` only in their digits, as `user2` does from `user1`.
+fn is_numbered_among(top: &str, cells: &[&str]) -> bool {
+    let stem = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    let own = stem(top);
+    cells.iter().filter(|text| stem(text) == own).count() * 2 > cells.len()
 }
 
 fn start(text: &str) -> &str {
