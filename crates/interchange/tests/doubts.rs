@@ -177,6 +177,13 @@ fn each_column_may_have_its_own_decimal_mark() {
 }
 
 #[test]
+fn one_column_may_mix_both_decimal_marks() {
+    is_settled_by("name;v\na;3,50\nb;52.520\n", Setting::DecimalMark);
+    csv("name;v\na;3.5\nb;1,250\n").warns("two decimal marks", Some(Setting::DecimalMark));
+    csv("name;v\na;3,50\nb;52.520\nc;1.234,50\n").is_clean();
+}
+
+#[test]
 fn text_that_may_be_no_value_or_several_gets_a_warning() {
     is_settled_by("name,city\nAda,Bonn\nBob,NULL\n", Setting::Missing);
     csv("city,age\nBonn,NA\nNA,36\n").warns("\"city\" has text", Some(Setting::Missing));

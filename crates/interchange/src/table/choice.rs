@@ -268,6 +268,16 @@ impl<'c> Chooser<'c> {
             true => "a decimal comma, and points between thousands",
             false => "a decimal point, and commas between thousands",
         };
+        // `3,50` and `52.520` may come from two writers, unless a number such as `1.234,5` shows that one uses both marks.
+        if profile.given_mark.is_none()
+            && numbers.lone_groups.any()
+            && numbers.has_fractions
+            && !numbers.has_both_marks
+        {
+            let text =
+                format!("may have two decimal marks: {} is read with {reading}", numbers.lone_groups.first);
+            return self.warn(column, text, Setting::DecimalMark);
+        }
         // Only a column with both marks, as in `1,234.5`, cannot have lists such as `80,443` or codes such as `1.200.300`.
         let may_be_text = profile.given.is_none()
             && match (numbers.has_groups, numbers.has_fractions) {

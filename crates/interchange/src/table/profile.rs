@@ -22,6 +22,10 @@ pub(super) struct Numbers {
     pub(super) doubtful: Tally,
     pub(super) has_fractions: bool,
     pub(super) has_groups: bool,
+    /// Numbers such as `52.520`, whose only mark is read as a separator of thousands.
+    pub(super) lone_groups: Tally,
+    /// Whether a number has a separator of thousands and a fraction.
+    pub(super) has_both_marks: bool,
     pub(super) exceeds_int: bool,
     pub(super) beyond_long: Tally,
     pub(super) beyond_double: Tally,
@@ -58,6 +62,12 @@ impl Numbers {
             self.doubtful.add(text, line);
         }
         self.has_groups |= spelling.separator.is_some();
+        if matches!(spelling.separator, Some('.' | ',')) {
+            self.has_both_marks |= spelling.scale > 0;
+            if text.matches(['.', ',']).count() == 1 {
+                self.lone_groups.add(text, line);
+            }
+        }
         self.has_fractions |= !spelling.is_integer() && !spelling.is_doubtful;
         let fits_double = match plain.parse::<i64>() {
             Ok(integer) => {
