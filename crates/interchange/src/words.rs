@@ -29,6 +29,9 @@ const PLACEHOLDERS: &str =
 /// Words that name a column whose points separate parts, as in a version.
 const CODES: &str = "chapter clause code date datum firmware icd id kapitel paragraph release revision section sku ver version";
 
+/// Names that say so only as a whole, unlike in `price per month`.
+const PERIODS: &str = "day mes mois monat month period periode phone quarter uhrzeit week";
+
 /// The usual names of an array of records.
 const LISTS: &str = "data docs documents entries features hits records results rows value";
 
@@ -85,5 +88,6 @@ pub(crate) fn names_paging(name: &str) -> bool {
 
 /// Whether a column with this name may have codes such as `1.10`.
 pub(crate) fn names_a_code(name: &str) -> bool {
-    words(name).last().is_some_and(|word| has(CODES, word))
+    let words = words(name);
+    words.last().is_some_and(|word| has(CODES, word)) || has(PERIODS, &words.concat())
 }

@@ -157,6 +157,10 @@ fn periods_and_versions_never_become_numbers_silently() {
         ("v", "1.9", "1.10"),
         ("appVersion", "1.10", "1.11"),
         ("icd9", "250.1", "401.9"),
+        ("month", "10.24", "11.20"),
+        ("day", "5.3", "24.12"),
+        ("v", "10.2024", "11.2020\nc,12.9999"),
+        ("v", "2024.11", "2024.12\nc,9999.12"),
     ] {
         let text = format!("name,{name}\na,{first}\nb,{second}\n");
         is_settled_by(&text, Setting::Type(name.to_owned(), ColumnType::String));

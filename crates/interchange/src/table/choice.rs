@@ -342,8 +342,10 @@ fn may_be_code(column: &Column, numbers: &Numbers) -> Option<String> {
     // Neither a fixed number of digits nor the fewest: the zero may mean something.
     if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
         Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
-    } else if numbers.year_months > 0 && numbers.year_months == numbers.marked.count {
+    } else if numbers.year_months * 2 > numbers.marked.count {
         Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))
+    } else if numbers.month_years * 2 > numbers.marked.count {
+        Some(format!("has numbers, but {} may be a month and a year", numbers.marked.first))
     } else {
         let loses_nothing = numbers.has_groups || numbers.scales.is_none();
         (has_code_name && !loses_nothing)
