@@ -110,6 +110,9 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         ("#Cy,Rome", RowKind::Comment),
         ("name,city", RowKind::Header),
         ("Total,two", RowKind::Total),
+        ("TOTAL (2):,two", RowKind::Total),
+        ("Gesamtsumme,two", RowKind::Total),
+        ("ИТОГО,two", RowKind::Total),
         ("Source: census,", RowKind::Note),
         ("\nCensus,", RowKind::Note),
     ] {
@@ -120,6 +123,12 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         let kept = read_with("a.csv", &text, options!(keep_rows: vec![kind]));
         assert!(kept.documents.len() == 3 && kept.warnings.is_empty(), "{kept:?}");
     }
+}
+
+#[test]
+fn other_statistics_do_not_hide_a_sum() {
+    csv("name,v\na,1\nb,3\nTotal,4\nAverage,2\n").warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
+    csv("name,v\nTotal Recall,1\nAverage,2\n").is_clean();
 }
 
 #[test]
