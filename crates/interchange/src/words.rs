@@ -36,7 +36,7 @@ const PERIODS: &str = "day mes mois monat month period periode phone quarter uhr
 const LISTS: &str = "data docs documents entries features hits records results rows value";
 
 /// Words in the names that a page of an API has beside its records.
-const PAGING: &str = "bbox count crs cursor incomplete info limit link links meta metadata more next odata offset page pages \
+const PAGING: &str = "bbox count crs cursor incomplete info limit link links meta metadata more next odata offset ok page pages \
     pagination paging prev previous shards success timed took total";
 
 fn has(list: &str, word: &str) -> bool {

@@ -24,12 +24,15 @@ fn a_wrapper_gets_a_hint_whose_path_gives_the_records() {
         ),
         (r#"[{"p\u00e4ge": [{"a": 1}, {"a": 2}]}]"#, "päge"),
         ("{\"next\": 2, \"items\": [{\"a\": 1}]}\n{\"next\": null, \"items\": [{\"a\": 2}]}\n", "items"),
+        ("{ok: true, users: [{a: 1}]}\n{ok: true, users: [{a: 2}]}\n", "users"),
+        ("{url: 'u', has_more: true, data: [{a: 1}]}\n{url: 'u', has_more: false, data: [{a: 2}]}\n", "data"),
         ("{at: ISODate('2024-03-05T10:00:00Z'), r: /a,]/, /* c */ rows: [{a: 1}, {a: 2},]}", "rows"),
     ] {
         read("-", text).warns("its records may be in", Some(Setting::Records(path.to_owned())));
         read_with("-", text, at(path)).has("{a: 1}, {a: 2}").is_clean();
         read_with("-", text, at(".")).is_clean();
     }
+    read("-", r#"{"items": [{"a":1}]}"#).warns("items", Some(Setting::Records("items".to_owned())));
     let groups = r#"{"g": [{"i": [{"a": 1}]}, {"j": 1}, {"i": {"a": 2}}]}"#;
     read_with("-", groups, at("g.i")).has("{a: 1}, {a: 2}").is_clean();
     read_with("-", groups, ReadOptions { format: Some(Format::Jsonl), ..at("*.i") }).has("{a: 1}, {a: 2}");
@@ -49,6 +52,10 @@ fn records_under_their_keys_get_these_as_ids() {
     let text = r#"{"users": {"u1": {"a": 1}, "u2": {"a": 2, "_id": 7}}}"#;
     read("-", text).warns("users.*", Some(Setting::Records("users.*".to_owned())));
     read_with("-", text, at("users.*")).has("{_id: 'u1', a: 1}, {a: 2, _id: 7}").is_clean();
+    let many: String = ('a'..='h').map(|name| format!("{name}: {{{name}: 1}}, ")).collect();
+    for unlike in ["u1: {a: 1}, u2: {b: 2}", &many] {
+        read("-", format!("{{{unlike}}}")).warns("*", Some(Setting::Records("*".to_owned())));
+    }
 }
 
 #[test]

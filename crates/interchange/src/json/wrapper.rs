@@ -11,6 +11,8 @@ use crate::words::{names_a_list, names_paging};
 /// The deepest level and the longest path that are searched.
 const DEPTH_MAX: usize = 16;
 const PATH_BYTES_MAX: usize = 256;
+/// So many documents side by side are rather records than sections, even if their fields differ.
+const UNLIKE_RECORDS_MIN: u64 = 8;
 
 /// The most likely place of the records in a document.
 #[derive(Default)]
@@ -38,7 +40,8 @@ impl Wrapper {
         }
         // What was found before an error counts. The reader reports the error.
         let _ = wrapper.search(&mut cursor, "", 0);
-        let is_most = wrapper.all_bytes * 2 >= cursor.position;
+        let is_most = wrapper.all_bytes * 2 >= cursor.position
+            || (wrapper.other_fields == 1 && !wrapper.path.contains('.'));
         (wrapper.bytes > 0
             && !wrapper.has_id
             && (is_most || wrapper.has_several || wrapper.has_paging || names_a_list(&wrapper.path)))
@@ -47,7 +50,10 @@ impl Wrapper {
 
     /// Whether it wraps records even if other documents follow it, as the pages of an API do.
     pub(super) fn is_page(&self) -> bool {
-        self.is_geojson || (self.other_fields <= 1 && (self.has_paging || names_a_list(&self.path)))
+        let is_list = names_a_list(&self.path);
+        self.is_geojson
+            || (self.has_paging && is_list)
+            || (self.other_fields <= 1 && (self.has_paging || is_list))
     }
 
     pub(super) fn setting(&self) -> Setting {
@@ -76,8 +82,7 @@ impl Wrapper {
     ) -> Result<Option<String>, Error> {
         let (start, mut members) = (cursor.position, Members::default());
         let outcome = self.members(cursor, prefix, depth, &mut members);
-        // Two documents of one kind may be the addresses of an order.
-        if !members.are_mixed && members.count > if members.has_digits { 1 } else { 2 } {
+        if members.are_records() {
             self.add(format!("{prefix}*"), cursor.position - start);
         }
         outcome.map(|()| members.first_name)
@@ -150,18 +155,32 @@ struct Members {
     first_name: Option<String>,
     /// The first field of the first member, which records of one kind share.
     first_field: Option<String>,
-    are_mixed: bool,
-    has_digits: bool,
+    are_unlike: bool,
+    /// Whether a member is no document.
+    has_values: bool,
+    /// The number of names with a digit.
+    numbered: u64,
 }
 
 impl Members {
     fn add(&mut self, name: String, first_field: Option<String>) {
         let first_field = first_field.filter(|field| !field.starts_with('$'));
-        self.are_mixed |= first_field.is_none() || (self.count > 0 && first_field != self.first_field);
-        self.has_digits |= name.contains(|c: char| c.is_ascii_digit());
+        self.has_values |= first_field.is_none();
+        self.are_unlike |= self.count > 0 && first_field != self.first_field;
+        self.numbered += u64::from(name.contains(|c: char| c.is_ascii_digit()));
         self.first_name.get_or_insert(name);
         self.first_field = first_field;
         self.count += 1;
+    }
+
+    fn are_records(&self) -> bool {
+        let fewest = match self.are_unlike {
+            true if self.numbered < self.count => UNLIKE_RECORDS_MIN,
+            // Two documents of one kind may be the addresses of an order.
+            false if self.numbered == 0 => 3,
+            _ => 2,
+        };
+        !self.has_values && self.count >= fewest
     }
 }
 
