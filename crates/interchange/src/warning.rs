@@ -37,6 +37,7 @@ impl Doubt {
 pub(crate) enum Notice {
     UnusedOptions,
     RoundedNumber,
+    MissingRecords,
     ShortRow,
     UncomputedFormula,
     ZeroFormulas,
@@ -53,6 +54,7 @@ impl Notice {
             Notice::RoundedNumber => format!(
                 "digits were lost, because a double cannot hold {cases}; {{\"$numberDecimal\": \"...\"}} keeps 34 digits"
             ),
+            Notice::MissingRecords => format!("a document is skipped, because it lacks the records: {cases}"),
             Notice::ShortRow => format!("a row has fewer cells than there are columns: {cases}"),
             Notice::UncomputedFormula => {
                 format!("a formula has no stored result, so its cell is empty: {cases}")

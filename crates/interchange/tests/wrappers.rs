@@ -84,6 +84,12 @@ fn a_wrong_path_and_a_broken_wrapper_are_errors() {
 }
 
 #[test]
+fn a_page_without_the_path_gets_a_warning() {
+    let pages = "{data: [{a: 1}]}\n{error: 'too many requests'}\n{data: []}\n";
+    read_with("-", pages, at("data")).has("{a: 1}").warns("\"data\" in line 2", None);
+}
+
+#[test]
 fn a_wrapper_may_be_larger_than_any_record() {
     let records = format!("{{\"text\": \"{}\"}},\n", "x".repeat(1 << 20)).repeat(50);
     let source = || {

@@ -53,7 +53,7 @@ pub(crate) fn read(
         wrapper: None,
     };
     match (path.filter(|path| *path != "."), layout) {
-        (Some(path), _) => records.wrapped(path, take)?,
+        (Some(path), _) => records.wrapped(path, take, warnings)?,
         (None, Layout::Lines) => records.lines(take)?,
         (None, Layout::Sequence) => records.sequence(take)?,
         (None, Layout::Array) => records.array(take)?,
@@ -139,17 +139,24 @@ impl Records<'_> {
     }
 
     /// The records at `path` in each outermost value.
-    fn wrapped(&mut self, path: &str, take: Take<'_>) -> Result<(), Error> {
-        let mut search = Search::default();
+    fn wrapped(&mut self, path: &str, take: Take<'_>, warnings: &mut Warnings) -> Result<(), Error> {
+        let (mut search, mut has_records, mut lacking) = (Search::default(), false, Tally::default());
         while let Some(next) = self.cursor.skip_gap()? {
             if !matches!(next, b'{' | b'[') {
                 return Err(Error::content(format!("expected a document in line {}", self.cursor.line)));
             }
+            let line = self.cursor.line;
             if !self.descend(path, path, 0, &mut search, take)? {
                 return Ok(());
             }
+            // Among the pages of an API, it may be the reply to a request that has failed.
+            match std::mem::take(&mut search.is_found) {
+                true => has_records = true,
+                false => lacking.add(path, line),
+            }
         }
-        if search.is_found {
+        if has_records {
+            warnings.notice(Notice::MissingRecords, lacking.cases());
             return Ok(());
         }
         let others = if search.others.is_empty() {
