@@ -181,6 +181,13 @@ def test_init_scripts_share_one_shell(server: Mongod, tmp_path: Path) -> None:
         assert sorted(client.shop.c.distinct("_id")) == ['1 a "b" \\ c', '3 a "b" \\ c true', "5"]
 
 
+def test_init_scripts_reach_the_node_by_each_local_address(server: Mongod, tmp_path: Path) -> None:
+    hosts = ["0.0.0.0", "127.0.0.1", "localhost"]
+    script = "\n".join(f"""mongosh --host {host} --eval 'db.c.insertOne({{_id: "{host}"}})'""" for host in hosts)
+    with with_scripts(server, tmp_path, {"1.sh": script}).start().connect() as client:
+        assert sorted(client.test.c.distinct("_id")) == hosts
+
+
 @pytest.mark.parametrize("script", ["false\ntrue", "false | true", "set -u; echo $UNSET", "return 1", "exit 3", "if", "set +e"])
 def test_a_failure_in_the_shell_of_the_scripts_serves_nobody(server: Mongod, tmp_path: Path, script: str) -> None:
     with_scripts(server, tmp_path, {"1.sh": script, "2.js": "quit(1)"}).spawn()

@@ -276,7 +276,7 @@ fn redirect_init_script(options: &mut ConnectionString) {
     let port = |name| std::env::var(name).ok()?.parse::<u16>().ok();
     if let Some(private) = port(INIT_PORT_VARIABLE)
         && let [only] = options.hosts.as_mut_slice()
-        && matches!((only.host.as_str(), only.port), ("localhost" | "127.0.0.1" | "::1", 27_017))
+        && matches!((only.host.as_str(), only.port), ("localhost" | "127.0.0.1" | "::1" | "0.0.0.0", 27_017))
     {
         match port(SERVING_PORT_VARIABLE)
             .filter(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, private)).is_err())
