@@ -18,14 +18,25 @@ const NAMES: &str = "abbr abbreviation account action address age alias amount a
 /// Those of them that also end proper names.
 const PROPER: &str = "city company county day district group province school service state street team";
 
+/// Those of them that are also roles or categories, and so may be a cell of data.
+const ALSO_DATA: &str = "animal article artist author book customer device employee food fruit host manager member owner parent \
+    player school service supplier task user vendor";
+
+/// What people write in a column of numbers or dates if they have no value.
+const PLACEHOLDERS: &str =
+    "ka missing na nd notapplicable notavailable pending tba tbd unbekannt undefined unknown";
+
 /// Words that name a column whose points separate parts, as in a version.
 const CODES: &str = "chapter clause code date datum firmware icd id kapitel paragraph release revision section sku ver version";
+
+/// Names that say so only as a whole, unlike in `price per month`.
+const PERIODS: &str = "day mes mois monat month period periode phone quarter uhrzeit week";
 
 /// The usual names of an array of records.
 const LISTS: &str = "data docs documents entries features hits records results rows value";
 
 /// Words in the names that a page of an API has beside its records.
-const PAGING: &str = "bbox count crs cursor incomplete info limit link links meta metadata more next odata offset page pages \
+const PAGING: &str = "bbox count crs cursor incomplete info limit link links meta metadata more next odata offset ok page pages \
     pagination paging prev previous shards success timed took total";
 
 fn has(list: &str, word: &str) -> bool {
@@ -49,6 +60,16 @@ pub(crate) fn is_usual_name(text: &str) -> bool {
     is_variable || has(NAMES, &words(text).concat())
 }
 
+/// Whether `text` is a usual name that may also be a cell of data, such as `Manager`.
+pub(crate) fn is_also_data(text: &str) -> bool {
+    has(ALSO_DATA, &words(text).concat())
+}
+
+/// Whether `text` stands in for a value, such as `unknown`, `n.a.` or `?`.
+pub(crate) fn is_placeholder(text: &str) -> bool {
+    text.chars().all(|c| "?.*-\u{2026}\u{2014}".contains(c)) || has(PLACEHOLDERS, &words(text).concat())
+}
+
 /// Whether a word of `text` is a usual name, as in `Product Name` and unlike in `Kansas City`.
 pub(crate) fn has_usual_name(text: &str) -> bool {
     let may_be_proper = text.rsplit_once(' ').is_some_and(|(_, last)| last.starts_with(char::is_uppercase));
@@ -67,5 +88,6 @@ pub(crate) fn names_paging(name: &str) -> bool {
 
 /// Whether a column with this name may have codes such as `1.10`.
 pub(crate) fn names_a_code(name: &str) -> bool {
-    words(name).last().is_some_and(|word| has(CODES, word))
+    let words = words(name);
+    words.last().is_some_and(|word| has(CODES, word)) || has(PERIODS, &words.concat())
 }

@@ -29,6 +29,9 @@ fn ordinary_tables_get_no_warning() {
         "Name,Lieblingsfarbe\nAda,Rot\nBob,Blau\n",
         "First Name,Last Name\nAda,Lovelace\nAlan,Turing\n",
         "given,family\nAda,Lovelace\nAlan,Turing\n",
+        "Customer,Vendor\nAda,Acme\nBob,Initech\n",
+        "user,visits\nada,3\nbob,4\n",
+        "name,type\nid,int\ncity,varchar\n",
         "Spieler,Tore\nAda,3\nBob,4\n",
         "Wer,Wann\nAda,2024-03-05\nBob,2024-03-06\n",
         "Person,Kontakt\nAda,ada@example.com\nBob,bob@example.com\n",
@@ -61,8 +64,13 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         "Ada,F\nBob,M\nCy,M\n",
         "de la Cruz,Bonn\nSmith,Ulm\nJones,Rome\n",
         "Tee,A-17\nMate,B-4\n",
+        "Manager,Ada\nClerk,Bob\nDriver,Cy\n",
+        "Name,Ada\nCity,Bonn\nColour,Red\n",
     ] {
         is_settled_by(text, Setting::Header(false));
+    }
+    for odd in ["unknown", "n.a.", "?", "<5", "12a"] {
+        csv(&format!("Ada,{odd}\nBob,12\nCy,13\n")).warns("may be data", Some(Setting::Header(false)));
     }
     for text in [
         "\"Kingdom of the Netherlands\",\"NL\",\"NLD\"\n\"Peru\",\"PE\",\"PER\"\n\"Chad\",\"TD\",\"TCD\"\n",
@@ -71,6 +79,8 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         "Ada,ada@example.com\nBob,bob@example.com\nCy,cy@example.com\n",
         "Ada,10:30\nBob,11:00\nCy,9:15\n",
         "Ada,Bonn\nBob,Ulm\nCy,Bonn\n",
+        "user1,Ada\nuser2,Bob\nuser3,Cy\n",
+        "Item 1,red\nItem 2,blue\nItem 10,green\n",
     ] {
         let outcome = csv(text);
         outcome.warns("as data", Some(Setting::Header(true)));
@@ -100,6 +110,9 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         ("#Cy,Rome", RowKind::Comment),
         ("name,city", RowKind::Header),
         ("Total,two", RowKind::Total),
+        ("TOTAL (2):,two", RowKind::Total),
+        ("Gesamtsumme,two", RowKind::Total),
+        ("ИТОГО,two", RowKind::Total),
         ("Source: census,", RowKind::Note),
         ("\nCensus,", RowKind::Note),
     ] {
@@ -110,6 +123,12 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         let kept = read_with("a.csv", &text, options!(keep_rows: vec![kind]));
         assert!(kept.documents.len() == 3 && kept.warnings.is_empty(), "{kept:?}");
     }
+}
+
+#[test]
+fn other_statistics_do_not_hide_a_sum() {
+    csv("name,v\na,1\nb,3\nTotal,4\nAverage,2\n").warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
+    csv("name,v\nTotal Recall,1\nAverage,2\n").is_clean();
 }
 
 #[test]
@@ -147,6 +166,10 @@ fn periods_and_versions_never_become_numbers_silently() {
         ("v", "1.9", "1.10"),
         ("appVersion", "1.10", "1.11"),
         ("icd9", "250.1", "401.9"),
+        ("month", "10.24", "11.20"),
+        ("day", "5.3", "24.12"),
+        ("v", "10.2024", "11.2020\nc,12.9999"),
+        ("v", "2024.11", "2024.12\nc,9999.12"),
     ] {
         let text = format!("name,{name}\na,{first}\nb,{second}\n");
         is_settled_by(&text, Setting::Type(name.to_owned(), ColumnType::String));
@@ -164,6 +187,13 @@ fn each_column_may_have_its_own_decimal_mark() {
     is_settled_by("lat;stock\n52.52;1.200\n48.1;3.400\n", stock);
     is_settled_by("name\tstock\na\t1.200\nb\t3.400\n", Setting::DecimalMark);
     is_settled_by("name\tstock\na\t1.234\nb\t3.456\nc\t850\n", Setting::DecimalMark);
+}
+
+#[test]
+fn one_column_may_mix_both_decimal_marks() {
+    is_settled_by("name;v\na;3,50\nb;52.520\n", Setting::DecimalMark);
+    csv("name;v\na;3.5\nb;1,250\n").warns("two decimal marks", Some(Setting::DecimalMark));
+    csv("name;v\na;3,50\nb;52.520\nc;1.234,50\n").is_clean();
 }
 
 #[test]

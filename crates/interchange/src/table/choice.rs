@@ -268,6 +268,16 @@ impl<'c> Chooser<'c> {
             true => "a decimal comma, and points between thousands",
             false => "a decimal point, and commas between thousands",
         };
+        // `3,50` and `52.520` may come from two writers, unless a number such as `1.234,5` shows that one uses both marks.
+        if profile.given_mark.is_none()
+            && numbers.lone_groups.any()
+            && numbers.has_fractions
+            && !numbers.has_both_marks
+        {
+            let text =
+                format!("may have two decimal marks: {} is read with {reading}", numbers.lone_groups.first);
+            return self.warn(column, text, Setting::DecimalMark);
+        }
         // Only a column with both marks, as in `1,234.5`, cannot have lists such as `80,443` or codes such as `1.200.300`.
         let may_be_text = profile.given.is_none()
             && match (numbers.has_groups, numbers.has_fractions) {
@@ -332,8 +342,10 @@ fn may_be_code(column: &Column, numbers: &Numbers) -> Option<String> {
     // Neither a fixed number of digits nor the fewest: the zero may mean something.
     if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
         Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
-    } else if numbers.year_months > 0 && numbers.year_months == numbers.marked.count {
+    } else if numbers.year_months * 2 > numbers.marked.count {
         Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))
+    } else if numbers.month_years * 2 > numbers.marked.count {
+        Some(format!("has numbers, but {} may be a month and a year", numbers.marked.first))
     } else {
         let loses_nothing = numbers.has_groups || numbers.scales.is_none();
         (has_code_name && !loses_nothing)
