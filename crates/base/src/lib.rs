@@ -45,3 +45,6 @@ pub use spill::{SpillArea, SpillFile};
 pub use stamp::{Author, Stamp, StatementId};
 pub use stream_place::HistoryId;
 pub use timestamp::Timestamp;
+
+/// Whether this build is too slow to be measured. The profile `quick` has debug assertions in this crate alone.
+pub const IS_DEBUG_BUILD: bool = cfg!(debug_assertions);

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use replica::bugs::{Bug, InjectedBug};
 use sim::{CostTable, Kind, Options, Pattern, SCENARIOS, Size, run};
 
-/// Number of seeds in every test run.
-const SEEDS: u64 = 200;
+/// Number of seeds in every test run. `.ci/run` adds others for each change.
+const SEEDS: u64 = 60;
 /// Number of threads.
 const THREADS: usize = 2;
 

@@ -138,6 +138,11 @@ async fn tour(cluster: &Cluster) -> Result<(), Failure> {
     ))?;
     questions(&client).await?;
     mistake(&client).await?;
+    if base::IS_DEBUG_BUILD {
+        return output::say(
+            "\nThis is a debug build. A release build (`cargo install --path . --locked`) is many times faster, and measures itself here.",
+        );
+    }
     let measured = measure(&client, loaded.rate()).await?;
     output::say(format!("\nMeasurements\n{measured}"))
 }
@@ -249,11 +254,7 @@ async fn measure(client: &Client, load_rate: u64) -> Result<String, Failure> {
         vec!["one durable insert, p50".to_owned(), latency(inserts.value_at_quantile(0.5))],
         vec!["one durable insert, p99".to_owned(), latency(inserts.value_at_quantile(0.99))],
     ];
-    let mut table = crate::table::rows(&["what", "figure"], &rows, output::table_width());
-    if cfg!(debug_assertions) {
-        table += "\nThis is a debug build. A release build (`cargo install --path . --locked`) is many times faster.";
-    }
-    Ok(table)
+    Ok(crate::table::rows(&["what", "figure"], &rows, output::table_width()))
 }
 
 /// The number of reads by `_id` per second with many concurrent clients.

@@ -29,7 +29,7 @@ fn run(_call: &Call<'_>) -> Result<Reply> {
     reply.str("allocator", "system");
     reply.str("javascriptEngine", "none");
     reply.i32("bits", i32::try_from(usize::BITS).unwrap_or(64));
-    reply.bool("debug", cfg!(debug_assertions));
+    reply.bool("debug", base::IS_DEBUG_BUILD);
     reply.count("maxBsonObjectSize", DOCUMENT_BYTES_MAX as u64);
     reply.values("storageEngines", &[bson::Bson::String("psdb".to_owned())]);
     Ok(reply.ok())
