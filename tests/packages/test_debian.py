@@ -68,6 +68,10 @@ def test_a_driver_writes_within_a_minute_and_the_data_outlasts_the_package() -> 
     node.stop()
 
 
+def test_the_demo_needs_no_checkout(installed: Root) -> None:
+    assert "acknowledged writes found" in installed.run("psdb", "demo", "--nodes", "3")
+
+
 def test_the_files_are_in_their_places(installed: Root) -> None:
     assert installed.run("dpkg", "--verify", "psdb") == ""
     assert installed.run("stat", "--format", "%U %a", "/var/lib/psdb", "/etc/psdb/psdb.env") == "psdb 700\nroot 600\n"
