@@ -220,6 +220,12 @@ def undo(output: Output) -> Table:
     return Table(["", "its time, s", "its undo, s", "ratio", "MiB beyond a node's cache"], rows)
 
 
+@measured_by("bench/undo --program {psdb} --only costs")
+def history(output: Output) -> Table:
+    rows = [[name, *output.cells(name)[2:]] for name in ("insert", "update", "delete")]
+    return Table(["", "more instructions", "bytes of its event without a history", "with one"], rows)
+
+
 @measured_by(f"bench/backup {BOTH} --tools {{tools}} --megabytes 300", f"bench/import {BOTH} --tools {{tools}} --formats csv --megabytes 100")
 def tools(backup: Output, imported: Output) -> Table:
     def row(name: str, ours: list[str], theirs: list[str]) -> list[str]:
