@@ -174,9 +174,16 @@ def streams(output: Output) -> Table:
 
 @measured_by("bench/capacity --program {psdb} --key none --only mix --seconds 3")
 def scaling(output: Output) -> Table:
-    _, rates, quotas, gain = output.rows_with("the mix")[-1]
-    rows = [["operations a second", figure(rates), figure(rates, 1), figure(gain)], ["% of the quotas used", figure(quotas), figure(quotas, 1), ""]]
-    return Table(["", "6 nodes", "18 nodes", "gain"], rows, {"what 18 nodes serve against six, with no setting": f"{figure(gain)} times"})
+    *clusters, (_, rates, quotas, gain) = output.rows_with("the mix")
+    rounds = [sorted(map(number, cluster[2].split("/"))) for cluster in clusters]
+    (least, *_, most), (larger_least, *_, larger_most) = rounds
+    gains = f"{rounded(larger_least / most)} to {rounded(larger_most / least)}"
+    rows = [
+        ["operations a second", figure(rates), figure(rates, 1), figure(gain)],
+        ["its slowest and fastest round", *(f"{rounded(each[0])} to {rounded(each[-1])}" for each in rounds), gains],
+        ["% of the quotas used", figure(quotas), figure(quotas, 1), ""],
+    ]
+    return Table(["", "6 nodes", "18 nodes", "gain"], rows, {"what 18 nodes serve against six, with no setting, by rounds": f"{gains} times"})
 
 
 @measured_by("{python} tests/faults/failover.py --program {psdb} --runs 10")
