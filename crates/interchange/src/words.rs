@@ -32,6 +32,10 @@ const CODES: &str = "chapter clause code date datum firmware icd id kapitel para
 /// Names that say so only as a whole, unlike in `price per month`.
 const PERIODS: &str = "day mes mois monat month period periode phone quarter uhrzeit week";
 
+/// Words that name a column whose points may separate hours from minutes.
+const TIMES: &str = "arrival begin closes departure duration end finish from opens start time to until \
+    abfahrt ankunft beginn bis dauer ende heure hora ora orario tid tijd von zeit";
+
 /// The usual names of an array of records.
 const LISTS: &str = "data docs documents entries features hits records results rows value";
 
@@ -84,6 +88,11 @@ pub(crate) fn names_a_list(path: &str) -> bool {
 /// Whether a field with this name may describe a page of records.
 pub(crate) fn names_paging(name: &str) -> bool {
     words(name).iter().any(|word| has(PAGING, word))
+}
+
+/// Whether a column with this name may have times such as `10.30`.
+pub(crate) fn names_a_time(name: &str) -> bool {
+    words(name).last().is_some_and(|word| has(TIMES, word))
 }
 
 /// Whether a column with this name may have codes such as `1.10`.

@@ -45,6 +45,8 @@ fn ordinary_tables_get_no_warning() {
         "name,price,lat\na,3.50,52.520\nb,4.20,48.137\n",
         "name;price;weight\na;3,50;1,250\nb;4,20;0,500\n",
         "name,price\na,1999.99\nb,12.2024\nc,2019.5\n",
+        "Filiale,Q1,Q2\nBonn,1,2\nUlm,3,4\n",
+        "name,time,price\na,9.58,10.30\nb,9.69,11.45\n",
         "name,code\nNamibia,NA\nPeru,PE\n",
     ] {
         csv(text).is_clean();
@@ -69,7 +71,7 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
     ] {
         is_settled_by(text, Setting::Header(false));
     }
-    for odd in ["unknown", "n.a.", "?", "<5", "12a"] {
+    for odd in ["unknown", "n.a.", "?", "<5", "12a", "A1"] {
         csv(&format!("Ada,{odd}\nBob,12\nCy,13\n")).warns("may be data", Some(Setting::Header(false)));
     }
     for text in [
@@ -126,7 +128,8 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
 }
 
 #[test]
-fn other_statistics_do_not_hide_a_sum() {
+fn a_sum_is_noticed_in_any_row() {
+    is_settled_by("name,v\na,1\nSubtotal,1\nb,3\n", Setting::SkipRows(RowKind::Total));
     csv("name,v\na,1\nb,3\nTotal,4\nAverage,2\n").warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
     csv("name,v\nTotal Recall,1\nAverage,2\n").is_clean();
 }
@@ -157,7 +160,7 @@ fn a_formula_that_is_only_text_gives_that_text() {
 }
 
 #[test]
-fn periods_and_versions_never_become_numbers_silently() {
+fn periods_times_and_versions_never_become_numbers_silently() {
     let months = "name;v\na;1.2024\nb;10.2024\nc;11.2020\n";
     csv(months).has("{name: 'a', v: '1.2024'}, {name: 'b', v: '10.2024'}, {name: 'c', v: '11.2020'}");
     is_settled_by(months, Setting::Type("v".to_owned(), ColumnType::Double));
@@ -167,6 +170,8 @@ fn periods_and_versions_never_become_numbers_silently() {
         ("appVersion", "1.10", "1.11"),
         ("icd9", "250.1", "401.9"),
         ("month", "10.24", "11.20"),
+        ("time", "10.30", "11.45"),
+        ("Departure", "9.15", "23.59"),
         ("day", "5.3", "24.12"),
         ("v", "10.2024", "11.2020\nc,12.9999"),
         ("v", "2024.11", "2024.12\nc,9999.12"),
@@ -186,6 +191,7 @@ fn each_column_may_have_its_own_decimal_mark() {
     let stock = Setting::ColumnMark("stock".to_owned(), DecimalMark::Comma);
     is_settled_by("lat;stock\n52.52;1.200\n48.1;3.400\n", stock);
     is_settled_by("name\tstock\na\t1.200\nb\t3.400\n", Setting::DecimalMark);
+    is_settled_by("city,people\nTurin,843.839\n", Setting::DecimalMark);
     is_settled_by("name\tstock\na\t1.234\nb\t3.456\nc\t850\n", Setting::DecimalMark);
 }
 

@@ -102,7 +102,7 @@ fn the_decimal_mark_comes_from_the_column_or_the_file() {
     csv("name;price\r\nTee;3,50\r\n").has("{name: 'Tee', price: 3.5}").is_clean();
     csv("n;p\n12,500;3,5\n").has("{n: 12.5, p: 3.5}").is_clean();
     csv("n;p\n12.501;3.5\n").has("{n: 12.501, p: 3.5}").is_clean();
-    csv("a,n\nx,12.500\n").has("{a: 'x', n: 12.5}").is_clean();
+    csv("a,n\nx,12.500\n").has("{a: 'x', n: 12.5}").warns("ambiguous", Some(Setting::DecimalMark));
     csv("a;n\nx;12.500\n").has("{a: 'x', n: 12500}").warns("ambiguous", Some(Setting::DecimalMark));
     csv("a,n\nx,\"12,500\"\n").has("{a: 'x', n: 12500}").warns("ambiguous", Some(Setting::DecimalMark));
     read_with("a.csv", "a;n\nx;12.500\n", options!(decimal_mark: Some(DecimalMark::Point)))

@@ -10,7 +10,7 @@ use crate::date::USUAL_FIRST_YEAR;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 use crate::warning::{Doubt, Warnings};
-use crate::words::names_a_code;
+use crate::words::{names_a_code, names_a_time};
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -257,10 +257,10 @@ impl<'c> Chooser<'c> {
         let are_all_padded = numbers.padded.count == numbers.marked.count;
         let is_point_doubtful = !is_own
             && !is_comma
-            && (self.delimiter.is_none()
+            && (!is_mark_known
+                || self.delimiter.is_none()
                 || (numbers.padded.any() && numbers.has_unmarked)
-                || (is_between_semicolons && are_all_padded)
-                || (!is_mark_known && numbers.marked.count > 1 && (are_all_padded || numbers.has_unmarked)));
+                || (is_between_semicolons && are_all_padded));
         if !numbers.marked.any() || !(is_comma || numbers.has_groups || is_point_doubtful) {
             return;
         }
@@ -335,13 +335,15 @@ fn other(mark: DecimalMark) -> DecimalMark {
     if mark == DecimalMark::Point { DecimalMark::Comma } else { DecimalMark::Point }
 }
 
-/// Why the fractions of a column may be the second parts of versions, periods or other codes.
+/// Why the fractions of a column may be the second parts of versions, periods, times or other codes.
 fn may_be_code(column: &Column, numbers: &Numbers) -> Option<String> {
     let has_code_name =
         column.mark == DecimalMark::Point && numbers.marked.any() && names_a_code(&column.name);
     // Neither a fixed number of digits nor the fewest: the zero may mean something.
     if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
         Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
+    } else if numbers.times > 0 && numbers.times == numbers.marked.count && names_a_time(&column.name) {
+        Some(format!("has numbers, but {} may be hours and minutes", numbers.marked.first))
     } else if numbers.year_months * 2 > numbers.marked.count {
         Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))
     } else if numbers.month_years * 2 > numbers.marked.count {

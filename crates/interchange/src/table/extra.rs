@@ -11,7 +11,7 @@ use crate::problem::{Setting, Tally};
 use crate::warning::{Doubt, Warnings};
 
 /// What a row with sums begins with, in lower case.
-const TOTALS: [&str; 19] = [
+const TOTALS: [&str; 23] = [
     "total",
     "totals",
     "grand total",
@@ -24,6 +24,10 @@ const TOTALS: [&str; 19] = [
     "gesamtsumme",
     "insgesamt",
     "subtotal",
+    "sub-total",
+    "sous-total",
+    "zwischensumme",
+    "小计",
     "totale",
     "totaal",
     "合计",
@@ -32,9 +36,6 @@ const TOTALS: [&str; 19] = [
     "итого",
     "всего",
 ];
-
-/// What the rows of other statistics begin with, which may follow the sums.
-const STATISTICS: [&str; 6] = ["average", "count", "max", "mean", "median", "min"];
 
 /// Tells the kinds of one table's rows.
 #[derive(Clone)]
@@ -70,7 +71,7 @@ impl RowFilter {
                 let cells = row.cells().map(|cell| cell.text.trim_start_matches('\u{feff}'));
                 self.has_header() && cells.eq(self.header.iter().map(String::as_str))
             }
-            RowKind::Total => is_one_of(&TOTALS, row.label()),
+            RowKind::Total => is_total(row.label()),
             RowKind::Note => self.columns > 1 && row.width() == 1,
             RowKind::Hidden => row.is_hidden,
         }
@@ -83,7 +84,6 @@ pub(super) struct ExtraRows {
     comments: Tally,
     headers: Tally,
     hidden: Tally,
-    /// The sums after the last row of data.
     totals: Tally,
     /// The notes that read like a sentence, and those after the last row of data and an empty line.
     sentences: Tally,
@@ -115,8 +115,8 @@ impl ExtraRows {
             if is_sentence(label) {
                 self.sentences.add(label, line);
             }
-        } else if !(self.totals.any() && is_one_of(&STATISTICS, label)) {
-            (self.totals.count, self.footnotes.count, self.has_data) = (0, 0, true);
+        } else {
+            (self.footnotes.count, self.has_data) = (0, true);
             self.has_sentences = self.has_sentences || is_sentence(row.cell(0).text);
             self.has_gaps |= follows_gap;
         }
@@ -130,7 +130,7 @@ impl ExtraRows {
         for (rows, is_doubtful, kind, what) in [
             (&self.comments, self.has_data, RowKind::Comment, "a row is imported, but may be a comment"),
             (&self.headers, true, RowKind::Header, "a row is imported, but repeats the header"),
-            (&self.totals, true, RowKind::Total, "a row at the end is imported, but may be a sum"),
+            (&self.totals, true, RowKind::Total, "a row is imported, but may be a sum"),
             (notes, are_notes_rare && self.has_data, RowKind::Note, "a row is imported, but may be a note"),
             (&self.hidden, true, RowKind::Hidden, "rows that are hidden or filtered out are imported too"),
         ] {
@@ -139,14 +139,14 @@ impl ExtraRows {
     }
 }
 
-/// Whether `label` is one of `words` in any letter case, perhaps with a colon or a count as in `Total (12):`.
-fn is_one_of(words: &[&str], label: &str) -> bool {
+/// Whether `label` is one of `TOTALS` in any letter case, perhaps with a colon or a count as in `Total (12):`.
+fn is_total(label: &str) -> bool {
     let label = label.trim_end_matches(':');
     let label = label.strip_suffix(')').and_then(|rest| rest.split_once('(')).map_or(label, |(word, _)| word);
     let mut lower = label.trim_end().chars().flat_map(char::to_lowercase);
     // This runs for each row, so most labels are dismissed by their first letter.
     let Some(first) = lower.next() else { return false };
-    words.iter().filter_map(|word| word.strip_prefix(first)).any(|rest| rest.chars().eq(lower.clone()))
+    TOTALS.iter().filter_map(|word| word.strip_prefix(first)).any(|rest| rest.chars().eq(lower.clone()))
 }
 
 /// As in `#12` or `#ff0000`.

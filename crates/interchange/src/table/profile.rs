@@ -35,6 +35,8 @@ pub(super) struct Numbers {
     /// The numbers of cells such as `10.2024`, and such as `2024.10`.
     pub(super) month_years: u64,
     pub(super) year_months: u64,
+    /// The number of cells such as `10.30`.
+    pub(super) times: u64,
     /// The fewest and the most digits of the fractions.
     pub(super) scales: Option<(usize, usize)>,
 }
@@ -53,6 +55,7 @@ impl Numbers {
             if let Some((before, after)) = text.split_once('.') {
                 self.month_years += u64::from(is_period(after, before));
                 self.year_months += u64::from(is_period(before, after));
+                self.times += u64::from(is_time(before, after));
             }
         }
         if spelling.is_code {
@@ -99,9 +102,16 @@ impl Numbers {
 
 /// Whether these may be a year and one of its quarters, months or weeks.
 fn is_period(year: &str, part: &str) -> bool {
-    let is_in =
-        |text: &str, range: std::ops::RangeInclusive<u16>| text.parse().is_ok_and(|it| range.contains(&it));
     year.len() == 4 && part.len() <= 2 && is_in(year, 1900..=2100) && is_in(part, 1..=53)
+}
+
+/// Whether these may be the parts of a time of day or of a duration.
+fn is_time(hours: &str, minutes: &str) -> bool {
+    minutes.len() == 2 && is_in(hours, 0..=59) && is_in(minutes, 0..=59)
+}
+
+fn is_in(text: &str, range: std::ops::RangeInclusive<u16>) -> bool {
+    text.parse().is_ok_and(|number| range.contains(&number))
 }
 
 /// The dates of a column that was given this type.
