@@ -139,7 +139,7 @@ impl<S: Sink> Walk<S> {
                 true if role.is_list() => break,
                 true => continue,
             };
-            if role == Role::Assignments {
+            if matches!(role, Role::Assignments | Role::Removals) {
                 field.name = before_number(field.name);
             }
             let Some(left) = self.bytes_left.checked_sub(field.name.len() + FIELD_BYTES) else { break };

@@ -49,6 +49,8 @@ pub(super) enum Role {
     /// The paths of an update operator, and what it gives one of them.
     Assignments,
     Assigned,
+    /// The paths of `$pull`, each with its conditions.
+    Removals,
 }
 
 impl Role {
@@ -127,6 +129,7 @@ impl Role {
             (Role::Search, name) => of_search_field(name),
             (Role::Facets, _) => Role::Search,
             (Role::Statement, name) => Role::of_field(name),
+            (Role::Update, b"$pull") => Role::Removals,
             (Role::Update, [b'$', ..]) => Role::Assignments,
             (Role::Assignments, _) => Role::Assigned,
             _ => Role::Value,

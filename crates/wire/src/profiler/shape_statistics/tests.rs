@@ -65,6 +65,8 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
         "{find: 'c', filter: {$expr: {$eq: ['$a', VALUE]}}, projection: {a: {$elemMatch: {b: '$secret'}}}}",
         "{update: 'c', updates: [{q: {}, u: {secret: VALUE}}]}",
         "{update: 'c', updates: [{q: {}, u: {$set: {a: {secret: VALUE}, 'b.1secret': [VALUE]}}}]}",
+        "{update: 'c', updates: [{q: {}, u: {$pull: {items: {sku: VALUE}}}}]}",
+        "{update: 'c', updates: [{q: {}, u: {$pull: {items: {price: {$lt: VALUE}}}}}]}",
         "{insert: 'c', documents: [{secret: VALUE}]}",
     ];
     let statistics = ShapeStatistics::default();
