@@ -25,8 +25,13 @@ pub(crate) fn memtable_bytes(machine_bytes: u64) -> u64 {
     (machine_bytes / 16).clamp(32 * MIB, storage::StoreOptions::default().memtable_bytes_max)
 }
 
-/// The warning for a node that may need more memory than it has.
+/// The warning for a node that may need more memory than it has, or that has next to none for clients.
 pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64) -> Option<String> {
+    if request_memory < MIB {
+        return Some(format!(
+            "this node has only {request_memory} bytes for requests, so it will refuse many: give --request-memory a size such as 256MiB"
+        ));
+    }
     let needed = cache_bytes.saturating_add(request_memory).saturating_add(OTHER_BYTES);
     let (least, advice) = match machine_bytes < MACHINE_BYTES_MIN {
         true => (MACHINE_BYTES_MIN.max(needed), "give it more"),
@@ -75,6 +80,12 @@ mod tests {
             let warning = shortage(bytes, default_cache_bytes(bytes), default_request_memory(bytes));
             assert_eq!(warning.is_some(), mib < 512, "{mib} MiB: {warning:?}");
         }
+    }
+
+    #[test]
+    fn a_size_that_lacks_its_unit_is_named() {
+        let warning = shortage(1024 * MIB, 64 * MIB, 256).expect("no request fits");
+        assert!(warning.contains("256 bytes") && warning.contains("--request-memory"), "{warning}");
     }
 
     #[test]
