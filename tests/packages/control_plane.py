@@ -23,7 +23,7 @@ class ControlPlane(ExitStack):
 
     def __init__(self, version: str, has_max_unavailable: bool) -> None:
         super().__init__()
-        self.has_max_unavailable = has_max_unavailable
+        self.version, self.has_max_unavailable = version, has_max_unavailable
         self.programs = REPOSITORY / f"target/kubernetes-{version}/bin"
         self.folder = Path(tempfile.mkdtemp(dir=WORK, prefix=f"kubernetes-{version}-"))
         self.token = secrets.token_hex()

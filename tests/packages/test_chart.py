@@ -45,10 +45,17 @@ def test_nothing_is_left_of_a_service_for_clients_that_is_off(values: dict) -> N
     assert [word for word in ("psdb-clients", "PSDB_TLS_NAMES", "preStop", "loadBalanced") if word in text] == []
 
 
-@pytest.mark.parametrize(("version", "waits"), [("1.29.9", False), ("1.30.0-eks", True)])
-def test_a_pod_waits_before_it_stops_if_kubernetes_can(version: str, waits: bool) -> None:
-    (container,) = render({}, "psdb", "--kube-version", version)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+@pytest.mark.parametrize(("version", "waits"), [("1.29.9", False), ("1.30.0-eks", True), (None, False)])
+def test_a_pod_waits_before_it_stops_if_kubernetes_can(version: str | None, waits: bool) -> None:
+    cluster = ("--kube-version", version, "--api-versions", "apps/v1/StatefulSet") if version else ()
+    (container,) = render({}, "psdb", *cluster)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
     assert ("lifecycle" in container) == waits
+
+
+@pytest.mark.parametrize(("values", "mode"), [({}, 0o440), ({"privateSecrets": None}, None)])
+def test_secrets_are_private_unless_the_values_are_of_an_older_chart(values: dict, mode: int | None) -> None:
+    volumes = render(values | {"tls": {"existingSecret": "mine"}})["StatefulSet"]["spec"]["template"]["spec"]["volumes"]
+    assert [volume["secret"].get("defaultMode") for volume in volumes if "secret" in volume] == [mode, mode]
 
 
 def test_the_connection_string_of_the_notes_works_with_each_pod(image: Image, network: Network) -> None:

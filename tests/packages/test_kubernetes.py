@@ -100,6 +100,12 @@ def test_a_rolling_update_loses_the_majority(release: Release, plane: ControlPla
     assert "Upgrade the release to this chart first" in release.refused(REPLACE)
 
 
+def test_pods_wait_before_they_stop_if_this_kubernetes_can(release: Release, plane: ControlPlane) -> None:
+    release.install()
+    (container,) = release.kubelet.pods[0]["spec"]["containers"]
+    assert ("lifecycle" in container) == (plane.version != "1.25")
+
+
 def test_a_cold_start_needs_only_a_majority(release: Release) -> None:
     release.run(documented("Kubernetes").partition("kubectl exec")[0])
     release.run(f"{UPGRADE} --set image.tag=new")

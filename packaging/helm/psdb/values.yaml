@@ -76,6 +76,10 @@ resources:
 listen: 0.0.0.0
 clusterDomain: cluster.local
 
+# Whether only the fsGroup below may read the files of the cluster secret and the TLS key. `helm upgrade --reuse-values` from a chart
+# without this value leaves it off, so that a new chart alone outdates no pod.
+privateSecrets: true
+
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

@@ -153,7 +153,9 @@ spec:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 2
             timeoutSeconds: 2
-          {{- if and (include "psdb.clientService" .) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+          {{- /* Without a cluster, Helm knows no kinds, and only guesses the version. */}}
+          {{- $isVersionKnown := .Capabilities.APIVersions.Has "apps/v1/StatefulSet" }}
+          {{- if and (include "psdb.clientService" .) $isVersionKnown (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
           # The node accepts connections until all machines have taken it out of the Service for clients.
           lifecycle:
             preStop:
@@ -186,7 +188,7 @@ spec:
         - name: secret
           secret:
             secretName: {{ include "psdb.secret" . | quote }}
-            {{- if ($.Values.podSecurityContext).fsGroup }}
+            {{- if and $.Values.privateSecrets ($.Values.podSecurityContext).fsGroup }}
             defaultMode: 288 # 0440: the node reads it through its group
             {{- end }}
             items:
@@ -195,7 +197,7 @@ spec:
         - name: tls
           secret:
             secretName: {{ quote . }}
-            {{- if ($.Values.podSecurityContext).fsGroup }}
+            {{- if and $.Values.privateSecrets ($.Values.podSecurityContext).fsGroup }}
             defaultMode: 288 # 0440: the node reads it through its group
             {{- end }}
         {{- end }}
