@@ -14,6 +14,9 @@ use parking_lot::Mutex;
 use replica::bugs::{Bug, InjectedBug};
 use sim::{CostTable, Kind, Options, Report, Size};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Run a simulated cluster of PSDB nodes, with simulated time, network and disks.
 #[derive(Parser)]
 struct Arguments {
