@@ -62,28 +62,32 @@ impl Resharding {
             check_space_for_shards(&self.cluster)?;
             self.await_balancer(cx, &record).await?;
         }
-        let record = self.cluster.existing_collection(&namespace).await?;
-        let last = record.key_choice.as_ref().map_or(0, |last| last.number);
-        if judged.is_some_and(|judged| judged != last || !is_open(&record)) {
-            return Ok(());
-        }
-        let choice = KeyChoice {
-            key: path
-                .as_deref()
-                .map_or_else(ShardKey::on_id, |path| ShardKey::placing_by(path, Epoch(0)))
-                .into(),
-            reason,
-            at_ms: self.cluster.clock.now().millis(),
-            number: last.saturating_add(1),
-            is_pinned,
-            ..KeyChoice::default()
+        let record = loop {
+            let record = self.cluster.existing_collection(&namespace).await?;
+            let last = record.key_choice.as_ref().map_or(0, |last| last.number);
+            if judged.is_some_and(|judged| judged != last || !is_open(&record)) {
+                return Ok(());
+            }
+            let choice = KeyChoice {
+                key: path
+                    .as_deref()
+                    .map_or_else(ShardKey::on_id, |path| ShardKey::placing_by(path, Epoch(0)))
+                    .into(),
+                reason: reason.clone(),
+                at_ms: self.cluster.clock.now().millis(),
+                number: last.saturating_add(1),
+                is_pinned,
+                ..KeyChoice::default()
+            };
+            match self.cluster.change_catalog(Command::ChooseKey { collection: record.id, choice }).await {
+                // Another choice, or the end of a reshard, has come between.
+                Err(error) if error.code == Code::WRITE_CONFLICT => {
+                    cx.check(self.cluster.clock.monotonic())?
+                }
+                recorded => break recorded.map(|_| record)?,
+            }
         };
-        tracing::info!(
-            "{namespace} is to be placed by {}: {}",
-            path.as_deref().unwrap_or("_id"),
-            choice.reason
-        );
-        self.cluster.change_catalog(Command::ChooseKey { collection: record.id, choice }).await?;
+        tracing::info!("{namespace} is to be placed by {}: {reason}", path.as_deref().unwrap_or("_id"));
         if is_pinned { self.apply_key(cx, &record, path.as_deref()).await } else { Ok(()) }
     }
 
