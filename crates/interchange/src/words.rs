@@ -33,8 +33,13 @@ const CODES: &str = "chapter clause code date datum firmware icd id kapitel para
 const PERIODS: &str = "day mes mois monat month period periode phone quarter uhrzeit week";
 
 /// Words that name a column whose points may separate hours from minutes.
-const TIMES: &str = "arrival begin closes departure duration end finish from opens start time to until \
-    abfahrt ankunft beginn bis dauer ende heure hora ora orario tid tijd von zeit";
+const TIMES: &str = "arrival departure duration abfahrt ankunft dauer heure hora ora orario tid tijd";
+
+/// Words that say so only at the start of a name, unlike in `price from`.
+const BOUNDS: &str = "begin closes end finish from opens start to until beginn bis ende von";
+
+/// Words that name a column of degrees, which have no thousands.
+const COORDINATES: &str = "lat latitude lng lon long longitude";
 
 /// The usual names of an array of records.
 const LISTS: &str = "data docs documents entries features hits records results rows value";
@@ -92,7 +97,14 @@ pub(crate) fn names_paging(name: &str) -> bool {
 
 /// Whether a column with this name may have times such as `10.30`.
 pub(crate) fn names_a_time(name: &str) -> bool {
-    words(name).last().is_some_and(|word| has(TIMES, word))
+    let words = words(name);
+    words.first().is_some_and(|word| has(BOUNDS, word))
+        || words.iter().any(|word| has(TIMES, word) || word.ends_with("time") || word.ends_with("zeit"))
+}
+
+/// Whether a column with this name has latitudes or longitudes.
+pub(crate) fn names_a_coordinate(name: &str) -> bool {
+    words(name).last().is_some_and(|word| has(COORDINATES, word))
 }
 
 /// Whether a column with this name may have codes such as `1.10`.

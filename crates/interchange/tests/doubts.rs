@@ -47,6 +47,9 @@ fn ordinary_tables_get_no_warning() {
         "name,price\na,1999.99\nb,12.2024\nc,2019.5\n",
         "Filiale,Q1,Q2\nBonn,1,2\nUlm,3,4\n",
         "name,time,price\na,9.58,10.30\nb,9.69,11.45\n",
+        "name,lat,lon\nBerlin,52.521,13.405\nMunich,48.137,11.575\n",
+        "Classifier,F1-score\nForest,0.91\nBayes,0.85\n",
+        "name,price_from\na,0.25\nb,1.50\n",
         "name,code\nNamibia,NA\nPeru,PE\n",
     ] {
         csv(text).is_clean();
@@ -113,6 +116,7 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         ("name,city", RowKind::Header),
         ("Total,two", RowKind::Total),
         ("TOTAL (2):,two", RowKind::Total),
+        ("Subtotal North,two", RowKind::Total),
         ("Gesamtsumme,two", RowKind::Total),
         ("ИТОГО,two", RowKind::Total),
         ("Source: census,", RowKind::Note),
@@ -171,6 +175,9 @@ fn periods_times_and_versions_never_become_numbers_silently() {
         ("icd9", "250.1", "401.9"),
         ("month", "10.24", "11.20"),
         ("time", "10.30", "11.45"),
+        ("Startzeit", "20.30", "16.45"),
+        ("hora_inicio", "20.30", "16.45"),
+        ("start_at", "20.30", "16.45"),
         ("Departure", "9.15", "23.59"),
         ("day", "5.3", "24.12"),
         ("v", "10.2024", "11.2020\nc,12.9999"),

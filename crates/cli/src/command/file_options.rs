@@ -44,7 +44,7 @@ pub(super) struct FileOptions {
     /// The header has no cell above the first column, as R writes it.
     #[arg(long, conflicts_with_all = ["no_header", "columns"], help_heading = "Tables")]
     row_names: bool,
-    /// Omit rows that begin with # or //, repeat the header, begin with a word like Total, have only a first cell, or are hidden.
+    /// Omit rows that begin with # or //, repeat the header, begin with a cell like Total, have only a first cell, or are hidden.
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = one_of(RowKind::NAMES), help_heading = "Tables")]
     skip_rows: Vec<RowKind>,
     /// Import such rows without a warning.

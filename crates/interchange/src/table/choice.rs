@@ -10,7 +10,7 @@ use crate::date::USUAL_FIRST_YEAR;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 use crate::warning::{Doubt, Warnings};
-use crate::words::{names_a_code, names_a_time};
+use crate::words::{names_a_code, names_a_coordinate, names_a_time};
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -257,7 +257,7 @@ impl<'c> Chooser<'c> {
         let are_all_padded = numbers.padded.count == numbers.marked.count;
         let is_point_doubtful = !is_own
             && !is_comma
-            && (!is_mark_known
+            && ((!is_mark_known && !names_a_coordinate(&column.name))
                 || self.delimiter.is_none()
                 || (numbers.padded.any() && numbers.has_unmarked)
                 || (is_between_semicolons && are_all_padded));

@@ -92,6 +92,7 @@ impl Vote {
             let may_be_value = look != Look::Date
                 && top
                     .strip_prefix(char::is_uppercase)
+                    .filter(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
                     .unwrap_or(top)
                     .trim_start_matches(['<', '>', '=', '~', ' '])
                     .starts_with(|c: char| c.is_ascii_digit());

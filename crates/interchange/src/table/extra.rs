@@ -10,8 +10,8 @@ use crate::options::{ReadOptions, RowKind};
 use crate::problem::{Setting, Tally};
 use crate::warning::{Doubt, Warnings};
 
-/// What a row with sums begins with, in lower case.
-const TOTALS: [&str; 23] = [
+/// The labels of rows with sums, in lower case.
+const TOTALS: [&str; 18] = [
     "total",
     "totals",
     "grand total",
@@ -23,11 +23,6 @@ const TOTALS: [&str; 23] = [
     "gesamtergebnis",
     "gesamtsumme",
     "insgesamt",
-    "subtotal",
-    "sub-total",
-    "sous-total",
-    "zwischensumme",
-    "小计",
     "totale",
     "totaal",
     "合计",
@@ -36,6 +31,10 @@ const TOTALS: [&str; 23] = [
     "итого",
     "всего",
 ];
+
+/// What the labels of partial sums begin with. Unlike `Total Recall`, no name begins so.
+const SUBTOTALS: [&str; 8] =
+    ["subtotal", "sub-total", "sub total", "subtotaal", "sous-total", "zwischensumme", "小计", "小計"];
 
 /// Tells the kinds of one table's rows.
 #[derive(Clone)]
@@ -139,7 +138,7 @@ impl ExtraRows {
     }
 }
 
-/// Whether `label` is one of `TOTALS` in any letter case, perhaps with a colon or a count as in `Total (12):`.
+/// Whether `label` is that of a sum, in any letter case, perhaps with a colon or a count as in `Total (12):`.
 fn is_total(label: &str) -> bool {
     let label = label.trim_end_matches(':');
     let label = label.strip_suffix(')').and_then(|rest| rest.split_once('(')).map_or(label, |(word, _)| word);
@@ -147,6 +146,10 @@ fn is_total(label: &str) -> bool {
     // This runs for each row, so most labels are dismissed by their first letter.
     let Some(first) = lower.next() else { return false };
     TOTALS.iter().filter_map(|word| word.strip_prefix(first)).any(|rest| rest.chars().eq(lower.clone()))
+        || SUBTOTALS
+            .iter()
+            .filter_map(|word| word.strip_prefix(first))
+            .any(|rest| rest.chars().eq(lower.clone().take(rest.chars().count())))
 }
 
 /// As in `#12` or `#ff0000`.
