@@ -90,6 +90,11 @@ impl Router {
         self.controller.reshard_copies.use_tiny_pieces();
     }
 
+    /// Whether this node relies on a promise that the catalog gets no further entry up to a time. For tests.
+    pub fn has_closed_catalog_ahead(&self, time: base::Timestamp) -> bool {
+        self.cluster.closed_ahead.covers(time)
+    }
+
     /// Sets where the operations of this node's clients are found. Call it before clients are served.
     pub fn set_client_operations(&self, clients: Weak<dyn ClientOperations>) {
         assert!(self.cluster.clients.set(clients).is_ok(), "a node has one list of clients");

@@ -164,11 +164,8 @@ pub(super) async fn work_at_home_needs_no_other_region_and_misses_no_definition(
     )?;
     let (cut, new) =
         (border(world, &regions[1]), base::Namespace::new("abroad", "new").map_err(CallFailure::Refused)?);
-    // The catalog is closed at least so far ahead.
-    let now = |node| {
-        world.node(node).process().map(|process| process.host.clock().now().millis()).ok_or("a node is down")
-    };
-    let closed_ms = now(ROUTER)? + 600;
+    let process = |node| world.node(node).process().ok_or("a node is down");
+    let home = process(ROUTER)?.router().ok_or("a node has no router")?;
     world.network.block(&cut);
     let write = router::command::WriteCommand::new(new.clone(), vec![insertion(&doc! { "_id": 0, "n": 1 })]);
     let create = fixture
@@ -176,7 +173,7 @@ pub(super) async fn work_at_home_needs_no_other_region_and_misses_no_definition(
     let is_written = tokio::time::timeout(Duration::from_millis(400), create).await.is_ok();
     expect(
         "whether the catalog has changed while it was closed",
-        is_written && now(OTHER_ROUTER)? < closed_ms,
+        is_written && home.has_closed_catalog_ahead(process(OTHER_ROUTER)?.host.clock().now()),
         false,
     )?;
     let read = async {
