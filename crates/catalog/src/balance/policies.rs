@@ -223,6 +223,20 @@ fn a_node_is_slow_only_beside_peers_that_are_not() {
 }
 
 #[test]
+fn jitter_below_the_limit_does_not_keep_a_mark() {
+    // Beside peers with 1 ms, the limit is 24 ms.
+    for (ms, rounds_of_ten, stays) in [(15, 2, false), (15, 3, true), (30, 1, true)] {
+        let rounds = slow_nodes(&[""; 3], 40, |round, node| match (node, round) {
+            (1, 0..3) => disk(200, 0.1),
+            (1, _) if round % 10 < rounds_of_ten => disk(ms, 0.1),
+            _ => disk(1, 0.1),
+        });
+        assert_eq!(rounds[2], [(1, SlowCause::Disk)]);
+        assert_eq!(!rounds[39].is_empty(), stays, "{ms} ms in {rounds_of_ten} of ten rounds");
+    }
+}
+
+#[test]
 fn each_relapse_doubles_the_probation() {
     let rounds = slow_nodes(&[""; 3], 150, |round, node| {
         disk(if node == 1 && round % 50 < 3 && round < 60 { 200 } else { 1 }, 0.1)

@@ -77,9 +77,14 @@ impl SlowWatch {
                 is_new(*found) || record.slow.is_none_or(|slow| slow.cause == SlowCause::Disk)
             };
             let found = self.suspicion(node, round, &localities, if is_slow { 2 } else { 1 }).filter(counts);
+            let is_mild = found.is_some() && self.suspicion(node, round, &localities, 1).is_none();
             let Some(history) = self.0.get_mut(&node) else { continue };
             (history.suspect_rounds, history.well_for) = match found {
-                Some(found) => (history.suspect_rounds.saturating_add(is_new(found).into()), Duration::ZERO),
+                Some(found) => {
+                    let rounds = history.suspect_rounds.saturating_add(is_new(found).into());
+                    // Healthy nodes exceed half of a limit now and then, so that alone only pauses the probation.
+                    (rounds, if is_mild && rounds < ROUNDS { history.well_for } else { Duration::ZERO })
+                }
                 None => (0, history.well_for + interval),
             };
             let probation =
