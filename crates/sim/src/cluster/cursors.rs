@@ -13,6 +13,7 @@ use router::command::{FindCommand, GetMoreCommand, ReadSpec};
 use router::{CursorBackend, OperationContext, ReadBackend, Router};
 
 use super::client::{Client, MANY_TAG, THINGS, encode, many_names, namespace};
+use super::shards::has_placement_keys;
 use crate::rpc::{CallFailure, call_router};
 
 /// Number of documents in a batch.
@@ -50,7 +51,7 @@ impl Client {
         }
     }
 
-    /// The sorted names of the documents that match the filter. `None` if the cursor was lost with its node.
+    /// The sorted names of the documents that match the filter. `None` if the cursor was lost.
     async fn read_in_batches(&mut self, filter: Document) -> Option<Vec<String>> {
         let sort = self.world.chance(50).then(|| encode(&doc! { "_id": 1 }));
         let is_slow = self.world.is_faulting.load(Ordering::SeqCst) && self.world.chance(50);
@@ -73,6 +74,7 @@ impl Client {
                 Ok(documents.iter().map(DocBuf::to_document).collect::<Vec<_>>())
             })
         };
+        let first_epoch = self.epochs().into_iter().min().unwrap_or_default();
         match call_router(&self.world, self.node, timeout_ms, read).await {
             Ok(documents) => {
                 let names = documents.iter().filter_map(|found| found.get_str("_id").ok());
@@ -82,10 +84,25 @@ impl Client {
             }
             // The cursor was lost with its node.
             Err(CallFailure::Refused(error)) if error.code == Code::CURSOR_NOT_FOUND => None,
+            // A cursor outlasts only one change of a placement key (`docs/operate/SHARDING.md`).
+            Err(CallFailure::Refused(error))
+                if error.code == Code::QUERY_PLAN_KILLED
+                    && has_placement_keys(&self.world)
+                    && self.epochs().into_iter().any(|epoch| epoch >= first_epoch + 2) =>
+            {
+                None
+            }
             Err(failure) => {
                 self.wait_after(&failure).await;
                 None
             }
         }
+    }
+
+    /// The versions of the collection's shard map that the running nodes know.
+    fn epochs(&self) -> Vec<u64> {
+        let catalogs =
+            self.world.processes().into_iter().filter_map(|(_, process)| process.host.catalog_state());
+        catalogs.filter_map(|catalog| Some(catalog.find(&namespace(THINGS))?.shard_map.epoch.get())).collect()
     }
 }

@@ -83,13 +83,18 @@ impl ReshardChoices {
 
     /// In every third run of its kind, the collection has these placement keys instead.
     pub(super) fn or_placed(self, world: &World, placements: &'static [&'static str]) -> ReshardChoices {
-        match world.options.seed / 40 % 3 == 2 && world.options.bug.0.is_none() {
+        match has_placement_keys(world) {
             true => {
                 ReshardChoices { keys: vec![doc! { "_id": "hashed" }], shards: 2..=5, placements, ..self }
             }
             false => self,
         }
     }
+}
+
+/// Whether the shared collection gets placement keys in this run.
+pub(super) fn has_placement_keys(world: &World) -> bool {
+    world.options.seed / 40 % 3 == 2 && world.options.bug.0.is_none()
 }
 
 /// Changes the shards of the shared collection until the faults are over.

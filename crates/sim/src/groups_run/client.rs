@@ -423,7 +423,13 @@ impl Client {
         self.world.trace(&format!("client {} is answered {}", self.number, self.txn));
         if self.world.chance(10) && result.outcome.is_ok() {
             let again = self.send(&request).await;
-            if again.outcome != result.outcome || !again.repeated {
+            let is_same = match (&result.outcome, &again.outcome) {
+                // A recorded refusal is never marked as repeated, and is the whole error while its reason exists.
+                (Ok(Outcome::Refused(code)), Ok(Outcome::Refused(other))) => code == other,
+                (Ok(Outcome::Refused(code)), Err(error)) => *code == error.code,
+                (first, second) => first == second && again.repeated,
+            };
+            if !is_same {
                 let what = format!("{:?} was answered {:?} when it was retried", result.outcome, again);
                 self.world.violation(what);
             }
