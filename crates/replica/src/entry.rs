@@ -302,6 +302,12 @@ fn expand(data: &[u8]) -> Option<Bytes> {
 /// Reads an entry. Faults when its version, checksum or structure is wrong.
 pub fn decode(data: &Bytes) -> storage::Result<Entry> {
     let timestamp = check_header(data)?;
+    // The checksum does not cover the version. A wrong one would take the last changes for sizes, so a change must confirm it.
+    let mut missing_tag = match data.first() {
+        Some(&QUOTING) => Some(PUT_WITH_QUOTES),
+        Some(&WITH_DELTAS) => Some(PUT_DELTA),
+        _ => None,
+    };
     let (mut rebuilt_left, sizes_bytes) = (rebuilt_bytes(data), if has_deltas(data) { 8 } else { 4 });
     let expanded =
         (data.first() == Some(&COMPRESSED)).then(|| expand(data).ok_or_else(structure)).transpose()?;
@@ -310,7 +316,9 @@ pub fn decode(data: &Bytes) -> storage::Result<Entry> {
     let mut reader = Reader { data, at, end: data.len() - quoting.map_or(0, |_| sizes_bytes) };
     let (mut batch, mut deltas) = (KvBatch::default(), BTreeMap::<Bytes, Delta>::new());
     while reader.at < reader.end {
-        let op = match reader.byte()? {
+        let tag = reader.byte()?;
+        missing_tag = missing_tag.filter(|missing| *missing != tag);
+        let op = match tag {
             PUT => KvOp::Put { key: reader.slice()?, value: reader.slice()? },
             DELETE => KvOp::Delete { key: reader.slice()? },
             DELETE_RANGE => {
@@ -333,6 +341,9 @@ pub fn decode(data: &Bytes) -> storage::Result<Entry> {
             deltas.remove(op.key());
         }
         batch.ops.push(op);
+    }
+    if missing_tag.is_some() {
+        return Err(structure());
     }
     Ok(Entry { timestamp, batch, deltas })
 }
@@ -455,6 +466,16 @@ mod tests {
         assert!(builder.len_bytes() >= batch.size_bytes());
         // The second value of `e` has nothing left to quote.
         assert!(builder.finish(Timestamp::default()).len() < batch.size_bytes() - 88_000);
+    }
+
+    #[test]
+    fn a_plain_entry_with_another_version_is_refused() {
+        for (key_bytes, version) in (0..8).flat_map(|bytes| [(bytes, QUOTING), (bytes, WITH_DELTAS)]) {
+            let mut builder = EntryBuilder::default();
+            builder.push(&KvBatch::from(vec![KvOp::Delete { key: vec![7; key_bytes].into() }; 2]));
+            let data = seal(builder.finish(Timestamp::default()), version, Timestamp::default());
+            assert!(decode(&data.into()).is_err(), "version {version}, keys of {key_bytes} bytes");
+        }
     }
 
     proptest! {
