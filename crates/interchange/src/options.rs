@@ -137,7 +137,7 @@ pub enum RowKind {
     Comment,
     /// It repeats the header.
     Header,
-    /// Its first value is a word such as `Total`.
+    /// It has a label such as `Total`.
     Total,
     /// Only the first of its cells has a value.
     Note,

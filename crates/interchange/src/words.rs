@@ -33,13 +33,15 @@ const CODES: &str = "chapter clause code date datum firmware icd id kapitel para
 const PERIODS: &str = "day mes mois monat month period periode phone quarter uhrzeit week";
 
 /// Words that name a column whose points may separate hours from minutes.
-const TIMES: &str = "arrival departure duration abfahrt ankunft dauer heure hora ora orario tid tijd";
+const TIMES: &str = "arrival checkin checkout clock departure duration opening times abfahrt ankunft dauer heure hora ora orario tid \
+    tijd zeiten";
 
-/// Words that say so only at the start of a name, unlike in `price from`.
+/// Words that say so unless the name has one of the `AMOUNTS`, as `price from` does.
 const BOUNDS: &str = "begin closes end finish from opens start to until beginn bis ende von";
+const AMOUNTS: &str = "amount balance betrag cost preis price rate value";
 
 /// Words that name a column of degrees, which have no thousands.
-const COORDINATES: &str = "lat latitude lng lon long longitude";
+const COORDINATES: &str = "lat latitude lng lon longitude";
 
 /// The usual names of an array of records.
 const LISTS: &str = "data docs documents entries features hits records results rows value";
@@ -98,13 +100,16 @@ pub(crate) fn names_paging(name: &str) -> bool {
 /// Whether a column with this name may have times such as `10.30`.
 pub(crate) fn names_a_time(name: &str) -> bool {
     let words = words(name);
-    words.first().is_some_and(|word| has(BOUNDS, word))
-        || words.iter().any(|word| has(TIMES, word) || word.ends_with("time") || word.ends_with("zeit"))
+    let has_any = |list| words.iter().any(|word| has(list, word));
+    (has_any(BOUNDS) && !has_any(AMOUNTS))
+        || has_any(TIMES)
+        || has(TIMES, &words.concat())
+        || words.iter().any(|word| word.ends_with("time") || word.ends_with("zeit"))
 }
 
 /// Whether a column with this name has latitudes or longitudes.
 pub(crate) fn names_a_coordinate(name: &str) -> bool {
-    words(name).last().is_some_and(|word| has(COORDINATES, word))
+    name.eq_ignore_ascii_case("long") || words(name).last().is_some_and(|word| has(COORDINATES, word))
 }
 
 /// Whether a column with this name may have codes such as `1.10`.

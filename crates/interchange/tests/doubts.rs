@@ -116,7 +116,7 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         ("name,city", RowKind::Header),
         ("Total,two", RowKind::Total),
         ("TOTAL (2):,two", RowKind::Total),
-        ("Subtotal North,two", RowKind::Total),
+        ("Subtotal,two", RowKind::Total),
         ("Gesamtsumme,two", RowKind::Total),
         ("ИТОГО,two", RowKind::Total),
         ("Source: census,", RowKind::Note),
@@ -136,6 +136,50 @@ fn a_sum_is_noticed_in_any_row() {
     is_settled_by("name,v\na,1\nSubtotal,1\nb,3\n", Setting::SkipRows(RowKind::Total));
     csv("name,v\na,1\nb,3\nTotal,4\nAverage,2\n").warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
     csv("name,v\nTotal Recall,1\nAverage,2\n").is_clean();
+}
+
+#[test]
+fn the_sum_of_a_group_is_known_by_the_name_of_the_group() {
+    for label in [
+        "North Total,",
+        "NORTH,Subtotal",
+        "North Ergebnis,",
+        "North - Subtotal,",
+        "Total North,",
+        "Total for North,",
+        ",Kiel Total",
+        "North,Kiel Sum",
+    ] {
+        let text = format!("region,city,v\nNorth,Husum,1\n,Kiel,2\n{label},7\nSouth,Ulm,4\n");
+        is_settled_by(&text, Setting::SkipRows(RowKind::Total));
+        let rest = read_with("a.csv", &text, options!(skip_rows: vec![RowKind::Total]));
+        assert_eq!(rest.documents.len(), 3, "{label}");
+    }
+    csv("name,brand,v\nPaste,Shell,1\nFresh Total,Total,5\nOpos,Esso,3\nOpossum,Subtotal care,4\n")
+        .is_clean();
+}
+
+#[test]
+fn a_longer_label_is_that_of_a_sum_if_the_rows_add_up() {
+    let skipping = |text| read_with("a.csv", text, options!(skip_rows: vec![RowKind::Total]));
+    let text = "name;v\na;0,1\nb;0,2\nSumme Nord;0,3\nTotal Recall;2,5\nSouth total;2,5\nTotal of all;2,8\n";
+    is_settled_by(text, Setting::SkipRows(RowKind::Total));
+    skipping(text).has("{name: 'a', v: 0.1}, {name: 'b', v: 0.2}, {name: 'Total Recall', v: 2.5}");
+    skipping("name,v\na,1\nb,2\nSubtotal North,3\n").has("{name: 'a', v: 1}, {name: 'b', v: 2}").is_clean();
+    let guess = "name,v\nBiopsy,1\nSubtotal gastrectomy,4\n";
+    csv(guess).warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
+    skipping(guess).warns("only its label says so", None);
+}
+
+#[test]
+fn times_and_versions_prove_no_decimal_point() {
+    for (delimiter, name) in [(";", "v"), (",", "time"), ("\t", "version")] {
+        let text = format!("city;people;{name}\nTurin;843.839;10.30\nGenoa;558.745;11.45\n");
+        let mark = Setting::ColumnMark("people".to_owned(), DecimalMark::Comma);
+        let table = csv(&text.replace(';', delimiter));
+        assert!(table.warnings.iter().any(|warning| warning.settings.contains(&mark)), "{table:?}");
+    }
+    is_settled_by("name,Net Long\nGold,215.301\nOil,850\n", Setting::DecimalMark);
 }
 
 #[test]
@@ -175,8 +219,12 @@ fn periods_times_and_versions_never_become_numbers_silently() {
         ("icd9", "250.1", "401.9"),
         ("month", "10.24", "11.20"),
         ("time", "10.30", "11.45"),
+        ("time", "10.3", "11.45"),
         ("Startzeit", "20.30", "16.45"),
         ("hora_inicio", "20.30", "16.45"),
+        ("shift_start", "20.30", "16.45"),
+        ("check_in", "20.30", "16.45"),
+        ("v", "20.30", "16.45\nc,9.00"),
         ("start_at", "20.30", "16.45"),
         ("Departure", "9.15", "23.59"),
         ("day", "5.3", "24.12"),

@@ -24,6 +24,8 @@ pub(super) struct Chooser<'c> {
     /// The decimal mark and the order of dates of the columns that leave no doubt, if they agree.
     evident_mark: Option<DecimalMark>,
     evident_order: Option<DateOrder>,
+    /// Whether a column has decimal points that are not those of times or versions, which have points in every country.
+    has_decimal_points: bool,
     /// The words that may stand for a missing value even among text: this writer uses them so in other columns, or all do.
     missing_words: MissingWords,
     warnings: &'c mut Warnings,
@@ -43,8 +45,15 @@ impl<'c> Chooser<'c> {
         let may_be_export = heading.has_header
             && matches!(delimiter, Some(b',' | b'\t'))
             && !profiles.iter().any(|profile| profile.is_foreign);
+        let has_decimal_points = profiles.iter().zip(&heading.names).any(|(profile, name)| {
+            !profile.texts.any()
+                && profile.evident_mark() == Some(DecimalMark::Point)
+                && may_be_code(name, DecimalMark::Point, &profile.with_point).is_none()
+                && !(delimiter == Some(b';') && profile.with_point.may_be_times())
+        });
         Chooser {
             options,
+            has_decimal_points,
             delimiter,
             header_line: heading.line,
             do_quotes_mean_text: !heading.is_quoted && (has_bare || may_be_export),
@@ -240,7 +249,7 @@ impl<'c> Chooser<'c> {
                 ColumnType::Decimal
             }
             (true, false) => {
-                if let Some(text) = may_be_code(column, numbers) {
+                if let Some(text) = may_be_code(&column.name, column.mark, numbers) {
                     self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
                 }
                 ColumnType::Double
@@ -255,9 +264,10 @@ impl<'c> Chooser<'c> {
             (profile.evident_mark().is_some(), self.delimiter == Some(b';'));
         // A program that writes `3` does not write `1.200` for 1.2. And in a workbook, such a text is not the program's.
         let are_all_padded = numbers.padded.count == numbers.marked.count;
+        let is_point_known = profile.given_mark.is_some() || (is_mark_known && self.has_decimal_points);
         let is_point_doubtful = !is_own
             && !is_comma
-            && ((!is_mark_known && !names_a_coordinate(&column.name))
+            && (!(is_point_known || names_a_coordinate(&column.name))
                 || self.delimiter.is_none()
                 || (numbers.padded.any() && numbers.has_unmarked)
                 || (is_between_semicolons && are_all_padded));
@@ -336,13 +346,12 @@ fn other(mark: DecimalMark) -> DecimalMark {
 }
 
 /// Why the fractions of a column may be the second parts of versions, periods, times or other codes.
-fn may_be_code(column: &Column, numbers: &Numbers) -> Option<String> {
-    let has_code_name =
-        column.mark == DecimalMark::Point && numbers.marked.any() && names_a_code(&column.name);
+fn may_be_code(name: &str, mark: DecimalMark, numbers: &Numbers) -> Option<String> {
+    let has_code_name = mark == DecimalMark::Point && numbers.marked.any() && names_a_code(name);
     // Neither a fixed number of digits nor the fewest: the zero may mean something.
     if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
         Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
-    } else if numbers.times > 0 && numbers.times == numbers.marked.count && names_a_time(&column.name) {
+    } else if numbers.may_be_times() && (names_a_time(name) || numbers.are_quarter_hours()) {
         Some(format!("has numbers, but {} may be hours and minutes", numbers.marked.first))
     } else if numbers.year_months * 2 > numbers.marked.count {
         Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))

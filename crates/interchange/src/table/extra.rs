@@ -1,7 +1,7 @@
 //! Rows below the header that may not be data: comments, repeated headers, sums, notes and hidden rows.
 //!
-//! Always holds: such a row is imported, with a doubt, unless the options skip its kind. The kind follows from the row alone, so both
-//! passes skip the same rows. The doubt also depends on the other rows.
+//! Always holds: such a row is imported, with a doubt, unless the options skip its kind. The kind follows from the row and those above
+//! it, so both passes skip the same rows. The doubt also depends on the rows below.
 
 use super::class::is_missing;
 use super::header::Heading;
@@ -9,32 +9,6 @@ use super::row::Row;
 use crate::options::{ReadOptions, RowKind};
 use crate::problem::{Setting, Tally};
 use crate::warning::{Doubt, Warnings};
-
-/// The labels of rows with sums, in lower case.
-const TOTALS: [&str; 18] = [
-    "total",
-    "totals",
-    "grand total",
-    "total general",
-    "total général",
-    "sum",
-    "summe",
-    "gesamt",
-    "gesamtergebnis",
-    "gesamtsumme",
-    "insgesamt",
-    "totale",
-    "totaal",
-    "合计",
-    "总计",
-    "合計",
-    "итого",
-    "всего",
-];
-
-/// What the labels of partial sums begin with. Unlike `Total Recall`, no name begins so.
-const SUBTOTALS: [&str; 8] =
-    ["subtotal", "sub-total", "sub total", "subtotaal", "sous-total", "zwischensumme", "小计", "小計"];
 
 /// Tells the kinds of one table's rows.
 #[derive(Clone)]
@@ -70,7 +44,7 @@ impl RowFilter {
                 let cells = row.cells().map(|cell| cell.text.trim_start_matches('\u{feff}'));
                 self.has_header() && cells.eq(self.header.iter().map(String::as_str))
             }
-            RowKind::Total => is_total(row.label()),
+            RowKind::Total => row.is_total,
             RowKind::Note => self.columns > 1 && row.width() == 1,
             RowKind::Hidden => row.is_hidden,
         }
@@ -136,20 +110,6 @@ impl ExtraRows {
             warnings.doubt(Doubt::about(rows, what, Setting::SkipRows(kind)).filter(|_| is_doubtful));
         }
     }
-}
-
-/// Whether `label` is that of a sum, in any letter case, perhaps with a colon or a count as in `Total (12):`.
-fn is_total(label: &str) -> bool {
-    let label = label.trim_end_matches(':');
-    let label = label.strip_suffix(')').and_then(|rest| rest.split_once('(')).map_or(label, |(word, _)| word);
-    let mut lower = label.trim_end().chars().flat_map(char::to_lowercase);
-    // This runs for each row, so most labels are dismissed by their first letter.
-    let Some(first) = lower.next() else { return false };
-    TOTALS.iter().filter_map(|word| word.strip_prefix(first)).any(|rest| rest.chars().eq(lower.clone()))
-        || SUBTOTALS
-            .iter()
-            .filter_map(|word| word.strip_prefix(first))
-            .any(|rest| rest.chars().eq(lower.clone().take(rest.chars().count())))
 }
 
 /// As in `#12` or `#ff0000`.

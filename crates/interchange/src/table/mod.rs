@@ -8,6 +8,7 @@ mod delimited;
 mod class;
 mod evidence;
 mod header;
+mod totals;
 mod extra;
 mod dialect;
 mod column;
@@ -18,7 +19,7 @@ mod shape;
 
 use std::collections::HashSet;
 
-use crate::options::{ColumnType, ReadOptions};
+use crate::options::{ColumnType, ReadOptions, RowKind};
 use crate::problem::{Error, Problem, Setting, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
@@ -34,6 +35,7 @@ pub(crate) use path::is_path;
 use profile::Profile;
 pub(crate) use row::{CELLS_MAX, Marking, Row, Rows, sample};
 use shape::Shape;
+use totals::Totals;
 
 /// A table whose columns are known.
 pub(crate) struct Table {
@@ -52,6 +54,7 @@ pub(crate) struct Survey {
     cut_line: Option<u64>,
     filter: RowFilter,
     extra: ExtraRows,
+    guessed_sums: Tally,
 }
 
 impl Survey {
@@ -80,7 +83,7 @@ impl Survey {
         let missing = options.missing.as_deref().unwrap_or_default();
         let (mut short, mut cut_line, mut scratch) = (Tally::default(), None, Scratch::default());
         let (filter, mut extra) = (RowFilter::new(heading, options), ExtraRows::default());
-        each_row(rows, &filter, &mut |row| {
+        let guessed_sums = each_row(rows, &filter, &mut |row| {
             extra.add(row, &filter);
             if row.fault.is_some() || row.width() > names.len() {
                 return true;
@@ -96,7 +99,7 @@ impl Survey {
             }
             true
         })?;
-        Ok(Survey { names, profiles, short, cut_line, filter, extra })
+        Ok(Survey { names, profiles, short, cut_line, filter, extra, guessed_sums })
     }
 
     /// Chooses the types. A workbook has no `delimiter`.
@@ -119,6 +122,8 @@ impl Survey {
         }
         // A workbook stores no empty cells.
         warnings.notice(Notice::ShortRow, self.short.cases().filter(|_| delimiter.is_some()));
+        let skips_sums = options.skip_rows.contains(&RowKind::Total);
+        warnings.notice(Notice::GuessedSum, self.guessed_sums.cases().filter(|_| skips_sums));
         self.extra.conclude(warnings);
         Ok(Table {
             filter: self.filter,
@@ -160,22 +165,27 @@ impl Table {
             number += 1;
             take(Record { number, document })
         })
+        .map(drop)
     }
 }
 
-/// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true.
+/// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true. Returns the sums that are guesses.
 fn each_row(
     rows: &mut dyn Rows,
     filter: &RowFilter,
     visit: &mut dyn FnMut(&Row) -> bool,
-) -> Result<(), Error> {
-    let (mut row, mut is_header) = (Row::default(), filter.has_header());
+) -> Result<Tally, Error> {
+    let (mut row, mut is_header, mut totals) = (Row::default(), filter.has_header(), Totals::default());
     while rows.next(&mut row)? {
-        if !row.is_blank() && !std::mem::take(&mut is_header) && !filter.skips(&row) && !visit(&row) {
+        if row.is_blank() || std::mem::take(&mut is_header) {
+            continue;
+        }
+        row.is_total = totals.recognises(&row);
+        if !filter.skips(&row) && !visit(&row) {
             break;
         }
     }
-    Ok(())
+    Ok(totals.guesses)
 }
 
 /// The profile of the column for which the options give `what`.

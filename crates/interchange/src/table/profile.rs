@@ -36,12 +36,25 @@ pub(super) struct Numbers {
     pub(super) month_years: u64,
     pub(super) year_months: u64,
     /// The number of cells such as `10.30`.
-    pub(super) times: u64,
+    times: u64,
+    /// The numbers of cells that end in `.00` or `.30`, and in `.15` or `.45`.
+    half_hours: u64,
+    quarter_hours: u64,
     /// The fewest and the most digits of the fractions.
     pub(super) scales: Option<(usize, usize)>,
 }
 
 impl Numbers {
+    /// Whether all fractions may be minutes. Tenths alone, as in `1.5`, are rather a measurement.
+    pub(super) fn may_be_times(&self) -> bool {
+        self.times > 0 && self.times == self.marked.count && self.scales.is_some_and(|(_, most)| most == 2)
+    }
+
+    /// Whether there are several fractions, and all are quarters of an hour, which amounts seldom are.
+    pub(super) fn are_quarter_hours(&self) -> bool {
+        self.times > 2 && self.quarter_hours > 0 && self.half_hours + self.quarter_hours == self.times
+    }
+
     fn add(&mut self, cell: Cell<'_>, line: u64, mark: DecimalMark, plain: &mut String) {
         let text = cell.text;
         let Some(spelling) = number::read(text, cell.mark(mark), plain) else {
@@ -56,6 +69,8 @@ impl Numbers {
                 self.month_years += u64::from(is_period(after, before));
                 self.year_months += u64::from(is_period(before, after));
                 self.times += u64::from(is_time(before, after));
+                self.half_hours += u64::from(matches!(after, "00" | "30"));
+                self.quarter_hours += u64::from(matches!(after, "15" | "45"));
             }
         }
         if spelling.is_code {
@@ -105,9 +120,10 @@ fn is_period(year: &str, part: &str) -> bool {
     year.len() == 4 && part.len() <= 2 && is_in(year, 1900..=2100) && is_in(part, 1..=53)
 }
 
-/// Whether these may be the parts of a time of day or of a duration.
+/// Whether these may be the parts of a time of day or of a duration. A spreadsheet saves `10.30` as `10.3`.
 fn is_time(hours: &str, minutes: &str) -> bool {
-    minutes.len() == 2 && is_in(hours, 0..=59) && is_in(minutes, 0..=59)
+    let last_minute = if minutes.len() == 1 { 5 } else { 59 };
+    minutes.len() <= 2 && is_in(hours, 0..=99) && is_in(minutes, 0..=last_minute)
 }
 
 fn is_in(text: &str, range: std::ops::RangeInclusive<u16>) -> bool {

@@ -70,6 +70,8 @@ pub(crate) struct Row {
     pub(crate) is_unterminated: bool,
     /// Whether a workbook does not show it.
     pub(crate) is_hidden: bool,
+    /// Whether it is labelled as a sum. The rows of a sample never are.
+    pub(super) is_total: bool,
     /// Why it is invalid.
     pub(crate) fault: Option<Problem>,
 }
