@@ -237,6 +237,18 @@ fn jitter_below_the_limit_does_not_keep_a_mark() {
 }
 
 #[test]
+fn an_old_fsync_does_not_make_the_jitter_of_a_cpu_severe() {
+    let late = |ms, rest| Vitals { lateness: Some(Duration::from_millis(ms)), ..rest };
+    let rounds = slow_nodes(&[""; 3], 40, |round, node| match (node, round) {
+        (1, 0..3) => late(200, disk(200, 0.1)),
+        (1, _) => late(if round % 5 == 0 { 15 } else { 1 }, Vitals::default()),
+        _ => late(1, disk(1, 0.1)),
+    });
+    assert_eq!(rounds[2], [(1, SlowCause::Cpu)]);
+    assert_eq!(rounds[39], []);
+}
+
+#[test]
 fn each_relapse_doubles_the_probation() {
     let rounds = slow_nodes(&[""; 3], 150, |round, node| {
         disk(if node == 1 && round % 50 < 3 && round < 60 { 200 } else { 1 }, 0.1)

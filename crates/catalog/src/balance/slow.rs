@@ -77,7 +77,8 @@ impl SlowWatch {
                 is_new(*found) || record.slow.is_none_or(|slow| slow.cause == SlowCause::Disk)
             };
             let found = self.suspicion(node, round, &localities, if is_slow { 2 } else { 1 }).filter(counts);
-            let is_mild = found.is_some() && self.suspicion(node, round, &localities, 1).is_none();
+            let is_mild =
+                found.is_some() && self.suspicion(node, round, &localities, 1).filter(counts).is_none();
             let Some(history) = self.0.get_mut(&node) else { continue };
             (history.suspect_rounds, history.well_for) = match found {
                 Some(found) => {
