@@ -87,6 +87,7 @@ impl Client {
             // A cursor outlasts only one change of a placement key (`docs/operate/SHARDING.md`).
             Err(CallFailure::Refused(error))
                 if error.code == Code::QUERY_PLAN_KILLED
+                    && error.message.contains("placed anew twice")
                     && has_placement_keys(&self.world)
                     && self.epochs().into_iter().any(|epoch| epoch >= first_epoch + 2) =>
             {
