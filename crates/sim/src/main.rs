@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::mpsc;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use parking_lot::Mutex;
 use replica::bugs::{Bug, InjectedBug};
 use sim::{CostTable, Kind, Options, Report, Size};
@@ -68,7 +68,7 @@ struct Arguments {
     bug: Option<String>,
 }
 
-#[derive(Clone, Copy, clap::ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 enum KindArgument {
     Groups,
     Cluster,
@@ -143,7 +143,7 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
         if arguments.seed.is_some() || fails {
             // An injected bug only has to be detected, and `--faults` repeats a run as it is.
             let is_final = expects_failure(arguments) || arguments.faults.is_some();
-            print(&if is_final { report } else { smallest(report, template) }, arguments.trace, out)?;
+            print(&if is_final { report } else { smallest(report, template) }, arguments, out)?;
         }
         Ok(!(fails && expects_failure(arguments)))
     })?;
@@ -244,9 +244,9 @@ fn smallest(report: Report, template: Options) -> Report {
     (0..template.faults).map(with).find(|fewer| !fewer.violations.is_empty()).unwrap_or(report)
 }
 
-fn print(report: &Report, always_trace: bool, out: &mut impl Write) -> std::io::Result<()> {
+fn print(report: &Report, arguments: &Arguments, out: &mut impl Write) -> std::io::Result<()> {
     let fails = !report.violations.is_empty();
-    if always_trace || fails {
+    if arguments.trace || fails {
         report.tail.iter().try_for_each(|line| writeln!(out, "{line}"))?;
     }
     report.figures.iter().try_for_each(|figure| writeln!(out, "{figure}"))?;
@@ -271,9 +271,24 @@ fn print(report: &Report, always_trace: bool, out: &mut impl Write) -> std::io::
     if fails {
         report.schedule.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         report.violations.iter().try_for_each(|violation| writeln!(out, "  VIOLATION: {violation}"))?;
-        writeln!(out, "  repeat: cargo run --release -p psdb-sim -- --seed {seed} --faults {faults}")?;
+        writeln!(out, "  repeat: {} --seed {seed}", command(arguments, *faults))?;
     }
     Ok(())
+}
+
+/// The command with all options that shape a run, except for its seed.
+fn command(arguments: &Arguments, faults: u64) -> String {
+    let Arguments { shards, led, .. } = arguments;
+    let program = match &arguments.bug {
+        Some(bug) => format!("cargo run -p psdb-sim -- --bug {bug}"),
+        None => "cargo run --release -p psdb-sim --".to_owned(),
+    };
+    let rebuild = if arguments.no_rebuild { " --no-rebuild" } else { "" };
+    match (arguments.model, arguments.kind.and_then(|kind| kind.to_possible_value())) {
+        (Some(nodes), _) => format!("{program} --model {nodes} --shards {shards} --led {led}{rebuild}"),
+        (None, Some(kind)) => format!("{program} --kind {} --faults {faults}", kind.get_name()),
+        (None, None) => format!("{program} --faults {faults}"),
+    }
 }
 
 fn threads(arguments: &Arguments) -> usize {
