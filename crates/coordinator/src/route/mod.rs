@@ -99,7 +99,7 @@ pub(crate) enum Next {
 pub(crate) struct Listed {
     /// The number of keys that some shard may have.
     pub(crate) keys: usize,
-    /// The number of these shards.
+    /// The number of these shards, and of those in which a transaction may have written the keys.
     pub(crate) shards: usize,
 }
 
@@ -236,7 +236,11 @@ impl Route {
     /// What follows if the targets have `found` this many documents. `None` if their replies do not tell.
     pub(crate) fn next(&self, listed: Option<Listed>, found: Option<usize>) -> Next {
         let Some(keys) = &self.keys else { return Next::Done };
-        let has_missed = listed.is_some_and(|listed| found.unwrap_or(0) < listed.keys);
+        // A key without a hint can be in any shard that was not asked.
+        let expected = |listed: Listed| {
+            if keys.index == HINTED && listed.shards > 0 { keys.keys.len() } else { listed.keys }
+        };
+        let has_missed = listed.is_some_and(|listed| found.unwrap_or(0) < expected(listed));
         let is_snapshot = matches!(self.guarantee, Guarantee::Snapshot | Guarantee::Transaction);
         match (found, listed) {
             _ if keys.index == HINTED && has_missed && is_snapshot => Next::AllShards,

@@ -168,6 +168,10 @@ impl Described {
                     "{listed}, after 0 documents: {none:?}, 1: {one:?}, 2: {two:?}, groups: {unknown:?}"
                 )?;
             }
+            if route.looks_up && route.guarantee == Guarantee::Transaction {
+                let next = route.next(Some(Listed { keys: 0, shards: 1 }), Some(0));
+                writeln!(out, "only a shard that it has written, after 0 documents: {next:?}")?;
+            }
         }
         Ok(out)
     }
