@@ -57,7 +57,7 @@ impl Notice {
             ),
             Notice::MissingRecords => format!("a document is skipped, because it lacks the records: {cases}"),
             Notice::ShortRow => format!("a row has fewer cells than there are columns: {cases}"),
-            Notice::GuessedSum => format!("a row is skipped as a sum, but only its label says so: {cases}"),
+            Notice::GuessedSum => format!("a row is skipped as a sum, but its label may be a name: {cases}"),
             Notice::UncomputedFormula => {
                 format!("a formula has no stored result, so its cell is empty: {cases}")
             }

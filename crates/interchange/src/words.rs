@@ -33,11 +33,11 @@ const CODES: &str = "chapter clause code date datum firmware icd id kapitel para
 const PERIODS: &str = "day mes mois monat month period periode phone quarter uhrzeit week";
 
 /// Words that name a column whose points may separate hours from minutes.
-const TIMES: &str = "arrival checkin checkout clock departure duration opening times abfahrt ankunft dauer heure hora ora orario tid \
+const TIMES: &str = "arrival checkin checkout clock departure duration times abfahrt ankunft dauer heure hora ora orario tid \
     tijd zeiten";
 
-/// Words that say so unless the name has one of the `AMOUNTS`, as `price from` does.
-const BOUNDS: &str = "begin closes end finish from opens start to until beginn bis ende von";
+/// Words that say so at either end of a name, unless it has one of the `AMOUNTS`, as `price from` does.
+const BOUNDS: &str = "begin closes end finish from opening opens start to until beginn bis ende von";
 const AMOUNTS: &str = "amount balance betrag cost preis price rate value";
 
 /// Words that name a column of degrees, which have no thousands.
@@ -100,11 +100,16 @@ pub(crate) fn names_paging(name: &str) -> bool {
 /// Whether a column with this name may have times such as `10.30`.
 pub(crate) fn names_a_time(name: &str) -> bool {
     let words = words(name);
-    let has_any = |list| words.iter().any(|word| has(list, word));
-    (has_any(BOUNDS) && !has_any(AMOUNTS))
-        || has_any(TIMES)
+    ([words.first(), words.last()].into_iter().flatten().any(|word| has(BOUNDS, word))
+        && !names_an_amount(name))
+        || words.iter().any(|word| has(TIMES, word))
         || has(TIMES, &words.concat())
         || words.iter().any(|word| word.ends_with("time") || word.ends_with("zeit"))
+}
+
+/// Whether a column with this name has prices or the like.
+pub(crate) fn names_an_amount(name: &str) -> bool {
+    words(name).iter().any(|word| has(AMOUNTS, word))
 }
 
 /// Whether a column with this name has latitudes or longitudes.

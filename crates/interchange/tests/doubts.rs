@@ -49,6 +49,7 @@ fn ordinary_tables_get_no_warning() {
         "name,time,price\na,9.58,10.30\nb,9.69,11.45\n",
         "name,lat,lon\nBerlin,52.521,13.405\nMunich,48.137,11.575\n",
         "Classifier,F1-score\nForest,0.91\nBayes,0.85\n",
+        "price,opening_balance,debt_to_equity\n1.45,10.50,1.25\n2.30,11.25,0.4\n5.00,1.00,1\n",
         "name,price_from\na,0.25\nb,1.50\n",
         "name,code\nNamibia,NA\nPeru,PE\n",
     ] {
@@ -151,7 +152,7 @@ fn the_sum_of_a_group_is_known_by_the_name_of_the_group() {
         "North,Kiel Sum",
     ] {
         let text = format!("region,city,v\nNorth,Husum,1\n,Kiel,2\n{label},7\nSouth,Ulm,4\n");
-        is_settled_by(&text, Setting::SkipRows(RowKind::Total));
+        csv(&text).warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
         let rest = read_with("a.csv", &text, options!(skip_rows: vec![RowKind::Total]));
         assert_eq!(rest.documents.len(), 3, "{label}");
     }
@@ -163,12 +164,23 @@ fn the_sum_of_a_group_is_known_by_the_name_of_the_group() {
 fn a_longer_label_is_that_of_a_sum_if_the_rows_add_up() {
     let skipping = |text| read_with("a.csv", text, options!(skip_rows: vec![RowKind::Total]));
     let text = "name;v\na;0,1\nb;0,2\nSumme Nord;0,3\nTotal Recall;2,5\nSouth total;2,5\nTotal of all;2,8\n";
-    is_settled_by(text, Setting::SkipRows(RowKind::Total));
     skipping(text).has("{name: 'a', v: 0.1}, {name: 'b', v: 0.2}, {name: 'Total Recall', v: 2.5}");
-    skipping("name,v\na,1\nb,2\nSubtotal North,3\n").has("{name: 'a', v: 1}, {name: 'b', v: 2}").is_clean();
-    let guess = "name,v\nBiopsy,1\nSubtotal gastrectomy,4\n";
-    csv(guess).warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
-    skipping(guess).warns("only its label says so", None);
+    csv("name,v,zip\na,-1.5,10115\nb,\"2,000.0\",20095\nTotal North,1998.5,\n")
+        .warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
+    csv("title,year\nGhost,1990\nTotal Recall,1990\n").is_clean();
+}
+
+#[test]
+fn a_row_whose_label_may_be_a_name_is_not_skipped_silently() {
+    for (row, label) in [
+        ("Subtotal gastrectomy,x,7", "Subtotal gastrectomy"),
+        ("Dim Sum,x,2", "Dim Sum"),
+        ("c,Total Bilirubin,7", "Total Bilirubin"),
+        ("c,Subtotal,7", "Subtotal"),
+    ] {
+        let text = format!("name,kind,v\na,Iron,1\nb,Bilirubin,1\n{row}\n");
+        read_with("a.csv", &text, options!(skip_rows: vec![RowKind::Total])).warns(label, None);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::date::USUAL_FIRST_YEAR;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 use crate::warning::{Doubt, Warnings};
-use crate::words::{names_a_code, names_a_coordinate, names_a_time};
+use crate::words::{names_a_code, names_a_coordinate, names_a_time, names_an_amount};
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -351,7 +351,9 @@ fn may_be_code(name: &str, mark: DecimalMark, numbers: &Numbers) -> Option<Strin
     // Neither a fixed number of digits nor the fewest: the zero may mean something.
     if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
         Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
-    } else if numbers.may_be_times() && (names_a_time(name) || numbers.are_quarter_hours()) {
+    } else if numbers.may_be_times()
+        && (names_a_time(name) || (numbers.are_quarter_hours() && !names_an_amount(name)))
+    {
         Some(format!("has numbers, but {} may be hours and minutes", numbers.marked.first))
     } else if numbers.year_months * 2 > numbers.marked.count {
         Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))

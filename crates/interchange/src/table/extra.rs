@@ -32,6 +32,10 @@ impl RowFilter {
         !self.header.is_empty()
     }
 
+    pub(super) fn skips_totals(&self) -> bool {
+        self.skipped.contains(&RowKind::Total)
+    }
+
     pub(super) fn skips(&self, row: &Row) -> bool {
         self.skipped.iter().any(|kind| self.is(*kind, row))
     }

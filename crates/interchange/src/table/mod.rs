@@ -19,7 +19,7 @@ mod shape;
 
 use std::collections::HashSet;
 
-use crate::options::{ColumnType, ReadOptions, RowKind};
+use crate::options::{ColumnType, ReadOptions};
 use crate::problem::{Error, Problem, Setting, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
@@ -83,7 +83,8 @@ impl Survey {
         let missing = options.missing.as_deref().unwrap_or_default();
         let (mut short, mut cut_line, mut scratch) = (Tally::default(), None, Scratch::default());
         let (filter, mut extra) = (RowFilter::new(heading, options), ExtraRows::default());
-        let guessed_sums = each_row(rows, &filter, &mut |row| {
+        let mut totals = Totals::default();
+        each_row(rows, &filter, Some(&mut totals), &mut |row| {
             extra.add(row, &filter);
             if row.fault.is_some() || row.width() > names.len() {
                 return true;
@@ -99,7 +100,7 @@ impl Survey {
             }
             true
         })?;
-        Ok(Survey { names, profiles, short, cut_line, filter, extra, guessed_sums })
+        Ok(Survey { names, profiles, short, cut_line, filter, extra, guessed_sums: totals.guesses })
     }
 
     /// Chooses the types. A workbook has no `delimiter`.
@@ -122,8 +123,7 @@ impl Survey {
         }
         // A workbook stores no empty cells.
         warnings.notice(Notice::ShortRow, self.short.cases().filter(|_| delimiter.is_some()));
-        let skips_sums = options.skip_rows.contains(&RowKind::Total);
-        warnings.notice(Notice::GuessedSum, self.guessed_sums.cases().filter(|_| skips_sums));
+        warnings.notice(Notice::GuessedSum, self.guessed_sums.cases().filter(|_| self.filter.skips_totals()));
         self.extra.conclude(warnings);
         Ok(Table {
             filter: self.filter,
@@ -143,7 +143,8 @@ impl Table {
     pub(crate) fn read(&self, rows: &mut dyn Rows, take: Take<'_>) -> Result<(), Error> {
         let (mut out, mut scratch, mut number) = (RawWriter::default(), Scratch::default(), 0);
         let columns = self.shape.columns.len();
-        each_row(rows, &self.filter, &mut |row| {
+        let mut totals = self.filter.skips_totals().then(Totals::default);
+        each_row(rows, &self.filter, totals.as_mut(), &mut |row| {
             let document = match &row.fault {
                 Some(fault) => Err(fault.clone()),
                 None if row.width() > columns => {
@@ -165,27 +166,27 @@ impl Table {
             number += 1;
             take(Record { number, document })
         })
-        .map(drop)
     }
 }
 
-/// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true. Returns the sums that are guesses.
+/// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true. Only `totals` can tell sums.
 fn each_row(
     rows: &mut dyn Rows,
     filter: &RowFilter,
+    mut totals: Option<&mut Totals>,
     visit: &mut dyn FnMut(&Row) -> bool,
-) -> Result<Tally, Error> {
-    let (mut row, mut is_header, mut totals) = (Row::default(), filter.has_header(), Totals::default());
+) -> Result<(), Error> {
+    let (mut row, mut is_header) = (Row::default(), filter.has_header());
     while rows.next(&mut row)? {
         if row.is_blank() || std::mem::take(&mut is_header) {
             continue;
         }
-        row.is_total = totals.recognises(&row);
+        row.is_total = totals.as_mut().is_some_and(|totals| totals.recognises(&row));
         if !filter.skips(&row) && !visit(&row) {
             break;
         }
     }
-    Ok(totals.guesses)
+    Ok(())
 }
 
 /// The profile of the column for which the options give `what`.

@@ -1,15 +1,15 @@
 //! Recognises rows with sums.
 //!
 //! Always holds: `Total` in a longer label counts only with evidence from the rows above: the rest of the label names their group, or
-//! their numbers add up. So `Total North` can be a sum, and `Total Recall` a film.
+//! their numbers add up. So `Total North` can be a sum, and `Total Recall` a film. Evidence can be chance, so such rows are noted.
 
 use super::row::Row;
-use crate::number;
-use crate::options::DecimalMark;
 use crate::problem::Tally;
 
 /// The names of groups and the labels of their sums are in the first columns.
 const GROUP_COLUMNS: usize = 4;
+/// The number of columns that are added up.
+const SUMMED_COLUMNS: usize = 8;
 
 /// The labels of rows with sums, in lower case.
 const TOTALS: [&str; 24] = [
@@ -60,11 +60,11 @@ const RESULTS: [&str; 4] = ["result", "ergebnis", "итог", "集計"];
 pub(super) struct Totals {
     /// The last value of each column. A pivot table names a group only in its first row.
     groups: [String; GROUP_COLUMNS],
-    /// The decimal mark is not known yet, so there are sums for both.
-    with_point: Sums,
-    with_comma: Sums,
-    plain: String,
-    /// The rows that count as sums only because their label begins like one.
+    /// For each column, with a decimal point and with a decimal comma, because its mark is not known yet.
+    sums: [[Sums; 2]; SUMMED_COLUMNS],
+    /// The number of rows of data.
+    rows: u64,
+    /// The sums whose label could also be data.
     pub(super) guesses: Tally,
 }
 
@@ -72,31 +72,35 @@ impl Totals {
     /// Takes the next row, and returns whether it is a sum.
     pub(super) fn recognises(&mut self, row: &Row) -> bool {
         let label = row.label();
-        let mut is_sum = is_total(label);
+        let is_plain = is_total(label) || is_among(label, &SUBTOTALS);
+        let mut guess = is_subtotal(label).then_some(label);
         for (cell, group) in row.cells().zip(&mut self.groups).filter(|(cell, _)| !cell.text.is_empty()) {
-            is_sum = is_sum || is_among(cell.text, &SUBTOTALS) || names_group(cell.text, group);
+            if is_among(cell.text, &SUBTOTALS) || names_group(cell.text, group) {
+                guess = Some(cell.text);
+            }
             cell.text.clone_into(group);
         }
-        let readings =
-            [(DecimalMark::Point, &mut self.with_point), (DecimalMark::Comma, &mut self.with_comma)]
-                .map(|(mark, sums)| (last_number(row, mark, &mut self.plain), sums));
-        let adds_up = readings.iter().any(|(number, sums)| sums.has(*number));
-        is_sum = is_sum || (adds_up && label.split(' ').any(means_sum));
-        if !is_sum && is_subtotal(label) {
-            self.guesses.add(label, row.line);
-            is_sum = true;
+        let numbers: [_; SUMMED_COLUMNS] = std::array::from_fn(|column| readings(row.cell(column).text));
+        let (numbers, sums) = (numbers.as_flattened(), self.sums.as_flattened_mut());
+        let adds_up = self.rows > 1 && sums.iter().zip(numbers).any(|(sums, number)| sums.has(*number));
+        let guess = guess.or((adds_up && label.split(' ').any(means_sum)).then_some(label));
+        match guess {
+            _ if is_plain => {}
+            Some(label) => self.guesses.add(label, row.line),
+            None => {
+                self.rows += 1;
+                for (sums, number) in sums.iter_mut().zip(numbers) {
+                    *sums = Sums { group: sums.group + number, all: sums.all + number };
+                }
+                return false;
+            }
         }
-        for (number, sums) in readings {
-            *sums = match is_sum {
-                true => Sums { group: 0.0, ..*sums },
-                false => Sums { group: sums.group + number, all: sums.all + number },
-            };
-        }
-        is_sum
+        sums.iter_mut().for_each(|sums| sums.group = 0.0);
+        true
     }
 }
 
-/// Of the last numbers of the rows of data: since the last sum, and since the header.
+/// Of the numbers of one column: since the last sum, and since the header.
 #[derive(Default)]
 struct Sums {
     group: f64,
@@ -110,11 +114,23 @@ impl Sums {
     }
 }
 
-/// Zero if the row has none.
-fn last_number(row: &Row, mark: DecimalMark, plain: &mut String) -> f64 {
-    let mut cells = (0..row.len()).rev().map(|position| row.cell(position));
-    let number = cells.find_map(|cell| number::read(cell.text, cell.mark(mark), plain));
-    number.and_then(|_| plain.parse().ok()).unwrap_or_default()
+/// A number with a decimal point and with a decimal comma, or zeros. Checking its syntax would slow down every import.
+fn readings(text: &str) -> [f64; 2] {
+    let (sign, text) = text.strip_prefix('-').map_or((1.0, text), |rest| (-1.0, rest));
+    // The divisors stay zero until their mark is met.
+    let (mut digits, mut point, mut comma) = (0.0, 0.0_f64, 0.0);
+    for byte in text.bytes() {
+        match byte {
+            b'0'..=b'9' => {
+                (digits, point, comma) = (digits * 10.0 + f64::from(byte - b'0'), point * 10.0, comma * 10.0)
+            }
+            b'.' => point = 1.0,
+            b',' => comma = 1.0,
+            b' ' | b'\'' | b'$' => {}
+            _ => return [0.0; 2],
+        }
+    }
+    [point, comma].map(|divisor| sign * digits / divisor.max(1.0))
 }
 
 fn means_sum(word: &str) -> bool {
@@ -142,5 +158,6 @@ fn names_group(label: &str, group: &str) -> bool {
 /// Whether `text` is one of `words` in any letter case. This runs for each row, so most are dismissed by their length.
 fn is_among(text: &str, words: &[&str]) -> bool {
     let lower = text.chars().flat_map(char::to_lowercase);
-    words.iter().any(|word| word.len() == text.len() && word.chars().eq(lower.clone()))
+    let mut alike = words.iter().filter(|word| word.len() == text.len());
+    alike.any(|word| word.eq_ignore_ascii_case(text) || (!text.is_ascii() && word.chars().eq(lower.clone())))
 }
