@@ -238,11 +238,8 @@ impl Gather {
             self.parts.extend(routed.route.targets.drain(..).map(Part::whole));
         }
         self.ask_parts(cx, wanted).await?;
-        let rows = self.parts.iter().map(|part| part.buffer.len()).sum();
-        // Groups and a skip hide their documents, and other stages may make several rows of one.
-        let is_count = !self.grouped && self.scan.read.skip == 0 && (rows < 2 || self.scan.stages.is_none());
         let (cx, dispatcher) = (&self.own_context(cx), Arc::clone(&self.dispatcher));
-        match dispatcher.next(cx, &routed, is_count.then_some(rows)).await {
+        match dispatcher.next(cx, &routed, self.documents_found(&routed)).await {
             Next::Done | Next::LookUp => {}
             next => {
                 let again = Again { gather: self, cx, wanted, in_snapshot: next == Next::Snapshot };
@@ -258,6 +255,19 @@ impl Gather {
             .zip(routed.located.as_deref())
             .inspect(|(part, located)| dispatcher.note_found(located, &part.target.first));
         Ok(())
+    }
+
+    /// The number of documents behind the first replies. Groups and a skip hide it, and other stages may make several rows of one.
+    fn documents_found(&self, routed: &Routed) -> Option<usize> {
+        let rows = || self.parts.iter().map(|part| part.buffer.len());
+        if self.grouped || self.scan.read.skip > 0 {
+            None
+        } else if routed.route.is_by_unique_key() {
+            Some(rows().sum()).filter(|rows| *rows < 2 || self.scan.stages.is_none())
+        } else {
+            // Under another shard key, each part is one shard, which has an `_id` at most once.
+            Some(rows().filter(|rows| *rows > 0).count())
+        }
     }
 
     /// The context of the client's current request, with the guarantees of its first.

@@ -245,10 +245,9 @@ impl Route {
         match (found, listed) {
             _ if keys.index == HINTED && has_missed && is_snapshot => Next::AllShards,
             _ if is_snapshot => Next::Done,
+            (Some(1), _) if keys.index == HINTED => Next::Done,
             // Hints prove no absence, and the document may have moved during the read.
-            (Some(0 | 2..), _) if keys.index == HINTED => Next::Snapshot,
-            _ if keys.index == HINTED && has_missed => Next::AllShards,
-            _ if keys.index == HINTED => Next::Done,
+            _ if keys.index == HINTED => Next::Snapshot,
             _ if !self.is_for_one_document() && has_missed => Next::LookUp,
             _ if !self.is_for_one_document() => Next::Done,
             // The document was the only one with its key when it was read. An unlisted key was absent at the lookup.

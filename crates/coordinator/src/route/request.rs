@@ -117,8 +117,9 @@ impl Request {
         let is_narrowed = shards.len() < record.shard_map.shards.len();
         let has_indexes = query::directory::indexes(record).next().is_some();
         let keys = (has_indexes && !is_narrowed).then(|| Keys::of_filter(record, filter)).flatten();
+        let is_read = matches!(kind, Kind::Find | Kind::Aggregate | Kind::Summary);
         // A read of one unique key must notice if that moves between shards, which it would not among strays.
-        if matches!(kind, Kind::Find | Kind::Aggregate | Kind::Summary)
+        if is_read
             && keys.as_ref().is_none_or(|keys| keys.keys.len() > 1)
             && let Some((shard, hashes)) = placed_shard(record, filter)
         {
@@ -130,8 +131,7 @@ impl Request {
         };
         let lacks_hint = keys.as_ref().is_some_and(|keys| keys.index == HINTED && !takes_any(keys));
         // Without a hint, a read must still notice that its document has moved.
-        let is_read_of_one = |keys: &Keys| keys.keys.len() == 1 && matches!(kind, Kind::Find | Kind::Summary);
-        let keys = keys.filter(|keys| !lacks_hint || is_read_of_one(keys));
+        let keys = keys.filter(|keys| !lacks_hint || is_read && keys.keys.len() == 1);
         // A match is not the best one if another key has just moved.
         let may_be_worse = kind == Kind::Probe
             && read.sort.is_some()

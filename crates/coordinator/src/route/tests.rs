@@ -277,6 +277,7 @@ impl goldenscript::Runner for Described {
             }
             "write" => return self.print_schedule(&argument),
             "find" | "findOne" => Kind::Find,
+            "aggregate" => Kind::Aggregate,
             "count" => Kind::Summary,
             "search" => Kind::Search,
             "join" => Kind::Join,
