@@ -38,8 +38,8 @@ const TASKS_KEPT: usize = 64;
 /// Longest time until the loss of another node is detected, in milliseconds.
 const PEER_LOOK_MS_MAX: u64 = 1_500;
 
-/// Longest duration of an fsync in a large cluster, in milliseconds.
-const LARGE_FSYNC_MS: u64 = 2;
+/// Longest duration of an fsync on a fast disk, in milliseconds.
+const FAST_FSYNC_MS: u64 = 2;
 
 /// A running process.
 pub(crate) struct Process {
@@ -61,7 +61,7 @@ struct Environment {
     clock: Arc<HybridClock>,
     store: Arc<MemoryStore>,
     log: MemoryRaftLog,
-    fsync_ms: u64,
+    fsync_ms: AtomicU64,
     /// Additional duration of the next fsync, in milliseconds.
     stall_ms: AtomicU64,
     /// The same for all further ones.
@@ -119,12 +119,12 @@ impl Process {
             clock: Arc::new(HybridClock::new(world.node(node).clock.clone())),
             store: store.clone(),
             log: log.clone(),
-            fsync_ms: match world.options.kind() {
+            fsync_ms: AtomicU64::new(match world.options.kind() {
                 Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
                     world.pick(&[0, 2, 2, 20])
                 }
-                Kind::Large(_) | Kind::Calls(_) => LARGE_FSYNC_MS,
-            },
+                Kind::Large(_) | Kind::Calls(_) => FAST_FSYNC_MS,
+            }),
             stall_ms: AtomicU64::new(0),
             slow_ms: AtomicU64::new(0),
             fsyncs: Default::default(),
@@ -283,6 +283,12 @@ impl Process {
         self.environment.stall_ms.store(ms, Ordering::SeqCst);
     }
 
+    /// Gives it a fast disk. The slowest of the usual ones is at the limit for slow nodes, beside the fastest.
+    pub(crate) fn heal_disk(&self) {
+        self.slow_down_disk(0);
+        self.environment.fsync_ms.fetch_min(FAST_FSYNC_MS, Ordering::SeqCst);
+    }
+
     /// Makes all further fsyncs take this much longer.
     pub(crate) fn slow_down_disk(&self, ms: u64) {
         self.environment.slow_ms.store(ms, Ordering::SeqCst);
@@ -378,7 +384,7 @@ impl Environment {
             self.log.append(batch)?;
         }
         let began = tokio::time::Instant::now();
-        self.world.pause(self.fsync_ms).await;
+        self.world.pause(self.fsync_ms.load(Ordering::SeqCst)).await;
         let stall_ms = self.stall_ms.swap(0, Ordering::SeqCst) + self.slow_ms.load(Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(stall_ms)).await;
         self.fsyncs.record(began.elapsed());

@@ -84,7 +84,7 @@ pub(super) async fn one_gives_up_its_primaries_and_gets_some_back(fixture: &Fixt
     }
     world.network.heal();
     world.node(node).process().iter().for_each(|process| {
-        process.slow_down_disk(0);
+        process.heal_disk();
         process.resume();
     });
     let other =
