@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(19));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(20));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,6 +140,10 @@ pub enum Feature {
     UnorderedScans,
     /// Events have their statement and what they overwrote, dropped collections are kept, and both can be undone.
     History,
+    /// No failure lowers the number of a group's voters, and of two regions the home has the majority.
+    FullQuorums,
+    /// A confined area names its region, and everything that holds a database's values follows that database.
+    Confinement,
 }
 
 impl Feature {
@@ -191,6 +195,7 @@ impl Feature {
             Feature::CatalogPromises | Feature::Regions | Feature::SlowNodes | Feature::Relays => 17,
             Feature::PlacementKeys | Feature::UnorderedScans => 18,
             Feature::History => 19,
+            Feature::FullQuorums | Feature::Confinement => 20,
         })
     }
 }
