@@ -183,7 +183,8 @@ def scaling(output: Output) -> Table:
         ["its slowest and fastest round", *(f"{rounded(each[0])} to {rounded(each[-1])}" for each in rounds), gains],
         ["% of the quotas used", figure(quotas), figure(quotas, 1), ""],
     ]
-    return Table(["", "6 nodes", "18 nodes", "gain"], rows, {"what 18 nodes serve against six, with no setting, by rounds": f"{gains} times"})
+    headline = {"throughput of 18 nodes divided by that of six, after `psdb reshard --shards`": f"{gains} times"}
+    return Table(["", "6 nodes", "18 nodes", "gain"], rows, headline)
 
 
 @measured_by("{python} tests/faults/failover.py --program {psdb} --runs 10")
@@ -202,7 +203,7 @@ def zones(output: Output) -> Table:
     lost = {place: output.cells(f"{place} of three") for place in ("a zone", "a region")}
     rows = [[f"{place} is {fault}", cells[at], ""] for place, cells in lost.items() for at, fault in enumerate(("killed", "cut off"))]
     rows += [[name, *output.cells(name)[:2]] for name in ("a disk of 200 ms", "a link of 150 ms", "a tenth of the CPU", "a broken link")]
-    headline = {"pause after the loss of a zone, killed / cut off": f"{' / '.join(lost['a zone'])} s"}
+    headline = {"pause for clients in other zones after the loss of a zone, killed / cut off": f"{' / '.join(lost['a zone'])} s"}
     return Table(["", "seconds until it is handled", "p90 of writes before / after, ms"], rows, headline)
 
 

@@ -1,12 +1,13 @@
 """Measures how long clients wait when the node of a primary fails, over many runs of each fault.
 
-    failover.py --program target/release/psdb [--runs 200] [--faults kill,pause,partition,handover]
+    failover.py --program target/release/psdb [--runs 10] [--faults kill,pause,partition,handover]
 
 In each run, one client for each router and one that knows all routers update their own documents continuously. The fault is
-injected into the node of the primary and ends, and all replicas become complete again. The pause of a run is the longest
+injected into the node of the primary, and lasts until every client works without that node: an earlier end would release a
+waiting client, and cut its pause short. Then all replicas become complete again. The pause of a run is the longest
 operation of the clients that use other routers than that of the faulted node. The pause of the client that knows all routers is
 shown separately, because it includes the time that the driver needs to find another router. The exit code is 1 if an operation
-failed.
+failed, or if a client did not recover while the fault lasted.
 """
 
 import argparse
@@ -20,8 +21,10 @@ from cluster import await_complete, connect, primary_of
 from faults import percentile
 
 NODES = 3
-# The faults with their durations in seconds, which are longer than an election.
+# The faults with their least durations in seconds, which are longer than an election.
 FAULTS = {faults.kill: 1.6, faults.pause: 2.5, faults.partition: 2.5, faults.handover: 0.5}
+# By default, pymongo gives up a silent server after 30 s at most: its heartbeat interval plus its connect timeout.
+RECOVERY_TIMEOUT_S = 90
 
 
 class Writer(threading.Thread):
@@ -51,6 +54,19 @@ class Writer(threading.Thread):
         return any(start > since for start, _ in self.operations[-50:])
 
 
+def await_recovery(writer, node, deadline):
+    """Whether the writer has completed an operation, by the deadline, after its driver gave up the node. An earlier operation
+    proves nothing, because the driver may send the next one to the node."""
+    given_up = None
+    while time.monotonic() < deadline:
+        if (node.host, node.port) not in writer.client.nodes:
+            given_up = given_up or time.monotonic()
+            if writer.has_progressed(given_up):
+                return True
+        time.sleep(0.01)
+    return False
+
+
 def run(cluster, client, fault, totals):
     node = primary_of(client, "faults.lists")
     others = [other.number for other in cluster.nodes if other.number != node]
@@ -62,6 +78,9 @@ def run(cluster, client, fault, totals):
     began = time.monotonic()
     for wait in fault(cluster, node, others, FAULTS[fault]):
         time.sleep(wait)
+        for writer in [*writers, everywhere]:
+            if not await_recovery(writer, cluster.node(node), began + RECOVERY_TIMEOUT_S):
+                sys.exit(f"{fault.__name__}: the client '{writer.name}' has not recovered within {RECOVERY_TIMEOUT_S} s")
     for writer in [*writers, everywhere]:
         after = time.monotonic()
         while not writer.has_progressed(after):
@@ -91,7 +110,7 @@ def report(fault, totals):
 def main():
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--program", default="target/release/psdb")
-    arguments.add_argument("--runs", type=int, default=200)
+    arguments.add_argument("--runs", type=int, default=10)
     arguments.add_argument("--faults", default=",".join(fault.__name__ for fault in FAULTS))
     options = arguments.parse_args()
     chosen = faults.named(arguments, options.faults, FAULTS)
