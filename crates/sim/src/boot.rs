@@ -41,7 +41,7 @@ pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> Result<Arc<Proces
     match world.options.kind() {
         // The caller has already created its catalog.
         Kind::Large(_) | Kind::Calls(_) => {}
-        Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
+        Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
             process.watch_peers();
             begin(world, &process, node);
         }
@@ -70,7 +70,9 @@ fn found(world: &Arc<World>, process: &Process, node: NodeId) {
 fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
     let (world, own) = (world.clone(), Arc::downgrade(process));
     let (host, segments, spawner) = (process.host.clone(), process.segments.clone(), process.spawner());
-    let is_newer = world.node(node).is_upgraded.swap(true, Ordering::SeqCst);
+    // In a month, an upgrade is a step of the operator.
+    let is_newer =
+        world.node(node).is_upgraded.swap(true, Ordering::SeqCst) && world.options.kind() != Kind::Month;
     process.spawn(Box::pin(async move {
         // If the process ends before the cluster is created, the node's next process continues.
         if node == FIRST_NODE && found_cluster(&host, || founding(&world)).await.is_err() {
@@ -150,6 +152,7 @@ pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
     match world.options.kind() {
         Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
+        Kind::Month => (seed % 5 == 4).then_some(PREVIOUS),
         Kind::Search => (seed % 7 == 6).then_some(WITHOUT_SEGMENTS),
         _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
     }

@@ -6,7 +6,7 @@
 
 mod backups;
 mod batches;
-mod check;
+pub(crate) mod check;
 pub(crate) mod client;
 mod cursors;
 mod cutoffs;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::costs::{Cost, Pattern};
+use crate::counts::Counts;
 
 /// A time that was not reached.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -16,6 +17,8 @@ pub(crate) struct History {
     /// The requests and results of operations on the lists that transactions use, as lines of JSON.
     pub(crate) journal_events: Vec<String>,
     clock: u64,
+    /// How often each step and check has happened.
+    pub(crate) counts: Counts,
     /// Operations on each register.
     pub(crate) registers: BTreeMap<String, Vec<RegisterOp>>,
     /// For each increment of a counter: when it was requested and answered.

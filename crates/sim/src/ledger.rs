@@ -5,17 +5,23 @@
 //! - A term has one leader, which starts to lead once.
 //! - All replicas of a group commit the same entry at an index, and entry times ascend.
 //! - All replicas of a group with the same applied index have the same keys and values.
+//! - In a whole cluster, enough disks have each acknowledged write ([`quorums`]).
+
+mod quorums;
 
 use std::collections::BTreeMap;
 
-use base::{LogIndex, ReplicaId, ShardId, Term, Timestamp};
+use base::id::CATALOG_SHARD;
+use base::{LogIndex, NodeId, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use replica::entry;
 use replica::trace::Event;
 use storage::memory::{MemoryRaftLog, MemoryStore};
 use storage::{Direction, KeyRange, KeyspaceName, LogBatch, LogEntry, RaftLog, Store, View};
 
+use self::quorums::Quorums;
 use crate::hash::fnv;
+use crate::options::Kind;
 
 /// States are compared if the applied index is a multiple of this.
 const COMPARED_EVERY: u64 = 3;
@@ -27,6 +33,8 @@ const MEMBERSHIP_KEY: &[u8] = b"\x01membership";
 pub(crate) struct Ledger {
     groups: BTreeMap<ShardId, GroupLedger>,
     replicas: BTreeMap<ReplicaId, ReplicaLedger>,
+    /// `None` in the runs that make groups without the catalog's log, or recover them.
+    pub(crate) quorums: Option<Quorums>,
 }
 
 /// What all replicas of a group must agree on.
@@ -78,6 +86,11 @@ impl ReplicaLedger {
 }
 
 impl Ledger {
+    pub(crate) fn new(kind: Kind) -> Ledger {
+        let has_quorums = matches!(kind, Kind::Cluster | Kind::Keys | Kind::Search | Kind::Month);
+        Ledger { quorums: has_quorums.then(Quorums::default), ..Ledger::default() }
+    }
+
     /// Starts to check a replica.
     pub(crate) fn register(&mut self, replica: ReplicaId, shard: ShardId) {
         let ledger = ReplicaLedger {
@@ -101,12 +114,15 @@ impl Ledger {
     }
 
     /// Reads the log from a disk when a process starts, because a crash may have lost logged entries.
-    pub(crate) fn read_disk(&mut self, log: &MemoryRaftLog) -> storage::Result<()> {
+    pub(crate) fn read_disk(&mut self, node: NodeId, log: &MemoryRaftLog) -> storage::Result<()> {
         for replica in log.replicas()? {
             let Some(ledger) = self.replicas.get_mut(&replica) else { continue };
             ledger.entries.clear();
             if let Some((first, last)) = log.bounds(replica)? {
                 let entries = log.entries(replica, first, last.next(), usize::MAX)?;
+                if let Some(quorums) = &mut self.quorums {
+                    quorums.note_durable(node, ledger.shard, &entries);
+                }
                 ledger.entries.extend(entries.into_iter().map(|entry| (entry.index, entry)));
             }
         }
@@ -127,6 +143,15 @@ impl Ledger {
         }
     }
 
+    /// Records that a node has fsynced a write to its log.
+    pub(crate) fn note_synced(&mut self, node: NodeId, batch: &LogBatch) {
+        for (replica, writes) in &batch.replicas {
+            if let (Some(shard), Some(quorums)) = (self.shard_of(*replica), &mut self.quorums) {
+                quorums.note_durable(node, shard, &writes.entries);
+            }
+        }
+    }
+
     /// Records an event. Fails with a description if the event contradicts earlier ones.
     pub(crate) fn observe(
         &mut self,
@@ -137,6 +162,9 @@ impl Ledger {
     ) -> Result<(), String> {
         let Some(shard) = self.shard_of(replica) else { return Ok(()) };
         self.replicas.entry(replica).and_modify(|ledger| ledger.is_silent &= !ledger.shows_its_term(event));
+        if let (Some(own), Some(quorums)) = (self.replicas.get(&replica), &mut self.quorums) {
+            quorums.observe((shard, replica), event, &own.entries)?;
+        }
         match event {
             Event::Leads { term, first } => self.note_leader(shard, replica, *term, *first),
             Event::Committed { index } => self.note_committed(shard, replica, *index),
@@ -182,6 +210,12 @@ impl Ledger {
             let Some(entry) = own.entries.get(&next) else {
                 return Err(format!("{replica} committed {next}, which it does not have"));
             };
+            if let Some(quorums) = &mut self.quorums
+                && shard == CATALOG_SHARD
+                && !group.committed.contains_key(&next)
+            {
+                quorums.follow_catalog(entry).map_err(|fault| format!("{next} of the catalog: {fault}"))?;
+            }
             let agreed = group.committed.entry(next).or_insert_with(|| entry.clone());
             if agreed != entry {
                 let (term, other) = (entry.term, agreed.term);

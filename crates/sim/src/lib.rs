@@ -5,7 +5,7 @@
 //! crash, pause and restart, disks fail and are lost, clocks drift and jump, the network is partitioned, and
 //! memberships change. Afterwards, checks compare the answers to clients with the contents of all replicas. Another
 //! kind of run simulates a cluster with a hundred nodes and thousands of shards that loses a node, and one counts the calls
-//! that operations take.
+//! that operations take. A month draws operators' commands and lasting faults.
 //!
 //! Invariant: a seed and a commit replay a run exactly, which the hash of its trace proves. The binary and this crate's
 //! tests call it.
@@ -14,6 +14,7 @@
 mod options;
 mod hash;
 mod costs;
+mod counts;
 mod history;
 mod ledger;
 
@@ -33,10 +34,12 @@ mod check;
 // The kinds of runs, and the choice between them.
 mod groups_run;
 mod cluster;
+mod month;
 mod large;
 mod run;
 
 pub use cluster::scenario::COUNT as SCENARIOS;
 pub use costs::{Cost, CostTable, Pattern};
+pub use counts::Counts;
 pub use options::{Kind, Options, Size};
 pub use run::{Report, run};

@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use clap::{Parser, ValueEnum};
 use parking_lot::Mutex;
 use replica::bugs::{Bug, InjectedBug};
-use sim::{CostTable, Kind, Options, Report, Size};
+use sim::{CostTable, Counts, Kind, Options, Report, Size};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -29,7 +29,8 @@ struct Arguments {
     /// Run the seeds that failed in the past (`crates/sim/seeds/failed.txt`).
     #[arg(long, conflicts_with_all = ["seed", "seeds", "bug"])]
     known: bool,
-    /// Use this kind of run for all seeds: Raft groups, a whole cluster, one with operations by a unique key or with searches, or a scenario.
+    /// Use this kind of run for all seeds: Raft groups, a whole cluster, one with operations by a unique key or with searches, a scenario,
+    /// or a month of operation.
     /// Of forty seeds, six run a cluster by default, two run keys, one searches, and two a scenario.
     #[arg(long, value_enum)]
     kind: Option<KindArgument>,
@@ -53,7 +54,7 @@ struct Arguments {
     /// Number of threads [default: one for each core].
     #[arg(long)]
     threads: Option<usize>,
-    /// Number of faults in a run.
+    /// Number of faults in a run. A month has twice as many steps.
     #[arg(long)]
     faults: Option<u64>,
     /// Also print the end of the trace for seeds without violations.
@@ -75,6 +76,7 @@ enum KindArgument {
     Keys,
     Search,
     Scenario,
+    Month,
 }
 
 /// The seeds that failed in the past.
@@ -94,6 +96,7 @@ struct Totals {
     runs: u64,
     failed: u64,
     answered: u64,
+    counts: Counts,
 }
 
 fn main() -> ExitCode {
@@ -136,6 +139,7 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
         let fails = !report.violations.is_empty();
         totals.runs += 1;
         totals.answered += report.answered;
+        totals.counts.merge(&report.counts);
         totals.failed += u64::from(fails);
         if totals.runs.is_multiple_of(PROGRESS_SEEDS) {
             writeln!(out, "{} seeds, {} with violations", totals.runs, totals.failed)?;
@@ -147,7 +151,8 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
         }
         Ok(!(fails && expects_failure(arguments)))
     })?;
-    let Totals { runs, failed, answered } = totals;
+    let Totals { runs, failed, answered, counts } = totals;
+    write!(out, "{counts}")?;
     writeln!(out, "{runs} seeds, {answered} operations answered, {failed} seeds with violations")?;
     Ok((failed > 0) == expects_failure(arguments))
 }
@@ -317,6 +322,7 @@ fn kind(arguments: &Arguments) -> Option<Kind> {
             KindArgument::Keys => Kind::Keys,
             KindArgument::Search => Kind::Search,
             KindArgument::Scenario => Kind::Scenario,
+            KindArgument::Month => Kind::Month,
         })
     })
 }

@@ -15,6 +15,8 @@ pub enum Kind {
     Search,
     /// A whole cluster without random faults, in which one arranged history of transactions happens.
     Scenario,
+    /// A whole cluster in regions, with operators' commands and lasting faults in any order. Seeds never select it.
+    Month,
     /// A large cluster that loses the node with the most primaries. Seeds never select it.
     Large(Size),
     /// A cluster with this number of nodes and without faults, in which the calls of operations are counted. Seeds never select it.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::costs::{Cost, Pattern};
+use crate::counts::Counts;
 use crate::options::{Kind, Options};
 use crate::world::World;
-use crate::{cluster, faults, groups_run, large};
+use crate::{cluster, faults, groups_run, large, month};
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub struct Report {
     pub figures: Vec<String>,
     /// What operations have taken, in a run that counts it.
     pub costs: BTreeMap<Pattern, Cost>,
+    /// How often each step and check has happened.
+    pub counts: Counts,
 }
 
 /// Runs one seed.
@@ -61,6 +64,7 @@ async fn simulate(options: Options) -> Report {
             Kind::Keys => cluster::keys::run(&world).await,
             Kind::Search => cluster::search::run(&world).await,
             Kind::Scenario => cluster::scenario::run(&world).await,
+            Kind::Month => month::run(&world).await,
             Kind::Calls(nodes) => large::calls::run(&world, nodes).await,
             Kind::Large(size) => large::run(&world, size).await,
         }
@@ -81,6 +85,9 @@ fn report(world: &World) -> Report {
     if trace_lines >= world.trace_lines_max() {
         history.violation("the trace is too long: the run does not end".to_owned());
     }
+    for (disks, count) in world.ledger.lock().quorums.iter().flat_map(|quorums| &quorums.checked) {
+        history.counts.add("check: disks at an acknowledgement", &format!("needed {disks}"), *count);
+    }
     Report {
         seed: world.options.seed,
         faults: world.options.faults,
@@ -98,5 +105,6 @@ fn report(world: &World) -> Report {
         violations: history.violations.clone(),
         figures: world.figures(),
         costs: history.costs.clone(),
+        counts: history.counts.clone(),
     }
 }

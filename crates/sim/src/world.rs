@@ -5,6 +5,7 @@
 
 pub(crate) mod fence;
 pub(crate) mod gates;
+pub(crate) mod marks;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod process;
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::gates::Gates;
+use self::marks::Marks;
 use self::network::Network;
 use self::node::SimulatedNode;
 use self::process::Process;
@@ -46,6 +48,7 @@ pub(crate) struct World {
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) network: Network,
     pub(crate) gates: Gates,
+    pub(crate) marks: Mutex<Marks>,
     /// Nodes that start with a replica of each group.
     pub(crate) founders: Vec<NodeId>,
     pub(crate) nodes: BTreeMap<NodeId, SimulatedNode>,
@@ -90,7 +93,9 @@ impl World {
         let (founders, total) = match options.kind() {
             Kind::Groups if drawn == 1 => (1, 3),
             Kind::Groups => (drawn, drawn + 1),
-            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => (1, CLUSTER_NODES_MAX),
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
+                (1, CLUSTER_NODES_MAX)
+            }
             Kind::Large(size) => (1, size.nodes),
             Kind::Calls(nodes) => (1, nodes),
         };
@@ -98,14 +103,15 @@ impl World {
             Kind::Groups | Kind::Large(_) | Kind::Calls(_) => {
                 numbers(total).map(|node| (node, node.get())).collect()
             }
-            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => BTreeMap::new(),
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => BTreeMap::new(),
         };
         let after_recovery = JOINING_AFTER_RECOVERY.map(NodeId).filter(|_| options.kind() == Kind::Scenario);
         let started = Instant::now();
         World {
             options,
             history: Mutex::default(),
-            ledger: Mutex::default(),
+            ledger: Mutex::new(Ledger::new(options.kind())),
+            marks: Mutex::default(),
             network: Network::default(),
             gates: Gates::default(),
             founders: numbers(founders).collect(),
@@ -144,6 +150,17 @@ impl World {
     pub(crate) fn pick<T: Copy>(&self, from: &[T]) -> T {
         let at = usize::try_from(self.choose(from.len() as u64)).expect("an index");
         *from.get(at).expect("below the length")
+    }
+
+    /// A random element, if there is any.
+    pub(crate) fn draw<T>(&self, from: Vec<T>) -> Option<T> {
+        let at = usize::try_from(self.choose(from.len().max(1) as u64)).expect("an index");
+        from.into_iter().nth(at)
+    }
+
+    /// Counts the outcome of a step or a check.
+    pub(crate) fn count(&self, what: &str, outcome: &str) {
+        self.history.lock().counts.add(what, outcome, 1);
     }
 
     /// Waits for a random time of up to `max_ms` milliseconds.
@@ -223,7 +240,9 @@ impl World {
     /// Number of trace lines above which the run counts as endless.
     pub(crate) fn trace_lines_max(&self) -> u64 {
         match self.options.kind() {
-            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => TRACE_LINES_MAX,
+            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
+                TRACE_LINES_MAX
+            }
             // Each phase has its own time limit.
             Kind::Large(_) | Kind::Calls(_) => u64::MAX,
         }

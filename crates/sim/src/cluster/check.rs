@@ -29,7 +29,7 @@ use crate::world::World;
 use crate::{check, faults};
 
 /// Simulated time within which a healed cluster must match its catalog, in seconds.
-pub(super) const RECOVERY_SECONDS_MAX: u64 = 120;
+pub(crate) const RECOVERY_SECONDS_MAX: u64 = 120;
 /// Replicas of each shard, if there are enough nodes.
 const REPLICATION_FACTOR: usize = 3;
 /// Entries that a replica may lack and still count as up to date while clients write.
@@ -85,7 +85,7 @@ pub(super) fn is_replicated_now(world: &World) -> bool {
 }
 
 /// Calls `find` until it finds nothing. Returns its last result if that takes too long.
-pub(super) async fn await_none(seconds: u64, find: impl Fn() -> Option<String>) -> Result<(), String> {
+pub(crate) async fn await_none(seconds: u64, find: impl Fn() -> Option<String>) -> Result<(), String> {
     for _ in 0..seconds * 10 {
         if find().is_none() {
             return Ok(());

@@ -349,6 +349,9 @@ impl World {
                 if !self.transmit(from, to).await || self.chance(1) {
                     return false;
                 }
+                for bytes in pairs.iter().flat_map(|(key, value)| [key, value]) {
+                    self.check_arrival(to, bytes, format_args!("a snapshot of {}", offer.header.shard));
+                }
                 if parts.send(Some(part)).await.is_err() {
                     // The receiver has stopped. Its answer gives the reason.
                     return true;

@@ -120,7 +120,7 @@ impl Process {
             store: store.clone(),
             log: log.clone(),
             fsync_ms: AtomicU64::new(match world.options.kind() {
-                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
+                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
                     world.pick(&[0, 2, 2, 20])
                 }
                 Kind::Large(_) | Kind::Calls(_) => FAST_FSYNC_MS,
@@ -138,19 +138,21 @@ impl Process {
             expects_damage: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         });
-        world.ledger.lock().read_disk(&log)?;
+        world.ledger.lock().read_disk(node, &log)?;
         environment.start();
         let compaction = match world.options.kind() {
-            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => CompactionPolicy {
-                entries_max: 3 + world.choose(40),
-                flush_interval_ms: 5 + world.choose(400),
-                upkeep_interval_ms: 20 + world.choose(400),
-                ..CompactionPolicy::default()
-            },
+            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
+                CompactionPolicy {
+                    entries_max: 3 + world.choose(40),
+                    flush_interval_ms: 5 + world.choose(400),
+                    upkeep_interval_ms: 20 + world.choose(400),
+                    ..CompactionPolicy::default()
+                }
+            }
             Kind::Large(_) | Kind::Calls(_) => CompactionPolicy::default(),
         };
         let witness = match world.options.kind() {
-            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
                 let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
                 Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
             }
@@ -256,6 +258,11 @@ impl Process {
     /// The node of the process.
     pub(crate) fn node(&self) -> NodeId {
         self.environment.node
+    }
+
+    /// Its store and its Raft log.
+    pub(crate) fn engines(&self) -> (&MemoryStore, &MemoryRaftLog) {
+        (&self.environment.store, &self.environment.log)
     }
 
     /// Runs a task as part of the process.
@@ -381,6 +388,15 @@ impl Environment {
                 self.world.pause(1).await;
             }
             self.world.ledger.lock().note_logged(batch);
+            for (replica, writes) in &batch.replicas {
+                for entry in &writes.entries {
+                    self.world.check_arrival(
+                        self.node,
+                        &entry.data,
+                        format_args!("the Raft log of {replica}"),
+                    );
+                }
+            }
             self.log.append(batch)?;
         }
         let began = tokio::time::Instant::now();
@@ -388,7 +404,9 @@ impl Environment {
         let stall_ms = self.stall_ms.swap(0, Ordering::SeqCst) + self.slow_ms.load(Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(stall_ms)).await;
         self.fsyncs.record(began.elapsed());
-        self.log.sync()
+        self.log.sync()?;
+        batches.iter().for_each(|batch| self.world.ledger.lock().note_synced(self.node, batch));
+        Ok(())
     }
 
     async fn apply_forever(&self) {

@@ -1,0 +1,77 @@
+//! Where the nodes of a month are, as their operator knows it.
+//!
+//! Invariant: nothing here asks the catalog, so the checks do not share its idea of an area.
+
+use std::fmt;
+
+use crate::world::World;
+
+/// The places of the first nodes. The first one founds the cluster.
+const LAYOUTS: [&[&str]; 9] = [
+    &["eu/a", "us/d"],
+    &["eu/a", "eu/b", "eu/c"],
+    &["eu/a", "eu/a", "eu/a"],
+    &["eu/a", "eu/b", "eu/c", "us/a"],
+    &["us/d", "eu/a", "eu/a", "eu/a"],
+    &["us/a", "us/b", "eu/a", "eu/b"],
+    &["eu/a", "eu/a", "eu/a", "eu/b", "us/b"],
+    &["ap/e", "us/d", "eu/a", "eu/b", "eu/c"],
+    &["us/a", "us/b", "us/c", "eu/a", "eu/b", "eu/c"],
+];
+/// The places of later nodes.
+const PLACES: [&str; 8] = ["eu/a", "eu/a", "eu/b", "eu/c", "us/a", "us/a", "us/d", "ap/e"];
+
+/// The labels of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) region: &'static str,
+    pub(super) zone: &'static str,
+}
+
+/// A region, or one of its zones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Area {
+    Region(&'static str),
+    Zone(Place),
+}
+
+impl Place {
+    /// The places of the nodes with which a month begins.
+    pub(super) fn draw_layout(world: &World) -> Vec<Place> {
+        world.pick(&LAYOUTS).iter().copied().map(Place::parse).collect()
+    }
+
+    pub(super) fn draw(world: &World) -> Place {
+        Place::parse(world.pick(&PLACES))
+    }
+
+    /// Its region or its zone.
+    pub(super) fn draw_area(self, world: &World) -> Area {
+        world.pick(&[Area::Region(self.region), Area::Zone(self)])
+    }
+
+    fn parse(text: &'static str) -> Place {
+        let (region, zone) = text.split_once('/').expect("a place is written REGION/ZONE");
+        Place { region, zone }
+    }
+}
+
+impl Area {
+    pub(super) fn contains(self, place: Place) -> bool {
+        self == Area::Region(place.region) || self == Area::Zone(place)
+    }
+
+    /// Its label.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Area::Region(region) => region,
+            Area::Zone(place) => place.zone,
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.region, self.zone)
+    }
+}

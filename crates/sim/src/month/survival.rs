@@ -1,0 +1,141 @@
+//! Takes the health at its word: causes a loss that it calls survivable, and uses the data that it calls available.
+//!
+//! Surviving means that every collection can be read and written, and that the catalog can be changed. Invariant: the nodes that a
+//! check switches off run again when it ends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{NodeId, ReplicaId, ShardId};
+use bson::Document;
+use catalog::SettingChange;
+use router::{ClusterBackend, MonitoringBackend, OperationContext};
+use tokio::time::Instant;
+
+use super::layout::Area;
+use super::operator::Operator;
+use crate::faults;
+use crate::groups::Member;
+use crate::rpc::CallFailure;
+use crate::world::{World, sleep_ms};
+
+/// The time within which service must return.
+const FAILOVER: Duration = Duration::from_secs(30);
+/// So many documents mostly reach each shard of a collection.
+const PROBE_DOCUMENTS: usize = 6;
+
+/// What must work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    Reads,
+    /// Reads too.
+    Writes,
+}
+
+/// Asks a node for the health, and tests one of its statements.
+pub(super) async fn check(operator: &mut Operator<'_>) {
+    let (world, before) = (operator.world, voters(operator.world));
+    let health =
+        operator.ask(|router| async move { router.health(&OperationContext::default(), false).await });
+    let Ok(health) = health.await else { return world.count("check: health", "no answer") };
+    let Ok(survives) = health.get_document("survives") else {
+        return world.violation(format!("the health does not say what is survived: {health}"));
+    };
+    // The reply is about the voters of a moment that has passed.
+    if before != voters(world) {
+        return world.count("check: health", "outdated");
+    }
+    let Some((loss, lost)) = world.draw(survivable_losses(operator, survives)) else {
+        let summary = health.get_str("summary").unwrap_or_default();
+        if health.get_str("level").is_ok_and(|level| level == "critical") {
+            return world.count("check: health", "critical");
+        }
+        if let Err(what) = await_service(operator, Service::Reads).await {
+            world.violation(format!("the health says {summary:?}, but {what}"));
+        }
+        return world.count("check: health", "available, and survives nothing");
+    };
+    world.schedule(&format!("  check: {lost:?} are switched off"));
+    if lost == operator.up() {
+        return world
+            .violation(format!("the health says that it survives {survives}, but only {lost:?} are up"));
+    }
+    lost.iter().for_each(|node| world.node(*node).power_off(world));
+    if let Err(what) = await_service(operator, Service::Writes).await {
+        world.violation(format!("the health says that it survives {survives}, but without {lost:?} {what}"));
+    }
+    world.count(
+        &format!("check: loss of {loss}"),
+        if operator.has_faults() { "beside a fault" } else { "without a fault" },
+    );
+    for node in lost {
+        faults::start(world, node).await;
+    }
+}
+
+/// One loss of each kind that is said to be survived.
+fn survivable_losses(operator: &Operator<'_>, survives: &Document) -> Vec<(&'static str, Vec<NodeId>)> {
+    let (mut losses, mut nodes) = (Vec::new(), operator.up());
+    let count = usize::try_from(survives.get_i32("nodes").unwrap_or_default()).unwrap_or_default();
+    while nodes.len() > count {
+        let spared = operator.world.pick(&nodes);
+        nodes.retain(|node| *node != spared);
+    }
+    if !nodes.is_empty() {
+        losses.push((if count == 1 { "a node" } else { "several nodes" }, nodes));
+    }
+    let place = operator.machines[&operator.draw_up()].place;
+    for (field, loss, area) in
+        [("zone", "a zone", Area::Zone(place)), ("region", "a region", Area::Region(place.region))]
+    {
+        if survives.get_document(field).and_then(|domain| domain.get_bool("survives")).unwrap_or_default() {
+            losses.push((loss, operator.up_in(area)));
+        }
+    }
+    losses
+}
+
+/// The voters of each group, as its leader knows them.
+fn voters(world: &World) -> BTreeMap<ShardId, Vec<ReplicaId>> {
+    let mut voters = BTreeMap::new();
+    for (_, process) in world.processes() {
+        for shard in
+            process.host.replicas().iter().filter(|status| status.is_leader).map(|status| status.name.shard)
+        {
+            voters.extend(
+                Member::on(&process.host, shard).map(|leader| (shard, leader.membership().voters.clone())),
+            );
+        }
+    }
+    voters
+}
+
+/// Waits until the service works through some node. Fails with the last error.
+pub(super) async fn await_service(operator: &Operator<'_>, service: Service) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        match probe(operator, service).await {
+            Ok(()) => return Ok(()),
+            Err((what, failure)) if began.elapsed() > FAILOVER => {
+                return Err(format!("{what} keep failing: {failure:?}"));
+            }
+            Err(_) => sleep_ms(300).await,
+        }
+    }
+}
+
+async fn probe(operator: &Operator<'_>, service: Service) -> Result<(), (&'static str, CallFailure)> {
+    let (clients, node) = (operator.clients, operator.draw_up());
+    if service == Service::Writes {
+        let number = i64::from(clients.new_number());
+        let change = operator.ask(|router| async move {
+            router.change_settings(vec![SettingChange::set("probe", number)?]).await
+        });
+        change.await.map_err(|failure| ("changes of the catalog", failure))?;
+        clients
+            .insert(node, &clients.names(), PROBE_DOCUMENTS)
+            .await
+            .map_err(|failure| ("writes", failure))?;
+    }
+    clients.read_all(node).await.map_err(|failure| ("reads", failure))
+}
