@@ -117,6 +117,12 @@ impl Authority {
         self.owner.as_ref().map(|owner| owner.user)
     }
 
+    /// The name of [`Authority::user`].
+    #[inline]
+    pub fn user_name(&self) -> Option<Arc<AccessName>> {
+        self.owner.as_ref().map(|owner| Arc::clone(&owner.name))
+    }
+
     /// The session that a client calls `id`. Every user has sessions of their own, so equal ids of two users are
     /// different sessions. `digest` selects those of another user, which needs the privilege to end any session. Fails
     /// with `Unauthorized` (13) without it.
@@ -159,6 +165,7 @@ fn add_first_steps(privileges: &mut Privileges) {
 #[derive(Debug)]
 struct SessionOwner {
     user: UserId,
+    name: Arc<AccessName>,
     /// The SHA-256 digest of the name, as MongoDB's `uid`.
     digest: [u8; 32],
     /// The last session, as the client calls it and as the cluster does. Clients use one for many commands.
@@ -167,7 +174,7 @@ struct SessionOwner {
 
 impl SessionOwner {
     fn new(user: &UserRecord) -> SessionOwner {
-        SessionOwner { user: user.user_id(), digest: user_digest(&user.name), last: Mutex::default() }
+        SessionOwner { user: user.user_id(), name: Arc::new(user.name.clone()), digest: user_digest(&user.name), last: Mutex::default() }
     }
 
     fn session(&self, id: SessionId) -> SessionId {
@@ -205,6 +212,7 @@ mod tests {
     fn equal_ids_of_two_users_are_different_sessions() {
         let owner = |name| SessionOwner {
             user: UserId([0; 16]),
+name: Arc::new(AccessName::new("admin", name)),
             digest: user_digest(&AccessName::new("admin", name)),
             last: Mutex::default(),
         };

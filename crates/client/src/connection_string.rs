@@ -158,8 +158,7 @@ impl ConnectionString {
             user: Some(user),
             password: Some(password),
             source: Some(database),
-            token: None,
-            method: None,
+            ..SignInOptions::default()
         };
     }
 
@@ -199,6 +198,7 @@ impl ConnectionString {
                 self.sign_in.method =
                     Some(method.ok_or_else(|| format!("authMechanism={value} is not supported"))?);
             }
+            "authmechanismproperties" => self.sign_in.set_properties(&value)?,
             "authsource" => self.sign_in.source = Some(value),
             "compressors" => self.set_compressors(&value),
             "connecttimeoutms" => self.connect_timeout = timeout(name, &value)?.unwrap_or(Duration::MAX),
@@ -290,6 +290,9 @@ impl Parts {
         parsed.tls = tls.connector(self.is_seed_list)?;
         if let Some((user, password)) = self.user {
             (parsed.sign_in.user, parsed.sign_in.password) = (Some(user), password);
+        }
+        if parsed.sign_in.has_properties && !parsed.uses_token() {
+            return Err("authMechanismProperties needs authMechanism=MONGODB-OIDC".to_owned());
         }
         if parsed.sign_in.is_external() {
             parsed.sign_in.source = Some(EXTERNAL_DATABASE.to_owned());

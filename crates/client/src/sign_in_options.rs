@@ -7,6 +7,10 @@ use document::{DocRef, Value};
 use protocol::sasl::{OIDC, X509};
 use protocol::scram::Mechanism;
 
+/// Where a pod has its token, as in the drivers' specification "Authentication": in the file of a variable, or else in a fixed file.
+const POD_TOKEN_VARIABLES: [&str; 2] = ["AZURE_FEDERATED_TOKEN_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"];
+const POD_TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+
 /// The user of a connection string, if it has one.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct SignInOptions {
@@ -17,6 +21,8 @@ pub(crate) struct SignInOptions {
     /// `authMechanism`.
     pub(crate) method: Option<Method>,
     pub(crate) token: Option<TokenSource>,
+    /// Whether `authMechanismProperties` was given.
+    pub(crate) has_properties: bool,
 }
 
 /// Where the token of an identity provider comes from.
@@ -49,13 +55,30 @@ impl Method {
 
 impl fmt::Debug for SignInOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SignInOptions { user, password, source, method, token: _ } = self;
+        let SignInOptions { user, password, source, method, .. } = self;
         let password = password.as_ref().map(|_| "...");
         write!(f, "user {user:?}, password {password:?}, source {source:?}, method {method:?}")
     }
 }
 
 impl SignInOptions {
+    /// Reads `authMechanismProperties`. The error does not quote them, because those of other mechanisms have secrets.
+    pub(crate) fn set_properties(&mut self, properties: &str) -> Result<(), String> {
+        self.has_properties = true;
+        for property in properties.split(',') {
+            match property.split_once(':') {
+                Some(("ENVIRONMENT", "k8s")) => {
+                    let named = POD_TOKEN_VARIABLES.into_iter().filter_map(std::env::var_os).find(|path| !path.is_empty());
+                    self.token = Some(TokenSource::File(named.map_or_else(|| POD_TOKEN_FILE.into(), PathBuf::from)));
+                }
+                // Drivers ask the metadata service of the machine. Here the user must give the token, or signing in fails and says so.
+                Some(("ENVIRONMENT", "azure" | "gcp") | ("TOKEN_RESOURCE", _)) => {}
+                _ => return Err("authMechanismProperties takes only ENVIRONMENT (k8s, azure or gcp) and TOKEN_RESOURCE".to_owned()),
+            }
+        }
+        Ok(())
+    }
+
     /// Whether connections must sign in.
     pub(crate) fn is_given(&self) -> bool {
         self.user.is_some() || self.is_external()

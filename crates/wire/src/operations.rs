@@ -11,7 +11,7 @@ use access::{ActionSet, Target, actions, user_digest};
 use base::{MonoTime, NodeId, Result, SessionId};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
-use catalog::UserRecord;
+use catalog::AccessName;
 use document::{RawDoc, Value};
 use futures::future::BoxFuture;
 use router::command::CursorId;
@@ -250,7 +250,7 @@ fn describe(state: &WireState, node: NodeId, client: &Client, idle: bool) -> Opt
         "command": shown(command.name, body),
     });
     if let Some(Bson::Document(session)) = body.get("lsid").map(|session| session.to_bson()) {
-        entry.insert("lsid", with_owner(session, client.identity.current().users.first()));
+        entry.insert("lsid", with_owner(session, client.identity.current().users.first().map(|user| &user.name)));
     }
     Some(entry)
 }
@@ -268,8 +268,7 @@ fn describe_client(node: NodeId, client: &Client) -> Document {
 
 /// An entry of `currentOp` for an open transaction. `killSessions` with its `lsid` aborts it.
 fn describe_transaction(state: &WireState, node: NodeId, open: &OpenTransaction) -> Document {
-    let access = state.backend.access();
-    let user = access.users.values().find(|user| Some(user.user_id()) == open.user);
+    let user = open.user.as_deref();
     let id = Binary { subtype: BinarySubtype::Uuid, bytes: open.session.0.to_vec() };
     let mut entry = doc! {
         "type": "idleSession",
@@ -296,11 +295,11 @@ fn describe_transaction(state: &WireState, node: NodeId, open: &OpenTransaction)
 }
 
 /// Adds the digest of its user to a session id. Another user needs it to name the session.
-fn with_owner(mut session: Document, user: Option<&Arc<UserRecord>>) -> Document {
+fn with_owner(mut session: Document, user: Option<&AccessName>) -> Document {
     if let Some(user) = user.filter(|_| !session.contains_key("uid")) {
         session.insert(
             "uid",
-            Binary { subtype: BinarySubtype::Generic, bytes: user_digest(&user.name).to_vec() },
+            Binary { subtype: BinarySubtype::Generic, bytes: user_digest(user).to_vec() },
         );
     }
     session

@@ -1,9 +1,7 @@
 //! How lists of operations, the profiler and the log show a command and its client. Always holds: they show no secrets.
 
-use std::sync::Arc;
-
 use bson::{Bson, Document, doc};
-use catalog::UserRecord;
+use catalog::AccessName;
 use document::display::show_document;
 use document::{DocRef, RawDoc, Value};
 use protocol::message::Sequence;
@@ -26,12 +24,12 @@ pub(crate) fn is_secret(command: &str) -> bool {
 
 /// The users who have signed in on a connection.
 pub(crate) fn effective_users(client: &Client) -> Vec<Bson> {
-    client.identity.current().users.iter().map(shown_user).collect()
+    client.identity.current().users.iter().map(|user| shown_user(&user.name)).collect()
 }
 
 /// A user as `{user, db}`.
-pub(crate) fn shown_user(user: &Arc<UserRecord>) -> Bson {
-    doc! { "user": &user.name.name, "db": &user.name.database }.into()
+pub(crate) fn shown_user(user: &AccessName) -> Bson {
+    doc! { "user": &user.name, "db": &user.database }.into()
 }
 
 /// A count as BSON has it.

@@ -14,5 +14,5 @@ mod providers;
 mod tests;
 
 pub use keys::{Key, KeySet};
-pub use providers::{Principal, Provider, Providers};
+pub use providers::{Principal, Provider, Providers, claimed_user_id};
 pub use token::{Refusal, Token, Verified};

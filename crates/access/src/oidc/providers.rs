@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, Weak};
 
+use base::UserId;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
 use catalog::access::{Credentials, EXTERNAL_DATABASE};
@@ -12,7 +13,7 @@ use catalog::{AccessName, UserRecord};
 use regex_automata::meta::Regex;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::keys::Key;
 use super::token::{Refusal, Token, Verified};
@@ -135,24 +136,36 @@ impl Provider {
     /// The user of a token that a key of this provider has signed.
     pub fn principal(&self, token: Verified<'_>, now_ms: i64) -> Result<Principal, Refusal> {
         let expiry_ms = token.expiry_ms(now_ms)?;
-        let name = token.claims.get(&self.principal_name).and_then(Value::as_str);
-        let name = name.filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0'));
-        let name =
-            self.prefixed(EXTERNAL_DATABASE, name.ok_or("it lacks a name in the claim of principalName")?);
-        let roles = self.authorization_claim.as_ref().map(|claim| {
-            self.roles(token.claims.get(claim))
+        let name = self.user_name(&token).ok_or("it lacks a name in the claim of principalName")?;
+        let roles = self.authorization_claim.as_ref().map(|path| {
+            self.roles(claim(token.claims, path))
                 .ok_or("it lacks a list of names in the claim of authorizationClaim")
-        });
-        let logged = self.log_claims.iter().filter_map(|claim| {
-            Some((claim.clone(), bson::serialize_to_bson(token.claims.get(claim)?).ok()?))
         });
         Ok(Principal {
             claimed: roles.transpose()?.map(|roles| Arc::new(user(&name, roles))),
             name,
-            logged_claims: logged.collect(),
+            logged_claims: self.logged_claims(&token),
             expiry_ms,
             key: token.key,
         })
+    }
+
+    /// Whom a token names, even if it has expired or lacks other claims.
+    pub fn user_name(&self, token: &Verified<'_>) -> Option<AccessName> {
+        let name = claim(token.claims, &self.principal_name)?.as_str()?;
+        let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
+        is_valid.then(|| self.prefixed(EXTERNAL_DATABASE, name))
+    }
+
+    /// The claims of a token for the audit log.
+    pub fn logged_claims(&self, token: &Verified<'_>) -> Document {
+        let value = |path: &str| bson::serialize_to_bson(claim(token.claims, path)?).ok();
+        self.log_claims.iter().filter_map(|path| Some((path.clone(), value(path)?))).collect()
+    }
+
+    /// What the names of its users and roles begin with.
+    pub(crate) fn prefix(&self) -> String {
+        format!("{}/", self.auth_name_prefix)
     }
 
     fn roles(&self, claim: Option<&Value>) -> Option<Vec<AccessName>> {
@@ -164,8 +177,19 @@ impl Provider {
     }
 
     fn prefixed(&self, database: &str, name: &str) -> AccessName {
-        AccessName::new(database, format!("{}/{name}", self.auth_name_prefix))
+        AccessName::new(database, self.prefix() + name)
     }
+}
+
+/// The claim with this name, or else at this path, such as `realm_access.roles`. Names may have dots too: many are URLs.
+fn claim<'c>(claims: &'c Map<String, Value>, path: &str) -> Option<&'c Value> {
+    let nested = |(dot, _): (usize, &str)| claim(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]);
+    claims.get(path).or_else(|| path.rmatch_indices('.').find_map(nested))
+}
+
+/// The id that the user with this name has if its roles come from a token. `None` if no token can have the name.
+pub fn claimed_user_id(name: &AccessName) -> Option<UserId> {
+    (name.database == EXTERNAL_DATABASE).then(|| user(name, Vec::new()).user_id())
 }
 
 /// Its id follows from its name, so that it keeps its cursors with each token and on each node.

@@ -83,6 +83,8 @@ pub struct OperationContext {
     pub client_session: Option<SessionId>,
     /// The user, whose cursors it can use and close. `None` if it can use and close those of every user.
     pub user: Option<UserId>,
+    /// The name of that user. The catalog cannot tell it, because the user of a token has no record.
+    pub user_name: Option<Arc<AccessName>>,
     /// The roles of the client's users, with all that these inherit. Views can read them as `$$USER_ROLES`.
     pub roles: Option<Arc<BTreeSet<AccessName>>>,
     /// The retryable write's number within the session (`txnNumber`).

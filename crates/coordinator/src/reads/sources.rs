@@ -86,7 +86,7 @@ async fn operation_rows(reads: &Reads, cx: &OperationContext, options: &Document
         operations.retain(|operation| !operation.contains_key("transaction"));
     }
     if !is_set("allUsers")
-        && let Some(own) = own_user(reads, cx)
+        && let Some(own) = own_user(cx)
     {
         operations.retain(|operation| users_of(operation).contains(&own));
     }
@@ -106,7 +106,7 @@ async fn session_rows(
     let wanted = match users {
         SessionUsers::All => None,
         SessionUsers::Listed(users) => Some(users.clone()),
-        SessionUsers::Own => own_user(reads, cx).map(|user| vec![user]),
+        SessionUsers::Own => own_user(cx).map(|user| vec![user]),
     };
     let is_wanted = |operation: &Document| {
         let mut users = users_of(operation).iter();
@@ -128,13 +128,9 @@ async fn session_rows(
     Ok(sessions.into_values().collect())
 }
 
-/// The user of the client, as the list of operations shows it. `None` if clients do not sign in. A user who was dropped
-/// meanwhile is null, and runs no listed operation.
-fn own_user(reads: &Reads, cx: &OperationContext) -> Option<Bson> {
-    let id = cx.user?;
-    let catalog = reads.cluster.catalog_copy();
-    let user = catalog.access().users.values().find(|user| user.user_id() == id);
-    Some(user.map_or(Bson::Null, |user| doc! { "user": &user.name.name, "db": &user.name.database }.into()))
+/// The user of the client, as the list of operations shows it. `None` if clients do not sign in.
+fn own_user(cx: &OperationContext) -> Option<Bson> {
+    cx.user_name.as_ref().map(|user| doc! { "user": &user.name, "db": &user.database }.into())
 }
 
 /// `$planCacheStats`: nothing, because plans are chosen for each command. Fails with 50933 if the collection does not

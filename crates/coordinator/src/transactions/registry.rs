@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, ShardId, UserId};
+use catalog::AccessName;
 use cluster::OperationContext;
 use cluster::command::CursorId;
 use cluster::context::read_time::ReadTime;
@@ -82,7 +83,7 @@ pub struct OpenTransaction {
     /// The connection of its first statement.
     pub connection: u64,
     /// The session's user.
-    pub user: Option<UserId>,
+    pub user: Option<Arc<AccessName>>,
     /// Its number.
     pub number: i64,
     /// How long it has been open.
@@ -102,6 +103,7 @@ pub struct OpenTransaction {
 struct Transaction {
     number: i64,
     user: Option<UserId>,
+    user_name: Option<Arc<AccessName>>,
     client_session: SessionId,
     connection: u64,
     cursors: Vec<CursorId>,
@@ -162,7 +164,7 @@ impl Transaction {
             session: self.client_session,
             shard_session,
             connection: self.connection,
-            user: self.user,
+            user: self.user_name.clone(),
             number: self.number,
             age: now.since(self.begun),
             bytes: size.bytes,
@@ -274,6 +276,7 @@ impl TransactionRegistry {
         let transaction = Transaction {
             number: id.number,
             user: cx.user,
+user_name: cx.user_name.clone(),
             client_session: cx.client_session.unwrap_or(id.session),
             connection: cx.connection,
             cursors: Vec::new(),

@@ -411,6 +411,7 @@ impl<'a> Call<'a> {
     fn read_session(&mut self) -> Result<()> {
         let invalid = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
         self.context.user = self.authority.as_ref().and_then(|authority| authority.user());
+        self.context.user_name = self.authority.as_ref().and_then(|authority| authority.user_name());
         self.context.roles = self.authority.as_ref().map(|authority| Arc::clone(&authority.roles));
         self.context.session =
             self.common("lsid").map(|given| self.session("lsid", given.as_raw())).transpose()?;

@@ -68,7 +68,7 @@ pub(super) fn sessions(call: &Call<'_>, list: ArrayRef<'_>) -> Result<Vec<Sessio
     documents(name, list)?.into_iter().map(session).collect()
 }
 
-/// The users in a list, as far as they exist, and whether the list names any.
+/// The users in a list, as far as they can exist, and whether the list names any.
 pub(super) fn users(call: &Call<'_>, list: ArrayRef<'_>) -> Result<(Vec<UserId>, bool)> {
     let name = |document: RawDoc<'_>| {
         let fields = Fields::read(call.spec.name, USER, document)?;
@@ -78,5 +78,7 @@ pub(super) fn users(call: &Call<'_>, list: ArrayRef<'_>) -> Result<(Vec<UserId>,
     let names = documents(call.spec.name, list)?.into_iter().map(name).collect::<Result<Vec<_>>>()?;
     let access = call.state.backend.access();
     let users = names.iter().filter_map(|name| access.users.get(name)).map(|user| user.user_id());
-    Ok((users.collect(), !names.is_empty()))
+    // One name can stand for both a record and the user of a token.
+    let of_tokens = names.iter().filter_map(access::oidc::claimed_user_id);
+    Ok((users.chain(of_tokens).collect(), !names.is_empty()))
 }
