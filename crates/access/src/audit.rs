@@ -4,19 +4,21 @@
 //! that cannot be written are counted, and a line in the log says how many are missing. A required log keeps
 //! them in the queue instead, and tells `wire` to refuse further commands until they are written.
 //!
-//! Always holds: lines have no document contents and no secrets. Callers pass only names.
+//! Always holds: lines have no document contents and no secrets. Callers pass only names. Each lost line is counted once, and a
+//! report of losses that cannot be written is tried again.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tracing::{error, info};
 
@@ -31,7 +33,7 @@ const QUEUE_LINES: usize = 4_096;
 const TEXT_CHARACTERS_MAX: usize = 500;
 /// How long [`AuditLog::flush`] waits for the disk.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How often a required log tries to write a line again.
+/// How often the line of a required log, or a report of losses, is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An audit log. Clones write to the same file.
@@ -48,17 +50,24 @@ struct Backlog {
     lines: AtomicUsize,
     /// Whether the last line could not be written, or only a part of it.
     is_failing: AtomicBool,
+    /// Why the file could not be opened again at the last try.
+    rotation_error: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
 struct LostLines {
     total: AtomicU64,
-    /// Those that no line of the log reports yet.
+    /// Those that did not fit into the queue, and of which the writer does not know yet.
     unreported: AtomicU64,
 }
 
 enum Message {
-    Line(String),
+    Line {
+ text: String,
+ time: String,
+ /// How many lines just before this one did not fit into the queue.
+ lost_before: u64,
+ },
     /// Opens the file again, because it was renamed.
     Reopen,
     /// Confirms that all earlier messages were handled.
@@ -84,7 +93,7 @@ impl AuditLog {
         let lost = Arc::new(LostLines::default());
         let backlog = Arc::new(Backlog { is_required, ..Backlog::default() });
         let writer =
-            Writer { path: path.to_owned(), file: open(path)?, backlog: backlog.clone(), lost: lost.clone() };
+            Writer { path: path.to_owned(), file: open(path)?, backlog: backlog.clone(), lost: lost.clone(), unreported: 0, last_time: String::new(), has_open_line: false };
         std::thread::Builder::new().name("audit log".to_owned()).spawn(move || writer.run(&messages))?;
         Ok(AuditLog { queue, lost, backlog })
     }
@@ -92,8 +101,15 @@ impl AuditLog {
     /// Opens the file again, after a log rotation has renamed it.
     pub fn reopen(&self) {
         if self.queue.try_send(Message::Reopen).is_err() {
+            *self.backlog.rotation_error.lock() = Some("its disk does not keep up".to_owned());
             error!(target: LOG_TARGET, "the audit log is not reopened, because its disk does not keep up: try again");
         }
+    }
+
+    /// A sentence for the operator, if the last rotation has failed.
+    pub fn rotation_error(&self) -> Option<String> {
+        let reason = self.backlog.rotation_error.lock().clone()?;
+        Some(format!("the audit log was not rotated, and goes on in its old file: {reason}. Repair that, and rotate it again"))
     }
 
     /// Waits until all lines are written, but not for long if the disk is stalled. Blocks the thread.
@@ -149,41 +165,20 @@ impl AuditLog {
     }
 
     fn write(&self, line: &Line) {
-        let unreported = self.lost.unreported.swap(0, Ordering::Relaxed);
-        if unreported > 0 {
-            let detail = doc! { "lines": i64::try_from(unreported).unwrap_or(i64::MAX) };
-            let report = Line {
-                time: line.time.clone(),
-                kind: "linesLost",
-                connection: None,
-                client: None,
-                users: vec![],
-                detail,
-            };
-            if !self.send(&report) {
-                self.lost.unreported.fetch_add(unreported, Ordering::Relaxed);
-            }
-        }
-        if !self.send(line) {
-            self.lost.add();
-        }
-    }
-
-    fn send(&self, line: &Line) -> bool {
-        let Ok(text) = serde_json::to_string(line) else { return false };
+        let lost_before = self.lost.unreported.swap(0, Ordering::Relaxed);
         self.backlog.lines.fetch_add(1, Ordering::Relaxed);
-        let is_sent = self.queue.try_send(Message::Line(text + "\n")).is_ok();
-        if !is_sent {
+        let message = line.text().map(|text| Message::Line { text, time: line.time.clone(), lost_before });
+        if message.is_none_or(|message| self.queue.try_send(message).is_err()) {
             self.backlog.lines.fetch_sub(1, Ordering::Relaxed);
+            self.lost.total.fetch_add(1, Ordering::Relaxed);
+            self.lost.unreported.fetch_add(lost_before + 1, Ordering::Relaxed);
         }
-        is_sent
     }
 }
 
-impl LostLines {
-    fn add(&self) {
-        self.total.fetch_add(1, Ordering::Relaxed);
-        self.unreported.fetch_add(1, Ordering::Relaxed);
+impl Line {
+    fn text(&self) -> Option<String> {
+        serde_json::to_string(self).ok().map(|text| text + "\n")
     }
 }
 
@@ -193,58 +188,124 @@ struct Writer {
     file: File,
     backlog: Arc<Backlog>,
     lost: Arc<LostLines>,
+    /// The lost lines that the file does not report yet.
+    unreported: u64,
+    /// The time of the last line from the queue, which a report of losses gets too.
+    last_time: String,
+    /// Whether the file ends within a line.
+    has_open_line: bool,
 }
 
 impl Writer {
     /// Handles messages until the log is dropped.
     fn run(mut self, messages: &Receiver<Message>) {
-        for message in messages {
-            match message {
-                Message::Line(line) => self.write(&line),
-                Message::Reopen => match open(&self.path) {
-                    Ok(file) => {
-                        self.file = file;
-                        info!(target: LOG_TARGET, path = %self.path.display(), "reopened the audit log");
-                    }
-                    Err(error) => {
-                        error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot reopen the audit log: it goes on in the old file");
-                    }
-                },
-                Message::Flush(done) => {
+        loop {
+            let has_losses = self.unreported > 0 || self.lost.unreported.load(Ordering::Relaxed) > 0;
+            match messages.recv_timeout(if has_losses { RETRY_INTERVAL } else { Duration::MAX }) {
+                Ok(Message::Line { text, time, lost_before }) => {
+                    self.unreported += lost_before;
+                    self.last_time = time;
+                    self.write(&text);
+                }
+                Ok(Message::Reopen) => self.rotate(),
+                Ok(Message::Flush(done)) => {
+                    self.report_last_losses();
                     // Fails if nobody waits any more.
                     let _ = done.send(());
                 }
+                Err(RecvTimeoutError::Timeout) => self.report_last_losses(),
+                Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
 
+    fn rotate(&mut self) {
+        let (reopened, path) = (self.reopen(), self.path.display());
+        match reopened {
+            Ok(()) => info!(target: LOG_TARGET, %path, "reopened the audit log"),
+            Err(error) => {
+                error!(target: LOG_TARGET, %path, %error, "cannot reopen the audit log: it goes on in the old file");
+                *self.backlog.rotation_error.lock() = Some(format!("{path} cannot be opened: {error}"));
+            }
+        }
+    }
+
+    fn reopen(&mut self) -> io::Result<()> {
+        self.file = open(&self.path)?;
+        *self.backlog.rotation_error.lock() = None;
+        Ok(())
+    }
+
     fn write(&mut self, line: &str) {
-        while !self.try_write(line) {
+        while !(self.try_report() && self.try_write(line)) {
             let is_dropped = Arc::strong_count(&self.backlog) == 1;
             if !self.backlog.is_required || is_dropped {
-                self.lost.add();
+                self.lost.total.fetch_add(1, Ordering::Relaxed);
+                self.unreported += 1;
                 break;
             }
             std::thread::sleep(RETRY_INTERVAL);
             // The operator may have replaced the file, and a request to reopen it would wait behind this line.
-            if let Ok(file) = open(&self.path) {
-                self.file = file;
-            }
+            let _ = self.reopen();
         }
         self.backlog.lines.fetch_sub(1, Ordering::Relaxed);
     }
 
+    /// Reports the losses that no further line follows.
+    fn report_last_losses(&mut self) {
+        self.unreported += self.lost.unreported.swap(0, Ordering::Relaxed);
+        self.try_report();
+    }
+
+    /// Returns whether the file reports all losses of which the writer knows.
+    fn try_report(&mut self) -> bool {
+        if self.unreported > 0 {
+            let (time, detail) = (self.last_time.clone(), doc! { "lines": self.unreported.cast_signed() });
+            let report = Line { time, kind: "linesLost", connection: None, client: None, users: Vec::new(), detail };
+            if report.text().is_some_and(|text| self.try_write(&text)) {
+                self.unreported = 0;
+            }
+        }
+        self.unreported == 0
+    }
+
     fn try_write(&mut self, line: &str) -> bool {
-        let was_failing = self.backlog.is_failing.load(Ordering::Relaxed);
-        let end_of_broken_line = if was_failing { "\n" } else { "" };
-        let written = self.file.write_all([end_of_broken_line, line].concat().as_bytes());
+        let written = self.append(line);
+        let was_failing = self.backlog.is_failing.swap(written.is_err(), Ordering::Relaxed);
         if let Err(error) = &written
             && !was_failing
         {
             error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot write the audit log");
         }
-        self.backlog.is_failing.store(written.is_err(), Ordering::Relaxed);
         written.is_ok()
+    }
+
+    /// Writes a whole line. After a failure the file has nothing of the line, unless the file cannot be truncated.
+    fn append(&mut self, line: &str) -> io::Result<()> {
+        if self.has_open_line {
+            self.file.write_all(b"\n")?;
+            self.has_open_line = false;
+        }
+        let mut written = 0;
+        let error = loop {
+            match self.file.write(&line.as_bytes()[written..]) {
+                Ok(0) => break io::ErrorKind::WriteZero.into(),
+                Ok(bytes) if written + bytes == line.len() => return Ok(()),
+                Ok(bytes) => written += bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => break error,
+            }
+        };
+        self.has_open_line = written > 0 && self.take_back(written as u64).is_none();
+        // A line that lacks only its line feed gets that with the next line.
+        if self.has_open_line && written + 1 == line.len() { Ok(()) } else { Err(error) }
+    }
+
+    /// Removes the last bytes that were written, unless another process has appended to them.
+    fn take_back(&mut self, bytes: u64) -> Option<()> {
+        let end = self.file.stream_position().ok()?;
+        self.file.metadata().ok().filter(|facts| facts.len() == end)?;
+        self.file.set_len(end.checked_sub(bytes)?).ok()
     }
 }
 
@@ -322,15 +383,13 @@ mod tests {
         let log = AuditLog { queue, lost: Arc::default(), backlog: Arc::default() };
         (0..5).for_each(|_| log.write(&line("event")));
         assert_eq!(log.lost_lines(), 3);
-        let next = |messages: &Receiver<Message>| match messages.try_recv() {
-            Ok(Message::Line(line)) => line,
+        let lost_before_next = || match messages.try_recv() {
+            Ok(Message::Line { lost_before, .. }) => lost_before,
             _ => panic!("a line is waiting"),
         };
-        assert!(next(&messages).contains("event") && next(&messages).contains("event"));
+        assert_eq!([lost_before_next(), lost_before_next()], [0, 0]);
         log.write(&line("later"));
-        let report = next(&messages);
-        assert!(report.contains("linesLost") && report.contains(r#"{"lines":3}"#), "{report}");
-        assert!(next(&messages).contains("later"));
+        assert_eq!(lost_before_next(), 3);
     }
 
     #[test]

@@ -2,8 +2,12 @@
 //!
 //! Always holds: a filter only adds lines. Administration and definitions are recorded without one.
 
+use base::Namespace;
+use base::namespace::{BUCKETS_PREFIX, check_database};
+use catalog::access::EXTERNAL_DATABASE;
 use serde::{Deserialize, Serialize};
 
+use crate::oidc::{Provider, Providers};
 use crate::privileges::Target;
 
 /// An access is recorded if one of the rules matches it.
@@ -49,7 +53,7 @@ impl DataAccess {
             Target::Collection(database, collection) => (database, collection),
         };
         // The buckets of a time series have its documents.
-        let collection = collection.strip_prefix(base::namespace::BUCKETS_PREFIX).unwrap_or(collection);
+        let collection = collection.strip_prefix(BUCKETS_PREFIX).unwrap_or(collection);
         DataAccess { operation, database: database.to_owned(), collection: collection.to_owned() }
     }
 }
@@ -73,8 +77,29 @@ impl AuditFilter {
                     return Err(format!("write {wrong:?} as {form}, where * stands for any characters"));
                 }
             }
+            users.iter().flatten().try_for_each(|pattern| check_user(pattern))?;
+            collections.iter().flatten().try_for_each(|pattern| check_collection(pattern))?;
         }
         Ok(AuditFilter(rules))
+    }
+
+    /// Fails with a sentence for a rule that is meant for the users of these providers, and misses all of them.
+    pub fn check_against(&self, providers: &Providers) -> Result<(), String> {
+        let prefixes = Vec::from_iter(providers.all().iter().map(Provider::prefix));
+        let Some(example) = prefixes.first() else { return Ok(()) };
+        for pattern in self.0.iter().flat_map(|rule| rule.users.iter().flatten()) {
+            let has_prefix = prefixes.iter().any(|prefix| pattern.starts_with(prefix));
+            // The subject of a certificate begins with an attribute and `=`.
+            let is_open = matches!(pattern.matches(['*', '=', '/', '@']).next(), Some("*" | "="));
+            let is_only_external = pattern.rsplit('@').next() == Some(EXTERNAL_DATABASE);
+            let misses = if has_prefix { !may_be_external(pattern) } else { is_only_external && !is_open };
+            if misses {
+                return Err(format!(
+                    "{pattern:?} matches no user of a token: write such a user as {example}NAME@{EXTERNAL_DATABASE}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether it matches nothing.
@@ -94,6 +119,34 @@ impl AuditFilter {
                     })
                 })
         })
+    }
+}
+
+/// A name may have an `@` too, so only the end of a pattern is known to be in the name of the database.
+fn check_user(pattern: &str) -> Result<(), String> {
+    let end = pattern.rsplit(['@', '*']).next().unwrap_or_default();
+    if may_be_external(pattern) || check_database(end).is_ok() {
+        return Ok(());
+    }
+    Err(format!(
+        "{pattern:?} matches no user, because it does not end with a database: write NAME@DATABASE, as in \
+         \"corp/*@example.com@{EXTERNAL_DATABASE}\""
+    ))
+}
+
+/// Whether the end of a pattern fits the users of tokens and certificates.
+fn may_be_external(pattern: &str) -> bool {
+    let (end, external) = (pattern.rsplit('*').next().unwrap_or_default(), format!("@{EXTERNAL_DATABASE}"));
+    end.ends_with(&external) || external.ends_with(end)
+}
+
+fn check_collection(pattern: &str) -> Result<(), String> {
+    match Namespace::parse(&pattern.replace('*', "x")) {
+        Err(_) => Err(format!("{pattern:?} matches nothing, because no database or collection can have such a name")),
+        Ok(name) if name.collection.starts_with(BUCKETS_PREFIX) => {
+            Err(format!("{pattern:?} matches nothing: name the time series, which includes its buckets"))
+        }
+        Ok(_) => Ok(()),
     }
 }
 

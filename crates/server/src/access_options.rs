@@ -35,6 +35,7 @@ impl AccessOptions {
             is_audit_required: self.audit_required || file.audit_required,
             password_length_min: self.password_min_length.or(file.password_min_length).unwrap_or(0),
         };
+        policy.audit_filter.check_against(&policy.providers).map_err(wrong("--audit-filter"))?;
         if !has_audit_log && (policy.is_audit_required || !policy.audit_filter.is_empty()) {
             return Err(Failure::Options("--audit-filter and --audit-required need --audit-log".to_owned()));
         }

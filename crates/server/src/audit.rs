@@ -1,4 +1,4 @@
-//! Opens the audit log, warns if it fails, and opens it again on SIGHUP, so that log rotation can rename it.
+//! Opens the audit log, warns if it fails, and opens it again on SIGHUP and SIGUSR1, so that log rotation can rename it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +21,20 @@ pub(crate) fn open(settings: &Settings) -> Result<Option<AuditLog>, Failure> {
     })
 }
 
-/// Handles SIGHUP until the task is aborted. Without an audit log, SIGHUP ends the process as usual.
-pub(crate) async fn reopen_on_hangup(log: AuditLog) {
-    match signal(SignalKind::hangup()) {
-        Ok(mut hangups) => {
-            while hangups.recv().await.is_some() {
+/// Handles SIGHUP, and SIGUSR1 as `mongod` does, until the task is aborted. Without an audit log, SIGHUP ends the process as usual.
+pub(crate) async fn reopen_on_signals(log: AuditLog) {
+    let follow = async |kind| match signal(kind) {
+        Ok(mut signals) => {
+            while signals.recv().await.is_some() {
                 log.reopen();
             }
         }
-        Err(error) => tracing::warn!(%error, "cannot handle SIGHUP: the audit log cannot be rotated"),
-    }
+        Err(error) => tracing::warn!(%error, "cannot handle signals: only logRotate rotates the audit log"),
+    };
+    tokio::join!(follow(SignalKind::hangup()), follow(SignalKind::user_defined1()));
 }
 
-/// Keeps a warning while lines cannot be written.
+/// Keeps a warning while lines cannot be written, and after a rotation has failed.
 pub(crate) async fn watch(log: AuditLog, warnings: Arc<Warnings>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -41,6 +42,10 @@ pub(crate) async fn watch(log: AuditLog, warnings: Arc<Warnings>) {
             warnings.set("audit log", "the audit log cannot be written: its disk is full, slow or broken");
         } else {
             warnings.clear("audit log");
+        }
+        match log.rotation_error() {
+            Some(error) => warnings.set("audit rotation", error),
+            None => warnings.clear("audit rotation"),
         }
     }
 }

@@ -98,7 +98,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         ..wire::Settings::default()
     };
     wire_settings.tls.iter().for_each(|tls| drop(tokio::spawn(certificates::follow_files(tls.clone()))));
-    wire_settings.audit_log.iter().for_each(|log| drop(tokio::spawn(audit::reopen_on_hangup(log.clone()))));
+    wire_settings.audit_log.iter().for_each(|log| drop(tokio::spawn(audit::reopen_on_signals(log.clone()))));
     tokio::spawn(secret_files::watch(&settings, Arc::default()));
     let (port_file, log_statistics) = (settings.port_file.clone(), Box::new(move || writer.statistics()));
     let facts = Arc::new(ProcessFacts { settings, host: host.clone(), log_statistics, recent });

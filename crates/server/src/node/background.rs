@@ -62,7 +62,7 @@ pub(super) fn start(
         admission.map(|files| tokio::spawn(certificates::follow_admission(files, ground.security.clone()))),
     );
     tasks.extend(ground.client_tls.clone().map(|tls| tokio::spawn(certificates::follow_files(tls))));
-    tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_hangup(log))));
+    tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_signals(log))));
     tasks
         .extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::watch(log, ground.warnings.clone()))));
     if !ground.settings.auth && !ground.settings.is_initialising {

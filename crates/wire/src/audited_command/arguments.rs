@@ -25,6 +25,9 @@ const SHOWN: &[&str] = &[
     "validationAction", "validationLevel", "viewOn",
 ];
 
+/// The commands whose `id` is that of a backup or an index. Elsewhere it is the `_id` of a document, which is hidden even if it is a number.
+const WITH_OWN_ID: [&str; 3] = ["dropSearchIndex", "psdbHold", "updateSearchIndex"];
+
 /// The command without the fields that all commands have. Of stages only the names are shown, and of indexes no filters.
 pub(super) fn shown(call: &Call<'_>) -> Document {
     let own = call.body().iter().filter(|(name, _)| !call.generic.declares(name)).take(ARGUMENTS_MAX);
@@ -32,6 +35,7 @@ pub(super) fn shown(call: &Call<'_>) -> Document {
         let mut left_bytes = ARGUMENT_BYTES_MAX;
         let mut copied = |is_shown: IsShown| copy(value, is_shown, &mut left_bytes);
         let value = match name {
+            "id" if !WITH_OWN_ID.contains(&call.spec.name) => HIDDEN.into(),
             "pipeline" => copied(|_, _| false),
             "indexes" => copied(is_setting),
             _ if is_setting(name, &value) || position == 0 && value.as_str().is_some() => copied(|_, _| true),

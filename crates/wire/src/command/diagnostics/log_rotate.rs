@@ -4,6 +4,8 @@
 use access::action;
 use base::{Code, Error, Result};
 use document::Value;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -14,10 +16,14 @@ pub(crate) const SPEC: Spec = Spec {
     admin_only: true,
     needs: Needs::Cluster(action("logRotate")),
     audit: Audit::Always,
-    ..Spec::sync("logRotate", "Opens the audit log again.", run)
+    ..Spec::asynchronous("logRotate", "Opens the audit log again.", run)
 };
 
-fn run(call: &Call<'_>) -> Result<Reply> {
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+ rotate(call).boxed()
+}
+
+async fn rotate(call: &Call<'_>) -> Result<Reply> {
     let name = call.spec.name;
     let (of_server, of_audit) = match call.target.decode() {
         Some(Value::String("server")) => (true, false),
@@ -34,6 +40,12 @@ fn run(call: &Call<'_>) -> Result<Reply> {
     }
     if let Some(log) = call.state.audit_log().filter(|_| of_audit) {
         log.reopen();
+        let flushed = log.clone();
+        // Fails only if the runtime is shutting down.
+        let _ = tokio::task::spawn_blocking(move || flushed.flush()).await;
+        if let Some(error) = log.rotation_error() {
+            return Err(Error::new(Code::OPERATION_FAILED, error));
+        }
     }
     Ok(Reply::new().ok())
 }
