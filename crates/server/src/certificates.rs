@@ -140,7 +140,7 @@ impl Certificates {
             };
             if !issued.as_ref().is_some_and(is_current) {
                 let authority = endorsed(trust, record).map_err(failure)?;
-                let credential = self.issue(&authority).map_err(failure)?;
+                let credential = self.issue(&authority, trust).map_err(failure)?;
                 let authorities = trust.published().map(|record| record.certificate.bytes.clone());
                 let authorities: Vec<Vec<u8>> = authorities.collect();
                 install(&self.directory, &self.security, &credential, &authorities)?;
@@ -166,9 +166,17 @@ impl Certificates {
     }
 
     /// Issues the certificate for other nodes, and the one for clients.
-    fn issue(&self, authority: &Authority) -> tls::Result<Credential> {
+    fn issue(&self, authority: &Authority, trust: &catalog::Trust) -> tls::Result<Credential> {
         if let Some(clients) = self.clients.as_ref().filter(|clients| clients.needs_issued()) {
-            clients.set_issued(authority.credential(self.client_names.clone(), now_s())?)?;
+            let mut credential = authority.credential(self.client_names.clone(), now_s())?;
+            // A client may have the list from between the two steps of the last replacement.
+            if let [.., previous, current] = trust.authorities.as_slice()
+                && previous.key != current.key
+                && let Some(endorsement) = &previous.endorsement
+            {
+                credential.add_endorsement(endorsement.bytes.clone());
+            }
+            clients.set_issued(credential)?;
         }
         let name = node_name(&self.identity.cluster_id, self.identity.node_id);
         authority.credential(vec![name, self.host.clone()], now_s())

@@ -134,9 +134,11 @@ async fn client(discovery: &Url) -> Result<Client, String> {
     if discovery.scheme() == "http" {
         // The system need not have any authorities then.
         builder = builder.tls_certs_only([]);
+    } else {
+        let config = spawn_blocking(tls::https_config).await.map_err(with_causes)?.map_err(with_causes)?;
+        builder = builder.tls_backend_preconfigured(config);
     }
-    // It reads the authorities of the system.
-    spawn_blocking(|| builder.build()).await.map_err(with_causes)?.map_err(with_causes)
+    builder.build().map_err(with_causes)
 }
 
 async fn get(client: &Client, address: &Url) -> Result<Vec<u8>, String> {

@@ -2,7 +2,8 @@
 //!
 //! A cluster has one, whose key every node knows. It can be replaced without an interruption: the new authority is
 //! endorsed by the old one with a second certificate for the same key. Nodes send this certificate with their own, so
-//! that nodes which only know the old authority accept it.
+//! that nodes which only know the old authority accept it. Clients also get the endorsement of the old authority, so a client's list
+//! of authorities outlasts two replacements.
 //!
 //! The clock may be wrong when a certificate is made. So all are valid from 1970 on, and those of authorities have no end.
 
@@ -202,8 +203,8 @@ fn authority_params(name: &str, key: &KeyPair, now_s: i64) -> Result<Certificate
     let id = digest(&SHA256, &key.subject_public_key_info());
     let id = to_hex(id.as_ref().get(..4).unwrap_or_default());
     params.distinguished_name.push(DnType::CommonName, format!("PSDB {name} {id}"));
-    // Room for an endorsed successor between this authority and a node.
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    // Room for two endorsed successors between this authority and a node.
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(2));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_lifetime(&mut params, now_s, NO_END);
     Ok(params)

@@ -1,30 +1,25 @@
-//! The client side of TLS, for connections to any server of the MongoDB protocol.
+//! The client side of TLS, for connections to any server of the MongoDB protocol, and for HTTPS.
+//!
+//! Always holds: a new connection uses the files as they are now, so a command that runs for months outlasts a new authority and a
+//! renewed certificate. While a file cannot be used, its last contents stay in use.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
-use rustls::ClientConfig;
+use arc_swap::ArcSwap;
+use rustls::client::WantsClientCert;
 use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 
-use crate::credential::read_authorities;
+use crate::credential::{certificates_from_pem, read, trusted};
 use crate::nodes::cannot_use;
 use crate::provider::provider;
 use crate::server_check::{ServerCheck, Trust};
-use crate::{Credential, Error, Result, Stream};
-
-/// The environment variable that names a file with trusted authorities, as in OpenSSL.
-const AUTHORITIES_VARIABLE: &str = "SSL_CERT_FILE";
-/// Where systems keep the authorities that they trust.
-const SYSTEM_AUTHORITIES: [&str; 5] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+use crate::{Credential, Error, Result, Stream, system};
 
 /// How to connect, as drivers call it in connection strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +38,21 @@ pub struct ConnectorOptions {
 #[derive(Clone)]
 pub struct Connector {
     options: ConnectorOptions,
+    loaded: Arc<ArcSwap<Loaded>>,
+}
+
+/// A configuration, and the files from which it was made.
+struct Loaded {
     config: Arc<ClientConfig>,
+    files: Vec<(PathBuf, Option<FileVersion>)>,
+}
+
+/// Differs after a file was written or replaced.
+#[derive(PartialEq)]
+struct FileVersion {
+    inode: u64,
+    bytes: u64,
+    changed: (i64, i64),
 }
 
 impl fmt::Debug for Connector {
@@ -61,17 +70,39 @@ impl PartialEq for Connector {
 impl Connector {
     /// Reads the files.
     pub fn new(options: ConnectorOptions) -> Result<Connector> {
-        let trust = match (options.allow_invalid_certificates, &options.ca_file) {
-            (true, _) => Trust::Anyone,
-            (false, Some(file)) => Trust::Roots(Arc::new(read_authorities(file)?)),
-            (false, None) => Trust::Roots(Arc::new(read_authorities(&system_authorities()?)?)),
-        };
+        let loaded = Arc::new(ArcSwap::from_pointee(Loaded::read(&options)?));
+        Ok(Connector { options, loaded })
+    }
+
+    /// Performs the handshake with the server at `host`.
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(self.current_config()).connect(name, stream).await?;
+        Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
+    }
+
+    fn current_config(&self) -> Arc<ClientConfig> {
+        if self.loaded.load().is_outdated()
+            && let Ok(loaded) = Loaded::read(&self.options)
+        {
+            self.loaded.store(Arc::new(loaded));
+        }
+        self.loaded.load().config.clone()
+    }
+}
+
+impl Loaded {
+    fn read(options: &ConnectorOptions) -> Result<Loaded> {
+        let ca_file = (!options.allow_invalid_certificates).then(|| {
+            options.ca_file.clone().or_else(system::authorities_file).ok_or_else(|| no_authorities("tlsCAFile"))
+        });
+        let ca_file = ca_file.transpose()?;
+        // Before the files are read, so that no change is missed.
+        let paths = ca_file.iter().chain(&options.certificate_key_file);
+        let files = paths.map(|path| (path.clone(), FileVersion::of(path))).collect();
+        let trust = ca_file.as_deref().map_or(Ok(Trust::Anyone), read_trust)?;
         let checks_name = !options.allow_invalid_certificates && !options.allow_invalid_hostnames;
-        let config = ClientConfig::builder_with_provider(provider().clone())
-            .with_safe_default_protocol_versions()
-            .map_err(cannot_use)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ServerCheck { trust, checks_name }));
+        let config = builder(ServerCheck { trust, checks_name })?;
         let config = match &options.certificate_key_file {
             None => config.with_no_client_auth(),
             Some(file) => {
@@ -79,21 +110,46 @@ impl Connector {
                 config.with_client_auth_cert(chain, key).map_err(cannot_use)?
             }
         };
-        Ok(Connector { options, config: Arc::new(config) })
+        Ok(Loaded { config: Arc::new(config), files })
     }
 
-    /// Performs the handshake with the server at `host`.
-    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.config.clone()).connect(name, stream).await?;
-        Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
+    /// Never if one of the files is a pipe, which can be read only once.
+    fn is_outdated(&self) -> bool {
+        self.files.iter().all(|(_, version)| version.is_some())
+            && self.files.iter().any(|(path, version)| FileVersion::of(path) != *version)
     }
 }
 
-fn system_authorities() -> Result<PathBuf> {
-    let named = std::env::var_os(AUTHORITIES_VARIABLE).map(PathBuf::from);
-    let known = SYSTEM_AUTHORITIES.iter().map(PathBuf::from).find(|path: &PathBuf| Path::exists(path));
-    named.or(known).ok_or_else(|| {
-        Error("this system has no list of trusted authorities: name one with tlsCAFile".to_owned())
-    })
+impl FileVersion {
+    /// `None` unless it is a regular file.
+    fn of(path: &Path) -> Option<FileVersion> {
+        let facts = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
+        Some(FileVersion { inode: facts.ino(), bytes: facts.len(), changed: (facts.ctime(), facts.ctime_nsec()) })
+    }
+}
+
+/// The configuration of an HTTPS client that trusts what the system trusts now. Reads files.
+pub fn https_config() -> Result<ClientConfig> {
+    let (listed, mut roots) = (system::certificates(), RootCertStore::empty());
+    roots.add_parsable_certificates(listed.iter().cloned());
+    if roots.is_empty() {
+        return Err(no_authorities("SSL_CERT_FILE"));
+    }
+    let trust = Trust::Listed(Arc::new(roots), listed);
+    Ok(builder(ServerCheck { trust, checks_name: true })?.with_no_client_auth())
+}
+
+fn read_trust(path: &Path) -> Result<Trust> {
+    let wrong = |error: Error| Error::new(&path.display().to_string(), error);
+    let listed = certificates_from_pem(&read(path)?).map_err(wrong)?;
+    Ok(Trust::Listed(Arc::new(trusted(&listed).map_err(wrong)?), listed))
+}
+
+fn builder(check: ServerCheck) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
+    let builder = ClientConfig::builder_with_provider(provider().clone()).with_safe_default_protocol_versions();
+    Ok(builder.map_err(cannot_use)?.dangerous().with_custom_certificate_verifier(Arc::new(check)))
+}
+
+fn no_authorities(option: &str) -> Error {
+    Error(format!("this system has no list of trusted authorities: name one with {option}"))
 }

@@ -62,6 +62,11 @@ impl Credential {
         Ok(credential)
     }
 
+    /// Continues the chain of an endorsed authority with the endorsement of its predecessor. The authority's own certificate stays last.
+    pub fn add_endorsement(&mut self, endorsement: Vec<u8>) {
+        self.chain.insert(self.chain.len() - 1, endorsement.into());
+    }
+
     /// The certificates and the key as one PEM text.
     pub fn to_pem(&self) -> String {
         let (label, key) = match &self.key {

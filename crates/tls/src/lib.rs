@@ -19,6 +19,7 @@ mod stream;
 
 // Certificates, and how they are checked.
 mod credential;
+mod system;
 mod invitation;
 mod authority;
 mod server_check;
@@ -34,7 +35,7 @@ mod tests;
 
 pub use acceptor::{Accepted, AcceptorFiles, ClientAcceptor};
 pub use authority::{Authority, new_key_pair};
-pub use connector::{Connector, ConnectorOptions};
+pub use connector::{Connector, ConnectorOptions, https_config};
 pub use credential::{Credential, certificates_from_pem, certificates_to_pem, expiry_s};
 pub use error::{Error, Result};
 pub use invitation::{Fingerprint, Invitation, random_bytes};

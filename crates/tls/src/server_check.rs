@@ -7,9 +7,10 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme};
 
 use crate::Fingerprint;
+use crate::credential::validity;
 use crate::provider::provider;
 
 /// Which authorities may have signed the certificate.
@@ -17,6 +18,8 @@ use crate::provider::provider;
 pub(crate) enum Trust {
     /// These.
     Roots(Arc<RootCertStore>),
+    /// These, whose certificates follow. A server may also show one of those itself, as OpenSSL allows for a self-signed certificate.
+    Listed(Arc<RootCertStore>, Vec<CertificateDer<'static>>),
     /// The one whose certificate has this hash. The server sends it with its own.
     Authority(Fingerprint),
     /// Any.
@@ -37,6 +40,15 @@ fn not_invited() -> Error {
     Error::Other(OtherError(Arc::new(crate::Error(message.to_owned()))))
 }
 
+fn check_dates(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+    let valid = validity(certificate).ok_or(CertificateError::BadEncoding)?;
+    match now.as_secs().cast_signed() {
+        now_s if now_s < valid.start => Err(CertificateError::NotValidYet),
+        now_s if now_s > valid.end => Err(CertificateError::Expired),
+        _ => Ok(()),
+    }
+}
+
 impl ServerCertVerifier for ServerCheck {
     fn verify_server_cert(
         &self,
@@ -53,7 +65,9 @@ impl ServerCertVerifier for ServerCheck {
         };
         match &self.trust {
             Trust::Anyone => {}
-            Trust::Roots(roots) => signed(roots)?,
+            // `webpki` refuses a server's certificate that is marked as an authority, and `openssl req -x509` marks it so.
+            Trust::Listed(_, listed) if listed.contains(certificate) => check_dates(certificate, now)?,
+            Trust::Roots(roots) | Trust::Listed(roots, _) => signed(roots)?,
             Trust::Authority(fingerprint) => {
                 let found = intermediates.iter().find(|sent| Fingerprint::of(sent) == *fingerprint);
                 let mut roots = RootCertStore::empty();

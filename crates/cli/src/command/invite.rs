@@ -48,7 +48,16 @@ pub(super) async fn invite(client: &Client, uses: u32, lifetime: Duration) -> Re
 pub(super) async fn authorities(client: &Client, replace: bool) -> Result<(), Failure> {
     let action = if replace { "replaceAuthority" } else { "authorities" };
     let reply = client.run_command("admin", doc! { "psdbNode": 1, action: true }).await?;
-    output::say(text(&reply, "authorities").trim_end())
+    output::say(text(&reply, "authorities").trim_end())?;
+    if replace {
+        output::warn(
+            "The cluster has a new authority. It still trusts the previous authority, and no earlier one.\n\
+             Next, give this list to all clients, in place of their tlsCAFile or --tls-ca file.\n\
+             If the previous authority must lose its trust too, wait until all nodes are up and all clients have the list. \
+             Then run 'psdb node ca --replace' again.",
+        );
+    }
+    Ok(())
 }
 
 /// The address for other nodes of the node that has answered.
