@@ -13,12 +13,14 @@ use tracing::info;
 use wire::{KeyRequests, NodeEncryption};
 
 use crate::engines::Engines;
-use crate::key_source::KeySource;
+use crate::key_source::{KeySource, public_key_ids};
 use crate::warnings::Warnings;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const ROTATION_RETRY_DELAY: Duration = Duration::from_secs(60);
 const WARNING: &str = "encryption";
+const PUBLIC_KEY: &str = "the master key is the hash of an empty answer, which everybody knows: put a secret key before it, and run \
+                          'psdb encryption rotate' and 'psdb encryption rewrite'";
 
 /// See the module's comment.
 pub(crate) struct Encryption {
@@ -51,6 +53,7 @@ impl Encryption {
 
     /// Does not end.
     pub(crate) async fn run(self: Arc<Encryption>, engines: Engines, host: Host, warnings: Arc<Warnings>) {
+        let public_keys = public_key_ids();
         loop {
             let (before, began) = (self.status().outdated_bytes, Instant::now());
             let (encryption, engines, host) = (self.clone(), engines.clone(), host.clone());
@@ -61,6 +64,7 @@ impl Encryption {
                 .map(|error| error.to_string())
                 .or(status.rotation_error)
                 .or(status.rewrite_error)
+.or_else(|| public_keys.contains(&status.master_key).then(|| PUBLIC_KEY.to_owned()))
             {
                 Some(error) => warnings.set(WARNING, error),
                 None => warnings.clear(WARNING),

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use storage::DataDirectory;
 use tracing::info;
 
-use crate::key_source::master_keys;
+use crate::key_source::open_directory;
 use crate::logging::{self, RecentLog};
 use crate::process::Signals;
 use crate::runtime::run_until_exit;
@@ -40,7 +40,7 @@ pub fn initialise(
 ) -> Result<Initialisation, Failure> {
     let settings = private(options.resolve()?);
     let mut directory =
-        DataDirectory::open_with_keys(&settings.data, &master_keys(settings.key_source.as_ref())?)?;
+        open_directory(&settings.data, settings.key_source.as_ref())?;
     let is_needed = if directory.is_initialising()? { has_scripts } else { directory.identity().is_none() };
     if !is_needed {
         return Ok(Initialisation::NotNeeded);

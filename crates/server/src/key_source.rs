@@ -2,21 +2,49 @@
 //!
 //! Invariants: only 32 bytes in hexadecimal or base64 count as a key, so that no error message of a command ever becomes one. No message
 //! quotes a line, or the command, which may have a token.
+//! A key that may come from a failed fetch never becomes a master key. It still opens a directory that already has it.
 
-use std::io::Read;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base64::Engine;
-use storage::MasterKey;
 use storage::encryption::SECRET_BYTES;
+use storage::{DataDirectory, MasterKey};
 
 use crate::Failure;
+use crate::key_command::{Shell, TEXT_BYTES_MAX, read_text};
 
-const TEXT_BYTES_MAX: u64 = 16 << 10;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-const COMMAND_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The first 32 bytes of the hashes of what a failed fetch prints. No shell sees such a failure inside a script or a `$(...)`.
+const PUBLIC_KEYS: &[&str] = &[
+    "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855", // SHA-256 of nothing
+    "01ba4719c80b6fe911b091a7c05124b64eeece964e09c058ef8f9805daca546b", // SHA-256 of a line feed
+    "74234e98afe7498fb5daf1f36ac2d78acc339464f950703b8c019892f982b90b", // SHA-256 of null
+    "38e0b9de817f645c4bec37c0d4a3e58baecccb040f5718dc069a72c7385a0bed", // SHA-256 of null and a line feed
+    "38b060a751ac96384cd9327eb1b1e36a21fdb71114be07434c0cc7bf63f6e1da", // SHA-384 of nothing
+    "ec664e889ed6c1b2763cacf7899d95b7f347373eb982e523419feea3aa362d89", // SHA-384 of a line feed
+    "cf83e1357eefb8bdf1542850d66d8007d620e4050b5715dc83f4a921d36ce9ce", // SHA-512 of nothing
+    "be688838ca8686e5c90689bf2ab585cef1137c999b48c70b92f67a5c34dc1569", // SHA-512 of a line feed
+    "c672b8d1ef56ed28ab87c3622c5114069bdd3ad7b8f9737498d0c01ecef0967a", // SHA-512/256 of nothing
+    "03fe1ceaa32b17bff9a713f0693ac8f75c568be3cf50d90199cc436ab1bfde74", // SHA-512/256 of a line feed
+    "a7ffc6f8bf1ed76651c14756a061d662f580ff4de43b49fa82d80a4b80f8434a", // SHA3-256 of nothing
+    "a78f2c566b2439463a2e7ca515bbfa3f92948506583cbadaebdd507f277542bd", // SHA3-256 of a line feed
+    "786a02f742015903c6c6fd852552d272912f4740e15847618a86e217f71f5419", // BLAKE2b-512 of nothing
+    "ca6914d2e33b83f2b2c66e4e625bc1d08674fae605008a215165d3c3a997d7d9", // BLAKE2b-512 of a line feed
+    "0e5751c026e543b2e8ab2eb06099daa1d1e5df47778f7787faab45cdf12fe3a8", // BLAKE2b-256 of nothing
+    "5b4b01a4a3892ea3751793da57f072ae08eec694ddcda872239fc8239e4bcd1b", // BLAKE2b-256 of a line feed
+    "69217a3079908094e11121d042354a7c1f55b6482ca1a51e1b250dfd1ed0eef9", // BLAKE2s-256 of nothing
+    "6fa16ac015c6513f6b98ee9e3f771ca8324a0ce77fbb9337fe3f8f549643dc73", // BLAKE2s-256 of a line feed
+];
+
+/// What a source gives.
+struct Keys {
+    /// At least one.
+    all: Vec<MasterKey>,
+    /// Why the first key must not become a master key.
+    objection: Option<String>,
+}
 
 /// See the module's comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,77 +68,80 @@ impl KeySource {
             KeySource::File(path) if path.exists() && !path.is_file() => {
                 Err(format!("{} is no regular file, so it is read only at a start", path.display()))
             }
-            _ => self.read(),
+            _ => self.read().and_then(|keys| keys.objection.map_or(Ok(keys.all), Err)),
         }
     }
 
-    /// At least one key. Blocks.
-    fn read(&self) -> Result<Vec<MasterKey>, String> {
-        let keys = match self {
-            KeySource::File(path) => {
-                let text = std::fs::File::open(path)
-                    .and_then(read_text)
-                    .map_err(|error| format!("cannot be read: {error}"));
-                return text
-                    .and_then(|text| parse(&text))
-                    .map_err(|what| format!("the key file {} {what}", path.display()));
-            }
-            KeySource::Command(command) => keys_of_command(command),
+    /// Blocks.
+    fn read(&self) -> Result<Keys, String> {
+        let (subject, keys) = match self {
+            KeySource::File(path) => (format!("the key file {}", path.display()), keys_of_file(path)),
+            KeySource::Command(command) => ("the key command".to_owned(), keys_of_command(command)),
         };
-        keys.map_err(|what| format!("the key command {what}"))
+        let sentence = |what: &str| format!("{subject} {what}");
+        let Keys { all, objection } = keys.map_err(|what| sentence(&what))?;
+        let public = all.first().filter(|key| public_key_ids().contains(&key.id().to_string()));
+        let public = public.map(|_| "gives the hash of an empty answer, which everybody knows: fetching the secret has failed");
+        Ok(Keys { objection: public.or(objection.as_deref()).map(sentence), all })
+    }
+
+    fn failure(&self, reason: String) -> Failure {
+        match self {
+            KeySource::File(_) => Failure::Options(reason),
+            // A key service may be back at the next start.
+            KeySource::Command(_) => Failure::Start(reason),
+        }
     }
 }
 
-/// The keys of a source, or none without one.
+/// The keys for a directory that keeps its master key, or none without a source.
 pub(crate) fn master_keys(source: Option<&KeySource>) -> Result<Vec<MasterKey>, Failure> {
-    match source {
-        None => Ok(Vec::new()),
-        Some(file @ KeySource::File(_)) => file.read().map_err(Failure::Options),
-        // A key service may be back at the next start.
-        Some(command) => command.read().map_err(Failure::Start),
-    }
+    let Some(source) = source else { return Ok(Vec::new()) };
+    source.read().map(|keys| keys.all).map_err(|reason| source.failure(reason))
 }
 
-/// Runs it twice: one that generates a key instead of fetching it would lose all data at the next start.
-fn keys_of_command(command: &str) -> Result<Vec<MasterKey>, String> {
-    let (keys, again) = (parse(&run(command, COMMAND_TIMEOUT)?)?, parse(&run(command, COMMAND_TIMEOUT)?)?);
-    match keys.first().map(MasterKey::id) == again.first().map(MasterKey::id) {
-        true => Ok(keys),
+/// Opens a data directory, whose master key is the first key of the source from then on.
+pub(crate) fn open_directory(path: &Path, source: Option<&KeySource>) -> Result<DataDirectory, Failure> {
+    let Some(source) = source else { return Ok(DataDirectory::open_with_keys(path, &[])?) };
+    let Keys { all, objection } = source.read().map_err(|reason| source.failure(reason))?;
+    if let Some(objection) = objection {
+        if !all.first().is_some_and(|key| DataDirectory::has_master_key(path, key)) {
+            return Err(source.failure(objection));
+        }
+        tracing::warn!("{objection}. The node starts, because its directory already has this key");
+    }
+    Ok(DataDirectory::open_with_keys(path, &all)?)
+}
+
+/// The ids of the master keys that everybody can compute.
+pub(crate) fn public_key_ids() -> Vec<String> {
+    PUBLIC_KEYS.iter().filter_map(|key| Some(MasterKey::new(secret(key)?).id().to_string())).collect()
+}
+
+fn keys_of_file(path: &Path) -> Result<Keys, String> {
+    let text = std::fs::File::open(path).and_then(read_text).map_err(|error| format!("cannot be read: {error}"))?;
+    Ok(Keys { all: parse(&text)?, objection: None })
+}
+
+/// Runs it twice: one that generates a key instead of fetching it would lose all data at the next start. The second run also finds
+/// a failure inside a pipeline.
+fn keys_of_command(command: &str) -> Result<Keys, String> {
+    let keys = |shell: Shell| parse(&shell.run(command, COMMAND_TIMEOUT)?);
+    let all = keys(Shell::STANDARD)?;
+    let current = all.first().map(MasterKey::id);
+    let repeats = |shell| keys(shell).map(|again| again.first().map(MasterKey::id) == current);
+    let objection = match command.contains('|').then(Shell::with_pipefail).flatten().map(repeats) {
+        Some(Ok(true)) => return Ok(Keys { all, objection: None }),
+        Some(Ok(false)) => Some("prints another key in a shell with pipefail".to_owned()),
+        Some(Err(what)) => Some(format!("{what} within a pipeline, so its output may not be the key")),
+        None => None,
+    };
+    match repeats(Shell::STANDARD)? {
+        true => Ok(Keys { all, objection }),
         false => {
             Err("prints another key each time: it must fetch a stored key, and not generate one".to_owned())
         }
     }
-}
-
-/// Its errors go to those of this process.
-fn run(command: &str, timeout: Duration) -> Result<Vec<u8>, String> {
-    let failed = |error| format!("cannot be run: {error}");
-    // Other users see the arguments of a process, but not its variables.
-    let mut child = Command::new("/bin/sh")
-        .args(["-c", r#"eval "unset PSDB_RUN; $PSDB_RUN""#])
-        .env("PSDB_RUN", command)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(failed)?;
-    let (output, began) = (child.stdout.take().expect("it is piped"), Instant::now());
-    let reading = std::thread::Builder::new().spawn(|| read_text(output)).map_err(failed)?;
-    while began.elapsed() < timeout {
-        match child.try_wait().map_err(failed)? {
-            Some(status) if !status.success() => return Err(format!("has failed ({status})")),
-            Some(_) if reading.is_finished() => {
-                return reading.join().expect("reading does not panic").map_err(failed);
-            }
-            _ => std::thread::sleep(COMMAND_POLL_INTERVAL),
-        }
-    }
-    child.kill().and_then(|()| child.wait()).map_err(failed)?;
-    Err(format!("has not ended within {} seconds", timeout.as_secs()))
-}
-
-fn read_text(source: impl Read) -> std::io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    source.take(TEXT_BYTES_MAX + 1).read_to_end(&mut text).map(|_| text)
 }
 
 fn parse(text: &[u8]) -> Result<Vec<MasterKey>, String> {
@@ -152,6 +183,20 @@ mod tests {
         Ok(keys?.iter().map(|key| key.id().to_string()).collect())
     }
 
+    fn printed_by(command: &str) -> Result<Vec<MasterKey>, String> {
+        KeySource::Command(command.to_owned()).read_again()
+    }
+
+    #[test]
+    fn a_public_key_only_opens_a_directory_that_already_has_it() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let source = KeySource::Command("false | sha256sum | cut -c1-64".to_owned());
+        assert!(open_directory(folder.path(), Some(&source)).is_err());
+        let keys = master_keys(Some(&source)).expect("a key");
+        drop(DataDirectory::open_with_keys(folder.path(), &keys).expect("as an earlier release did"));
+        assert!(open_directory(folder.path(), Some(&source)).is_ok());
+    }
+
     #[test]
     fn a_key_is_the_same_however_it_was_saved_and_nothing_else_is_a_key() {
         let (hex, id) = ("ff".repeat(32), MasterKey::new([255; 32]).id().to_string());
@@ -171,24 +216,24 @@ mod tests {
 
     #[test]
     fn a_command_is_neither_among_the_arguments_of_its_shell_nor_passed_on() {
-        let printed = run(": token; cat /proc/$$/cmdline; env", COMMAND_TIMEOUT).expect("it runs");
+        let printed = Shell::STANDARD.run(": token; cat /proc/$$/cmdline; env", COMMAND_TIMEOUT).expect("it runs");
         let printed = String::from_utf8_lossy(&printed);
         assert!(printed.starts_with("/bin/sh") && !printed.contains(": token"), "{printed}");
     }
 
     #[test]
     fn a_command_must_succeed_in_time_and_repeat_its_key() {
-        assert_eq!(ids(keys_of_command("printf %064d 0")), ids(Ok(vec![MasterKey::new([0; 32])])));
+        assert_eq!(ids(printed_by("printf %064d 0")), ids(Ok(vec![MasterKey::new([0; 32])])));
         for (command, reason) in
             [("printf %064d 0; exit 3", "has failed"), ("printf %064d $$", "another key"), ("true", "no key")]
         {
             assert!(
-                ids(keys_of_command(command)).is_err_and(|refusal| refusal.contains(reason)),
+                ids(printed_by(command)).is_err_and(|refusal| refusal.contains(reason)),
                 "{command}"
             );
         }
         assert!(
-            run("exec sleep 600", Duration::from_millis(50))
+            Shell::STANDARD.run("exec sleep 600", Duration::from_millis(50))
                 .is_err_and(|refusal| refusal.contains("has not ended"))
         );
     }

@@ -26,6 +26,7 @@ mod advertise;
 mod security_options;
 mod identity_providers;
 mod access_options;
+mod key_command;
 mod key_source;
 mod first_user;
 mod config;

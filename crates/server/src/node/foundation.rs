@@ -22,7 +22,7 @@ use crate::certificates::{self, now_s};
 use crate::disk::Disk;
 use crate::encryption::Encryption;
 use crate::files::FileLimits;
-use crate::key_source::master_keys;
+use crate::key_source::open_directory;
 use crate::options::Settings;
 use crate::peers::PeerService;
 use crate::place::{JoiningNode, Place};
@@ -71,7 +71,7 @@ impl Foundation {
         let audit_log = audit::open(&settings)?;
         let files = FileLimits::claim()?;
         let mut directory =
-            DataDirectory::open_with_keys(&settings.data, &master_keys(settings.key_source.as_ref())?)?;
+            open_directory(&settings.data, settings.key_source.as_ref())?;
         check_purpose(&settings, &directory)?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
         settings.authorities_file.as_deref().map(authorities_file::check).transpose()?;

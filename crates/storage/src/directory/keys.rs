@@ -190,6 +190,11 @@ pub(super) fn is_all_encrypted(directory: &Path) -> bool {
 }
 
 impl DataDirectory {
+    /// Whether the directory at `path` is encrypted with this master key. Changes nothing.
+    pub fn has_master_key(path: &Path, master: &MasterKey) -> bool {
+        matches!(SavedKeys::read(path, std::slice::from_ref(master)), Ok(Some(_)))
+    }
+
     /// What its engines encrypt with.
     pub fn keyring(&self) -> Keyring {
         self.keyring.clone()
