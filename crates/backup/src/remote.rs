@@ -32,22 +32,24 @@ impl Source for Client {
     }
 
     fn hold(&self, report: Report) -> BoxFuture<'_, Result<i64>> {
-        let Report { id, location, held, restorable, follows, verified_ms, damage } = report;
+        let Report { id, location, held, restorable, follows, verified_ms, damage, is_encrypted } = report;
         let time = |time: Timestamp| bson::Timestamp { time: time.seconds, increment: time.counter };
         let command = doc! {
             "psdbHold": 1, "id": id, "location": location, "held": time(held), "restorable": restorable.map(time), "follows": follows,
         };
         let (damaged, damage) = damage.map(|(found, what)| (time(found), format!("{what:.1000}"))).unzip();
-        let mut whole = command.clone();
-        whole.extend(doc! { "verified": verified_ms.map(bson::DateTime::from_millis), "damaged": damaged, "damage": damage });
+        let mut checked = command.clone();
+        checked.extend(doc! { "verified": verified_ms.map(bson::DateTime::from_millis), "damaged": damaged, "damage": damage });
+        let mut whole = checked.clone();
+        whole.insert("encrypted", is_encrypted);
         async move {
-            let reply = match self.run_command("admin", whole).await {
-                // A node of an earlier release.
-                Err(error) if error.code() == Some(Code::UNKNOWN_FIELD) => {
-                    self.run_command("admin", command).await
+            let mut reply = self.run_command("admin", whole).await;
+            // The nodes of earlier releases know fewer fields.
+            for earlier in [checked, command] {
+                if reply.as_ref().is_err_and(|error| error.code() == Some(Code::UNKNOWN_FIELD)) {
+                    reply = self.run_command("admin", earlier).await;
                 }
-                reply => reply,
-            };
+            }
             Ok(reply.map_err(explained)?.get_i64("version").unwrap_or_default())
         }
         .boxed()

@@ -70,4 +70,6 @@ pub struct Report {
     pub verified_ms: Option<i64>,
     /// When it has last found damage, and what that was.
     pub damage: Option<(Timestamp, String)>,
+    /// Whether it has a key. `None` if its files are lost.
+    pub is_encrypted: Option<bool>,
 }

@@ -40,6 +40,9 @@ pub struct Hold {
     /// When it has last found damage, and what that was.
     #[serde(default)]
     pub damage: Option<(Timestamp, String)>,
+    /// Whether it has a key. `None` if an earlier release has made or passed on its report.
+    #[serde(default)]
+    pub is_encrypted: Option<bool>,
 }
 
 impl Hold {
@@ -121,6 +124,7 @@ mod tests {
                 follows: true,
                 verified_ms: None,
                 damage: None,
+is_encrypted: None,
             };
             let changes = catalog.renew_hold(&hold).expect("a valid hold");
             change(&mut catalog, changes);

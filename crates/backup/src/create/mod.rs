@@ -234,6 +234,7 @@ impl Writer<'_> {
             held,
             restorable,
             follows: self.options.follows,
+            is_encrypted: Some(self.files.location.secret.is_some()),
             verified_ms: manifest.checks.verified_ms,
             damage: reported
                 .max()

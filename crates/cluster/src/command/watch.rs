@@ -174,6 +174,8 @@ pub struct BackupStatus {
     pub verified: Option<(i64, u64)>,
     /// The damage that it has found, and how many milliseconds ago. It is shown for a day, and until a later moment can be restored.
     pub damage: Option<(String, u64)>,
+    /// Whether it has a key, if it has said so.
+    pub is_encrypted: Option<bool>,
 }
 
 impl BackupStatus {
@@ -198,6 +200,7 @@ impl BackupStatus {
             restorable: hold.restorable.map(|time| (date(time), age_ms(time))),
             silence_ms: age_ms(hold.renewed),
             follows: hold.follows,
+is_encrypted: hold.is_encrypted,
             has_stopped: hold.has_stopped(now),
             verified: hold.verified_ms.map(|ms| (ms, u64::try_from(wall_ms.saturating_sub(ms)).unwrap_or(0))),
             damage: hold
@@ -219,6 +222,7 @@ impl BackupStatus {
             "verified": self.verified.map(|(ms, _)| bson::DateTime::from_millis(ms)),
             "verifiedAgeSeconds": self.verified.map(|(_, age_ms)| (age_ms / 1000).cast_signed()),
             "damage": self.damage.as_ref().map(|(what, _)| what),
+            "encrypted": self.is_encrypted,
         }
     }
 }

@@ -258,12 +258,12 @@ impl Source for Outside {
     }
 
     fn hold(&self, report: Report) -> BoxFuture<'_, Result<i64>> {
-        let Report { id, location, held, restorable, follows, verified_ms, damage } = report;
+        let Report { id, location, held, restorable, follows, verified_ms, damage, is_encrypted } = report;
         if let Some((_, damage)) = &damage {
             self.world.violation(format!("a backup reports damage: {damage}"));
         }
         let hold =
-            catalog::Hold { id, location, held, restorable, renewed: held, follows, verified_ms, damage };
+            catalog::Hold { id, location, held, restorable, renewed: held, follows, verified_ms, damage, is_encrypted };
         let hold = move |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.hold(hold).await })
         };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use base::words::listed;
 
-use super::evidence::{AccessSetup, Evidence, Member};
+use super::evidence::{AccessSetup, Evidence, Member, documents, text};
 use super::finding::{Finding, counted, or_ok};
 
 const PASSWORD_LENGTH_MIN: i32 = 8;
@@ -105,10 +105,27 @@ pub(super) fn encryption(evidence: &Evidence) -> Vec<Finding> {
             ));
         }
     }
+    findings.extend(plain_backups(evidence));
     or_ok(findings, "All data of each node is encrypted under its current key.")
 }
 
-/// Advice about the nodes that lack something, and about those that do not tell.
+/// The backups that have the data of encrypted nodes in clear text.
+fn plain_backups(evidence: &Evidence) -> Vec<Finding> {
+    if evidence.members().iter().all(|member| member.encryption.is_none()) {
+        return Vec::new();
+    }
+    let plain = documents(&evidence.health, "backups").filter(|backup| matches!(backup.get_bool("encrypted"), Ok(false)));
+    let finding = |backup| {
+        Finding::warning(
+            format!("The backup in {} is not encrypted, although nodes are.", text(backup, "location")),
+            "Run `psdb backup create` with `--key-file FILE` and a new location. Then delete the old backup, and run `psdb backup forget` for it.",
+        )
+    };
+    plain.map(finding).collect()
+}
+
+/// Advice about the nodes that lack something, and about those that do not tell. A lack is a warning if other nodes have the protection,
+/// because the operator then relies on it.
 fn unless(
     evidence: &Evidence,
     has: fn(&Member<'_>, &AccessSetup) -> bool,
@@ -121,14 +138,16 @@ fn unless(
         "this could not be checked",
         "Start the nodes that are down, and upgrade those that run an older release.",
     );
+    let answer_of = |member: &Member<'_>| Some(has(member, member.setup.as_ref()?.access.as_ref()?));
+    let is_relied_on = members.iter().any(|member| answer_of(member) == Some(true));
     let findings = [(Some(false), lack, remedy), untold].into_iter().filter_map(|(answer, what, remedy)| {
-        let found = members.iter().filter(|member| {
-            member.setup.as_ref().and_then(|setup| setup.access.as_ref()).map(|setup| has(member, setup))
-                == answer
-        });
+        let found = members.iter().filter(|member| answer_of(member) == answer);
         let names = Vec::from_iter(found.map(|member| member.name));
-        (!names.is_empty())
-            .then(|| Finding::advice(evidence, format!("On {}, {what}.", listed(&names)), remedy))
+        let message = (!names.is_empty()).then(|| format!("On {}, {what}.", listed(&names)))?;
+        Some(match answer.is_some() && is_relied_on {
+            true => Finding::warning(message, &format!("Other nodes have this protection. {remedy}")),
+            false => Finding::advice(evidence, message, remedy),
+        })
     });
     findings.collect()
 }

@@ -119,7 +119,7 @@ fn data_that_is_not_under_the_current_key_is_named() {
         node.as_document_mut().expect("a node").insert("encryption", state);
         complaints(&evidence)
     };
-    assert_eq!(with(Bson::Null, false), "");
+    assert_eq!(with(Bson::Null, false), "warning: On n2, the data directory is not encrypted.");
     assert_eq!(with(Bson::Null, true), "problem: On n2, the data directory is not encrypted.");
     assert_eq!(
         with(doc! { "isRewriting": true, "outdatedBytes": 700_i64 }.into(), false),

@@ -19,6 +19,7 @@ const TEXT_BYTES_MAX: usize = 4_096;
 const FIELDS: &[Field] = &[
     field("damage", Accepts::String),
     field("damaged", Accepts::Any),
+    field("encrypted", Accepts::Bool),
     field("follows", Accepts::Bool),
     field("forget", Accepts::Bool),
     field("held", Accepts::Any),
@@ -69,6 +70,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             follows,
             verified_ms,
             damage,
+is_encrypted: call.fields.bool("encrypted"),
         };
         let mut reply = Reply::new();
         reply.i64("version", call.state.backend.hold(hold).await?);
