@@ -63,11 +63,11 @@ struct LostLines {
 
 enum Message {
     Line {
- text: String,
- time: String,
- /// How many lines just before this one did not fit into the queue.
- lost_before: u64,
- },
+        text: String,
+        time: String,
+        /// How many lines just before this one did not fit into the queue.
+        lost_before: u64,
+    },
     /// Opens the file again, because it was renamed.
     Reopen,
     /// Confirms that all earlier messages were handled.
@@ -92,8 +92,15 @@ impl AuditLog {
         let (queue, messages) = sync_channel(QUEUE_LINES);
         let lost = Arc::new(LostLines::default());
         let backlog = Arc::new(Backlog { is_required, ..Backlog::default() });
-        let writer =
-            Writer { path: path.to_owned(), file: open(path)?, backlog: backlog.clone(), lost: lost.clone(), unreported: 0, last_time: String::new(), has_open_line: false };
+        let writer = Writer {
+            path: path.to_owned(),
+            file: open(path)?,
+            backlog: backlog.clone(),
+            lost: lost.clone(),
+            unreported: 0,
+            last_time: String::new(),
+            has_open_line: false,
+        };
         std::thread::Builder::new().name("audit log".to_owned()).spawn(move || writer.run(&messages))?;
         Ok(AuditLog { queue, lost, backlog })
     }
@@ -109,7 +116,9 @@ impl AuditLog {
     /// A sentence for the operator, if the last rotation has failed.
     pub fn rotation_error(&self) -> Option<String> {
         let reason = self.backlog.rotation_error.lock().clone()?;
-        Some(format!("the audit log was not rotated, and goes on in its old file: {reason}. Repair that, and rotate it again"))
+        Some(format!(
+            "the audit log was not rotated, and goes on in its old file: {reason}. Repair that, and rotate it again"
+        ))
     }
 
     /// Waits until all lines are written, but not for long if the disk is stalled. Blocks the thread.
@@ -261,7 +270,8 @@ impl Writer {
     fn try_report(&mut self) -> bool {
         if self.unreported > 0 {
             let (time, detail) = (self.last_time.clone(), doc! { "lines": self.unreported.cast_signed() });
-            let report = Line { time, kind: "linesLost", connection: None, client: None, users: Vec::new(), detail };
+            let report =
+                Line { time, kind: "linesLost", connection: None, client: None, users: Vec::new(), detail };
             if report.text().is_some_and(|text| self.try_write(&text)) {
                 self.unreported = 0;
             }

@@ -142,7 +142,9 @@ fn may_be_external(pattern: &str) -> bool {
 
 fn check_collection(pattern: &str) -> Result<(), String> {
     match Namespace::parse(&pattern.replace('*', "x")) {
-        Err(_) => Err(format!("{pattern:?} matches nothing, because no database or collection can have such a name")),
+        Err(_) => Err(format!(
+            "{pattern:?} matches nothing, because no database or collection can have such a name"
+        )),
         Ok(name) if name.collection.starts_with(BUCKETS_PREFIX) => {
             Err(format!("{pattern:?} matches nothing: name the time series, which includes its buckets"))
         }

@@ -174,7 +174,12 @@ struct SessionOwner {
 
 impl SessionOwner {
     fn new(user: &UserRecord) -> SessionOwner {
-        SessionOwner { user: user.user_id(), name: Arc::new(user.name.clone()), digest: user_digest(&user.name), last: Mutex::default() }
+        SessionOwner {
+            user: user.user_id(),
+            name: Arc::new(user.name.clone()),
+            digest: user_digest(&user.name),
+            last: Mutex::default(),
+        }
     }
 
     fn session(&self, id: SessionId) -> SessionId {
@@ -212,7 +217,7 @@ mod tests {
     fn equal_ids_of_two_users_are_different_sessions() {
         let owner = |name| SessionOwner {
             user: UserId([0; 16]),
-name: Arc::new(AccessName::new("admin", name)),
+            name: Arc::new(AccessName::new("admin", name)),
             digest: user_digest(&AccessName::new("admin", name)),
             last: Mutex::default(),
         };

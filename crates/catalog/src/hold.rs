@@ -124,7 +124,7 @@ mod tests {
                 follows: true,
                 verified_ms: None,
                 damage: None,
-is_encrypted: None,
+                is_encrypted: None,
             };
             let changes = catalog.renew_hold(&hold).expect("a valid hold");
             change(&mut catalog, changes);

@@ -68,12 +68,19 @@ impl SignInOptions {
         for property in properties.split(',') {
             match property.split_once(':') {
                 Some(("ENVIRONMENT", "k8s")) => {
-                    let named = POD_TOKEN_VARIABLES.into_iter().filter_map(std::env::var_os).find(|path| !path.is_empty());
-                    self.token = Some(TokenSource::File(named.map_or_else(|| POD_TOKEN_FILE.into(), PathBuf::from)));
+                    let named = POD_TOKEN_VARIABLES
+                        .into_iter()
+                        .filter_map(std::env::var_os)
+                        .find(|path| !path.is_empty());
+                    self.token =
+                        Some(TokenSource::File(named.map_or_else(|| POD_TOKEN_FILE.into(), PathBuf::from)));
                 }
                 // Drivers ask the metadata service of the machine. Here the user must give the token, or signing in fails and says so.
                 Some(("ENVIRONMENT", "azure" | "gcp") | ("TOKEN_RESOURCE", _)) => {}
-                _ => return Err("authMechanismProperties takes only ENVIRONMENT (k8s, azure or gcp) and TOKEN_RESOURCE".to_owned()),
+                _ => return Err(
+                    "authMechanismProperties takes only ENVIRONMENT (k8s, azure or gcp) and TOKEN_RESOURCE"
+                        .to_owned(),
+                ),
             }
         }
         Ok(())

@@ -4,7 +4,8 @@
 
 use access::audit_filter::AuditFilter;
 use access::oidc::Providers;
-use serde_json::json;
+use bson::{Bson, Document};
+use serde_json::{Value, json};
 use wire::{AccessPolicy, AccessSetup};
 
 use crate::{Failure, identity_providers};
@@ -53,16 +54,32 @@ pub(crate) fn providers(json: &str) -> Result<Providers, String> {
     Ok(providers)
 }
 
-/// What the node reports to `psdbDoctor`.
-pub(crate) fn describe(policy: &AccessPolicy, has_audit_log: bool) -> AccessSetup {
-    let options = [
+fn options(policy: &AccessPolicy) -> [(&'static str, Value); 4] {
+    [
         ("--audit-filter", json!(policy.audit_filter)),
         ("--audit-required", json!(policy.is_audit_required)),
         ("--oidc-identity-providers", json!(policy.providers.all())),
         ("--password-min-length", json!(policy.password_length_min)),
-    ];
-    let digests =
-        options.map(|(name, value)| (name.to_owned(), identity_providers::digest(&value.to_string())));
+    ]
+}
+
+/// The options that differ from their defaults, as the command line takes them. A switch is `true`.
+pub(crate) fn in_use(policy: &AccessPolicy) -> Document {
+    let defaults = options(&AccessPolicy::default());
+    let changed = options(policy).into_iter().filter(|option| !defaults.contains(option));
+    let shown = changed.map(|(name, mut value)| {
+        for entry in value.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+            entry.retain(|_, field| !field.is_null());
+        }
+        (name.to_owned(), value.as_bool().map_or_else(|| value.to_string().into(), Bson::Boolean))
+    });
+    shown.collect()
+}
+
+/// What the node reports to `psdbDoctor`.
+pub(crate) fn describe(policy: &AccessPolicy, has_audit_log: bool) -> AccessSetup {
+    let digests = options(policy)
+        .map(|(name, value)| (name.to_owned(), identity_providers::digest(&value.to_string())));
     AccessSetup {
         has_audit_log,
         password_length_min: policy.password_length_min.into(),

@@ -242,8 +242,14 @@ fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> 
     {
         check.wrong(json, format!("oidc_identity_providers: {mistake}"));
     }
+    let providers = file
+        .oidc_identity_providers
+        .as_ref()
+        .and_then(|json| providers(json.get_ref()).ok())
+        .unwrap_or_default();
     if let Some(json) = &file.audit_filter
-        && let Err(mistake) = AuditFilter::parse(json.get_ref())
+        && let Err(mistake) =
+            AuditFilter::parse(json.get_ref()).and_then(|filter| filter.check_against(&providers))
     {
         check.wrong(json, format!("audit_filter: {mistake}"));
     }

@@ -64,7 +64,7 @@ impl Encryption {
                 .map(|error| error.to_string())
                 .or(status.rotation_error)
                 .or(status.rewrite_error)
-.or_else(|| public_keys.contains(&status.master_key).then(|| PUBLIC_KEY.to_owned()))
+                .or_else(|| public_keys.contains(&status.master_key).then(|| PUBLIC_KEY.to_owned()))
             {
                 Some(error) => warnings.set(WARNING, error),
                 None => warnings.clear(WARNING),

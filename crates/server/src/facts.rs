@@ -6,13 +6,15 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bson::{Document, doc};
+use bson::{Bson, Document, doc};
 use router::Host;
 use rustix::process::{Signal, getpid, kill_process};
 use storage::DataDirectory;
 use storage::group_commit::GroupCommitStatistics;
 use wire::{Facts, Machine, ProcessRequest};
 
+use crate::access_options;
+use crate::key_source::KeySource;
 use crate::logging::RecentLog;
 use crate::memory::{machine_memory_bytes, read, status_bytes};
 use crate::options::Settings;
@@ -98,6 +100,19 @@ impl Facts for ProcessFacts {
             let path = path.display().to_string();
             options.insert("auditLog", doc! { "destination": "file", "format": "JSON", "path": path });
         }
+        options
+    }
+
+    fn protecting_options(&self) -> Document {
+        let mut options = match &self.settings.key_source {
+            None => Document::new(),
+            Some(KeySource::File(path)) => doc! { "--encryption-key-file": path.display().to_string() },
+            Some(KeySource::Command(_)) => doc! { "--encryption-key-command": Bson::Null },
+        };
+        if let Some(path) = &self.settings.audit_log {
+            options.insert("--audit-log", path.display().to_string());
+        }
+        options.extend(access_options::in_use(&self.settings.access));
         options
     }
 

@@ -9,7 +9,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use futures::FutureExt;
-use storage::DataDirectory;
 use tracing::info;
 
 use crate::key_source::open_directory;
@@ -39,8 +38,7 @@ pub fn initialise(
     scripts: impl AsyncFnOnce(SocketAddr) -> Result<(), String>,
 ) -> Result<Initialisation, Failure> {
     let settings = private(options.resolve()?);
-    let mut directory =
-        open_directory(&settings.data, settings.key_source.as_ref())?;
+    let mut directory = open_directory(&settings.data, settings.key_source.as_ref())?;
     let is_needed = if directory.is_initialising()? { has_scripts } else { directory.identity().is_none() };
     if !is_needed {
         return Ok(Initialisation::NotNeeded);

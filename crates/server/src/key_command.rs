@@ -27,7 +27,10 @@ impl Shell {
     /// A shell in which a pipeline fails if any of its programs does, if the system has one. Debian 12's `dash` lacks that option, and
     /// `xpg_echo` gives `bash` the `echo` of `dash`.
     pub(crate) fn with_pipefail() -> Option<Shell> {
-        let shells = [Shell("/bin/sh", &["-o", "pipefail"]), Shell("/bin/bash", &["--posix", "-O", "xpg_echo", "-o", "pipefail"])];
+        let shells = [
+            Shell("/bin/sh", &["-o", "pipefail"]),
+            Shell("/bin/bash", &["--posix", "-O", "xpg_echo", "-o", "pipefail"]),
+        ];
         shells.into_iter().find(|shell| shell.command(":").output().is_ok_and(|ran| ran.status.success()))
     }
 
@@ -54,7 +57,9 @@ impl Shell {
         let is_success = |code| code == 0 || code == BROKEN_PIPE && self != Shell::STANDARD;
         while began.elapsed() < timeout {
             match child.try_wait().map_err(failed)? {
-                Some(status) if !status.code().is_some_and(is_success) => return Err(format!("has failed ({status})")),
+                Some(status) if !status.code().is_some_and(is_success) => {
+                    return Err(format!("has failed ({status})"));
+                }
                 Some(_) if reading.is_finished() => {
                     return reading.join().expect("reading does not panic").map_err(failed);
                 }
@@ -82,8 +87,10 @@ fn end(mut shell: Child, has_group: bool) -> std::io::Result<()> {
 }
 
 fn children(parent: Pid) -> Vec<Pid> {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", parent.as_raw_nonzero())).into_iter().flatten().flatten();
-    let listed = String::from_iter(threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("children"))));
+    let threads =
+        std::fs::read_dir(format!("/proc/{}/task", parent.as_raw_nonzero())).into_iter().flatten().flatten();
+    let listed =
+        String::from_iter(threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("children"))));
     listed.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
 }
 
@@ -99,7 +106,10 @@ mod tests {
 
     #[test]
     fn the_programs_of_a_shell_end_with_it() {
-        let mut shell = Shell::STANDARD.command("sh -c 'sleep 60 & echo; wait; echo survived'; true").spawn().expect("it runs");
+        let mut shell = Shell::STANDARD
+            .command("sh -c 'sleep 60 & echo; wait; echo survived'; true")
+            .spawn()
+            .expect("it runs");
         let mut output = shell.stdout.take().expect("it is piped");
         output.read_exact(&mut [0]).expect("the inner shell runs");
         end(shell, false).expect("it ends");

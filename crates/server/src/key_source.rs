@@ -81,7 +81,9 @@ impl KeySource {
         let sentence = |what: &str| format!("{subject} {what}");
         let Keys { all, objection } = keys.map_err(|what| sentence(&what))?;
         let public = all.first().filter(|key| public_key_ids().contains(&key.id().to_string()));
-        let public = public.map(|_| "gives the hash of an empty answer, which everybody knows: fetching the secret has failed");
+        let public = public.map(
+            |_| "gives the hash of an empty answer, which everybody knows: fetching the secret has failed",
+        );
         Ok(Keys { objection: public.or(objection.as_deref()).map(sentence), all })
     }
 
@@ -119,7 +121,8 @@ pub(crate) fn public_key_ids() -> Vec<String> {
 }
 
 fn keys_of_file(path: &Path) -> Result<Keys, String> {
-    let text = std::fs::File::open(path).and_then(read_text).map_err(|error| format!("cannot be read: {error}"))?;
+    let text =
+        std::fs::File::open(path).and_then(read_text).map_err(|error| format!("cannot be read: {error}"))?;
     Ok(Keys { all: parse(&text)?, objection: None })
 }
 
@@ -216,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_command_is_neither_among_the_arguments_of_its_shell_nor_passed_on() {
-        let printed = Shell::STANDARD.run(": token; cat /proc/$$/cmdline; env", COMMAND_TIMEOUT).expect("it runs");
+        let printed =
+            Shell::STANDARD.run(": token; cat /proc/$$/cmdline; env", COMMAND_TIMEOUT).expect("it runs");
         let printed = String::from_utf8_lossy(&printed);
         assert!(printed.starts_with("/bin/sh") && !printed.contains(": token"), "{printed}");
     }
@@ -227,13 +231,11 @@ mod tests {
         for (command, reason) in
             [("printf %064d 0; exit 3", "has failed"), ("printf %064d $$", "another key"), ("true", "no key")]
         {
-            assert!(
-                ids(printed_by(command)).is_err_and(|refusal| refusal.contains(reason)),
-                "{command}"
-            );
+            assert!(ids(printed_by(command)).is_err_and(|refusal| refusal.contains(reason)), "{command}");
         }
         assert!(
-            Shell::STANDARD.run("exec sleep 600", Duration::from_millis(50))
+            Shell::STANDARD
+                .run("exec sleep 600", Duration::from_millis(50))
                 .is_err_and(|refusal| refusal.contains("has not ended"))
         );
     }

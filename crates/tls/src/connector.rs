@@ -94,7 +94,11 @@ impl Connector {
 impl Loaded {
     fn read(options: &ConnectorOptions) -> Result<Loaded> {
         let ca_file = (!options.allow_invalid_certificates).then(|| {
-            options.ca_file.clone().or_else(system::authorities_file).ok_or_else(|| no_authorities("tlsCAFile"))
+            options
+                .ca_file
+                .clone()
+                .or_else(system::authorities_file)
+                .ok_or_else(|| no_authorities("tlsCAFile"))
         });
         let ca_file = ca_file.transpose()?;
         // Before the files are read, so that no change is missed.
@@ -124,7 +128,11 @@ impl FileVersion {
     /// `None` unless it is a regular file.
     fn of(path: &Path) -> Option<FileVersion> {
         let facts = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
-        Some(FileVersion { inode: facts.ino(), bytes: facts.len(), changed: (facts.ctime(), facts.ctime_nsec()) })
+        Some(FileVersion {
+            inode: facts.ino(),
+            bytes: facts.len(),
+            changed: (facts.ctime(), facts.ctime_nsec()),
+        })
     }
 }
 
@@ -146,7 +154,8 @@ fn read_trust(path: &Path) -> Result<Trust> {
 }
 
 fn builder(check: ServerCheck) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
-    let builder = ClientConfig::builder_with_provider(provider().clone()).with_safe_default_protocol_versions();
+    let builder =
+        ClientConfig::builder_with_provider(provider().clone()).with_safe_default_protocol_versions();
     Ok(builder.map_err(cannot_use)?.dangerous().with_custom_certificate_verifier(Arc::new(check)))
 }
 

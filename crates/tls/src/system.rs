@@ -24,7 +24,9 @@ const FOLDERS: [&str; 3] = ["/etc/ssl/certs", "/etc/pki/tls/certs", "/etc/securi
 
 /// The file with all authorities.
 pub(crate) fn authorities_file() -> Option<PathBuf> {
-    var_os(FILE_VARIABLE).map(PathBuf::from).or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()))
+    var_os(FILE_VARIABLE)
+        .map(PathBuf::from)
+        .or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()))
 }
 
 /// The certificates in that file and in the system's folders, as far as they can be read.

@@ -29,6 +29,10 @@ pub trait Facts: Send + Sync + 'static {
     fn arguments(&self) -> Vec<String>;
     /// The effective options, for `getCmdLineOpts`.
     fn parsed_options(&self) -> Document;
+    /// The options of `psdb start` that protect a new node like this node. A switch is `true`, and a secret value is null.
+    fn protecting_options(&self) -> Document {
+        Document::new()
+    }
     /// The most recent lines of the log, oldest first.
     fn recent_log(&self) -> Vec<String>;
     /// The recent entries of the log after a time that have this level or a more severe one, newest first.

@@ -250,7 +250,10 @@ fn describe(state: &WireState, node: NodeId, client: &Client, idle: bool) -> Opt
         "command": shown(command.name, body),
     });
     if let Some(Bson::Document(session)) = body.get("lsid").map(|session| session.to_bson()) {
-        entry.insert("lsid", with_owner(session, client.identity.current().users.first().map(|user| &user.name)));
+        entry.insert(
+            "lsid",
+            with_owner(session, client.identity.current().users.first().map(|user| &user.name)),
+        );
     }
     Some(entry)
 }
@@ -297,10 +300,7 @@ fn describe_transaction(state: &WireState, node: NodeId, open: &OpenTransaction)
 /// Adds the digest of its user to a session id. Another user needs it to name the session.
 fn with_owner(mut session: Document, user: Option<&AccessName>) -> Document {
     if let Some(user) = user.filter(|_| !session.contains_key("uid")) {
-        session.insert(
-            "uid",
-            Binary { subtype: BinarySubtype::Generic, bytes: user_digest(user).to_vec() },
-        );
+        session.insert("uid", Binary { subtype: BinarySubtype::Generic, bytes: user_digest(user).to_vec() });
     }
     session
 }

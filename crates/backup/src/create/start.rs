@@ -196,7 +196,7 @@ async fn report_loss(
                 restorable: None,
                 follows: false,
                 verified_ms: None,
-is_encrypted: None,
+                is_encrypted: None,
                 damage,
             })
             .await?;

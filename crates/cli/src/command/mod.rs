@@ -19,6 +19,7 @@ mod demo;
 mod distances;
 mod doctor;
 mod encryption;
+mod protection;
 mod environment;
 mod export;
 mod file_options;

@@ -40,7 +40,9 @@ enum Action {
         json: bool,
     },
     /// Print the command that adds another machine to the cluster. Paste it there.
-    #[command(after_help = "Examples:\n  psdb node invite\n  psdb node invite --uses 2 --expires 12h")]
+    #[command(
+        after_help = "Examples:\n  psdb node invite\n  psdb node invite --uses 2 --expires 12h\n  psdb node invite --zone eu-b"
+    )]
     Invite {
         #[command(flatten)]
         target: Target,
@@ -50,6 +52,8 @@ enum Action {
         /// How many nodes can join with it.
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
+        #[command(flatten)]
+        place: invite::NewPlace,
     },
     /// Print the certificates of the cluster's authority, for clients that connect with --tls-ca or tlsCAFile.
     #[command(after_help = "Examples:\n  psdb node ca > ca.pem\n  psdb node ca --replace > ca.pem\n\n\
@@ -94,7 +98,9 @@ enum Action {
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.action {
         Action::List { target, json } => list(&target.connect()?, json).await,
-        Action::Invite { target, expires, uses } => invite::invite(&target.connect()?, uses, expires).await,
+        Action::Invite { target, expires, uses, place } => {
+            invite::invite(&target.connect()?, uses, expires, place).await
+        }
         Action::Ca { target, replace } => invite::authorities(&target.connect()?, replace).await,
         Action::Drain { target, name, cancel: true } => {
             ask(&target.connect()?, "cancelDrain", &name).await?;

@@ -15,7 +15,8 @@ const FIRST_PASSWORD_VARIABLE: &str = "PSDB_FIRST_PASSWORD";
 
 /// Run a node. A single node is a complete database, and others join it with --join.
 #[derive(clap::Args)]
-#[command(mut_args = environment::prepare)]
+// A script may repeat an option that the command of `psdb node invite` already has.
+#[command(mut_args = environment::prepare, args_override_self = true)]
 #[command(after_help = "Examples:\n  \
     psdb start --data /var/lib/psdb\n  \
     psdb start --data ./d2 --listen 127.0.0.1:27018 --join 127.0.0.1:27117\n  \

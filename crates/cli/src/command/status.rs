@@ -426,6 +426,7 @@ fn notices(cluster: &Document) -> Option<String> {
             lines.push(format!("{name} is being scrubbed: {done} of {total} replicas, {read} read"));
         }
     }
+    lines.extend(super::protection::notices(cluster));
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 

@@ -200,7 +200,7 @@ impl BackupStatus {
             restorable: hold.restorable.map(|time| (date(time), age_ms(time))),
             silence_ms: age_ms(hold.renewed),
             follows: hold.follows,
-is_encrypted: hold.is_encrypted,
+            is_encrypted: hold.is_encrypted,
             has_stopped: hold.has_stopped(now),
             verified: hold.verified_ms.map(|ms| (ms, u64::try_from(wall_ms.saturating_sub(ms)).unwrap_or(0))),
             damage: hold

@@ -276,7 +276,7 @@ impl TransactionRegistry {
         let transaction = Transaction {
             number: id.number,
             user: cx.user,
-user_name: cx.user_name.clone(),
+            user_name: cx.user_name.clone(),
             client_session: cx.client_session.unwrap_or(id.session),
             connection: cx.connection,
             cursors: Vec::new(),

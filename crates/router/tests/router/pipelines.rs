@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use base::{Code, Namespace, NodeId, UserId};
-use bson::{Binary, Document, doc, spec::BinarySubtype};
-use catalog::access::Credentials;
-use catalog::{AccessChange, AccessName, CappedLimits, CollectionOptions, UserRecord};
+use base::{Code, Namespace, NodeId};
+use bson::{Document, doc};
+use catalog::{AccessName, CappedLimits, CollectionOptions};
 use router::command::{AggregateCommand, CreateCommand, GetMoreCommand, ReadSpec};
 use router::{
-    AccessBackend, ClientOperations, ClientRequest, CursorBackend, DefinitionBackend, OperationContext,
-    ReadBackend, ShardSelector, ShardingBackend,
+    ClientOperations, ClientRequest, CursorBackend, DefinitionBackend, OperationContext, ReadBackend,
+    ShardSelector, ShardingBackend,
 };
 
 use crate::support::{Node, named, things};
@@ -341,26 +340,16 @@ async fn current_operations_are_those_of_the_client_unless_it_asks_for_all() {
     let node = Node::new().await;
     let operations: Arc<dyn ClientOperations> = Arc::new(TwoOperations);
     node.router.set_client_operations(Arc::downgrade(&operations));
-    let ada = UserRecord {
-        name: AccessName::new("admin", "ada"),
-        id: Binary { subtype: BinarySubtype::Uuid, bytes: vec![1; 16] },
-        credentials: Credentials::default(),
-        roles: Vec::new(),
-        custom_data: None,
-        restrictions: Vec::new(),
-    };
-    let added =
-        |_: &catalog::Access| Ok(AccessChange { users: vec![ada.clone()], ..AccessChange::default() });
-    node.router.change_access(&added).await.expect("added");
-    let listed = async |user: Option<UserId>, options: Document| {
-        let cx = OperationContext { user, ..node.cx.clone() };
+    let listed = async |user: Option<&str>, options: Document| {
+        let user_name = user.map(|name| Arc::new(AccessName::new("admin", name)));
+        let cx = OperationContext { user_name, ..node.cx.clone() };
         let pipeline = vec![doc! { "$currentOp": options }.into()];
         let namespace = Namespace { database: "admin".into(), ..no_collection() };
         let command = AggregateCommand { namespace, pipeline, read: ReadSpec::default(), batch_size: None };
         node.router.aggregate(&cx, command).await.expect("lists").batch.len()
     };
-    assert_eq!(listed(Some(ada.user_id()), doc! {}).await, 1);
-    assert_eq!(listed(Some(ada.user_id()), doc! { "allUsers": true }).await, 2);
-    assert_eq!(listed(Some(UserId([9; 16])), doc! {}).await, 0, "the user was dropped");
+    assert_eq!(listed(Some("ada"), doc! {}).await, 1);
+    assert_eq!(listed(Some("ada"), doc! { "allUsers": true }).await, 2);
+    assert_eq!(listed(Some("idle"), doc! {}).await, 0, "the user runs nothing");
     assert_eq!(listed(None, doc! {}).await, 2, "clients do not sign in");
 }

@@ -70,8 +70,7 @@ impl Foundation {
         let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
         let audit_log = audit::open(&settings)?;
         let files = FileLimits::claim()?;
-        let mut directory =
-            open_directory(&settings.data, settings.key_source.as_ref())?;
+        let mut directory = open_directory(&settings.data, settings.key_source.as_ref())?;
         check_purpose(&settings, &directory)?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
         settings.authorities_file.as_deref().map(authorities_file::check).transpose()?;

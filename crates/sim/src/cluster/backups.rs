@@ -262,8 +262,17 @@ impl Source for Outside {
         if let Some((_, damage)) = &damage {
             self.world.violation(format!("a backup reports damage: {damage}"));
         }
-        let hold =
-            catalog::Hold { id, location, held, restorable, renewed: held, follows, verified_ms, damage, is_encrypted };
+        let hold = catalog::Hold {
+            id,
+            location,
+            held,
+            restorable,
+            renewed: held,
+            follows,
+            verified_ms,
+            damage,
+            is_encrypted,
+        };
         let hold = move |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.hold(hold).await })
         };

@@ -35,8 +35,9 @@ pub(super) async fn start(state: &WireState, client: &Client, start: Start<'_>) 
     };
     let provider =
         state.settings.access.providers.of_person(question.get("n").and_then(|name| name.as_str()));
-    let provider = provider
-        .ok_or_else(|| failed(state, client, Document::new(), "no identity provider for people matches the user's name"))?;
+    let provider = provider.ok_or_else(|| {
+        failed(state, client, Document::new(), "no identity provider for people matches the user's name")
+    })?;
     *client.conversation.lock() = Some(Awaited::Token);
     Ok(start.payload.reply(DocBuf::encode(&provider.directions())?.bytes().to_vec(), false))
 }
@@ -45,14 +46,19 @@ pub(super) async fn start(state: &WireState, client: &Client, start: Start<'_>) 
 pub(super) async fn finish(state: &WireState, client: &Client, payload: &Payload) -> Result<Document> {
     let mut bearer = Document::new();
     let checked = check(state, payload, &mut bearer).await;
-    let (user, principal) = checked
-        .map_err(|reason| failed(state, client, bearer, &format!("the token is refused, because {reason}")))?;
+    let (user, principal) = checked.map_err(|reason| {
+        failed(state, client, bearer, &format!("the token is refused, because {reason}"))
+    })?;
     sign_in(state, client, user, OIDC, Some(principal))?;
     Ok(payload.reply(Vec::new(), true))
 }
 
 /// `bearer` gets the user and the claims for the audit log, but only from a token with a valid signature.
-async fn check(state: &WireState, payload: &Payload, bearer: &mut Document) -> Result<(Arc<UserRecord>, Principal), Refusal> {
+async fn check(
+    state: &WireState,
+    payload: &Payload,
+    bearer: &mut Document,
+) -> Result<(Arc<UserRecord>, Principal), Refusal> {
     let text = document_in(payload).and_then(|step| step.get("jwt")?.as_str());
     // Tokens from files often end with a line feed.
     let token = Token::parse(text.ok_or("the payload is not a document with the string jwt")?.trim())?;

@@ -114,7 +114,8 @@ fn plain_backups(evidence: &Evidence) -> Vec<Finding> {
     if evidence.members().iter().all(|member| member.encryption.is_none()) {
         return Vec::new();
     }
-    let plain = documents(&evidence.health, "backups").filter(|backup| matches!(backup.get_bool("encrypted"), Ok(false)));
+    let plain = documents(&evidence.health, "backups")
+        .filter(|backup| matches!(backup.get_bool("encrypted"), Ok(false)));
     let finding = |backup| {
         Finding::warning(
             format!("The backup in {} is not encrypted, although nodes are.", text(backup, "location")),

@@ -70,7 +70,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             follows,
             verified_ms,
             damage,
-is_encrypted: call.fields.bool("encrypted"),
+            is_encrypted: call.fields.bool("encrypted"),
         };
         let mut reply = Reply::new();
         reply.i64("version", call.state.backend.hold(hold).await?);

@@ -14,7 +14,7 @@ const LIFETIME_S_MAX: u64 = 30 * 86_400;
 /// Maximum number of nodes that can join with one invitation.
 const USES_MAX: u64 = 1000;
 
-/// Creates an invitation. The reply has its `token` and when it `expires`.
+/// Creates an invitation. The reply has its `token`, when it `expires`, and the `options` that protect this node.
 pub(super) async fn invite(call: &Call<'_>) -> Result<Reply> {
     let uses = between("invite", call.fields.non_negative("invite")?, 1, USES_MAX)?;
     let lifetime = call.fields.non_negative("expireAfterSeconds")?;
@@ -33,6 +33,7 @@ pub(super) async fn invite(call: &Call<'_>) -> Result<Reply> {
     let mut reply = Reply::new();
     reply.str("token", &invitation.to_token());
     reply.date("expires", expires_ms);
+    reply.value("options", &call.state.facts.protecting_options().into());
     Ok(reply.ok())
 }
 

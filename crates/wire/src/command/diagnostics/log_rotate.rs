@@ -20,7 +20,7 @@ pub(crate) const SPEC: Spec = Spec {
 };
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
- rotate(call).boxed()
+    rotate(call).boxed()
 }
 
 async fn rotate(call: &Call<'_>) -> Result<Reply> {
