@@ -95,6 +95,8 @@ def test_the_job_runs_where_the_nodes_may(selector: dict | None) -> None:
         ({"tls": {"names": ["a"], "existingSecret": "b"}}, "not both"),
         ({"encryption": {"existingSecret": "a", "keyCommand": "b"}}, "not both"),
         ({"tls": {"names": ["db:27017"]}}, "names"),
+        ({"extraVolumes": [{"name": "data"}]}, "set by the chart"),
+        ({"serviceAccount": {"annotations": {"a": "b"}}}, "needs serviceAccount.create"),
         ({"advertiseClient": "db:1"}, "needs replicaSet"),
         ({"env": {"PSDB_DATA": "/tmp"}}, "set by the chart"),
     ],
@@ -111,6 +113,28 @@ def test_pods_get_their_zones() -> None:
     pod = render({"zonesFromMachines": True})["StatefulSet"]["spec"]["template"]["spec"]
     (zone,) = (variable for variable in pod["containers"][0]["env"] if variable["name"] == "PSDB_ZONE")
     assert pod["topologySpreadConstraints"][0]["topologyKey"] in zone["valueFrom"]["fieldRef"]["fieldPath"]
+
+
+@pytest.mark.parametrize(
+    ("spread", "rules"), [("preferred", ["ScheduleAnyway"]), ("required", ["DoNotSchedule"]), ("none", []), (None, [])]
+)
+def test_pods_are_spread_over_listed_zones_unless_the_values_are_of_an_older_chart(spread: str | None, rules: list[str]) -> None:
+    own = {"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}
+    pod = render({"zones": ["a", "b"], "zoneSpread": spread, "topologySpreadConstraints": [own]})["StatefulSet"]["spec"]["template"]["spec"]
+    first, *added = pod["topologySpreadConstraints"]
+    assert (first, [rule["whenUnsatisfiable"] for rule in added]) == (own, rules)
+    assert ('["a", "b"]' in json.dumps(pod["affinity"])) == bool(rules)
+
+
+def test_pods_get_a_service_account_and_further_volumes() -> None:
+    volume, mount = {"name": "audit", "emptyDir": {}}, {"name": "audit", "mountPath": "/audit"}
+    account = {"create": True, "automount": True, "annotations": {"role": "keys"}}
+    objects = render({"serviceAccount": account, "extraVolumes": [volume], "extraVolumeMounts": [mount]})
+    pod, made = objects["StatefulSet"]["spec"]["template"]["spec"], objects["ServiceAccount"]["metadata"]
+    assert (pod["serviceAccountName"], pod["automountServiceAccountToken"], made["annotations"]) == (made["name"], True, {"role": "keys"})
+    assert (pod["volumes"][-1], pod["containers"][0]["volumeMounts"][-1]) == (volume, mount)
+    objects = render({"serviceAccount": {"name": "mine"}})
+    assert (objects["StatefulSet"]["spec"]["template"]["spec"]["serviceAccountName"], objects.get("ServiceAccount")) == ("mine", None)
 
 
 def test_new_zones_outdate_the_pods_and_new_pods_do_not() -> None:

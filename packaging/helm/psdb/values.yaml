@@ -54,6 +54,23 @@ advertiseClient: ""
 zonesFromMachines: false
 # Otherwise, the zones of the pods in their order, repeated as often as needed: [a, b, c]. Each pod's volume must keep it there.
 zones: []
+# How the scheduler spreads the pods over those zones: preferred, required or none. With required, a pod waits for a machine in a
+# zone with the fewest pods. `helm upgrade --reuse-values` from a chart without this value outdates no pod, and spreads none over `zones`.
+zoneSpread: preferred
+
+# The identity of the pods, for example for the key service of encryption.keyCommand.
+serviceAccount:
+  # Whether the chart makes the account, with these annotations.
+  create: false
+  annotations: {}
+  # Default: the name of the StatefulSet with create, and otherwise the default account of the namespace.
+  name: ""
+  # Whether the pods get the account's token. PSDB itself does not use it.
+  automount: false
+
+# Further volumes of each pod, and where the node sees them, as in a pod's `volumes` and `volumeMounts`.
+extraVolumes: []
+extraVolumeMounts: []
 
 # Further variables of `psdb start`, such as PSDB_CACHE_BYTES: 1GiB.
 env: {}

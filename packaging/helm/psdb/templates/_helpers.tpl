@@ -34,6 +34,12 @@ off, so that a new chart alone outdates no pod.
 {{- end -}}
 {{- end }}
 
+{{/* The service account of the nodes, or nothing for the default account of the namespace. */}}
+{{- define "psdb.serviceAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{ if $account.name }}{{ $account.name }}{{ else if $account.create }}{{ include "psdb.name" . }}{{ end }}
+{{- end }}
+
 {{- define "psdb.secret" -}}
 {{ .Values.auth.existingSecret | default (include "psdb.name" .) }}
 {{- end }}

@@ -50,6 +50,15 @@
 {{- /* Helm reads all numbers as floats, and would print 1e+09. */}}
 {{- $_ := set $env $name (kindIs "float64" $value | ternary (int64 $value) $value) }}
 {{- end }}
+{{- $account := .Values.serviceAccount | default dict }}
+{{- if and $account.annotations (not $account.create) }}
+{{- fail "serviceAccount.annotations needs serviceAccount.create" }}
+{{- end }}
+{{- range .Values.extraVolumes }}
+{{- if has .name (list "data" "config" "secret" "tls" "encryption" "tmp") }}
+{{- fail (printf "the volume %s is set by the chart itself" .name) }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -73,7 +82,10 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      automountServiceAccountToken: false
+      {{- with include "psdb.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      automountServiceAccountToken: {{ $account.automount | default false }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
       {{- with .Values.podSecurityContext }}
@@ -86,31 +98,12 @@ spec:
         - name: {{ quote . }}
         {{- end }}
       {{- end }}
-      {{- range $name := list "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
+      {{- range $name := list "nodeSelector" "tolerations" "priorityClassName" }}
       {{- with get $.Values $name }}
       {{- dict $name . | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
-      {{- if and .Values.zonesFromMachines (not .Values.topologySpreadConstraints) }}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              {{- include "psdb.selector" . | nindent 14 }}
-      {{- end }}
-      {{- if not .Values.affinity }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "psdb.selector" . | nindent 20 }}
-      {{- end }}
+      {{- include "psdb.scheduling" . | trim | nindent 6 }}
       containers:
         - name: psdb
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
@@ -182,6 +175,9 @@ spec:
             - {name: encryption, mountPath: /etc/psdb/encryption, readOnly: true}
             {{- end }}
             - {name: tmp, mountPath: /tmp}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ include "psdb.name" . }}}
@@ -211,6 +207,9 @@ spec:
         {{- end }}
         - name: tmp
           emptyDir: {}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
