@@ -1,27 +1,21 @@
-//! Which losses a set of Raft groups survives, from where their voters are.
+//! Which losses of nodes, zones and regions a cluster survives.
 //!
-//! A group survives a loss if a majority of its voters remains. Always holds: voters that are down count as lost already.
+//! Whatever the cluster needs has one form: so many of these nodes. A Raft group needs a majority of its voters, a broken link needs one
+//! of the nodes that can relay it, and clients need one node that accepts them. A loss is survived if every need is still met after it.
+//!
+//! Always holds: a node that cannot do its part counts as lost already.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::NodeId;
 use bson::{Document, doc};
 
 use crate::Catalog;
 use crate::locality::{Domain, Locality};
+use crate::policy::Policy;
 
-/// A zone or a region whose loss stops groups.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Weakness {
-    /// Its first node.
-    pub place: NodeId,
-    /// The name of the first group that it stops.
-    pub group: String,
-    /// How many voters of that group it has.
-    pub voters_there: usize,
-    /// How many that group has.
-    pub voters: usize,
-}
+/// Zones and regions, each named by its first node.
+pub type Places = BTreeSet<(Domain, NodeId)>;
 
 /// See the module's comment.
 #[derive(Clone, Debug)]
@@ -30,34 +24,112 @@ pub struct Survival<'c> {
     localities: BTreeMap<NodeId, Locality>,
     /// How many nodes may be lost, whichever they are.
     nodes: usize,
+    /// The first need that has no node to spare.
+    bottleneck: Option<String>,
     weaknesses: BTreeMap<Domain, Weakness>,
 }
 
+/// A zone or a region whose loss is not survived.
+#[derive(Clone, Debug)]
+struct Weakness {
+    reason: String,
+    /// Whether a placement asks for it. A weakness that nobody has chosen replaces a chosen one.
+    is_chosen: bool,
+}
+
 impl<'c> Survival<'c> {
-    /// That of no group.
+    /// The survival of a cluster that needs nothing yet.
     pub fn new(catalog: &'c Catalog) -> Survival<'c> {
         Survival {
             catalog,
             localities: Locality::of_all(catalog),
             nodes: usize::MAX,
+            bottleneck: None,
             weaknesses: BTreeMap::new(),
         }
     }
 
     /// Adds a group with voters on these nodes.
     pub fn add(&mut self, name: impl Fn() -> String, voters: &[NodeId], is_up: impl Fn(NodeId) -> bool) {
-        let up = voters.iter().filter(|node| is_up(**node));
-        let up = Vec::from_iter(up.filter_map(|node| self.localities.get(node).copied()));
+        self.add_placed(name, voters, is_up, &Places::new());
+    }
+
+    /// Adds a group that its operator has made dependent on the `chosen` places.
+    pub fn add_placed(
+        &mut self,
+        name: impl Fn() -> String,
+        voters: &[NodeId],
+        is_up: impl Fn(NodeId) -> bool,
+        chosen: &Places,
+    ) {
+        let up = self.located(voters.iter().copied().filter(|node| is_up(*node)));
         let spare = up.len().saturating_sub(voters.len() / 2 + 1);
-        self.nodes = self.nodes.min(spare);
-        for domain in [Domain::Zone, Domain::Region] {
-            let count = |place: NodeId| up.iter().filter(|other| other.of(domain) == place).count();
-            let fullest = up.iter().map(|voter| (count(voter.of(domain)), voter.of(domain))).max();
-            if let Some((voters_there, place)) = fullest.filter(|(count, _)| *count > spare) {
-                let weakness = || Weakness { place, group: name(), voters_there, voters: voters.len() };
-                self.weaknesses.entry(domain).or_insert_with(weakness);
+        self.limit(spare, || match voters.len() {
+            1 => format!("{} has one voter", name()),
+            all => format!("{} of the {all} voters of {} can acknowledge writes", up.len(), name()),
+        });
+        for (place, there) in places_with_more(&up, spare) {
+            let held = || format!("{there} of the {} voters of {}", voters.len(), name());
+            self.weaken(place, chosen.contains(&place), held);
+        }
+    }
+
+    /// Adds a `task`, such as "relay between a and b", that one of the `able` nodes must do. The loss of any of its `users` ends the task.
+    pub fn add_task(&mut self, task: &str, able: impl Iterator<Item = NodeId>, users: &[NodeId]) {
+        let (able, users) = (self.located(able), self.located(users.iter().copied()));
+        let spare = able.len().saturating_sub(1);
+        self.limit(spare, || format!("{} node can {task}", if able.is_empty() { "no" } else { "only one" }));
+        for ((domain, place), _) in places_with_more(&able, spare) {
+            if users.iter().all(|user| user.of(domain) != place) {
+                self.weaken((domain, place), false, || format!("all nodes that can {task}"));
             }
         }
+    }
+
+    /// The places on which a policy makes its shards depend: a place that has all nodes which the policy allows, the home among two
+    /// regions, and any region if the policy only asks to survive a zone.
+    pub fn chosen_by(&self, policy: &Policy) -> Places {
+        let allowed = || self.catalog.nodes().filter(|node| policy.allows(&node.facts));
+        let at_home = allowed().filter(|node| policy.is_home(&node.facts));
+        let at_home = self.located(at_home.map(|node| node.id));
+        let allowed = self.located(allowed().map(|node| node.id));
+        let regions =
+            |nodes: &[Locality]| Places::from_iter(nodes.iter().map(|node| (Domain::Region, node.region)));
+        let mut chosen = match policy.survive {
+            Some(Domain::Zone) => regions(&allowed),
+            None if policy.home.is_some() && self.labelled(Domain::Region) == 2 => regions(&at_home),
+            _ => Places::new(),
+        };
+        if policy.only.is_some() {
+            chosen.extend(places_with_more(&allowed, allowed.len().saturating_sub(1)).into_keys());
+        }
+        chosen.retain(|(domain, _)| Some(*domain) > policy.survive);
+        chosen
+    }
+
+    fn located(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<Locality> {
+        nodes.filter_map(|node| self.localities.get(&node).copied()).collect()
+    }
+
+    fn limit(&mut self, spare: usize, reason: impl FnOnce() -> String) {
+        self.nodes = self.nodes.min(spare);
+        if spare == 0 {
+            self.bottleneck.get_or_insert_with(reason);
+        }
+    }
+
+    /// Records that a place has something without which a need is not met.
+    fn weaken(&mut self, (domain, place): (Domain, NodeId), is_chosen: bool, held: impl FnOnce() -> String) {
+        if self.weaknesses.get(&domain).is_some_and(|known| is_chosen || !known.is_chosen) {
+            return;
+        }
+        let facts = &self.catalog.node(place).expect("a place is named by a member").facts;
+        let place = match (facts.label(domain), domain) {
+            (Some(label), _) => format!("{} {label}", domain.name()),
+            (None, Domain::Zone) => format!("node {}", facts.name),
+            (None, Domain::Region) => "the region of the nodes without a label".to_owned(),
+        };
+        self.weaknesses.insert(domain, Weakness { reason: format!("{place} has {}", held()), is_chosen });
     }
 
     /// Whether all groups survive the loss of any one zone, or of any one region.
@@ -74,14 +146,7 @@ impl<'c> Survival<'c> {
 
     /// Why the loss of a zone or region is not survived, as a sentence without its full stop.
     pub fn weakness(&self, domain: Domain) -> Option<String> {
-        let Weakness { place, group, voters_there, voters } = self.weaknesses.get(&domain)?;
-        let facts = &self.catalog.node(*place)?.facts;
-        let place = match (facts.label(domain), domain) {
-            (Some(label), _) => format!("{} {label}", domain.name()),
-            (None, Domain::Zone) => format!("node {}", facts.name),
-            (None, Domain::Region) => "the region of the nodes without a label".to_owned(),
-        };
-        Some(format!("{place} has {voters_there} of the {voters} voters of {group}"))
+        self.weaknesses.get(&domain).map(|weakness| weakness.reason.clone())
     }
 
     /// The losses that are survived, to follow "survives".
@@ -108,14 +173,28 @@ impl<'c> Survival<'c> {
     pub fn describe(&self) -> Document {
         let count = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
         let mut described = doc! { "summary": self.summary(), "nodes": count(self.nodes) };
+        if let Some(bottleneck) = &self.bottleneck {
+            described.insert("because", bottleneck);
+        }
         for domain in [Domain::Zone, Domain::Region].into_iter().filter(|domain| self.labelled(*domain) > 0) {
             let of_domain = doc! {
                 "count": count(self.labelled(domain)),
                 "survives": self.survives(domain),
                 "because": self.weakness(domain),
+                "chosen": self.weaknesses.get(&domain).is_some_and(|weakness| weakness.is_chosen),
             };
             described.insert(domain.name(), of_domain);
         }
         described
     }
+}
+
+/// The places that have more than `spare` of these nodes, each with its number of them.
+fn places_with_more(nodes: &[Locality], spare: usize) -> BTreeMap<(Domain, NodeId), usize> {
+    let mut counts = BTreeMap::new();
+    for domain in [Domain::Zone, Domain::Region] {
+        nodes.iter().for_each(|node| *counts.entry((domain, node.of(domain))).or_default() += 1);
+    }
+    counts.retain(|_, count| *count > spare);
+    counts
 }

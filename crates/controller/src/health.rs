@@ -1,14 +1,17 @@
 //! The health of the cluster: whether the data is safe, what is wrong, and what is being moved.
 //!
 //! Each node reports the shards that it leads ([`report`]). The asked node compares the reports with its copy of the catalog,
-//! and with what each replica says that it has, which gives a [`Picture`]. [`verdict`] puts it into words, and
-//! [`tasks`] finds the moves, reshards and drains in it.
+//! and with what each replica says that it has, which gives a [`Picture`]. [`availability`] judges its groups,
+//! [`verdict`] puts it into words, and [`tasks`] finds the moves, reshards and drains in it.
 //!
 //! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
 //! node can see: a node that it cannot reach counts as down.
 
+mod availability;
 mod expiry;
 mod network;
+mod readiness;
+mod rebuild;
 mod recommendations;
 mod report;
 mod search_indexes;
@@ -23,16 +26,19 @@ use base::id::CATALOG_SHARD;
 use base::{LogIndex, MonoTime, NodeId, ReplicaId, Result, ShardId};
 use bson::{Bson, DateTime, Document, doc};
 use catalog::locality::Domain;
-use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
+use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ShardPlacement};
 use cluster::build_progress::{self, INDEX_BUILDS};
+use cluster::client_operations::REFUSES_CLIENTS;
 use cluster::command::BackupStatus;
 use cluster::command::config_database::number_of_hash;
-use cluster::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport};
+use cluster::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport, Quorum};
 use cluster::survey::ANSWER_TIMEOUT;
 use cluster::{Cluster, OperationContext, survey};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use replica::bugs::Bug;
 
+use self::availability::{Group, GroupState};
 use self::report::CommitMarks;
 use self::search_indexes::IncompleteIndexes;
 use crate::copies::Copies;
@@ -92,8 +98,12 @@ struct Picture<'c> {
     primaries: BTreeMap<ShardId, (NodeId, PrimaryReport)>,
     /// The shards that have a damaged replica on a node.
     damaged: BTreeSet<(ShardId, NodeId)>,
-    /// The nodes whose replicas of the catalog vote, as far as this node knows.
-    catalog_voters: Vec<NodeId>,
+    /// For each group in [`NodeReport::quorums`], what its most advanced replica knows.
+    quorums: BTreeMap<ShardId, (LogIndex, Quorum)>,
+    /// The catalog, and each current or future shard.
+    groups: BTreeMap<ShardId, Group<'c>>,
+    /// [`Bug::FullDiskCountsAsVoter`].
+    relies_on_full_disks: bool,
     /// How many copies each shard should have.
     copies_wanted: usize,
 }
@@ -104,6 +114,13 @@ struct SeenNode<'c> {
     report: std::result::Result<Box<NodeReport>, String>,
     /// For how long it has not answered.
     silence: Option<Duration>,
+}
+
+impl SeenNode<'_> {
+    /// Why it refuses the reads and writes of its clients, if it does.
+    fn refusal(&self) -> Option<&str> {
+        self.report.as_ref().ok()?.process.get_str(REFUSES_CLIENTS).ok()
+    }
 }
 
 /// What a node has of the collections, or what one copy of all shards has.
@@ -130,17 +147,6 @@ impl Holdings {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum GroupState {
-    Ok,
-    /// It has fewer up-to-date copies than it should.
-    Degraded,
-    /// A majority of its replicas is up, but none of them leads.
-    Leaderless,
-    /// No majority of its replicas is up.
-    NoQuorum,
-}
-
 /// Reports the health of this node, and judges that of the cluster.
 pub struct HealthMonitor {
     cluster: Arc<Cluster>,
@@ -150,6 +156,7 @@ pub struct HealthMonitor {
     disk_space: Arc<DiskSpace>,
     expiry_failures: Arc<ExpiryFailures>,
     memory: Mutex<HealthMemory>,
+    started: MonoTime,
 }
 
 impl HealthMonitor {
@@ -169,6 +176,7 @@ impl HealthMonitor {
             disk_space: Arc::clone(disk_space),
             expiry_failures: Arc::clone(expiry_failures),
             memory: Mutex::default(),
+            started: cluster.clock.monotonic(),
         }
     }
 
@@ -197,7 +205,7 @@ impl HealthMonitor {
             self.cluster.offload(cx).await;
         }
         let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
-        let mut picture = Picture::new(&catalog, self.catalog_voters(), self.cluster.clock.wall_ms());
+        let mut picture = Picture::new(&catalog, &self.cluster);
         let mut reply = {
             let sightings = &mut self.memory.lock().sightings;
             sightings.begin(self.cluster.clock.monotonic(), Duration::from_millis(refresh_ms.unsigned_abs()));
@@ -206,6 +214,7 @@ impl HealthMonitor {
                 picture.add(record, reply, outage, sightings);
             }
             picture.confirm(held.as_ref());
+            picture.groups = availability::groups(&picture, held.as_ref());
             let backups = BackupStatus::all(&catalog, &self.cluster.clock);
             let incomplete = IncompleteIndexes::of(&picture, cx);
             let others = [
@@ -215,9 +224,7 @@ impl HealthMonitor {
                 expiry::problem(&picture, sightings),
                 incomplete.problem(sightings),
             ];
-            let is_removed = self.cluster.peers.is_removed()
-                || catalog.node(self.cluster.node).is_some_and(|record| !record.is_member());
-            let mut reply = match is_removed {
+            let mut reply = match self.is_removed(&catalog) {
                 true => verdict::of_removed_node(&picture, sightings),
                 false => verdict::of(&picture, &backups, others.into_iter().flatten(), sightings),
             };
@@ -229,6 +236,7 @@ impl HealthMonitor {
         let reports = picture.nodes.iter().flat_map(|seen| &seen.report);
         reply.insert(INDEX_BUILDS, build_progress::by_index(reports.map(|report| &report.process)));
         reply.extend(picture.describe(with_shards));
+        reply.extend(availability::describe(&picture));
         reply.extend(network::describe(&picture));
         reply.extend(doc! {
             "answeredBy": picture.name(self.cluster.node),
@@ -254,9 +262,9 @@ impl HealthMonitor {
         Some(all)
     }
 
-    fn catalog_voters(&self) -> Vec<NodeId> {
-        let membership = self.cluster.catalog_replica().membership();
-        membership.voters.iter().filter_map(|voter| membership.nodes.get(voter).copied()).collect()
+    fn is_removed(&self, catalog: &Catalog) -> bool {
+        self.cluster.peers.is_removed()
+            || catalog.node(self.cluster.node).is_some_and(|record| !record.is_member())
     }
 }
 
@@ -266,11 +274,20 @@ fn damaged_of(report: &NodeReport) -> impl Iterator<Item = &Document> {
 }
 
 impl<'c> Picture<'c> {
-    fn new(catalog: &'c Catalog, catalog_voters: Vec<NodeId>, wall_ms: i64) -> Picture<'c> {
-        let storing = catalog.nodes().filter(|node| node.is_in_use()).count();
-        let copies_wanted = storing.min(catalog.cluster().replication_factor as usize);
-        let (nodes, primaries, damaged) = Default::default();
-        Picture { catalog, wall_ms, nodes, primaries, damaged, catalog_voters, copies_wanted }
+    fn new(catalog: &'c Catalog, cluster: &Cluster) -> Picture<'c> {
+        let (nodes, primaries, damaged, groups) = Default::default();
+        let own = cluster.catalog_replica();
+        Picture {
+            catalog,
+            wall_ms: cluster.clock.wall_ms(),
+            nodes,
+            primaries,
+            damaged,
+            quorums: [(CATALOG_SHARD, (own.applied_index(), Quorum::of(&own.membership())))].into(),
+            groups,
+            relies_on_full_disks: cluster.has_bug(Bug::FullDiskCountsAsVoter),
+            copies_wanted: catalog.replicas_wanted(),
+        }
     }
 
     /// Counts a copy as up to date only if its own node says that it has what it has acknowledged.
@@ -300,6 +317,12 @@ impl<'c> Picture<'c> {
                 self.primaries.insert(primary.shard, (record.id, primary));
             }
         }
+        for (shard, applied, quorum) in report.quorums.take().into_iter().flatten() {
+            if !quorum.voters.is_empty() && self.quorums.get(&shard).is_none_or(|(other, _)| *other < applied)
+            {
+                self.quorums.insert(shard, (applied, quorum));
+            }
+        }
         let shards = damaged_of(&report).filter_map(|damage| damage.get_i64("shard").ok());
         self.damaged.extend(shards.map(|shard| (ShardId(shard.unsigned_abs()), record.id)));
         self.nodes.push(SeenNode { record, report: Ok(report), silence: None });
@@ -318,7 +341,7 @@ impl<'c> Picture<'c> {
     }
 
     fn name(&self, node: NodeId) -> String {
-        self.catalog.node(node).map_or_else(|| node.to_string(), |record| record.facts.name.clone())
+        cluster::resolve::name_of(self.catalog, node)
     }
 
     fn primary(&self, shard: ShardId) -> Option<&PrimaryReport> {
@@ -329,30 +352,19 @@ impl<'c> Picture<'c> {
         DateTime::from_millis(self.wall_ms.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(0)))
     }
 
-    /// The state of a group, and the number of its copies that are up and known to be up to date.
-    fn state(&self, shard: ShardId, placed: &[ReplicaPlacement]) -> (GroupState, usize) {
-        let is_up =
-            |node: &&NodeId| self.report(**node).is_some() && !self.damaged.contains(&(shard, **node));
-        let up = |nodes: &[NodeId]| nodes.iter().filter(is_up).count();
-        let has_quorum = |voters: &[NodeId]| 2 * up(voters) > voters.len();
-        let Some(primary) = self.primary(shard) else {
-            let nodes: Vec<NodeId> = match shard {
-                CATALOG_SHARD => self.catalog_voters.clone(),
-                _ => placed.iter().map(|replica| replica.node).collect(),
-            };
-            return (if has_quorum(&nodes) { GroupState::Leaderless } else { GroupState::NoQuorum }, 0);
-        };
-        match up(&primary.up_to_date) {
-            copies if !has_quorum(&primary.voters) => (GroupState::NoQuorum, copies),
-            copies if copies < self.copies_wanted => (GroupState::Degraded, copies),
-            copies => (GroupState::Ok, copies),
-        }
+    /// Whether a node says that its disk has no room for writes.
+    fn is_full(&self, node: NodeId) -> bool {
+        self.report(node).is_some_and(|report| report.disk_full_s.is_some())
+    }
+
+    fn group(&self, shard: ShardId) -> &Group<'c> {
+        self.groups.get(&shard).expect("the groups were judged from the same catalog")
     }
 
     /// The node of a shard's primary. A leader that has lost its majority may not have noticed yet, and serves nothing.
     fn serving_node(&self, shard: &ShardPlacement) -> Option<NodeId> {
         let (node, _) = self.primaries.get(&shard.shard)?;
-        (self.state(shard.shard, &shard.replicas).0 != GroupState::NoQuorum).then_some(*node)
+        (!self.group(shard.shard).is_unavailable()).then_some(*node)
     }
 
     fn describe(&self, with_shards: bool) -> Document {
@@ -365,19 +377,24 @@ impl<'c> Picture<'c> {
                 held.entry(node).or_default().primaries += 1;
             }
         }
-        let catalog_state = self.state(CATALOG_SHARD, &self.catalog.cluster().catalog).0;
+        let catalog_state = self.group(CATALOG_SHARD).state;
         let node = |seen: &SeenNode<'_>| {
             self.describe_node(seen, held.get(&seen.record.id).copied().unwrap_or_default())
         };
         let silent = |seen: &SeenNode<'_>| {
             Some(doc! { "node": &seen.record.facts.name, "reason": seen.report.as_ref().err()? })
         };
+        let placements = self
+            .catalog
+            .policies()
+            .map(|(database, policy)| doc! { "database": database, "summary": policy.to_string() });
         let cluster = self.catalog.cluster();
         let mut described = doc! {
             "cluster": &cluster.name,
             "now": self.ago(Duration::ZERO),
             "replicationFactor": i64::from(cluster.replication_factor),
             "balancer": cluster.balancer.enabled,
+            "placements": Vec::from_iter(placements),
             "hasMajority": catalog_state != GroupState::NoQuorum,
             "dataBytes": all.data_bytes(),
             "nodes": Vec::from_iter(self.nodes.iter().map(node)),
@@ -419,14 +436,15 @@ impl<'c> Picture<'c> {
     fn describe_collection(&self, record: &CollectionRecord) -> Document {
         let position = |node: NodeId| self.position(node).map(|position| position as i32);
         let shard = |shard: &ShardPlacement| {
-            let (state, copies) = self.state(shard.shard, &shard.replicas);
+            let Group { state, current, quorum, .. } = self.group(shard.shard);
             let primary = self.primaries.get(&shard.shard);
             doc! {
                 "shard": number(shard.shard.get()),
                 "first": number_of_hash(shard.hashes.first),
                 "nodes": Vec::from_iter(shard.members().filter_map(|replica| position(replica.node))),
                 "primary": self.serving_node(shard).and_then(position),
-                "copies": copies as i32,
+                "voters": Vec::from_iter(quorum.voters.iter().copied().filter_map(position)),
+                "copies": current.len() as i32,
                 "state": match state {
                     GroupState::Ok => "ok",
                     GroupState::Degraded => "degraded",
@@ -442,6 +460,7 @@ impl<'c> Picture<'c> {
             "key": record.shown_key(),
             "uniqueIds": record.has_unique_ids(),
             "placementKey": record.placement_key(),
+            "placement": self.catalog.policy_of(&record.namespace).to_string(),
             "keyChoice": record.explain_key(),
             "unlogged": record.options.skips_change_log,
             "shards": shards,

@@ -165,6 +165,8 @@ pub enum Bug {
     SlowNodeLeadsCatalog,
     /// No third node relays a broken link.
     LinkNotRelayed,
+    /// The losses that the cluster is said to survive rely on a voter whose disk is full.
+    FullDiskCountsAsVoter,
     /// A document becomes a stray, and the shard of its value is not told.
     StrayNotNoted,
     /// The catalog's voters stay where they are, whatever their zones.
@@ -247,7 +249,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 112] = [
+    pub const ALL: [(&'static str, Bug); 113] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -298,6 +300,7 @@ impl Bug {
         ("absent-name-not-confirmed", Bug::AbsentNameNotConfirmed),
         ("slow-node-leads-catalog", Bug::SlowNodeLeadsCatalog),
         ("link-not-relayed", Bug::LinkNotRelayed),
+        ("full-disk-counts-as-voter", Bug::FullDiskCountsAsVoter),
         ("stray-not-noted", Bug::StrayNotNoted),
         ("voters-ignore-zones", Bug::VotersIgnoreZones),
         ("archived-outside-area", Bug::ArchivedOutsideArea),

@@ -16,6 +16,7 @@
 
 mod console;
 mod exposition;
+mod cluster_health;
 mod health;
 mod page;
 
@@ -33,7 +34,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -41,6 +42,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+pub(crate) use self::cluster_health::ClusterHealth;
 pub(crate) use self::console::ClientPort;
 use self::console::Console;
 pub(crate) use self::health::{NodeView, Running};
@@ -258,9 +260,13 @@ async fn respond(request: Request<Incoming>, connection: &AdminConnection, site:
     if request.uri().path().starts_with("/api/") {
         return console.api(request, connection, view).await;
     }
-    if request.method() != Method::GET && request.method() != Method::HEAD {
-        let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported");
-        refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+    // HAProxy checks with OPTIONS unless it is told otherwise.
+    let is_probe = matches!(request.uri().path(), "/healthz" | "/readyz");
+    let allowed = if is_probe { "GET, HEAD, OPTIONS" } else { "GET, HEAD" };
+    if !allowed.split(", ").any(|method| method == request.method().as_str()) {
+        let mut refusal =
+            text(StatusCode::METHOD_NOT_ALLOWED, &format!("the supported methods are {allowed}"));
+        refusal.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
         return refusal;
     }
     match request.uri().path() {

@@ -144,6 +144,9 @@ impl ClientOperations for WireState {
             };
             status.insert(router::REFUSALS, refusing);
         }
+        if let Some(reason) = self.refusal() {
+            status.insert(router::REFUSES_CLIENTS, reason);
+        }
         status
     }
 }

@@ -218,6 +218,12 @@ impl WireState {
         self.settings.audit_log.as_ref()
     }
 
+    /// Why this node refuses reads and writes that another node would execute, if it does.
+    pub fn refusal(&self) -> Option<&'static str> {
+        let audits_data = !self.settings.access.audit_filter.is_empty();
+        (audits_data && self.audit_log()?.is_blocking()).then_some("the required audit log cannot be written")
+    }
+
     /// The caches that `server` must fill with the keys of identity providers.
     pub fn issuer_keys(&self) -> impl Iterator<Item = &Arc<IssuerKeys>> {
         self.issuers.values()

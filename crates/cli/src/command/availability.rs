@@ -1,18 +1,31 @@
-//! Which shards can serve, and what each of their copies has, according to a reply to `psdbStatus`.
+//! Which replica leads each shard, and what each copy has, according to a reply to `psdbStatus`.
 //!
-//! A replica's own word is not enough: the leader of an idle group learns late that it has lost its majority, and it only knows what its
-//! followers once acknowledged. So every claim is compared with what the other nodes say.
+//! A replica's own word is not enough: the leader of an idle group learns late that it has lost its majority. So a claim to lead counts
+//! only if `psdbHealth` does not list the shard as unavailable.
 
 use std::collections::BTreeMap;
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
+use client::Client;
 
 use crate::execute::number;
+use crate::failure::Failure;
 
-/// Whether a shard can serve.
+/// The field of `psdbHealth` that lists the shards which cannot serve.
+const UNAVAILABLE: &str = "unavailable";
+
+/// The replies to `psdbStatus` and `psdbHealth`. The status gets the health's list of unavailable shards.
+pub(super) async fn read(client: &Client) -> Result<(Document, Document), Failure> {
+    let mut cluster = client.run_command("admin", doc! { "psdbStatus": 1 }).await?;
+    // A cluster that is being upgraded may not have the command yet.
+    let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
+    cluster.extend(health.get(UNAVAILABLE).map(|shards| (UNAVAILABLE.to_owned(), shards.clone())));
+    Ok((cluster, health))
+}
+
+/// Why a shard cannot serve.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Availability {
-    Available,
+pub(super) enum Outage {
     /// A majority of its replicas is up, and can elect one.
     NoPrimary,
     NoMajority,
@@ -25,11 +38,18 @@ pub(super) struct Copies<'d> {
     running: BTreeMap<i64, &'d Document>,
     /// For each shard, the node and the replica that claim to lead it in the latest term.
     claims: BTreeMap<i64, (&'d Document, &'d Document)>,
+    /// The shards that cannot serve.
+    pub(super) unavailable: BTreeMap<i64, Outage>,
 }
 
 impl<'d> Copies<'d> {
     pub(super) fn of(cluster: &'d Document) -> Copies<'d> {
-        let mut copies = Copies { cluster, running: BTreeMap::new(), claims: BTreeMap::new() };
+        let outage = |shard: &Document| match shard.get_bool("hasMajority") {
+            Ok(true) => (number(shard, "shard"), Outage::NoPrimary),
+            _ => (number(shard, "shard"), Outage::NoMajority),
+        };
+        let unavailable = documents(cluster, UNAVAILABLE).map(outage).collect();
+        let mut copies = Copies { cluster, running: BTreeMap::new(), claims: BTreeMap::new(), unavailable };
         for node in documents(cluster, "nodes") {
             for replica in documents(node, "replicas") {
                 copies.running.insert(number(replica, "replica"), replica);
@@ -40,35 +60,22 @@ impl<'d> Copies<'d> {
                 }
             }
         }
+        // An older server has no such list.
+        if !cluster.contains_key(UNAVAILABLE) {
+            let shards = documents(cluster, "shards").map(|shard| number(shard, "shard"));
+            let unclaimed = shards.filter(|shard| !copies.claims.contains_key(shard));
+            copies.unavailable = unclaimed.map(|shard| (shard, Outage::NoPrimary)).collect();
+        }
         copies
     }
 
     /// The node and the replica that lead a shard with a majority.
     pub(super) fn primary(&self, shard: i64) -> Option<(&'d Document, &'d Document)> {
-        self.claims.get(&shard).copied().filter(|(_, replica)| has_majority(self.cluster, replica))
+        self.claims.get(&shard).copied().filter(|_| !self.unavailable.contains_key(&shard))
     }
 
     pub(super) fn is_primary(&self, replica: &Document) -> bool {
         self.primary(number(replica, "shard")).is_some_and(|(_, primary)| std::ptr::eq(primary, replica))
-    }
-
-    pub(super) fn availability(&self, shard: &Document) -> Availability {
-        match self.claims.get(&number(shard, "shard")) {
-            Some((_, replica)) if has_majority(self.cluster, replica) => Availability::Available,
-            None if are_most_up(self.cluster, documents(shard, "replicas").collect()) => {
-                Availability::NoPrimary
-            }
-            _ => Availability::NoMajority,
-        }
-    }
-
-    /// The shards that cannot serve. The archive of change logs is created in the background, so it may lack a primary.
-    pub(super) fn unavailable(&self) -> BTreeMap<i64, Availability> {
-        let states = |name| {
-            documents(self.cluster, name).map(|shard| (number(shard, "shard"), self.availability(shard)))
-        };
-        let archive = states("archive").filter(|(_, state)| *state == Availability::NoMajority);
-        states("shards").filter(|(_, state)| *state != Availability::Available).chain(archive).collect()
     }
 
     /// The state of a member of a group in a word or two.
@@ -93,16 +100,9 @@ impl<'d> Copies<'d> {
     }
 }
 
-/// Whether most of the voters of a replica that claims to lead are up.
-pub(super) fn has_majority(cluster: &Document, primary: &Document) -> bool {
-    let votes = |member: &&Document| member.get_bool("votes").unwrap_or(false);
-    are_most_up(cluster, documents(primary, "members").filter(votes).collect())
-}
-
-/// True if no members are known.
-fn are_most_up(cluster: &Document, members: Vec<&Document>) -> bool {
-    let up = members.iter().filter(|member| fault(cluster, member).is_none()).count();
-    members.is_empty() || 2 * up > members.len()
+/// Whether the health that [`read`] has added says that a shard cannot serve.
+pub(super) fn is_unavailable(cluster: &Document, shard: i64) -> bool {
+    documents(cluster, UNAVAILABLE).any(|listed| number(listed, "shard") == shard)
 }
 
 /// Why a member of a group cannot vote, if it cannot.

@@ -6,7 +6,7 @@ use bson::{Document, doc};
 use client::{Client, ClientError};
 
 use super::status::{documents, nodes_table, text};
-use super::{invite, reshard_progress};
+use super::{availability, invite};
 use crate::connection::Target;
 use crate::execute;
 use crate::failure::Failure;
@@ -113,7 +113,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 async fn list(client: &Client, json: bool) -> Result<(), Failure> {
-    let status = reshard_progress::status(client).await?;
+    let (status, _) = availability::read(client).await?;
     if json {
         return documents(&status, "nodes").try_for_each(output::json_line);
     }
@@ -125,7 +125,7 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
             output::say(format!("{name} is being drained"))?;
         }
         if is("dead") {
-            output::say(format!("{name} is dead: its replicas are rebuilt on other nodes"))?;
+            output::say(format!("{name} is dead; 'psdb status' says whether its copies can be rebuilt"))?;
         }
     }
     Ok(())

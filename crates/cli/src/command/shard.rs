@@ -125,7 +125,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 async fn list(client: &Client, namespace: Option<&str>, json: bool) -> Result<(), Failure> {
-    let status = reshard_progress::status(client).await?;
+    let (status, _) = super::availability::read(client).await?;
     let shown: Vec<&Document> = shards(&status, namespace).collect();
     if let (Some(namespace), true) = (namespace, shown.is_empty()) {
         return Err(Failure::refused(format!("there is no collection {namespace}")));

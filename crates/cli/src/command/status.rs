@@ -8,7 +8,7 @@ use bson::{Bson, Document, doc};
 use client::Client;
 
 pub(super) use super::availability::documents;
-use super::availability::{Availability, Copies, has_majority};
+use super::availability::{self, Copies, Outage};
 use super::{encryption, reshard_progress, stream_status};
 use crate::connection::{Target, database_names};
 use crate::execute;
@@ -23,6 +23,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const ELECTION_TIME: Duration = Duration::from_secs(3);
 /// Most damaged replicas of a node that are named.
 const DAMAGE_LINES_MAX: usize = 5;
+/// Most placements that are shown.
+const PLACEMENT_LINES_MAX: usize = 5;
 /// Moves the cursor home and clears the screen (ECMA-48, CUP and ED).
 const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
 
@@ -103,19 +105,17 @@ fn check(seen: &Document, level: Level) -> Result<(), Failure> {
 /// Reads the status: `cluster`, `health`, `server`, `unavailableShards` and `databases`. Waits at most `patience` for elections.
 async fn read_status(client: &Client, patience: Duration) -> Result<Document, Failure> {
     let started = Instant::now();
-    let (mut cluster, unavailable, lacks_majority) = loop {
-        let cluster = client.run_command("admin", doc! { "psdbStatus": 1 }).await?;
-        let unavailable = Copies::of(&cluster).unavailable();
-        let lacks_majority = unavailable.values().any(|state| *state == Availability::NoMajority);
+    let (mut cluster, health, unavailable, lacks_majority) = loop {
+        let (cluster, health) = availability::read(client).await?;
+        let unavailable = Copies::of(&cluster).unavailable;
+        let lacks_majority = unavailable.values().any(|state| *state == Outage::NoMajority);
         if unavailable.is_empty() || lacks_majority || started.elapsed() >= patience {
-            break (cluster, Vec::from_iter(unavailable.into_keys()), lacks_majority);
+            break (cluster, health, Vec::from_iter(unavailable.into_keys()), lacks_majority);
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     };
     cluster.remove("ok");
     let server = client.run_command("admin", doc! { "serverStatus": 1 }).await?;
-    // A cluster that is being upgraded may not have the command yet.
-    let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
     let has_damage = documents(&health, "nodes").any(|node| documents(node, "damaged").next().is_some());
     let lacks_copies = has_damage || documents(&health, "silent").next().is_some();
     // The sizes would wait for shards that are unavailable.
@@ -202,6 +202,10 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
     let copies = Copies::of(cluster);
     // Only show this column if it has any values.
     let any_admin = documents(cluster, "nodes").any(|node| node.contains_key("admin"));
+    let label =
+        |node: &Document, name: &str| Some(node.get_document("labels").ok()?.get_str(name).ok()?.to_owned());
+    let is_labelled = |name: &&str| documents(cluster, "nodes").any(|node| label(node, name).is_some());
+    let places = Vec::from_iter(["region", "zone"].into_iter().filter(is_labelled));
     let row = |node: &Document| {
         let primaries = documents(node, "replicas").filter(|replica| copies.is_primary(replica)).count();
         let replicas = documents(node, "replicas").count();
@@ -216,6 +220,7 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
             free.map_or(String::new(), |bytes| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))),
             if up { format!("{primaries} of {replicas}") } else { text(node, "reason") },
         ];
+        row.splice(1..1, places.iter().map(|name| label(node, name).unwrap_or_default()));
         if any_admin {
             row.push(node.get_str("admin").unwrap_or_default().to_owned());
         }
@@ -223,6 +228,7 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
     };
     let rows: Vec<Vec<String>> = documents(cluster, "nodes").map(row).collect();
     let mut header = vec!["node", "clients", "health", "version", "up for", "disk free", "primaries"];
+    header.splice(1..1, places);
     if any_admin {
         header.push("admin");
     }
@@ -269,8 +275,8 @@ fn shard_row(cluster: &Document, copies: &Copies<'_>, shard: &Document) -> Vec<S
             format!("{} ({})", node_name(cluster, execute::number(placed, "node")), copies.state(placed))
         };
         let placed = Vec::from_iter(documents(shard, "replicas").map(copy));
-        let why = match copies.availability(shard) {
-            Availability::NoMajority => "none: unavailable",
+        let why = match copies.unavailable.get(&number) {
+            Some(Outage::NoMajority) => "none: unavailable",
             _ => "none",
         };
         return vec![format!("s{number}"), collection, why.to_owned(), placed.join(", ")];
@@ -297,7 +303,7 @@ pub(super) fn primary_of(cluster: &Document, shard: i64) -> Option<(&Document, &
         execute::number(replica, "shard") == shard && text(replica, "role") == "primary"
     });
     let latest = primaries.max_by_key(|(_, replica)| execute::number(replica, "term"));
-    latest.filter(|(_, replica)| has_majority(cluster, replica))
+    latest.filter(|_| !availability::is_unavailable(cluster, shard))
 }
 
 /// A task in the cluster, with its progress.
@@ -461,7 +467,7 @@ fn verdict(health: &Document) -> Option<String> {
 /// A node's name in `psdbStatus`.
 pub(super) fn node_name(cluster: &Document, node: i64) -> String {
     let found = documents(cluster, "nodes").find(|found| execute::number(found, "node") == node);
-    found.map_or_else(|| format!("n{node}"), |found| text(found, "name"))
+    found.map_or_else(|| format!("node #{node}"), |found| text(found, "name"))
 }
 
 pub(super) fn duration(seconds: i64) -> String {
@@ -494,6 +500,21 @@ fn summary(server: &Document, cluster: &Document, health: &Document) -> String {
             })
             .collect();
         lines.push(format!("operations   {}", counts.join(", ")));
+    }
+    if let Ok(survives) = health.get_document("survives") {
+        let because = survives.get_str("because").map(|because| format!(": {because}")).unwrap_or_default();
+        lines.push(format!("survives     {}{because}", text(survives, "summary")));
+    }
+    let placement = |placement: &Document| {
+        format!(
+            "placement    {}: {}",
+            placement.get_str("database").unwrap_or("the cluster"),
+            text(placement, "summary")
+        )
+    };
+    lines.extend(documents(health, "placements").take(PLACEMENT_LINES_MAX).map(placement));
+    if documents(health, "placements").count() > PLACEMENT_LINES_MAX {
+        lines.push("placement    'psdb placement' lists the others".to_owned());
     }
     lines
         .push("production   'psdb doctor' checks backups, machines, users, TLS, disks and clocks".to_owned());

@@ -28,6 +28,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const OPERATIONS: &str = "operations";
 /// The field of [`ClientOperations::status`] while the node refuses connections: `{seconds, limit, advice}`.
 pub const REFUSALS: &str = "refusesConnections";
+/// The field of a node's status that says why it refuses the reads and writes of its clients, while it does.
+pub const REFUSES_CLIENTS: &str = "refusesClients";
 
 /// The operations of one node's clients.
 pub trait ClientOperations: Send + Sync + 'static {

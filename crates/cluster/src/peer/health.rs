@@ -27,6 +27,53 @@ pub struct NodeReport {
     /// The nodes that it reaches only through another one, each with that relay. Since the cluster's version 17.
     #[n(6)]
     pub relayed: Option<Vec<(NodeId, NodeId)>>,
+    /// The nodes to which it has no connection. This and the following fields are sent since the cluster's version 20.
+    #[n(7)]
+    pub unreachable: Option<Vec<NodeId>>,
+    /// Whether its disk is also too full for the entries of primaries on other nodes.
+    #[n(8)]
+    pub stops_replication: Option<bool>,
+    /// The groups whose voters no [`PrimaryReport`] tells in full, because they are changing or the node reaches no leader. Each has
+    /// the applied index of the node's replica.
+    #[n(9)]
+    pub quorums: Option<Vec<(ShardId, LogIndex, Quorum)>>,
+}
+
+/// The nodes whose votes a group counts.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct Quorum {
+    /// The voters.
+    #[n(0)]
+    pub voters: Vec<NodeId>,
+    /// The old voters of a joint configuration, of which the group needs a majority too.
+    #[n(1)]
+    pub outgoing: Vec<NodeId>,
+}
+
+impl Quorum {
+    /// The quorum that a replica knows.
+    pub fn of(membership: &replica::Membership) -> Quorum {
+        let nodes = |voters: &[ReplicaId]| {
+            voters.iter().filter_map(|voter| membership.nodes.get(voter).copied()).collect()
+        };
+        Quorum { voters: nodes(&membership.voters), outgoing: nodes(&membership.voters_outgoing) }
+    }
+
+    /// The quorum to assume for a group of which only the placement is known.
+    pub fn of_placed(placed: &[catalog::ReplicaPlacement]) -> Quorum {
+        Quorum { voters: placed.iter().map(|replica| replica.node).collect(), outgoing: Vec::new() }
+    }
+
+    /// Each set of nodes of which the group needs a majority.
+    pub fn sets(&self) -> impl Iterator<Item = &Vec<NodeId>> {
+        std::iter::once(&self.voters).chain(Some(&self.outgoing).filter(|outgoing| !outgoing.is_empty()))
+    }
+
+    /// Whether the nodes that count are enough to elect a leader and to commit.
+    pub fn is_met(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.sets().all(|set| 2 * set.iter().filter(|node| counts(**node)).count() > set.len())
+    }
 }
 
 /// The documents of one shard that a search index has only in part.

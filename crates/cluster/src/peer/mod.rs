@@ -30,7 +30,7 @@ pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
 pub use self::directory::{
     Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing,
 };
-pub use self::health::{IndexOmissions, NodeReport, PrimaryReport};
+pub use self::health::{IndexOmissions, NodeReport, PrimaryReport, Quorum};
 pub use self::search::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };

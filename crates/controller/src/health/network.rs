@@ -1,14 +1,12 @@
-//! Failures by halves, and what the cluster could still lose: slow nodes, broken links, replicas outside of their area, and the losses that all groups survive.
+//! Partial failures: slow nodes, broken links, replicas outside of their area.
 //!
 //! Always holds: a link counts as broken if either of its ends uses a relay.
 
 use std::collections::BTreeMap;
 
 use base::NodeId;
-use base::id::CATALOG_SHARD;
 use bson::{Document, doc};
 use catalog::SlowCause;
-use catalog::survival::Survival;
 
 use super::verdict::{Problem, listed};
 use super::{Picture, Sightings};
@@ -102,20 +100,8 @@ pub(super) fn outside(picture: &Picture<'_>, sightings: &mut Sightings) -> Optio
     })
 }
 
-/// `brokenLinks` and `survives` of `psdbHealth`.
+/// `brokenLinks` of `psdbHealth`.
 pub(super) fn describe(picture: &Picture<'_>) -> Document {
-    let mut survival = Survival::new(picture.catalog);
-    let is_up = |shard, node| picture.report(node).is_some() && !picture.damaged.contains(&(shard, node));
-    let voters = picture.primary(CATALOG_SHARD).map_or(&picture.catalog_voters, |primary| &primary.voters);
-    survival.add(|| "the catalog".to_owned(), voters, |node| is_up(CATALOG_SHARD, node));
-    for record in picture.catalog.active() {
-        for shard in &record.shard_map.shards {
-            let placed = || shard.replicas.iter().map(|replica| replica.node).collect();
-            let voters = picture.primary(shard.shard).map_or_else(placed, |primary| primary.voters.clone());
-            let name = || format!("shard {} of {}", shard.shard.get(), record.namespace);
-            survival.add(name, &voters, |node| is_up(shard.shard, node));
-        }
-    }
     let link = |(ends, relay): ([NodeId; 2], NodeId)| doc! { "nodes": ends.map(|end| picture.name(end)).to_vec(), "relay": picture.name(relay) };
-    doc! { "brokenLinks": Vec::from_iter(links(picture).into_iter().map(link)), "survives": survival.describe() }
+    doc! { "brokenLinks": Vec::from_iter(links(picture).into_iter().map(link)) }
 }

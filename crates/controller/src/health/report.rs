@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{LogIndex, MonoTime, ReplicaId, ShardId};
-use cluster::client_operations::REFUSALS;
-use cluster::peer::{NodeReport, PrimaryReport};
+use base::versions::Feature;
+use base::{LogIndex, MonoTime, NodeId, ReplicaId, ShardId};
+use cluster::client_operations::{REFUSALS, REFUSES_CLIENTS};
+use cluster::peer::{NodeReport, PrimaryReport, Quorum};
 use futures::future::BoxFuture;
 use replica::{ReplicaHandle, StateMachine};
+use storage::Purpose;
 
 use super::{HealthMonitor, expiry, search_indexes};
 use crate::loads::replica_size;
@@ -60,7 +62,12 @@ impl HealthMonitor {
             let mut process = (self.describe)();
             process.extend(self.scrub.describe_copies());
             process.extend(self.cluster.builds.report(&self.cluster.catalog_copy()));
-            process.extend(self.cluster.clients_status().into_iter().filter(|(name, _)| name == REFUSALS));
+            process.extend(
+                self.cluster
+                    .clients_status()
+                    .into_iter()
+                    .filter(|(name, _)| name == REFUSALS || name == REFUSES_CLIENTS),
+            );
             let waiting = self.disk_space.waiting_for_space();
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);
@@ -73,7 +80,25 @@ impl HealthMonitor {
                 .into_iter()
                 .filter_map(|node| Some((node, self.cluster.peers.relay(node)?)));
             let relayed = Some(Vec::from_iter(relayed)).filter(|relayed| !relayed.is_empty());
-            Box::new(NodeReport { process, primaries, receiving, disk_full_s, omissions, relayed })
+            let mut unreachable = self.cluster.other_members();
+            unreachable.retain(|node| self.cluster.peers.outage(*node).is_some());
+            let shards = self.cluster.host.shards();
+            let quorums = shards.iter().filter_map(|replica| untold_quorum(replica, &unreachable));
+            let quorums =
+                Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog_replica(), &unreachable)));
+            let is_understood = self.cluster.has(Feature::FullQuorums);
+            Box::new(NodeReport {
+                process,
+                primaries,
+                receiving,
+                disk_full_s,
+                omissions,
+                relayed,
+                unreachable: is_understood.then_some(unreachable),
+                stops_replication: is_understood
+                    .then(|| !self.cluster.host.disk().allows(Purpose::Replication)),
+                quorums: is_understood.then_some(quorums),
+            })
         })
     }
 
@@ -105,6 +130,22 @@ impl HealthMonitor {
             acknowledged: self.copies.may_ask().then(|| current().filter_map(acknowledged).collect()),
         })
     }
+}
+
+/// See [`NodeReport::quorums`].
+fn untold_quorum<M: StateMachine>(
+    replica: &ReplicaHandle<M>,
+    unreachable: &[NodeId],
+) -> Option<(ShardId, LogIndex, Quorum)> {
+    let membership = replica.membership();
+    let is_untold = match replica.leader_node() {
+        Some(leader) => {
+            unreachable.contains(&leader)
+                || replica.leader() == Some(replica.replica()) && membership.is_joint()
+        }
+        None => true,
+    };
+    is_untold.then(|| (replica.shard(), replica.applied_index(), Quorum::of(&membership)))
 }
 
 #[cfg(test)]

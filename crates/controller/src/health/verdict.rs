@@ -4,17 +4,16 @@
 //! cannot use some of the data, and a warning if the cluster has less redundancy than it should.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
 use base::id::CATALOG_SHARD;
 use bson::{Bson, Document, doc};
-use catalog::CollectionRecord;
 use cluster::client_operations::REFUSALS;
 use cluster::command::BackupStatus;
 
-use super::{GroupState, Picture, SeenNode, Sightings, damaged_of};
+use super::availability::{Group, GroupRole, GroupState};
+use super::{Picture, SeenNode, Sightings, damaged_of, rebuild};
 
 /// A group without a leader is critical after this time. Elections are much shorter.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
@@ -36,7 +35,7 @@ pub(super) struct Problem {
 #[derive(Default)]
 struct Affected {
     shards: usize,
-    collections: Vec<String>,
+    collections: BTreeSet<String>,
     /// The silent nodes that have replicas of them.
     silent: BTreeSet<NodeId>,
     fewest_copies: usize,
@@ -59,6 +58,8 @@ pub(super) fn of(
         damaged(picture),
         differing(picture, sightings),
         degraded(picture, sightings),
+        too_few_voters(picture, sightings),
+        refusing_nodes(picture, sightings),
         refused_connections(picture),
         damaged_backup(backups),
         late_backup(backups),
@@ -110,7 +111,10 @@ fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
         (Some(worst), _) => format!("{}; all data is available", worst.what),
         (None, 0 | 1) => format!("{nodes}, every shard has 1 copy; it takes 3 to survive the loss of a node"),
         (None, 2) => {
-            format!("{nodes}, every shard has 2 up-to-date copies; it takes 3 to keep serving without a node")
+            format!(
+                "{nodes}, every shard has 2 up-to-date copies, of which one votes: one disk acknowledges a write, and there is no \
+                 failover; it takes 3 to keep serving without a node"
+            )
         }
         (None, copies) => format!("{nodes}, every shard has {copies} up-to-date copies"),
     }
@@ -226,20 +230,62 @@ fn degraded(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem>
         (affected.subject("has", "have"), affected.fewest_copies, picture.copies_wanted);
     let only = if affected.shards > 1 && fewest + 1 < wanted { "as few as" } else { "only" };
     let advice = match affected.silent.is_empty() {
-        true => "The other copies are catching up. Do not stop a node until they have.",
-        false => "Do not stop another node until the missing copies are back.",
+        true => rebuild::obstacle(picture).unwrap_or_else(|| {
+            "The other copies are catching up. Do not stop a node until they have.".to_owned()
+        }),
+        // The problem of the silent nodes says whether their copies can be rebuilt.
+        false => "Do not stop another node until the missing copies are back.".to_owned(),
     };
     Some(Problem {
         is_critical: false,
         what: format!("{subject} {only} {fewest} of {wanted} up-to-date copies"),
         duration: affected.silences(picture).max().unwrap_or_default().max(sightings.see("degraded", 0).0),
-        advice: advice.to_owned(),
+        advice,
+        command: None,
+    })
+}
+
+/// Groups whose majority is smaller than that of the replication factor.
+fn too_few_voters(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let lacking = || picture.groups.values().filter(|group| group.lacks_voters);
+    let worst = lacking().min_by_key(|group| group.quorum.voters.len())?;
+    let voters = worst.quorum.voters.len();
+    let others = match lacking().count() - 1 {
+        0 => String::new(),
+        others => {
+            format!("; {} too few voters as well", counted(others, "other group has", "other groups have"))
+        }
+    };
+    let remedy = rebuild::obstacle(picture).unwrap_or_else(|| "Start any node that is down.".to_owned());
+    Some(Problem {
+        is_critical: false,
+        what: format!(
+            "The replication factor is {}, but {} has only {}, so {} a write{others}",
+            picture.catalog.cluster().replication_factor,
+            worst.name(),
+            counted(voters, "voter", "voters"),
+            counted(voters / 2 + 1, "disk acknowledges", "disks acknowledge")
+        ),
+        duration: sightings.see("too few voters", 0).0,
+        advice: format!("Further copies get their votes when they have caught up. {remedy}"),
+        command: None,
+    })
+}
+
+fn refusing_nodes(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let refusing = Vec::from_iter(picture.nodes.iter().filter(|seen| seen.refusal().is_some()));
+    let reason = refusing.first()?.refusal()?;
+    Some(Problem {
+        is_critical: picture.nodes.iter().all(|seen| seen.report.is_err() || seen.refusal().is_some()),
+        what: format!("Reads and writes are refused on {}: {reason}", names(&refusing)),
+        duration: sightings.see("refusing nodes", 0).0,
+        advice: "The node's log has the cause. Until it is removed, send clients to other nodes.".to_owned(),
         command: None,
     })
 }
 
 fn catalog_without_leader(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
-    let lost = match picture.state(CATALOG_SHARD, &picture.catalog.cluster().catalog).0 {
+    let lost = match picture.group(CATALOG_SHARD).state {
         GroupState::Ok | GroupState::Degraded => return None,
         GroupState::Leaderless => None,
         GroupState::NoQuorum => picture.nodes.iter().filter_map(|seen| seen.silence).min(),
@@ -250,7 +296,13 @@ fn catalog_without_leader(picture: &Picture<'_>, sightings: &mut Sightings) -> O
             .to_owned();
     // Otherwise the problem of the shards has this advice.
     if lost.is_some() && affected(picture, GroupState::NoQuorum).is_none() {
-        let silent = picture.catalog_voters.iter().copied().filter(|node| picture.report(*node).is_none());
+        let silent = picture
+            .group(CATALOG_SHARD)
+            .quorum
+            .sets()
+            .flatten()
+            .copied()
+            .filter(|node| picture.report(*node).is_none());
         advice = format!("{advice} {}", regain_quorum(picture, &silent.collect()));
     }
     Some(Problem {
@@ -269,18 +321,17 @@ fn silent_nodes(picture: &Picture<'_>) -> Option<Problem> {
         seen.record.dead && picture.catalog.replicas_on(seen.record.id).next().is_none()
     };
     let replaced = silent.iter().find(is_replaced).map(|seen| &seen.record.facts.name);
+    let lacks_quorum = affected(picture, GroupState::NoQuorum).is_some()
+        || picture.group(CATALOG_SHARD).state == GroupState::NoQuorum;
+    let replaced = replaced.filter(|_| !lacks_quorum);
     let remaining =
         picture.nodes.iter().filter(|seen| seen.report.is_ok() && seen.record.is_in_use()).count();
-    let lacks_quorum = affected(picture, GroupState::NoQuorum).is_some()
-        || picture.state(CATALOG_SHARD, &picture.catalog.cluster().catalog).0 == GroupState::NoQuorum;
-    let replaced = replaced.filter(|_| !lacks_quorum);
-    let otherwise = match replaced {
-        None if lacks_quorum => "Without a majority, no copy can be rebuilt elsewhere.".to_owned(),
-        Some(name) => format!("{name} has no copies any more: remove it if it will not return."),
-        None if remaining < picture.copies_wanted => {
-            "If a machine is lost, add a node to rebuild its copies on.".to_owned()
-        }
-        None => format!(
+    let otherwise = match (rebuild::obstacle(picture), replaced) {
+        _ if lacks_quorum => "Without a majority, no copy can be rebuilt elsewhere.".to_owned(),
+        (Some(obstacle), _) => obstacle,
+        (None, Some(name)) => format!("{name} has no copies any more: remove it if it will not return."),
+        (None, None) if remaining < picture.copies_wanted => rebuild::ADD_NODE.to_owned(),
+        (None, None) => format!(
             "The copies of a node are rebuilt on others when it has been silent for {} seconds.",
             picture.catalog.cluster().balancer.node_dead_after_s
         ),
@@ -300,9 +351,8 @@ fn full_disks(picture: &Picture<'_>) -> Option<Problem> {
     let full_s = |seen: &SeenNode<'_>| seen.report.as_ref().ok()?.disk_full_s;
     let duration = Duration::from_secs(picture.nodes.iter().filter_map(full_s).max()?);
     let full = Vec::from_iter(picture.nodes.iter().filter(|seen| full_s(seen).is_some()));
-    let mut of_shards = picture.primaries.iter().filter(|(shard, _)| **shard != CATALOG_SHARD);
-    let refuses_writes = full.len() == picture.nodes.len()
-        || of_shards.any(|(_, (node, _))| picture.node(*node).and_then(full_s).is_some());
+    let refuses_writes =
+        full.len() == picture.nodes.len() || picture.groups.values().any(|group| group.lacks_space);
     let consequence = if refuses_writes { ": writes are refused" } else { "" };
     Some(Problem {
         is_critical: refuses_writes,
@@ -368,37 +418,28 @@ fn late_backup(backups: &[BackupStatus]) -> Option<Problem> {
 
 /// The shards in this state, if there are any.
 fn affected(picture: &Picture<'_>, wanted: GroupState) -> Option<Affected> {
-    // Only readers of old events need the archive, and it is created in the background. So it is named only if it has no
-    // majority while all collections have theirs.
-    affected_among(picture, wanted, &mut picture.catalog.active()).or_else(|| {
+    let groups = || picture.groups.values().filter(|group| group.state == wanted);
+    // A shard in the background is named only if it has no majority while the shards of all collections have theirs.
+    affected_among(picture, groups().filter(|group| group.role == GroupRole::Data)).or_else(|| {
         affected_among(
             picture,
-            wanted,
-            &mut picture.catalog.archives().filter(|_| wanted == GroupState::NoQuorum),
+            groups().filter(|group| group.role == GroupRole::Background && group.is_unavailable()),
         )
     })
 }
 
-fn affected_among(
+fn affected_among<'g>(
     picture: &Picture<'_>,
-    wanted: GroupState,
-    records: &mut dyn Iterator<Item = &Arc<CollectionRecord>>,
+    groups: impl Iterator<Item = &'g Group<'g>>,
 ) -> Option<Affected> {
     let mut affected = Affected { fewest_copies: usize::MAX, ..Affected::default() };
-    for record in records {
-        let before = affected.shards;
-        for shard in &record.shard_map.shards {
-            let (state, copies) = picture.state(shard.shard, &shard.replicas);
-            if state == wanted {
-                affected.shards += 1;
-                affected.fewest_copies = affected.fewest_copies.min(copies);
-                let nodes = shard.members().map(|replica| replica.node);
-                affected.silent.extend(nodes.filter(|node| picture.report(*node).is_none()));
-            }
-        }
-        if affected.shards > before {
-            affected.collections.push(record.namespace.to_string());
-        }
+    for group in groups {
+        affected.shards += 1;
+        affected.fewest_copies = affected.fewest_copies.min(group.current.len());
+        affected.collections.extend(group.record.map(|record| record.namespace.to_string()));
+        let nodes =
+            group.placed.iter().map(|replica| replica.node).chain(group.quorum.sets().flatten().copied());
+        affected.silent.extend(nodes.filter(|node| picture.report(*node).is_none()));
     }
     (affected.shards > 0).then_some(affected)
 }
@@ -407,7 +448,11 @@ impl Affected {
     /// The beginning of a sentence, up to its verb: "3 shards of shop.orders have".
     fn subject(&self, singular: &str, plural: &str) -> String {
         let verb = if self.shards == 1 { singular } else { plural };
-        format!("{} of {} {verb}", counted(self.shards, "shard", "shards"), listed(self.collections.clone()))
+        format!(
+            "{} of {} {verb}",
+            counted(self.shards, "shard", "shards"),
+            listed(self.collections.iter().cloned().collect())
+        )
     }
 
     fn silences(&self, picture: &Picture<'_>) -> impl Iterator<Item = Duration> {

@@ -61,6 +61,11 @@ impl Router {
         self.cluster.catalog_copy().check_supports(SUPPORTED)
     }
 
+    /// Fails with the reason if this node reaches nothing that it could serve to clients.
+    pub fn readiness(&self) -> Result<(), &'static str> {
+        self.controller.monitor.readiness()
+    }
+
     /// The name of a node, as this node's copy of the catalog has it.
     pub fn node_name(&self, node: NodeId) -> Option<String> {
         self.cluster.node_name(node)

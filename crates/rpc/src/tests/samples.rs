@@ -722,6 +722,13 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             }],
             receiving: vec![(ShardId(3), 6)],
             disk_full_s: Some(7),
+            unreachable: Some(vec![NodeId(4)]),
+            stops_replication: Some(true),
+            quorums: Some(vec![(
+                ShardId(3),
+                LogIndex(2),
+                router::peer::Quorum { voters: vec![NodeId(1)], outgoing: vec![NodeId(2)] },
+            )]),
             omissions: Some(vec![router::peer::IndexOmissions {
                 shard: ShardId(2),
                 index: "default".to_owned(),

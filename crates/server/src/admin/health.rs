@@ -11,7 +11,7 @@ use router::Router;
 use rpc::Network;
 use storage::{DiskStore, GroupCommitWriter};
 
-use super::page;
+use super::{ClusterHealth, page};
 use crate::startup::Startup;
 
 /// The state of the node.
@@ -33,6 +33,7 @@ pub(crate) struct Running {
     pub(crate) node: NodeId,
     pub(crate) state: Arc<wire::WireState>,
     pub(crate) router: Arc<Router>,
+    pub(crate) cluster_health: Arc<ClusterHealth>,
     pub(crate) network: Network,
     pub(crate) log_writer: Arc<GroupCommitWriter>,
     pub(crate) store: Arc<DiskStore>,
@@ -119,14 +120,17 @@ impl NodeView {
         if running.router.node_name(running.node).is_none() {
             return missing("this node's copy of the catalog does not contain the node yet");
         }
-        match catalog.leader() {
-            Some(_) => Ok(()),
-            None => missing("this node knows no leader of the catalog"),
+        if let Some(reason) = running.state.refusal() {
+            return Err(format!("this node refuses reads and writes: {reason}"));
         }
+        running.router.readiness().map_err(str::to_owned)
     }
 
     /// Collects the page of metrics. Fails with a message.
     pub(super) async fn collect(self: Arc<NodeView>) -> Result<String, String> {
+        if let Some(running) = self.running() {
+            running.cluster_health.refresh().await;
+        }
         let collecting = self.collecting.clone().lock_owned().await;
         let collected = tokio::task::spawn_blocking(move || {
             let page = page::collect(&self);

@@ -35,6 +35,7 @@ pub(super) fn collect(view: &NodeView) -> Result<String, String> {
         copies(&mut out, running);
         changes(&mut out, &running.router.change_metrics());
         cluster(&mut out, host, running);
+        running.cluster_health.expose(&mut out);
     }
     out.finish()
 }

@@ -103,7 +103,10 @@ impl Foundation {
             )));
         }
         router.set_disk_size(self.directory.disk_bytes()?);
+        let cluster_health = Arc::new(crate::admin::ClusterHealth::default());
+        background.push(tokio::spawn(cluster_health.clone().keep(router.clone())));
         self.view.set_running(Running {
+            cluster_health,
             node: identity.node_id,
             state: state.clone(),
             router: router.clone(),

@@ -39,9 +39,14 @@ pub(super) fn copies(evidence: &Evidence) -> Vec<Finding> {
 }
 
 /// Too few copies are the matter of [`copies`]. This warns only of zones and regions that are labelled, and could be survived.
+/// It accepts that the cluster needs a place which a placement has chosen.
 pub(super) fn losses(evidence: &Evidence) -> Vec<Finding> {
     let Ok(survives) = evidence.health.get_document("survives") else { return Vec::new() };
-    let summary = format!("The cluster survives {}.", text(survives, "summary"));
+    let mut summary = format!("The cluster survives {}.", text(survives, "summary"));
+    if let Ok(because) = survives.get_str("because") {
+        // The checks `health` and `copies` have the problem behind it.
+        summary += &format!(" That is because {because}.");
+    }
     let weakness = |domain: &str| {
         let of_domain = survives.get_document(domain).ok()?;
         let remedy = match of_domain.get_i32("count").ok()? {
@@ -50,12 +55,14 @@ pub(super) fn losses(evidence: &Evidence) -> Vec<Finding> {
             _ => "Start the nodes that are down, and wait for the balancer. `psdb placement` shows what keeps data in one place.".to_owned(),
         };
         let because = of_domain.get_str("because").ok()?;
-        Some(Finding::warning(
-            format!("{summary} It does not survive that of every {domain}: {because}."),
-            &remedy,
-        ))
+        let message = format!("{summary} It does not survive that of every {domain}: {because}.");
+        Some(match of_domain.get_bool("chosen") {
+            Ok(true) => Finding::ok(format!("{message} The placement asks for that.")),
+            _ => Finding::warning(message, &remedy),
+        })
     };
-    or_ok(["zone", "region"].into_iter().filter_map(weakness).take(1).collect(), &summary)
+    let worst = ["zone", "region"].into_iter().filter_map(weakness).min_by_key(|finding| finding.state);
+    or_ok(Vec::from_iter(worst), &summary)
 }
 
 pub(super) fn machines(evidence: &Evidence) -> Vec<Finding> {
@@ -80,9 +87,9 @@ pub(super) fn machines(evidence: &Evidence) -> Vec<Finding> {
     }
     for nodes in machines.values().filter(|nodes| nodes.len() > 1) {
         let needs_machine = |shard: &&Document| {
-            let placed =
-                Vec::from_iter(shard.get_array("nodes").into_iter().flatten().filter_map(Bson::as_i32));
-            2 * placed.iter().filter(|node| nodes.contains_key(node)).count() >= placed.len()
+            let voters =
+                Vec::from_iter(shard.get_array("voters").into_iter().flatten().filter_map(Bson::as_i32));
+            2 * voters.iter().filter(|node| nodes.contains_key(node)).count() >= voters.len()
         };
         let shared = format!("{} share a machine", listed(&Vec::from_iter(nodes.values().copied())));
         findings.push(match evidence.shards().filter(needs_machine).count() {

@@ -42,7 +42,7 @@ fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
         "replicationFactor": 3_i64,
         "nodes": nodes,
         "survives": { "summary": "the loss of any one node" },
-        "collections": [{ "shards": [{ "nodes": [0, 1, 2], "copies": 3 }] }],
+        "collections": [{ "shards": [{ "voters": [0, 1, 2], "copies": 3 }] }],
         "backups": [{ "location": "s3://b", "ageSeconds": 3_i64, "verifiedAgeSeconds": DAY_S }],
     };
     let review = Review { guessed: Some(Default::default()), ..Review::default() };

@@ -1,0 +1,235 @@
+//! What is available, and which losses would be survived. Every report on that reads it from here.
+//!
+//! Each Raft group is judged once, from its real voters, their disks and their copies. The voters are those that the group's leader
+//! reports, or else those that its most advanced replica knows.
+//!
+//! Always holds: a doubt counts against survival. A voter is relied on only if it answers, is intact, is known to be up to date, and has
+//! room on its disk. A loss is survived only if all nodes that remain still reach each other, and one of them accepts clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::id::CATALOG_SHARD;
+use base::{LogIndex, NodeId, ReplicaId, ShardId};
+use bson::{Document, doc};
+use catalog::placement::{voters_among, voters_max};
+use catalog::survival::{Places, Survival};
+use catalog::{CollectionRecord, ReplicaPlacement, ReshardPhase};
+use cluster::peer::Quorum;
+
+use super::Picture;
+use crate::number::number;
+
+/// What a group can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GroupState {
+    Ok,
+    /// It has fewer up-to-date copies than it should.
+    Degraded,
+    /// A majority of its voters is up, but none of them leads.
+    Leaderless,
+    /// No majority of its voters is up.
+    NoQuorum,
+}
+
+/// How clients depend on a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GroupRole {
+    Catalog,
+    /// A shard of a collection.
+    Data,
+    /// A shard of an archive, or the target of a reshard that has sealed its sources. It is created in the background, so it may
+    /// still lack a primary.
+    Background,
+    /// The target of a reshard whose sources still serve.
+    Future,
+}
+
+/// A Raft group with its judgement.
+pub(super) struct Group<'c> {
+    pub(super) shard: ShardId,
+    /// `None` for the catalog.
+    pub(super) record: Option<&'c CollectionRecord>,
+    pub(super) role: GroupRole,
+    pub(super) placed: &'c [ReplicaPlacement],
+    pub(super) quorum: Quorum,
+    pub(super) state: GroupState,
+    /// The nodes whose copies are up and known to be up to date.
+    pub(super) current: Vec<NodeId>,
+    /// How many of the wanted copies it lacks.
+    missing_copies: usize,
+    /// Whether it has a majority, but full disks make it refuse writes.
+    pub(super) lacks_space: bool,
+    /// Whether it has fewer voters than the replication factor and the number of nodes ask for.
+    pub(super) lacks_voters: bool,
+}
+
+impl Group<'_> {
+    pub(super) fn name(&self) -> String {
+        match self.record {
+            Some(record) => format!("shard {} of {}", self.shard.get(), record.namespace),
+            None => "the catalog".to_owned(),
+        }
+    }
+
+    /// Whether clients wait for it.
+    pub(super) fn is_unavailable(&self) -> bool {
+        match self.state {
+            GroupState::Ok | GroupState::Degraded => false,
+            GroupState::Leaderless => matches!(self.role, GroupRole::Catalog | GroupRole::Data),
+            GroupState::NoQuorum => self.role != GroupRole::Future,
+        }
+    }
+}
+
+/// Judges all groups. `running` has the replicas that the nodes say they have.
+pub(super) fn groups<'c>(
+    picture: &Picture<'c>,
+    running: Option<&BTreeMap<ReplicaId, LogIndex>>,
+) -> BTreeMap<ShardId, Group<'c>> {
+    let catalog = picture.catalog;
+    let mut all =
+        vec![judge(picture, running, CATALOG_SHARD, None, GroupRole::Catalog, &catalog.cluster().catalog)];
+    let collections = catalog.active().map(|record| (record, GroupRole::Data));
+    for (record, role) in collections.chain(catalog.archives().map(|record| (record, GroupRole::Background)))
+    {
+        let targets = record.reshard.iter().flat_map(|reshard| {
+            let role = match reshard.phase {
+                ReshardPhase::Copying => GroupRole::Future,
+                ReshardPhase::Sealing => GroupRole::Background,
+            };
+            reshard.targets.iter().map(move |target| (target, role))
+        });
+        for (shard, role) in record.shard_map.shards.iter().map(|shard| (shard, role)).chain(targets) {
+            all.push(judge(picture, running, shard.shard, Some(record), role, &shard.replicas));
+        }
+    }
+    all.into_iter().map(|group| (group.shard, group)).collect()
+}
+
+fn judge<'c>(
+    picture: &Picture<'c>,
+    running: Option<&BTreeMap<ReplicaId, LogIndex>>,
+    shard: ShardId,
+    record: Option<&'c CollectionRecord>,
+    role: GroupRole,
+    placed: &'c [ReplicaPlacement],
+) -> Group<'c> {
+    let (leader, primary) = picture.primaries.get(&shard).map(|(node, primary)| (*node, primary)).unzip();
+    let quorum = match (primary, picture.quorums.get(&shard).map(|(_, told)| told)) {
+        (Some(primary), Some(told)) if told.voters == primary.voters => told.clone(),
+        (Some(primary), _) => Quorum { voters: primary.voters.clone(), outgoing: Vec::new() },
+        (None, Some(told)) => told.clone(),
+        (None, None) => Quorum::of_placed(placed),
+    };
+    let is_up = |node: NodeId| picture.report(node).is_some() && !picture.damaged.contains(&(shard, node));
+    let is_absent =
+        |replica: &ReplicaPlacement| running.is_some_and(|running| !running.contains_key(&replica.replica));
+    let has_copy = |node: NodeId| {
+        is_up(node) && !placed.iter().any(|replica| replica.node == node && is_absent(replica))
+    };
+    let up_to_date = primary.iter().flat_map(|primary| &primary.up_to_date);
+    let current = Vec::from_iter(up_to_date.copied().filter(|node| is_up(*node)));
+    let state = if !quorum.is_met(is_up) {
+        GroupState::NoQuorum
+    } else if primary.is_none() || !quorum.is_met(|node| current.contains(&node) || has_copy(node)) {
+        // The leader of a quiesced group does not notice that its followers have lost their replicas.
+        GroupState::Leaderless
+    } else if current.len() < picture.copies_wanted {
+        GroupState::Degraded
+    } else {
+        GroupState::Ok
+    };
+    let copies = match primary {
+        Some(_) => current.len(),
+        None => placed.iter().filter(|replica| has_copy(replica.node)).count(),
+    };
+    let stores = |node: NodeId| {
+        is_up(node) && picture.report(node).is_some_and(|report| report.stops_replication != Some(true))
+    };
+    let lacks_space = role == GroupRole::Data
+        && state != GroupState::NoQuorum
+        && (leader.is_some_and(|leader| picture.is_full(leader)) || !quorum.is_met(stores));
+    let voters_wanted = voters_among(picture.copies_wanted.min(voters_max(picture.catalog, shard)));
+    let lacks_voters = primary.is_some() && quorum.voters.len() < voters_wanted;
+    let missing_copies = picture.copies_wanted.saturating_sub(copies);
+    Group { shard, record, role, placed, quorum, state, current, missing_copies, lacks_space, lacks_voters }
+}
+
+/// The losses that these groups survive as they are now.
+pub(super) fn survival<'g, 'c: 'g>(
+    picture: &Picture<'c>,
+    groups: impl Iterator<Item = &'g Group<'c>>,
+) -> Survival<'c> {
+    let (catalog, mut chosen) = (picture.catalog, BTreeMap::new());
+    let mut survival = Survival::new(catalog);
+    // The catalog and the archives serve all databases, so they may depend on a place that was chosen for any of them.
+    let shared = Places::from_iter(catalog.policies().flat_map(|(_, policy)| survival.chosen_by(&policy)));
+    for group in groups {
+        let chosen: &Places = match group.record.filter(|record| catalog.find(&record.namespace).is_some()) {
+            Some(record) => chosen
+                .entry(catalog.policy_of(&record.namespace))
+                .or_insert_with_key(|policy| survival.chosen_by(policy)),
+            None => &shared,
+        };
+        let acknowledges = |node| match picture.is_full(node) {
+            true => picture.relies_on_full_disks,
+            false => group.current.contains(&node),
+        };
+        group
+            .quorum
+            .sets()
+            .for_each(|voters| survival.add_placed(|| group.name(), voters, acknowledges, chosen));
+    }
+    let answering = || picture.nodes.iter().filter(|seen| seen.report.is_ok());
+    let broken = indirect_links(picture);
+    for ends @ [a, b] in &broken {
+        let is_relay =
+            |node: &NodeId| ends.iter().all(|end| end != node && !broken.contains(&link(*end, *node)));
+        let task = format!("relay between {} and {}", picture.name(*a), picture.name(*b));
+        survival.add_task(&task, answering().map(|seen| seen.record.id).filter(is_relay), ends);
+    }
+    if answering().any(|seen| seen.refusal().is_some()) {
+        let serving = answering().filter(|seen| seen.refusal().is_none());
+        survival.add_task("serve clients", serving.map(|seen| seen.record.id), &[]);
+    }
+    survival
+}
+
+/// The pairs of answering nodes that have no connection of their own, with a relay or without.
+fn indirect_links(picture: &Picture<'_>) -> BTreeSet<[NodeId; 2]> {
+    let mut links = BTreeSet::new();
+    for seen in &picture.nodes {
+        let Ok(report) = &seen.report else { continue };
+        let others =
+            report.relayed.iter().flatten().map(|(to, _)| to).chain(report.unreachable.iter().flatten());
+        links.extend(others.filter(|to| picture.report(**to).is_some()).map(|to| link(seen.record.id, *to)));
+    }
+    links
+}
+
+fn link(a: NodeId, b: NodeId) -> [NodeId; 2] {
+    [a.min(b), a.max(b)]
+}
+
+/// `survives`, `unavailable` and `counts` of `psdbHealth`.
+pub(super) fn describe(picture: &Picture<'_>) -> Document {
+    let groups = || picture.groups.values();
+    let shards = || groups().filter(|group| matches!(group.role, GroupRole::Data | GroupRole::Background));
+    let unavailable = groups().filter(|group| group.is_unavailable()).map(|group| {
+        doc! { "shard": number(group.shard.get()), "hasMajority": group.state != GroupState::NoQuorum }
+    });
+    let counts = [
+        ("unavailableShards", shards().filter(|group| group.is_unavailable()).count()),
+        ("shardsWithoutSpace", shards().filter(|group| group.lacks_space).count()),
+        ("missingCopies", shards().map(|group| group.missing_copies).sum()),
+        ("groupsLackingVoters", groups().filter(|group| group.lacks_voters).count()),
+        ("silentNodes", picture.nodes.iter().filter(|seen| seen.report.is_err()).count()),
+        ("fullNodes", picture.nodes.iter().filter(|seen| picture.is_full(seen.record.id)).count()),
+        ("brokenLinks", indirect_links(picture).len()),
+    ];
+    doc! {
+        "survives": survival(picture, groups()).describe(),
+        "unavailable": Vec::from_iter(unavailable),
+        "counts": Document::from_iter(counts.map(|(name, count)| (name.to_owned(), number(count as u64).into()))),
+    }
+}
