@@ -8,6 +8,7 @@ mod damaged;
 mod early_messages;
 pub(crate) mod flush;
 pub(crate) mod install;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -34,7 +34,7 @@ pub(crate) const INITIAL_INDEX: LogIndex = LogIndex(1);
 /// The key among the node's values in the Raft log that names the keyspace of the last installed snapshot.
 const INSTALLING_KEY: &str = "installing";
 /// The key of the list of replicas that were removed, and whose keyspaces a crash may bring back.
-const REMOVED_KEY: &str = "removed";
+pub(crate) const REMOVED_KEY: &str = "removed";
 /// When that list has this many bytes, the store is flushed, and the list begins again.
 const REMOVED_BYTES_MAX: usize = 1024;
 const INITIAL_TERM: Term = Term(1);

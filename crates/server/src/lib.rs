@@ -38,6 +38,7 @@ mod disk;
 mod engines;
 mod legacy;
 mod encryption;
+mod erasure;
 mod stopped;
 mod audit;
 mod secret_files;

@@ -31,6 +31,7 @@ use self::recorder::Recorder;
 use self::spare::SpareKeeper;
 use crate::admin::Admin;
 use crate::encryption::Encryption;
+use crate::erasure::{Erasure, protect_temporary_files};
 use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::options::Settings;
@@ -50,6 +51,7 @@ pub struct Server {
     raft_log: Arc<EngineRaftLog>,
     segments: Arc<segments::Segments>,
     encryption: Option<Arc<Encryption>>,
+    erasure: Arc<Erasure>,
     network: Network,
     founding: Arc<Founding>,
     serving: JoinHandle<()>,
@@ -129,6 +131,7 @@ impl Server {
         }
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(tokio::spawn(locating));
+        background.push(tokio::spawn(protect_temporary_files(spill, host.clone(), place.identity.node_id)));
         background.push(tokio::spawn(founding.clone().watch(ground.warnings.clone())));
         if let Some(user) = &ground.settings.first_user {
             // Before any client is served: it could not sign in, or could create the first user itself.
@@ -208,6 +211,7 @@ impl Server {
             let _ = tokio::task::spawn_blocking(move || {
                 self.segments.close();
                 self.encryption.iter().for_each(|encryption| encryption.stop());
+                self.erasure.stop();
             })
             .await;
             let _ = saving.await;

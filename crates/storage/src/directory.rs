@@ -28,6 +28,7 @@ pub use self::identity::{Format, Identity};
 pub use self::keys::KeyStatus;
 use self::keys::SavedKeys;
 pub use self::mailbox::Mailbox;
+pub use self::set_aside::SetAside;
 use crate::files::{create_folder, if_present, io, sync_folder};
 use crate::{Fault, Keyring, MasterKey, Result};
 
@@ -69,6 +70,7 @@ impl DataDirectory {
         create_folder(path)?;
         let lock = lock(path)?;
         set_aside::finish(path)?;
+        set_aside::finish_erasing(path)?;
         replacement::finish(path)?;
         let identity = identity::read(path)?.map(|(identity, _)| identity);
         for subdirectory in SUBDIRECTORIES {

@@ -93,6 +93,22 @@ impl DiskStore {
         self.either(LsmStore::rewrite_outdated, |_| Err(not_encrypted()))
     }
 
+    /// The keyspaces of the store in `folder`, which is not open. Changes no file, and fails for a store of format 1.
+    pub fn keyspaces_in(folder: &Path, options: &StoreOptions) -> Result<Vec<KeyspaceName>> {
+        LsmStore::keyspaces_in(&folder.join(LSM_FOLDER), options)
+    }
+
+    /// Rewrites about one full table of the files that dropped keyspaces have shared. Returns whether no file has anything of them.
+    /// A store of format 1 leaves that to its migration.
+    pub fn erase_dropped(&self) -> Result<bool> {
+        self.current.get().map_or(Ok(true), LsmStore::erase_dropped)
+    }
+
+    /// Removes the damaged copies of the manifest that were kept. They have some keys of each keyspace.
+    pub fn remove_damaged_manifests(&self) -> Result<()> {
+        self.current.get().map_or(Ok(()), LsmStore::remove_damaged_manifests)
+    }
+
     fn open_engine(&self) -> Result<()> {
         self.options.file_system.ensure_folder(&self.folder)?;
         if fjall_store::exists(&self.folder) && !self.folder.join(MIGRATED_FILE).exists() {

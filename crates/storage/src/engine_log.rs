@@ -11,6 +11,7 @@
 //! [`Fault`]. After a failed write, every later write returns the same fault.
 
 mod check;
+mod erase;
 mod format;
 mod items;
 mod record;
@@ -34,6 +35,7 @@ use raft::eraftpb::Entry;
 use raft_engine::env::{DefaultFileSystem, FileSystem};
 use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
+pub use self::erase::LogErasure;
 use self::format::LogFolder;
 use self::items::{from_engine, to_engine};
 use self::record::{RecordedFiles, Recorder};

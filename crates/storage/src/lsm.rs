@@ -22,6 +22,7 @@ mod block;
 mod carve;
 mod commit;
 mod compaction;
+mod erase;
 mod file;
 mod filter;
 pub mod fuzz;
@@ -99,6 +100,8 @@ struct Shared {
     dropped: Mutex<Vec<Arc<Keyspace>>>,
     /// Files that the intact manifest did not name at the start: results of unfinished jobs, and inputs of finished ones.
     leftovers: Mutex<Vec<PathBuf>>,
+    /// Whether files may have something of a dropped keyspace.
+    needs_erasure: AtomicBool,
     /// The bytes of all memtables, sealed ones included.
     memtable_bytes: AtomicU64,
     compactions_active: AtomicU64,
@@ -149,6 +152,7 @@ impl LsmStore {
             manifest: Mutex::new(manifest),
             dropped: Mutex::default(),
             leftovers: Mutex::new(leftovers.map(|(_, (_, path))| path).collect()),
+            needs_erasure: true.into(),
             memtable_bytes: 0.into(),
             compactions_active: 0.into(),
             compactions: 0.into(),
@@ -282,6 +286,7 @@ impl Store for LsmStore {
         }
         shared.dropped.lock().push(keyspace.clone());
         shared.keyspaces.write().remove(&name);
+        shared.needs_erasure.store(true, Ordering::Release);
         drop(writing);
         let released = keyspace.release_memtables();
         shared.memtable_bytes.fetch_sub(released, Ordering::AcqRel);

@@ -14,7 +14,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::spill::BUFFER_BYTES;
 use base::{Code, Error, SpillArea, SpillFile};
@@ -35,7 +35,7 @@ pub struct TemporaryFiles {
 struct Shared {
     folder: PathBuf,
     bytes_max: u64,
-    is_encrypted: bool,
+    is_encrypted: AtomicBool,
     budget: DiskBudget,
     /// The bytes that all files have taken from the limit.
     granted: AtomicU64,
@@ -63,12 +63,17 @@ impl TemporaryFiles {
         let shared = Arc::new(Shared {
             folder,
             bytes_max,
-            is_encrypted: directory.keyring().is_on(),
+            is_encrypted: directory.keyring().is_on().into(),
             budget,
             granted,
             created,
         });
         Ok(Box::leak(Box::new(TemporaryFiles { shared })))
+    }
+
+    /// Encrypts new files from now on, as an encrypted node does.
+    pub fn begin_encrypting(&self) {
+        self.shared.is_encrypted.store(true, Ordering::Relaxed);
     }
 
     /// The bytes that all files have taken from the limit.
@@ -94,6 +99,7 @@ impl SpillArea for TemporaryFiles {
             envelopes: self
                 .shared
                 .is_encrypted
+                .load(Ordering::Relaxed)
                 .then(|| Box::new(Envelopes { key: Key::random(), written_to: 0, read_to: 0 })),
         };
         let (shared, content) =

@@ -19,6 +19,7 @@ use super::recorder::Recorder;
 use super::spare::SpareKeeper;
 use crate::admin::{Admin, Running};
 use crate::engines::{Engines, write_port_file};
+use crate::erasure::Erasure;
 use crate::facts::ProcessFacts;
 use crate::founding::Founding;
 use crate::legacy::Migration;
@@ -102,6 +103,8 @@ impl Foundation {
                 self.warnings.clone(),
             )));
         }
+        let erasure = Erasure::new(self.directory.clone(), &engines, host.clone(), self.warnings.clone());
+        background.push(tokio::spawn(erasure.clone().run()));
         router.set_disk_size(self.directory.disk_bytes()?);
         let cluster_health = Arc::new(crate::admin::ClusterHealth::default());
         background.push(tokio::spawn(cluster_health.clone().keep(router.clone())));
@@ -134,6 +137,7 @@ impl Foundation {
             raft_log: engines.raft_log,
             segments: engines.segments,
             encryption: self.encryption,
+            erasure,
             network,
             founding,
             background,

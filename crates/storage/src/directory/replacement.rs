@@ -24,6 +24,11 @@ impl DataDirectory {
         Ok(replacement)
     }
 
+    /// Removes what an attempt has left that was never completed.
+    pub fn remove_unfinished_replacement(&self) -> Result<()> {
+        remove_folder(&self.path)
+    }
+
     /// Takes over the data of the replacement, and returns where the old data is now. The engines of both must be closed.
     pub fn replace(&mut self, replacement: DataDirectory, reason: &str) -> Result<PathBuf> {
         drop(replacement);

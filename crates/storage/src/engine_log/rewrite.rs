@@ -54,10 +54,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
         };
         let (_space, _writing) = (self.budget.reserve(Purpose::Compaction, bytes)?, self.writing.lock());
         self.files.remove_torn()?;
-        // Otherwise a recycled file would become the new one.
-        self.files.remove_spare_files()?;
-        self.files.rewrite_all()?;
-        self.files.remove_spare_files()?;
+        self.files.replace_files(None)?;
         self.rewrite_attempts.store(0, Ordering::Relaxed);
         *self.rewritten_with.lock() = current;
         Ok(true)
@@ -77,7 +74,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
                 caught("reading", || engine.get_entry::<EntryIndexed>(region, first.get()))
             })?;
             if oldest.as_ref().and_then(items::key_of) != current {
-                if self.entry_bytes(replica, REPLICA_BYTES_MAX)? > REPLICA_BYTES_MAX {
+                if self.entry_bytes(replica, last, REPLICA_BYTES_MAX)? > REPLICA_BYTES_MAX {
                     return Ok(None);
                 }
                 let writes = ReplicaWrites {

@@ -35,19 +35,20 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             .live_bytes(bytes_max)?
             .and_then(|bytes| self.budget.reserve(Purpose::Compaction, bytes).ok());
         let _writing = self.writing.lock();
-        self.files.remove_spare_files()?;
-        if space.is_some() {
-            self.files.rewrite_all()?;
-            self.files.remove_spare_files()?;
-        }
-        Ok(())
+        if space.is_some() { self.files.replace_files(None) } else { self.files.remove_spare_files() }
     }
 
     /// The size of all entries. `None` if it is above `bytes_max`, or not known.
     pub(super) fn live_bytes(&self, bytes_max: u64) -> Result<Option<u64>> {
+        let ends = Vec::from_iter(self.replicas()?.into_iter().map(|replica| (replica, LogIndex(u64::MAX))));
+        self.bytes_up_to(&ends, bytes_max)
+    }
+
+    /// The same for the entries of these replicas, each up to an index.
+    pub(super) fn bytes_up_to(&self, ends: &[(ReplicaId, LogIndex)], bytes_max: u64) -> Result<Option<u64>> {
         let mut bytes = 0;
-        for replica in self.replicas()? {
-            match self.entry_bytes(replica, bytes_max - bytes) {
+        for &(replica, end) in ends {
+            match self.entry_bytes(replica, end, bytes_max - bytes) {
                 Ok(more) if more <= bytes_max - bytes => bytes += more,
                 Err(fault) if fault.kind != FaultKind::Corruption => return Err(fault),
                 // The entries may have been compacted meanwhile. Damage is reported by the replica or the scrub.
@@ -58,9 +59,9 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
     }
 
     /// Stops counting above `bytes_max`.
-    pub(super) fn entry_bytes(&self, replica: ReplicaId, bytes_max: u64) -> Result<u64> {
+    pub(super) fn entry_bytes(&self, replica: ReplicaId, end: LogIndex, bytes_max: u64) -> Result<u64> {
         let Some((mut next, last)) = self.bounds(replica)? else { return Ok(0) };
-        let mut bytes = 0;
+        let (last, mut bytes) = (last.min(end), 0);
         while next <= last && bytes <= bytes_max {
             let entries = self.entries(replica, next, last.next(), PIECE_BYTES)?;
             bytes += entries.iter().map(|entry| entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES).sum::<u64>();

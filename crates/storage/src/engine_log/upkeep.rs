@@ -21,6 +21,8 @@ use crate::{Fault, Result};
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// The engine gives it to the files that wait to be recycled when it closes.
 const RESERVED_EXTENSION: &str = "reserved";
+/// After this step of a rewrite, the engine has begun a new file and has copied no entry.
+const STEP_OF_ROTATION: u64 = 1;
 
 /// The engine with what is known about its files.
 pub(super) struct LogFiles<F: FileSystem> {
@@ -83,24 +85,47 @@ impl<F: FileSystem + 'static> LogFiles<F> {
         Ok(behind)
     }
 
-    /// Rewrites all live entries, so that both queues begin with a new file. No batch may be appended meanwhile.
-    pub(super) fn rewrite_all(&self) -> Result<()> {
+    /// Begins a new file of the append queue, and returns the number of the ended one. No batch may be appended meanwhile.
+    pub(super) fn end_file(&self) -> Result<u64> {
+        let ended = self.engine.file_span(LogQueue::Append).1;
+        self.rotate(&mut self.upkeep.lock(), || ()).map(|()| ended)
+    }
+
+    /// Copies what is live in the rewrite queue, and in the append queue up to the file `last` or to its end, and removes these files.
+    /// No batch may be appended meanwhile.
+    pub(super) fn replace_files(&self, last: Option<u64>) -> Result<()> {
         let mut upkeep = self.upkeep.lock();
+        let last = last.unwrap_or_else(|| self.engine.file_span(LogQueue::Append).1);
+        // Otherwise a recycled file would become the new one. The present file may be recycled too: its end cuts off the old bytes.
+        self.remove_spares(&upkeep)?;
+        self.rotate(&mut upkeep, || {
+            self.engine.purge_manager().must_rewrite_rewrite_queue();
+            self.engine.purge_manager().must_rewrite_append_queue(Some(last), None);
+        })?;
+        self.remove_spares(&upkeep)
+    }
+
+    /// Begins a new file of the append queue, and then lets the engine `rewrite`.
+    fn rotate(&self, upkeep: &mut Upkeep, rewrite: impl FnOnce()) -> Result<()> {
         self.check_poison()?;
         self.poison_on_fault(caught("rewriting", || {
-            self.engine.purge_manager().must_rewrite_rewrite_queue();
-            self.engine.purge_manager().must_rewrite_append_queue(None, None);
+            self.engine.purge_manager().must_rewrite_append_queue(None, Some(STEP_OF_ROTATION));
+            rewrite();
             Ok(())
         }))?;
         *self.appended.lock() =
             Point { file: self.engine.file_span(LogQueue::Append).1, offset: FILE_HEADER_BYTES };
-        self.note_rewritten(&mut upkeep)
+        self.note_rewritten(upkeep)
     }
 
     /// Removes the files that wait to be recycled. The engine creates a new file for each that it misses. No batch may be appended
     /// meanwhile.
     pub(super) fn remove_spare_files(&self) -> Result<()> {
-        let (_no_purge, LogFolder { system, path: folder }) = (self.upkeep.lock(), &self.folder);
+        self.remove_spares(&self.upkeep.lock())
+    }
+
+    fn remove_spares(&self, _no_purge: &Upkeep) -> Result<()> {
+        let LogFolder { system, path: folder } = &self.folder;
         let first = self.engine.file_span(LogQueue::Append).0;
         for path in system.list_folder(folder)? {
             let is_purged = format::number_of(&path, LogQueue::Append).is_some_and(|number| number < first);

@@ -49,6 +49,8 @@ pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
         let is_repeated = result.is_none() && job.is_outdated();
         // This removes the files that were replaced, and lets a survey have the tables that were kept.
         drop(job);
+        // An erasure may have ended while the job wrote to a shared file.
+        shared.needs_erasure.fetch_or(keyspace.is_dropped.load(Ordering::Acquire), Ordering::AcqRel);
         let mut upkeep = keyspace.upkeep.lock();
         upkeep.is_settled = false;
         if is_repeated && !keyspace.is_dropped.load(Ordering::Acquire) {

@@ -18,7 +18,7 @@ use super::block::{self, Place};
 use crate::allocator::{allocated_bytes, purge};
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
-use crate::{Fault, Keyring, Result, StoreOptions};
+use crate::{Fault, Keyring, KeyspaceName, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
 /// Memory of a cached block besides its bytes.
@@ -64,6 +64,8 @@ pub(super) struct TableFile {
     pub(super) is_obsolete: AtomicBool,
     /// The key of its blocks, once that is known. `None` for plaintext.
     pub(super) key: OnceLock<Option<KeyId>>,
+    /// The keyspaces in its labels, once they were read. `None` if they cannot be read.
+    pub(super) keyspaces: OnceLock<Option<Vec<KeyspaceName>>>,
     /// Only in a salvage: plain blocks that are read instead of stored ones.
     pub(super) substitutes: OnceLock<Vec<(Extent, Bytes)>>,
 }
@@ -126,6 +128,7 @@ impl Files {
             live_bytes,
             is_obsolete,
             key: OnceLock::new(),
+            keyspaces: OnceLock::new(),
             substitutes: OnceLock::new(),
         });
         self.all.lock().insert(number, Arc::downgrade(&file));

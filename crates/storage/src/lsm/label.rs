@@ -9,7 +9,7 @@ use base::LogIndex;
 use bytes::{BufMut, Bytes};
 
 use super::block::{self, END_BYTES, Place};
-use super::file::{Extent, FileNumber};
+use super::file::{Extent, FileNumber, TableFile};
 use super::table::{Run, Table, TableFacts};
 use crate::codec::{self, Reader};
 use crate::file_system::OpenFile;
@@ -62,9 +62,33 @@ fn decode(stored: Vec<u8>, place: Place) -> Option<Label> {
 }
 
 fn read(table: &Table, file: &dyn OpenFile) -> Result<Label> {
-    let offset = table.facts.end();
-    let stored = table.file.read_stored(file, Extent { offset, bytes: STORED_BYTES as u32 })?;
-    decode(stored, table.file.place(offset)).ok_or_else(|| table.file.damage(offset))
+    read_at(&table.file, file, table.facts.end())
+}
+
+fn read_at(file: &TableFile, opened: &dyn OpenFile, offset: u64) -> Result<Label> {
+    let stored = file.read_stored(opened, Extent { offset, bytes: STORED_BYTES as u32 })?;
+    decode(stored, file.place(offset)).ok_or_else(|| file.damage(offset))
+}
+
+/// The keyspaces of all tables in a finished file, live or not. `None` if a label is missing or damaged.
+pub(super) fn keyspaces_of(file: &TableFile) -> Result<Option<&[KeyspaceName]>> {
+    if let Some(known) = file.keyspaces.get() {
+        return Ok(known.as_deref());
+    }
+    let read_backwards = || -> Result<Vec<KeyspaceName>> {
+        let (opened, mut end, mut names) = (file.open()?, file.bytes.load(Ordering::Relaxed), Vec::new());
+        while end > 0 {
+            let label = read_at(file, &*opened, end.saturating_sub(STORED_BYTES as u64))?;
+            names.push(label.keyspace);
+            end = label.table.start;
+        }
+        Ok(names)
+    };
+    let names = match read_backwards() {
+        Err(fault) if fault.kind == FaultKind::Corruption => None,
+        names => Some(names?),
+    };
+    Ok(file.keyspaces.get_or_init(|| names).as_deref())
 }
 
 /// The age of a table that was merged from these runs.

@@ -47,6 +47,8 @@ pub(super) struct Manifest {
     records: Records,
     records_bytes: u64,
     copies: Copies,
+    /// Whether the list may have earlier records of a dropped keyspace.
+    has_dropped: bool,
     /// Whether programs of data directory format 2 need not read it any more.
     pub(super) allows_edits: bool,
 }
@@ -82,6 +84,7 @@ impl Manifest {
             records: BTreeMap::new(),
             records_bytes: 0,
             copies: Copies::Different,
+            has_dropped: true,
             allows_edits: false,
         };
         let copies = manifest.read_copies()?;
@@ -115,6 +118,7 @@ impl Manifest {
         let mut added = Vec::new();
         for (name, record) in changes {
             let previous = self.records.remove(&name);
+            self.has_dropped |= previous.is_some() && record.is_none();
             self.records_bytes += record.as_ref().map_or(0, KeyspaceRecord::size_bytes);
             self.records_bytes -= previous.as_ref().map_or(0, KeyspaceRecord::size_bytes);
             let encoded = record.as_ref().map(|record| self.encode(record, &previous.unwrap_or_default()));
@@ -158,6 +162,16 @@ impl Manifest {
         if self.rewritten_with != self.keyring.current_id() {
             self.rewrite()?;
         }
+        self.remove_damaged()
+    }
+
+    /// About what a rewrite writes, if the copies may have keys of a dropped keyspace.
+    pub(super) fn bytes_to_erase(&self) -> Option<u64> {
+        self.has_dropped.then_some(2 * (HEADER_BYTES as u64 + self.records_bytes))
+    }
+
+    /// Removes the damaged copies that were kept.
+    pub(super) fn remove_damaged(&self) -> Result<()> {
         let mut kept = self
             .paths()
             .into_iter()
@@ -181,7 +195,7 @@ impl Manifest {
     }
 
     /// Replaces both copies by the current records. A damaged copy is kept under another name.
-    fn rewrite(&mut self) -> Result<()> {
+    pub(super) fn rewrite(&mut self) -> Result<()> {
         let mut list = Vec::new();
         for (name, record) in &self.records {
             put_record(&mut list, *name, &self.encode(record, &KeyspaceRecord::default()));
@@ -203,7 +217,7 @@ impl Manifest {
             }
             replace(&path, &contents)?;
         }
-        self.copies = Copies::Written;
+        (self.copies, self.has_dropped) = (Copies::Written, false);
         Ok(())
     }
 

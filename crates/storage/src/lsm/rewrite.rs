@@ -27,25 +27,28 @@ impl LsmStore {
     pub(crate) fn rewrite_outdated(&self) -> Result<bool> {
         let (shared, is_done) = (&self.shared, self.outdated_bytes()? == 0);
         let current = shared.files.keyring.current_id();
-        let (mut jobs, mut bytes) = (Vec::new(), 0);
-        for keyspace in shared.all().iter().filter(|keyspace| keyspace.damage().is_none()) {
-            if bytes < shared.options.table_bytes
-                && let Some(job) = Job::rewrite(keyspace, &shared.options, |table: &Table| {
-                    table.file.key.get() != Some(&current)
-                })
-            {
-                bytes += job.bytes();
-                jobs.push(job);
-            }
-        }
-        // Without jobs, this still removes the files that a crash has left.
-        commit::execute(shared, jobs)?;
+        self.rewrite_tables(|table| table.file.key.get() != Some(&current))?;
         if is_done {
             let mut manifest = shared.manifest.lock();
             shared.check_poison()?;
             shared.poison_on_fault(manifest.rewrite_outdated())?;
         }
         Ok(is_done)
+    }
+
+    /// Rewrites one wanted table of each keyspace, up to the size of a full table. Returns their size.
+    pub(super) fn rewrite_tables(&self, is_wanted: impl Fn(&Table) -> bool) -> Result<u64> {
+        let (shared, mut jobs, mut bytes) = (&self.shared, Vec::new(), 0);
+        for keyspace in shared.all().iter().filter(|keyspace| keyspace.damage().is_none()) {
+            if bytes < shared.options.table_bytes
+                && let Some(job) = Job::rewrite(keyspace, &shared.options, &is_wanted)
+            {
+                bytes += job.bytes();
+                jobs.push(job);
+            }
+        }
+        // Without jobs, this still removes the files that a crash has left.
+        commit::execute(shared, jobs).map(|()| bytes)
     }
 }
 

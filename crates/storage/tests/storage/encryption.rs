@@ -15,7 +15,7 @@ use crate::support::{
 };
 
 /// Compression cannot hide its first occurrence in a block.
-const MARK: &[u8] = b"q7Zk2Xw9Rb4TfM1c";
+pub(crate) const MARK: &[u8] = b"q7Zk2Xw9Rb4TfM1c";
 const ENTRIES: u64 = 400;
 
 fn open(path: &Path, masters: &[u8]) -> storage::Result<DataDirectory> {
@@ -49,12 +49,12 @@ fn engines(directory: &DataDirectory) -> (DiskStore, EngineRaftLog, DerivedFolde
     )
 }
 
-fn marked(seed: u64, bytes: usize) -> Bytes {
+pub(crate) fn marked(seed: u64, bytes: usize) -> Bytes {
     let mut choose = chooser(seed);
     MARK.iter().copied().chain(std::iter::repeat_with(|| choose(256) as u8)).take(bytes).collect()
 }
 
-fn marked_files(path: &Path) -> Vec<String> {
+pub(crate) fn marked_files(path: &Path) -> Vec<String> {
     let files =
         contents_of(path).into_iter().filter(|(_, bytes)| bytes.windows(MARK.len()).any(|part| part == MARK));
     files.map(|(path, _)| path.display().to_string()).collect()

@@ -108,3 +108,22 @@ fn a_write_that_finds_the_disk_full_frees_ballast_or_waits_until_the_node_stops(
     files.lack_space_for_next_write();
     log.write(batch(3, 1)).expect_err("waits no more");
 }
+
+#[test]
+fn an_erasure_waits_for_room_and_leaves_the_log_usable() -> storage::Result<()> {
+    let ((disk, options), folder) = (on_disk(), tempfile::tempdir().expect("a folder"));
+    let leave = |bytes| {
+        disk.free_bytes.store(bytes, Ordering::SeqCst);
+        options.budget.measure().expect("measures");
+    };
+    leave(RESERVE_BYTES);
+    let log = EngineRaftLog::open(folder.path(), &options)?;
+    log.write(batch(1, 200))?;
+    let mut erasure = log.begin_erasure()?;
+    leave(0);
+    assert_eq!(log.finish_erasure(&mut erasure).map_err(|fault| fault.kind), Err(storage::FaultKind::Full));
+    log.write(batch(201, 1))?;
+    leave(RESERVE_BYTES);
+    assert!(log.finish_erasure(&mut erasure)?);
+    Ok(())
+}

@@ -7,6 +7,7 @@ mod crash_store;
 mod damaged_log;
 mod directory;
 mod encryption;
+mod erasure;
 mod faulty_files;
 mod full_log;
 mod group_commit;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use storage::memory::MemoryFileSystem;
 use storage::{
     Direction, DiskBudget, DiskStore, EngineRaftLog, Fault, FaultKind, KeyRange, Keyring, KvBatch, LogEntry,
-    LogOptions, RaftLog, ReplicaWrites, Store, StoreOptions, View, Volume,
+    LogErasure, LogOptions, RaftLog, ReplicaWrites, Store, StoreOptions, View, Volume,
 };
 
 use super::log_files::LogFiles;
@@ -53,6 +53,7 @@ pub(super) struct Node<'a> {
     has_threads: bool,
     model: &'a mut Model,
     dropped: BTreeSet<u64>,
+    erasure: Option<LogErasure>,
     views: Vec<(Arc<dyn View>, Map)>,
 }
 
@@ -205,6 +206,7 @@ impl<'a> Node<'a> {
             has_threads,
             model,
             dropped: BTreeSet::new(),
+            erasure: None,
             views: Vec::new(),
         })
     }
@@ -284,6 +286,7 @@ impl<'a> Node<'a> {
             90 if choose(2) == 0 => self.remove(id)?,
             91 if self.model.keyring.is_on() => self.model.keyring.add_key(),
             92..98 if self.model.keyring.is_on() => self.rewrite()?,
+            98 => self.erase()?,
             _ => compare(&self.store.view(name)?, contents, range(choose), choose)?,
         }
         Ok(())
@@ -330,6 +333,18 @@ impl<'a> Node<'a> {
             self.model.keyring.refuse_plaintext();
         }
         Ok(())
+    }
+
+    /// Other steps come between the beginning and the end of an erasure.
+    fn erase(&mut self) -> Result<(), End> {
+        let of_log = match self.erasure.take() {
+            Some(mut erasure) => self.log.finish_erasure(&mut erasure).map(drop),
+            None => self.log.begin_erasure().map(|erasure| self.erasure = Some(erasure)),
+        };
+        match of_log.and_then(|()| self.store.erase_dropped()) {
+            Err(fault) if fault.kind != FaultKind::Full => Err(fault.into()),
+            _ => Ok(()),
+        }
     }
 
     fn flush(&mut self) -> Result<(), End> {
