@@ -109,6 +109,7 @@ impl GeoNear {
             }
             node => Node::And(vec![near, node]),
         })
+        .with_collation(self.query.collation().clone())
     }
 
     /// Determines the field with the locations, if the stage does not name it, from the paths and surfaces of the

@@ -76,10 +76,11 @@ impl ColumnScan {
         cx.eval().steps.set_limit(None);
         cx.keys.clear();
         let read = match reader {
-            // The driver starts the read again.
-            Reader::AnyOrder(rows) => Ok(rows
-                .next(cx, &self.plan)
-                .map_err(|why| Error::new(Code::OPERATION_FAILED, why.to_string()))?),
+            // The driver starts the read again, unless the operation was interrupted.
+            Reader::AnyOrder(rows) => Ok(rows.next(cx, &self.plan).map_err(|why| match why {
+                segments::Failure::Error(error) => error,
+                other => Error::new(Code::OPERATION_FAILED, other.to_string()),
+            })?),
             Reader::KeyOrder(rows, end) => rows.next(cx, &self.plan, wanted).inspect(|_| {
                 if let Some(start) = rows.next_key().map(Bytes::copy_from_slice) {
                     self.documents.source.restrict(KeyRange { start, end: end.clone() });
