@@ -20,6 +20,7 @@ pub mod storage;
 mod key;
 mod file;
 mod dates;
+mod placements;
 mod record;
 mod manifest;
 mod damage;

@@ -217,8 +217,22 @@ impl Manifest {
             Wanted::At(ms) => format!("{} cannot", date(ms)),
             Wanted::Before(..) => format!("{} cannot", date(self.date_of(position))),
         };
+        let distance = |period: &&Period| {
+            [period.from, period.until]
+                .map(|end| end.time.millis().abs_diff(position.time.millis()))
+                .into_iter()
+                .min()
+        };
+        let nearest = intact.iter().min_by_key(distance).map_or_else(String::new, |period| {
+            let (from, until) = self.dates_of(period);
+            format!(
+                " --at can choose from {} to {}, and the default is the newest moment.",
+                date(from),
+                date(until)
+            )
+        });
         Err(Error::Refused(format!(
-            "{what} be restored: {}. See 'psdb backup list'",
+            "{what} be restored: {}.{nearest} See 'psdb backup list'",
             self.reason(position, selection)
         )))
     }

@@ -4,12 +4,13 @@
 
 use base::namespace::RESTORE_PREFIX;
 use base::{CollectionId, EventPosition, Timestamp};
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 use bytes::Bytes;
 use document::validate::into_document;
-use document::{DocBuf, DocWriter, RawDoc, Value};
+use document::{DocBuf, RawDoc, Value};
 
 use crate::dates::Reading;
+use crate::placements::Placements;
 use crate::{Error, Result};
 
 /// See the module's comment.
@@ -29,8 +30,9 @@ pub(crate) enum Record {
         name: String,
         options: Option<DocBuf>,
     },
-    /// The users, roles and search indexes that follow replace all earlier ones, from this position on.
-    Unlogged(EventPosition),
+    /// The users, roles and search indexes that follow replace all earlier ones, from this position on. So do its placements,
+    /// unless an earlier release has sent or written it.
+    Unlogged(EventPosition, Option<Placements>),
     User(Bytes),
     Role(Bytes),
     SearchIndex(CollectionId, SearchIndex),
@@ -51,8 +53,10 @@ pub(crate) struct ClusterFacts {
     pub(crate) reading: Option<Reading>,
     /// The snapshot in which the documents were counted.
     pub(crate) counted: Option<Timestamp>,
-    /// Changes with the users, roles and search indexes.
+    /// Changes with the users, roles, search indexes and placements.
     pub(crate) version: i64,
+    /// `None` from an earlier release.
+    pub(crate) placements: Option<Placements>,
     /// The ids of the backups that it knows.
     pub(crate) backups: Vec<String>,
     /// Those that it takes for restorable. Earlier releases do not say.
@@ -141,10 +145,11 @@ impl Record {
     }
 
     /// See [`Record::Unlogged`].
-    pub(crate) fn encode_unlogged(at: EventPosition) -> DocBuf {
-        let at = at.to_bytes();
-        DocWriter::of([("kind", Value::String("unlogged")), ("at", Value::Binary { subtype: 0, bytes: &at })])
-            .expect("the names are constants")
+    pub(crate) fn encode_unlogged(at: EventPosition, placements: Option<&Placements>) -> DocBuf {
+        let at = bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: at.to_bytes().to_vec() };
+        let mut record = doc! { "kind": "unlogged", "at": at };
+        record.extend(placements.map(|placements| ("placements".to_owned(), placements.encode())));
+        DocBuf::encode(&record).expect("the names are constants")
     }
 }
 
@@ -191,7 +196,7 @@ impl<'r> Fields<'r> {
                 Some(Record::View { at: self.at(), name: self.text("name")?.to_owned(), options })
             }
             "cluster" => self.cluster().map(Record::Cluster),
-            "unlogged" => self.at().map(Record::Unlogged),
+            "unlogged" => Some(Record::Unlogged(self.at()?, self.placements())),
             "user" => self.binary("bytes").map(Record::User),
             "role" => self.binary("bytes").map(Record::Role),
             "searchIndex" => {
@@ -229,8 +234,13 @@ impl<'r> Fields<'r> {
             reading: time("time").zip(self.long("wall")).map(|(time, wall_ms)| Reading { time, wall_ms }),
             counted: time("counted"),
             version: self.long("version")?,
+            placements: self.placements(),
             backups,
         })
+    }
+
+    fn placements(self) -> Option<Placements> {
+        Placements::parse(self.0.to_document().get("placements")?)
     }
 
     fn collection(self) -> Option<Record> {

@@ -55,6 +55,7 @@ impl Backups {
             "version": unlogged_version(&catalog),
             "backups": Vec::from_iter(catalog.holds().map(|hold| hold.id)),
             "restorable": Vec::from_iter(catalog.holds().filter_map(describe_restorable)),
+            "placements": Vec::from_iter(placements(&catalog)),
         }];
         self.cluster.offload(cx).await;
         if let Some(counted) = &counted {
@@ -180,11 +181,17 @@ described
     roles.chain(users).chain(search_indexes)
 }
 
-/// A number that changes with [`unlogged`].
+/// They are no records of their own, because an earlier `psdb backup` refuses records that it does not know.
+fn placements(catalog: &Catalog) -> impl Iterator<Item = Document> {
+    catalog.policies().map(|(database, policy)| doc! { "database": database, "placement": policy.describe() })
+}
+
+/// A number that changes with [`unlogged`] and with [`placements`].
 fn unlogged_version(catalog: &Catalog) -> i64 {
     let changed = catalog.active().filter(|record| record.search_index_changes > 0);
     let numbers = changed.flat_map(|record| [record.id.get(), record.search_index_changes]);
     let mut bytes: Vec<u8> = numbers.chain([catalog.access().version]).flat_map(u64::to_le_bytes).collect();
     bytes.extend(catalog.settings().flag(APPROXIMATE_VECTOR_SEARCH).then_some(1));
+    bytes.extend(placements(catalog).flat_map(|placement| placement.to_string().into_bytes()));
     document::key::hash(&bytes).cast_signed()
 }

@@ -14,6 +14,7 @@ use super::start::{Definitions, parse_token, too_new};
 use crate::dates::{Reading, Skew};
 use crate::manifest::{Base, Cause, Count, Counted, Generation, LogEnd};
 use crate::patience::Patience;
+use crate::placements::Placements;
 use crate::record::Record;
 use crate::source::{Cursor, Read};
 use crate::{Error, Result};
@@ -25,6 +26,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 const SMALL_BATCH_BYTES: usize = 128 * 1024;
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a segment waits for the placements of its collections.
+const PLACEMENTS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The time between two manifests while bases are read. It grows by a second for this many ranges.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const RANGES_PER_SECOND: usize = 100;
@@ -47,6 +50,8 @@ struct Follower<'w> {
     changes: u64,
     /// Where the log is after them.
     end: LogEnd,
+    /// The placements that this process has last recorded. An earlier release may have noted their version without them.
+    placements: Placements,
     wants_generation: bool,
     /// A single backup renews only once, because the log may outgrow each copy while that is made.
     may_renew: bool,
@@ -72,6 +77,7 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
         changes: 0,
         saved: (now, end.next),
         end,
+        placements: Placements::default(),
         wants_generation: writer.options.is_full,
         may_renew: true,
         repaired: None,
@@ -86,7 +92,10 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
     loop {
         let polled = tokio::select! {
             biased;
-            () = &mut stop => return follower.flush().await.map(|()| false),
+            () = &mut stop => {
+                follower.look_for_placements().boxed().await;
+                return follower.flush().await.map(|()| false);
+            }
             polled = follower.poll() => polled,
         };
         let outcome = match polled {
@@ -168,6 +177,10 @@ impl Follower<'_> {
         let is_due =
             self.flushed.elapsed() >= SEGMENT_INTERVAL || self.records.len() >= writer.options.file_bytes;
         if is_due || self.records.is_empty() || reaches_goal && !writer.options.follows {
+            if self.definitions.iter().any(|record| matches!(record, Record::Collection { now: Some(_), .. }))
+            {
+                self.look_for_placements().await;
+            }
             self.flush().await?;
         }
         let (complete_from, is_durable, is_outgrown, ranges) = {
@@ -264,13 +277,27 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Adds the users, roles and search indexes to the log, if they have changed.
-    fn add_unlogged(&mut self, definitions: &Definitions) {
-        self.end.reading = self.end.reading.max(definitions.facts.reading);
-        if std::mem::replace(&mut self.end.version, definitions.facts.version) != self.end.version {
-            let at = EventPosition::first_after(definitions.facts.time);
-            self.records.extend(Record::encode_unlogged(at).bytes().iter().chain(&definitions.unlogged));
-            self.definitions.push(Record::Unlogged(at));
+    /// Records a placement that was set since the last report. If the cluster does not answer, the changes are stored without it.
+    async fn look_for_placements(&mut self) {
+        let read = Definitions::read(self.writer.source, false);
+        if let Ok(Ok(definitions)) = tokio::time::timeout(PLACEMENTS_WAIT_MAX, read).await {
+            self.add_unlogged(&definitions);
+        }
+    }
+
+    /// Adds the users, roles, search indexes and placements to the log, if they have changed.
+    fn add_unlogged(&mut self, Definitions { facts, unlogged, .. }: &Definitions) {
+        self.end.reading = self.end.reading.max(facts.reading);
+        let changed = facts.placements.as_ref().filter(|now| **now != self.placements);
+        if std::mem::replace(&mut self.end.version, facts.version) != self.end.version || changed.is_some() {
+            let at = EventPosition::first_after(facts.time);
+            self.records.extend(
+                Record::encode_unlogged(at, facts.placements.as_ref()).bytes().iter().chain(unlogged),
+            );
+            self.definitions.push(Record::Unlogged(at, facts.placements.clone()));
+        }
+        if let Some(now) = changed {
+            self.placements.clone_from(now);
         }
     }
 

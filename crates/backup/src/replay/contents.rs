@@ -9,6 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use job::Selection;
 
 use crate::manifest::{Base, Generation};
+use crate::placements::Placements;
 use crate::record::{self, Collection, Record, SearchIndex};
 use crate::{Error, Moment, Repository, Result};
 
@@ -27,6 +28,7 @@ pub struct Contents<'r> {
     pub(crate) views: BTreeMap<String, DocBuf>,
     pub(crate) users: Vec<Bytes>,
     pub(crate) roles: Vec<Bytes>,
+    placements: Placements,
 }
 
 /// A collection at that moment.
@@ -48,6 +50,7 @@ struct Definitions {
     users: Vec<Bytes>,
     roles: Vec<Bytes>,
     search_indexes: Vec<(CollectionId, SearchIndex)>,
+    placements: Placements,
     /// Whether the users, roles and search indexes that follow are from after the moment.
     is_later: bool,
 }
@@ -88,7 +91,7 @@ impl Contents<'_> {
                 break;
             }
         }
-        let Definitions { collections, mut views, users, roles, search_indexes, .. } = all;
+        let Definitions { collections, mut views, users, roles, search_indexes, placements, .. } = all;
         let all_names = collections.values().map(|(now, _)| &now.name).chain(views.keys()).cloned().collect();
         views.retain(|name, _| selection.has(name));
         let mut contents = Contents {
@@ -100,6 +103,7 @@ impl Contents<'_> {
             views,
             users,
             roles,
+            placements,
         };
         for (id, (definition, key_fields)) in
             collections.into_iter().filter(|(_, (now, _))| selection.has(&now.name))
@@ -127,6 +131,33 @@ impl Contents<'_> {
             });
         }
         Ok(contents)
+    }
+
+    /// The placements for a restore: those of the moment, and the newest ones if these have confined more data.
+    pub(crate) async fn placements(
+        &self,
+        Repository { files, manifest, .. }: &Repository,
+    ) -> Result<Placements> {
+        let (generation, mut newest) = (manifest.newest(), None);
+        let recorded = |record| match record {
+            Record::Cluster(facts) => facts.placements,
+            Record::Unlogged(_, placements) => placements,
+            _ => None,
+        };
+        let numbers = futures::stream::iter(generation.definition_segments.clone().into_iter().rev());
+        let mut segments = numbers.map(|number| files.read_segment(number)).buffered(AT_A_TIME);
+        while newest.is_none()
+            && let Some(segment) = segments.next().await
+        {
+            let records = unless_damaged(segment.and_then(|segment| segment.definitions()))?;
+            newest = records.into_iter().rev().find_map(recorded);
+        }
+        if newest.is_none() {
+            let file = &generation.definitions;
+            let first = record::documents(&file.name, unless_damaged(files.read_stored(file).await)?).next();
+            newest = first.map(|first| Record::parse(&file.name, &first?)).transpose()?.and_then(recorded);
+        }
+        Ok(self.placements.confined_by(&newest.unwrap_or_default()))
     }
 
     /// The names of the selected collections and views.
@@ -169,8 +200,12 @@ impl Definitions {
             }
             Record::View { name, options: None, .. } => drop(self.views.remove(&name)),
             Record::View { name, options: Some(options), .. } => drop(self.views.insert(name, options)),
-            Record::Unlogged(at) => {
+            Record::Cluster(facts) => self.placements = facts.placements.unwrap_or_default(),
+            Record::Unlogged(at, placements) => {
                 self.is_later = at > moment;
+                if let Some(placements) = placements.filter(|_| !self.is_later) {
+                    self.placements = placements;
+                }
                 if !self.is_later {
                     (self.users, self.roles, self.search_indexes) = Default::default();
                 }
@@ -181,4 +216,9 @@ impl Definitions {
             _ => {}
         }
     }
+}
+
+/// A damaged file after a moment must not prevent its restore.
+fn unless_damaged<T: Default>(read: Result<T>) -> Result<T> {
+    read.or_else(|error| if error.is_damage() { Ok(T::default()) } else { Err(error) })
 }

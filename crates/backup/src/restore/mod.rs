@@ -1,10 +1,10 @@
 //! `psdb backup restore`: writes the state at a moment into a cluster of any size.
 //!
-//! 1. Each collection is created under a temporary name, without a log and without expiry (`target`).
+//! 1. The databases get their `placement`. Each collection is created under a temporary name, without a log and without expiry (`target`).
 //! 2. Its documents are inserted (`load`), its indexes are built, and it is read back.
 //! 3. When all are equal to the backup, they get their names. Then come views, expiry and users.
 //!
-//! A `journal` in the cluster lets the same command continue after an interruption. Always holds: nothing of the cluster is changed
+//! A `journal` in the cluster lets the same command continue after an interruption. Always holds: no data of the cluster is changed
 //! or replaced before step 3, and nothing at all is replaced unless the operator has said so.
 
 mod choice;
@@ -12,6 +12,7 @@ mod equal_ids;
 mod journal;
 mod load;
 mod names;
+mod placement;
 mod tally;
 mod target;
 
@@ -24,6 +25,7 @@ use job::{Progress, Selection};
 
 use self::journal::Journal;
 use self::names::Renaming;
+pub use self::placement::PlacementChoice;
 pub use self::tally::Tally;
 use self::target::{Existing, Target};
 use crate::periods::date;
@@ -45,6 +47,8 @@ pub struct Options {
     pub new_name: Option<String>,
     /// Whether collections, views, users and roles of the cluster give way to those of the backup.
     pub replaces: bool,
+    /// Without it, a placement that does not fit the cluster is an error.
+    pub placement: Option<PlacementChoice>,
     /// Whether documents expire as they did.
     pub expires: bool,
     /// Whether an interrupted restore is thrown away.
@@ -145,8 +149,13 @@ async fn run(
     let existing = Existing::read(client, names()).await?;
     if journal.verified.is_none() {
         existing.check_free(names().filter(|_| !options.replaces))?;
+        let placements = contents.placements(repository).await?;
+        let plan =
+            placement::Plan::new(client, (&placements, &contents.names()), (options, renaming), progress)
+                .await?;
         // This reads the whole log, before the cluster is touched.
         let replay = Replay::begin(repository, &contents, &options.folder, progress).await?;
+        plan.apply(client, progress).await?;
         journal.begin(moment).await?;
         let verified = fill(replay, &targets, &existing, journal, progress).await?;
         journal.note_verified(&targets, verified).await?;

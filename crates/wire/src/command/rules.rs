@@ -230,11 +230,12 @@ pub(crate) fn psdb_node(call: &Call<'_>, authority: &Authority) -> Result<bool> 
     Ok(authority.allows(Target::Cluster, if only_shows { LIST_SHARDS } else { REMOVE_SHARD }))
 }
 
-/// `psdbPlacement`: a change moves replicas away from nodes, as a drain does.
+/// `psdbPlacement`: a change moves replicas away from nodes, as a drain does. A restore sets the placements of its backup.
 pub(crate) fn psdb_placement(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let changes = ["home", "only", "reset", "survive"].iter().any(|name| call.fields.element(name).is_some());
     let changes = changes && call.fields.bool("dryRun") != Some(true);
-    Ok(authority.allows(Target::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
+    Ok(authority.may_restore()
+        || authority.allows(Target::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
 }
 
 /// `psdbReplication`: a change can remove replicas, as the removal of a node does.

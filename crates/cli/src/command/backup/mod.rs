@@ -30,7 +30,7 @@ const DAMAGED: u8 = 4;
     Examples:\n  \
     psdb backup create /backups/shop --follow\n  \
     psdb backup list /backups/shop\n  \
-    psdb backup restore /backups/shop --at 10m --namespace shop.orders --as orders_before")]
+    psdb backup restore /backups/shop --namespace shop.orders --as orders_restored")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     action: Action,
@@ -135,6 +135,9 @@ struct Restore {
     /// Replace collections, views, users and roles that the cluster has under the same names.
     #[arg(long)]
     replace: bool,
+    /// Which placement a database gets if that of the backup does not fit the cluster. Without this option, such a restore is refused.
+    #[arg(long, value_name = "WHOSE")]
+    placement: Option<Whose>,
     /// Leave expireAfterSeconds out. Otherwise documents that have expired meanwhile are deleted at once.
     #[arg(long)]
     no_expiry: bool,
@@ -143,6 +146,14 @@ struct Restore {
     restart: bool,
     #[command(flatten)]
     temporary: Temporary,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Whose {
+    /// Set that of the backup, which also moves the data that the database has in the cluster.
+    Backup,
+    /// Keep that of the cluster, even if the restored data then leaves its area.
+    Cluster,
 }
 
 #[derive(clap::Args)]
@@ -289,6 +300,10 @@ async fn run_restore(arguments: Restore, progress: &Progress) -> Result<(), Fail
         selection: arguments.names.selection(),
         new_name: arguments.new_name,
         replaces: arguments.replace,
+        placement: arguments.placement.map(|whose| match whose {
+            Whose::Backup => restore::PlacementChoice::Backup,
+            Whose::Cluster => restore::PlacementChoice::Cluster,
+        }),
         expires: !arguments.no_expiry,
         restarts: arguments.restart,
         folder: arguments.temporary.folder(),
