@@ -169,6 +169,9 @@ pub enum Command {
         collection: CollectionId,
         /// The catalog sets the generation of its key, and the number of reshards.
         choice: crate::KeyChoice,
+        /// The shard key that the proposer has seen. `WriteConflict` if a reshard has changed it. Earlier releases ignore this.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key_seen: Option<Vec<String>>,
     },
     /// Changes the number of replicas of each shard. Fails with `BadValue` (2) if it is out of range, and with `WriteConflict` if
     /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas.

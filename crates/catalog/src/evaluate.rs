@@ -124,7 +124,9 @@ impl Catalog {
             Command::BeginReshard { collection, reshards_seen, plan } => {
                 self.begin_reshard(&mut batch, *collection, *reshards_seen, plan)?
             }
-            Command::ChooseKey { collection, choice } => self.choose_key(&mut batch, *collection, choice)?,
+            Command::ChooseKey { collection, choice, key_seen } => {
+                self.choose_key(&mut batch, *collection, choice, key_seen.as_deref())?
+            }
             Command::StepReshard { collection, reshard, step } => {
                 self.step_reshard(&mut batch, *collection, *reshard, step)
             }

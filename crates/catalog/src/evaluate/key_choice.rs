@@ -26,6 +26,7 @@ impl Catalog {
         batch: &mut KvBatch,
         collection: CollectionId,
         choice: &KeyChoice,
+        key_seen: Option<&[String]>,
     ) -> Result<Reply> {
         self.check_placement_keys()?;
         let mut record = self.active_collection(collection)?;
@@ -37,6 +38,9 @@ impl Catalog {
         }
         if choice.number != last.map_or(0, |last| last.number).saturating_add(1) {
             return Err(super::moved_on("another key was chosen"));
+        }
+        if key_seen.is_some_and(|seen| seen != record.shard_key) {
+            return Err(super::moved_on("a reshard has changed the key"));
         }
         let obstacle =
             record.placement_obstacle().filter(|_| choice.path().is_some() || record.moves_documents());

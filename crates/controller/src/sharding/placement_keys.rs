@@ -17,7 +17,7 @@ use crate::disk_space::check_space_for_shards;
 pub struct KeyRequest {
     /// The collection.
     pub namespace: Namespace,
-    /// The path of the key. `None` for `_id`.
+    /// The path of the key. `None` for `_id`. A request that is neither pinned nor judged keeps the present key instead.
     pub path: Option<String>,
     /// Why, as a clause.
     pub reason: String,
@@ -54,7 +54,7 @@ impl Resharding {
     /// Records a choice. If it is pinned, the collection has that key on return. Fails with `IllegalOperation` (20) if it can have none.
     pub async fn choose_key(&self, cx: &OperationContext, request: KeyRequest) -> Result<()> {
         let KeyRequest { namespace, path, reason, is_pinned, judged } = request;
-        let path = path.filter(|path| path != "_id");
+        let mut path = path.filter(|path| path != "_id");
         path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
         self.cluster.catalog_now().await?.check_placement_keys()?;
         let record = self.cluster.existing_collection(&namespace).await?;
@@ -68,6 +68,9 @@ impl Resharding {
             if judged.is_some_and(|judged| judged != last || !is_open(&record)) {
                 return Ok(());
             }
+            if !is_pinned && judged.is_none() {
+                path = record.placement_key().map(str::to_owned);
+            }
             let choice = KeyChoice {
                 key: path
                     .as_deref()
@@ -79,7 +82,12 @@ impl Resharding {
                 is_pinned,
                 ..KeyChoice::default()
             };
-            match self.cluster.change_catalog(Command::ChooseKey { collection: record.id, choice }).await {
+            let command = Command::ChooseKey {
+                collection: record.id,
+                choice,
+                key_seen: Some(record.shard_key.clone()),
+            };
+            match self.cluster.change_catalog(command).await {
                 // Another choice, or the end of a reshard, has come between.
                 Err(error) if error.code == Code::WRITE_CONFLICT => {
                     cx.check(self.cluster.clock.monotonic())?

@@ -37,7 +37,7 @@ use shard::client::{ShardCall, unexpected};
 use super::buffer::Buffer;
 use super::context::RouterContext;
 use crate::dispatch::{Dispatcher, Routed, without_snapshot};
-use crate::route::{Kind, Next, Request, Target};
+use crate::route::{Kind, Next, Request, Route, Target};
 
 /// Minimum bytes of a part's batch, however many parts there are.
 const PART_BYTES_MIN: usize = 256 * 1024;
@@ -70,6 +70,8 @@ pub(crate) struct Gather {
     losses: u32,
     /// The route of a read by unique keys, until its first replies count.
     by_keys: Option<Box<Routed>>,
+    /// Whether its route has named no unique keys, for example because one shard had them all.
+    lacks_keys: bool,
     /// The memory of the buffers.
     memory: Reservation,
 }
@@ -188,6 +190,7 @@ impl Gather {
             is_chunk: false,
             is_detached: false,
             losses: 0,
+            lacks_keys: routed.route.keys.is_none(),
             by_keys: routed.route.keys.is_some().then(|| Box::new(routed)),
             memory: dispatcher.cluster().memory_of(cx).reservation(),
         }
@@ -239,7 +242,7 @@ impl Gather {
         }
         self.ask_parts(cx, wanted).await?;
         let (cx, dispatcher) = (&self.own_context(cx), Arc::clone(&self.dispatcher));
-        match dispatcher.next(cx, &routed, self.documents_found(&routed)).await {
+        match dispatcher.next(cx, &routed, self.documents_found(&routed.route)).await {
             Next::Done | Next::LookUp => {}
             next => {
                 let again = Again { gather: self, cx, wanted, in_snapshot: next == Next::Snapshot };
@@ -258,11 +261,11 @@ impl Gather {
     }
 
     /// The number of documents behind the first replies. Groups and a skip hide it, and other stages may make several rows of one.
-    fn documents_found(&self, routed: &Routed) -> Option<usize> {
+    fn documents_found(&self, route: &Route) -> Option<usize> {
         let rows = || self.parts.iter().map(|part| part.buffer.len());
         if self.grouped || self.scan.read.skip > 0 {
             None
-        } else if routed.route.is_by_unique_key() {
+        } else if route.is_by_unique_key() {
             Some(rows().sum()).filter(|rows| *rows < 2 || self.scan.stages.is_none())
         } else {
             // Under another shard key, each part is one shard, which has an `_id` at most once.
@@ -328,9 +331,26 @@ impl Gather {
     /// Asks every part without documents for more, concurrently, until each has some or has ended.
     async fn ask_parts(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
         let (dispatcher, cx) = (Arc::clone(&self.dispatcher), &self.own_context(cx));
+        let layout = |gather: &Gather| (gather.record.id, gather.record.shard_map.epoch);
+        let planned = (self.lacks_keys && !self.has_begun && !self.is_chunk).then(|| layout(self));
         let (retries, refill) = (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
-        let asked = dispatcher.cluster().retry(cx, retries, refill).await;
+        let mut asked = dispatcher.cluster().retry(cx, retries, refill).await;
+        if asked.is_ok() && planned.is_some_and(|planned| planned != layout(self)) {
+            asked = self.confirm_after_reshard(cx, documents).boxed().await;
+        }
         asked.map_err(|error| unavailable(&self.record.namespace, error))
+    }
+
+    /// A reshard has spread the read before its first document. If it is by a unique key, that key may now move between its shards.
+    async fn confirm_after_reshard(&mut self, cx: &OperationContext, wanted: usize) -> Result<()> {
+        let request = Request::of_read(self.kind, &self.record, &self.scan.read, None)?;
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let route = dispatcher.plan(cx, Request { may_look_up: false, may_lease: false, ..request });
+        if route.next(None, self.documents_found(&route)) == Next::Done {
+            return Ok(());
+        }
+        let again = Again { gather: self, cx, wanted, in_snapshot: true };
+        dispatcher.cluster().retry(cx, Retries::of_read(), again).await
     }
 
     /// One attempt at that. Parts that have failed are lost.

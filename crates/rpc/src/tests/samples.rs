@@ -484,6 +484,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
                 is_pinned: true,
                 may_revert: true,
             },
+            key_seen: None,
         },
         catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },
     ];

@@ -52,10 +52,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
                 .choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: true, judged: None })
                 .await?;
         } else if wanted("automaticKey") {
-            let path = backend.collection_record(&namespace).await?.placement_key().map(str::to_owned);
             let reason = "an administrator has left the choice to PSDB".to_owned();
             backend
-                .choose_key(cx, KeyRequest { namespace, path, reason, is_pinned: false, judged: None })
+                .choose_key(cx, KeyRequest { namespace, path: None, reason, is_pinned: false, judged: None })
                 .await?;
         } else {
             backend.pause_reshard(cx, &namespace, wanted("pause")).await?;
