@@ -290,7 +290,7 @@ impl Catalog {
         let count = sharding.map_or(1, |sharding| sharding.shards.max(1));
         let ranges = HashRange::WHOLE.split(count as usize);
         let mut counters = self.counters;
-        let shards = self.new_shards(&mut counters, namespace, first_epoch(), &ranges)?;
+        let shards = self.new_shards(&mut counters, &self.policy_of(namespace), first_epoch(), &ranges)?;
         let shard_key =
             sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
         let mut record = CollectionRecord {

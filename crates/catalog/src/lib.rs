@@ -29,6 +29,7 @@ mod cbor;
 // Where replicas belong.
 pub mod locality;
 pub mod policy;
+pub mod quorum;
 pub mod survival;
 pub mod voters;
 pub mod balance;

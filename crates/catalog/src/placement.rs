@@ -4,7 +4,7 @@
 //! membership change. `balance` decides on later moves.
 //!
 //! Invariants: equal catalogs give equal results. No two replicas of a shard are on the same node. A group reaches an
-//! odd number of voters, because two are less available than one.
+//! odd number of voters, because two are less available than one. No failure lowers that number (`crate::quorum`).
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,8 @@ use base::{NodeId, ReplicaId, ShardId};
 
 use crate::balance::Model;
 use crate::policy::Policy;
+use crate::quorum::Quorum;
+pub use crate::quorum::voters_among;
 use crate::{Catalog, ReplicaPlacement, voters};
 
 /// Largest replication factor.
@@ -51,6 +53,8 @@ pub struct GroupWanted<'a> {
     pub unfit: &'a BTreeSet<NodeId>,
     /// See [`voters_max`].
     pub voters_max: usize,
+    /// The quorum that it must reach and keep.
+    pub quorum: &'a Quorum,
 }
 
 /// The current state of a group, as known to its leader.
@@ -86,8 +90,15 @@ pub fn next_step(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {
     if let Some(new) = wanted.placed.iter().find(|placed| !is_member(&placed.replica)) {
         return Some(Step::AddLearner(new.replica, new.node));
     }
+    if wanted.placed.len() < wanted.quorum.voters_min {
+        // The catalog is about to place the missing replicas. Lost ones keep their votes until then.
+        return None;
+    }
     let votes = Votes::chosen(wanted, now);
-    if votes.is_no_change() || votes.shrinks_to_silent(now) {
+    if votes.is_no_change() {
+        return promotion_of_absent(wanted, now);
+    }
+    if votes.shrinks_to_silent(now) {
         return None;
     }
     if votes.lost().all(|replica| replica != now.leader) {
@@ -101,6 +112,19 @@ pub fn next_step(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {
     }
     let votes = votes.without_losing(now.leader);
     (votes.is_complete && !votes.is_no_change()).then(|| votes.step())
+}
+
+/// Gives a group that has too few voters its quorum, although some learners cannot catch up. Most of the voters must respond afterwards.
+fn promotion_of_absent(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {
+    let count = wanted.quorum.voters_min.min(voters_among(wanted.voters_max));
+    let missing = count.checked_sub(now.voters.len()).filter(|missing| *missing > 0)?;
+    let learners = wanted.placed.iter().filter(|placed| now.learners.contains(&placed.replica));
+    let (ready, behind): (Vec<&ReplicaPlacement>, Vec<_>) =
+        learners.partition(|placed| now.caught_up.contains(&placed.replica));
+    let absent = behind.into_iter().filter(|placed| wanted.quorum.absent.contains(&placed.node));
+    let promote = Vec::from_iter(ready.into_iter().chain(absent).take(missing).map(|placed| placed.replica));
+    let responding = now.voters.iter().chain(&promote).filter(|voter| now.caught_up.contains(voter)).count();
+    (promote.len() == missing && 2 * responding > count).then_some(Step::Promote(promote))
 }
 
 /// The members of a group by their future role, in the order of preference.
@@ -230,23 +254,13 @@ impl Votes {
     }
 }
 
-/// The number of voters among `replicas` replicas, which is odd.
-pub fn voters_among(replicas: usize) -> usize {
-    if replicas.is_multiple_of(2) { replicas.saturating_sub(1) } else { replicas }
-}
-
 /// The nodes for `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
 /// replicas, and each shard has its replicas in different zones if there are enough. The first node of a shard
 /// campaigns first, and these first places are also evenly distributed. The number of nodes is odd, so that all of them
-/// vote. Draining nodes are used if all others are dead. It is zero if no node that stores shards and that the policy allows is alive.
+/// vote. If too few nodes accept replicas, draining nodes and then dead ones fill that number. It is zero if the policy allows no node.
 pub fn for_new_shards(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Vec<NodeId>> {
     let mut model = Model::for_new_shards(catalog, policy);
-    let nodes = match model.nodes_for_new_shards() {
-        0 => model.accept_on_draining_nodes(),
-        nodes => nodes,
-    };
-    let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
-    let replicas = voters_among(nodes.min(factor));
+    let replicas = voters_among(catalog.replicas_under(policy).max(1));
     (0..count).map(|_| model.place_shard(replicas)).collect()
 }
 
@@ -302,6 +316,7 @@ mod tests {
             placed: &placed,
             unfit: &unfit,
             voters_max: voters_max(&Catalog::default(), shard),
+            quorum: &Quorum::default(),
         };
         let leader = voters[0];
         next_step(&wanted, &GroupNow { leader, voters: &voters, learners: &learners, caught_up: &caught_up })
@@ -318,12 +333,53 @@ mod tests {
         let now = GroupNow { leader: voters[0], voters: &voters, learners: &[], caught_up: &caught_up };
         let step = |wanted: &[u64]| {
             next_step(
-                &GroupWanted { shard: SHARD, placed: &placed(wanted), unfit: &unfit, voters_max: 3 },
+                &GroupWanted {
+                    shard: SHARD,
+                    placed: &placed(wanted),
+                    unfit: &unfit,
+                    voters_max: 3,
+                    quorum: &Quorum::default(),
+                },
                 &now,
             )
         };
         assert_eq!(step(&[1, 2, 3, 4, 5]), replace(&[], &[2, 3], &[]));
         assert_eq!(step(&[1, 2, 3]), None);
+    }
+
+    #[test]
+    fn a_group_reaches_and_keeps_its_quorum_without_absent_nodes() {
+        let step = |wanted: &[u64], voters: &[u64], caught_up: &[u64], absent: &[u32]| {
+            let learners =
+                Vec::from_iter(wanted.iter().filter(|id| !voters.contains(id)).copied().map(ReplicaId));
+            let quorum = Quorum {
+                voters_min: wanted.len().max(3),
+                absent: absent.iter().copied().map(NodeId).collect(),
+            };
+            next_step(
+                &GroupWanted {
+                    shard: SHARD,
+                    placed: &placed(wanted),
+                    unfit: &BTreeSet::new(),
+                    voters_max: usize::MAX,
+                    quorum: &quorum,
+                },
+                &GroupNow {
+                    leader: ReplicaId(1),
+                    voters: &ids(voters),
+                    learners: &learners,
+                    caught_up: &ids(caught_up),
+                },
+            )
+        };
+        assert_eq!(step(&[1, 2, 3], &[1], &[1, 2], &[3]), Some(Step::Promote(ids(&[2, 3]))));
+        assert_eq!(
+            step(&[1, 2, 3, 4, 5], &[1, 2, 3], &[1, 2, 3], &[4, 5]),
+            Some(Step::Promote(ids(&[4, 5])))
+        );
+        assert_eq!(step(&[1, 2, 3], &[1], &[1, 2], &[]), None, "the third is catching up");
+        assert_eq!(step(&[1, 2, 3], &[1], &[1], &[2, 3]), None, "the change could not be committed");
+        assert_eq!(step(&[1, 2], &[1, 2, 3], &[1, 2], &[]), None, "a lost replica has no successor yet");
     }
 
     #[test]

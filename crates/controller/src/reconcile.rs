@@ -190,6 +190,7 @@ impl Reconciler {
                     placed: &placement.replicas,
                     unfit: &BTreeSet::new(),
                     voters_max: usize::MAX,
+                    quorum: &self.quorum(&self.cluster.catalog_copy(), placement.shard),
                 };
                 let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
                 pending |= self.step_group(&wanted, leaving, &replica).await?;
@@ -353,6 +354,7 @@ impl Reconciler {
             placed: &cluster.catalog,
             unfit: &unfit,
             voters_max: placement::voters_max(catalog, CATALOG_SHARD),
+            quorum: &self.quorum(catalog, CATALOG_SHARD),
         };
         // Moves of the catalog's replicas are never cancelled.
         let leaving = Leaving { replicas: &cluster.leaving, cancels_seen: 0 };

@@ -173,6 +173,10 @@ pub enum Bug {
     VotersIgnoreZones,
     /// The log of an ended shard goes to the general archive, although its database must stay in an area.
     ArchivedOutsideArea,
+    /// A shard that is made while nodes are dead has voters only on the live ones.
+    DeadNodesLowerQuorum,
+    /// The catalog stores the whole error of a failed index build, with the duplicate key.
+    FailureQuotesValue,
     /// A shard stops registering the keys of a dropped index while the directory still answers for it.
     DroppedIndexNotRevoked,
     /// Nodes accept one that runs on an old disk. Done by the simulator.
@@ -249,7 +253,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 113] = [
+    pub const ALL: [(&'static str, Bug); 115] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -304,6 +308,8 @@ impl Bug {
         ("stray-not-noted", Bug::StrayNotNoted),
         ("voters-ignore-zones", Bug::VotersIgnoreZones),
         ("archived-outside-area", Bug::ArchivedOutsideArea),
+        ("dead-nodes-lower-quorum", Bug::DeadNodesLowerQuorum),
+        ("failure-quotes-value", Bug::FailureQuotesValue),
         ("promise-not-kept", Bug::PromiseNotKept),
         ("close-without-lease", Bug::CloseWithoutLease),
         ("voters-change-ignored", Bug::VotersChangeIgnored),

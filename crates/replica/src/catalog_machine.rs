@@ -18,6 +18,20 @@ pub struct CatalogMachine {
     commands: u32,
 }
 
+impl CatalogMachine {
+    /// For an injected bug: the catalog in which a command that makes shards does not count the dead nodes.
+    fn without_dead_nodes(&self, command: &Command) -> Option<Catalog> {
+        let makes_shards =
+            matches!(command.unstamped().0, Command::CreateCollection { .. } | Command::BeginReshard { .. });
+        let mut catalog = makes_shards.then(|| self.proposed.clone())?;
+        for node in self.proposed.nodes().filter(|node| node.dead) {
+            let facts = catalog::NodeFacts { storage: false, ..node.facts.clone() };
+            catalog.apply(&catalog.evaluate(&Command::RenewNode { node: node.id, facts }).ok()?.0).ok()?;
+        }
+        Some(catalog)
+    }
+}
+
 impl StateMachine for CatalogMachine {
     type Command = Command;
     type Reply = Reply;
@@ -36,7 +50,12 @@ impl StateMachine for CatalogMachine {
         command: &Command,
         batch: &mut KvBatch,
     ) -> storage::Result<base::Result<Reply>> {
-        match self.proposed.evaluate_at(command, cx.commit_timestamp) {
+        let misjudged = cx
+            .bug
+            .is(crate::bugs::Bug::DeadNodesLowerQuorum)
+            .then(|| self.without_dead_nodes(command))
+            .flatten();
+        match misjudged.as_ref().unwrap_or(&self.proposed).evaluate_at(command, cx.commit_timestamp) {
             Ok((mut changes, reply)) => {
                 if let Command::TrimLog { until } = command {
                     let all = LogRecord::range(EventPosition::first_at(Timestamp::default()));

@@ -20,6 +20,8 @@ pub(super) struct Misfit {
 /// A policy, applied to the nodes of a model by their positions.
 pub(super) struct Fit {
     pub(super) policy: Policy,
+    /// The intended number of replicas of a shard.
+    pub(super) replicas: usize,
     nodes: Vec<NodeFit>,
     /// How many replicas of a shard belong at home.
     at_home: usize,
@@ -50,7 +52,7 @@ impl Fit {
             false => usize::from(policy.home.is_some()),
         };
         let has_regions = nodes.windows(2).any(|pair| pair[0].locality.region != pair[1].locality.region);
-        Fit { policy, nodes, at_home, has_regions }
+        Fit { replicas: catalog.replicas_under(&policy), policy, nodes, at_home, has_regions }
     }
 
     pub(super) fn allows(&self, node: usize) -> bool {

@@ -333,19 +333,6 @@ impl<'a> Model<'a> {
         Some(self.nodes[to].record.id)
     }
 
-    /// Lets all live nodes that store shards accept replicas, even if they are draining. Returns their number.
-    pub(crate) fn accept_on_draining_nodes(&mut self) -> usize {
-        for node in &mut self.nodes {
-            node.accepts_replicas = node.record.facts.storage && node.record.is_member() && !node.record.dead;
-        }
-        self.nodes_for_new_shards()
-    }
-
-    /// The number of nodes that may get replicas of new shards.
-    pub(crate) fn nodes_for_new_shards(&self) -> usize {
-        self.receivers().into_iter().filter(|node| self.fits[0].allows(*node)).count()
-    }
-
     /// Selects at most `count` nodes for a new shard, and adds its replicas there. They fit the policy, are those with
     /// the fewest replicas, and with the fewest shards in common, so that the load of a lost node is spread over many
     /// others. The first replica campaigns first, so its node is the one with the fewest first replicas.
@@ -353,20 +340,20 @@ impl<'a> Model<'a> {
         let (fit, mut chosen) = (&self.fits[0], Vec::<usize>::new());
         for _ in 0..count {
             let free = (0..self.nodes.len())
-                .filter(|at| self.nodes[*at].accepts_replicas && fit.allows(*at) && !chosen.contains(at));
+                .filter(|at| self.nodes[*at].may_found() && fit.allows(*at) && !chosen.contains(at));
             let rank = |at: &usize| {
                 let carries = &self.nodes[*at];
                 let misfit = (fit.misfit(*at, chosen.iter().copied()), carries.record.slow.is_some());
                 let shared: usize =
                     chosen.iter().map(|other| self.shared[at * self.nodes.len() + other]).sum();
-                (carries.record.lacks_space, misfit, carries.replicas, shared, carries.record.id)
+                (carries.handicap(), misfit, carries.replicas, shared, carries.record.id)
             };
             chosen.extend(free.min_by_key(rank));
         }
         let first = (0..chosen.len()).min_by_key(|position| {
             let carries = &self.nodes[chosen[*position]];
             (
-                carries.record.lacks_space,
+                carries.handicap(),
                 fit.primary_rank(chosen[*position]),
                 carries.first_replicas,
                 carries.replicas,
@@ -434,5 +421,15 @@ fn nodes<'a>(catalog: &'a Catalog, observed: &Observed) -> Vec<NodeLoad<'a>> {
 impl NodeLoad<'_> {
     pub(super) fn is_draining(&self) -> bool {
         self.record.state == NodeState::Draining
+    }
+
+    /// Whether a new shard may begin with a voter on the node, if it finds too few better ones.
+    fn may_found(&self) -> bool {
+        self.record.is_in_use() || self.record.facts.storage && !self.record.dead
+    }
+
+    /// What speaks against a replica of a new shard on the node, the gravest first.
+    fn handicap(&self) -> [bool; 3] {
+        [self.record.dead, self.is_draining(), self.record.lacks_space]
     }
 }

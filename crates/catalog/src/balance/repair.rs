@@ -4,16 +4,19 @@
 //! fewest remaining replicas come first.
 
 use super::{Action, Model, Proposal};
+use crate::quorum::voters_among;
 use crate::{Catalog, NodeState};
 
 /// Whether [`plan`] may propose anything. It needs no model, so it is cheap enough for every change of the catalog.
 pub(super) fn may_be_due(catalog: &Catalog) -> bool {
     let factor = catalog.cluster().replication_factor as usize;
+    let voters = voters_among(catalog.replicas_wanted());
     catalog.copysets.keys().any(|nodes| {
         let live = || {
             nodes.iter().filter_map(|node| catalog.node(*node)).filter(|node| node.is_member() && !node.dead)
         };
-        live().any(|node| node.state == NodeState::Draining)
+        nodes.len() < voters
+            || live().any(|node| node.state == NodeState::Draining)
             || live().count() < factor
                 && catalog.nodes().any(|node| node.takes_replicas() && !nodes.contains(&node.id))
     })
@@ -41,10 +44,14 @@ fn rebuild(model: &mut Model<'_>) -> Vec<Proposal> {
     let mut proposals = Vec::new();
     for shard in short {
         let held = &model.shards[shard].replicas;
-        match held.iter().copied().find(|node| model.nodes[*node].record.dead) {
-            Some(dead) => proposals.extend(replace_dead(model, shard, dead)),
-            None => proposals.extend(place_missing(model, shard)),
-        }
+        let rebuilt = match held.iter().copied().find(|node| model.nodes[*node].record.dead) {
+            Some(dead) => replace_dead(model, shard, dead),
+            None => {
+                let node = model.best_node(shard, None, false).filter(|node| !model.is_full(*node));
+                node.map(|node| place_missing(model, shard, node))
+            }
+        };
+        proposals.extend(rebuilt.or_else(|| fill_quorum(model, shard)));
     }
     proposals
 }
@@ -55,8 +62,24 @@ fn replace_dead(model: &mut Model<'_>, shard: usize, dead: usize) -> Option<Prop
     Some(model.move_replica(shard, dead, to, &why))
 }
 
-fn place_missing(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
-    let node = model.best_node(shard, None, false).filter(|node| !model.is_full(*node))?;
+/// Gives a shard that has too few replicas for its quorum another one, although no node is free: it takes back a leaving replica, or
+/// places one on a dead node.
+fn fill_quorum(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
+    let (held, fit) = (&model.shards[shard], model.fit(shard));
+    if held.replicas.len() >= voters_among(fit.replicas) {
+        return None;
+    }
+    let is_candidate = |node: &usize| {
+        model.nodes[*node].record.is_in_use() && fit.allows(*node) && !held.replicas.contains(node)
+    };
+    let objections = |node: &usize| (model.nodes[*node].record.dead, held.leaving.contains(node));
+    let best = (0..model.nodes.len()).filter(is_candidate).min_by_key(objections);
+    // A node without an objection is only busy, and is waited for, unless a move of the shard waits for this replica.
+    let node = best.filter(|node| objections(node) != (false, false) || !held.leaving.is_empty())?;
+    Some(place_missing(model, shard, node))
+}
+
+fn place_missing(model: &mut Model<'_>, shard: usize, node: usize) -> Proposal {
     let reason = format!(
         "{} has {} of {} replicas: one more is placed on {}",
         model.title(shard),
@@ -66,7 +89,7 @@ fn place_missing(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
     );
     model.place(shard, node);
     let (shard, node) = (model.shards[shard].placement.shard, model.nodes[node].record.id);
-    Some(Proposal { action: Action::PlaceReplica { shard, node }, reason })
+    Proposal { action: Action::PlaceReplica { shard, node }, reason }
 }
 
 /// Moves the node's replicas away, as many as may move at a time. It starts with those that can go to the nodes with

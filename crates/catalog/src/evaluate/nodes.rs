@@ -9,6 +9,7 @@ use storage::KvBatch;
 
 use crate::balance::Model;
 use crate::placement::REPLICATION_FACTOR_MAX;
+use crate::quorum::Quorum;
 use crate::record::encode;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Catalog, Counters, collection_key, put_collection, put_node};
 use crate::{
@@ -257,15 +258,27 @@ impl Catalog {
 
     fn place_replica(&self, batch: &mut KvBatch, shard: ShardId, node: NodeId) -> Result<()> {
         let (mut record, position) = self.shard_to_change(shard)?;
+        let policy = self.policy_of(&record.namespace);
         let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
         let factor = usize::try_from(self.cluster.replication_factor).unwrap_or(usize::MAX);
         // Another command may have placed the missing replica.
-        if placement.replicas.len() >= factor || placement.members().any(|placed| placed.node == node) {
+        if placement.replicas.len() >= factor || placement.replicas.iter().any(|placed| placed.node == node) {
             return Ok(());
         }
-        self.check_takes(node, shard)?;
+        let fills_quorum = placement.replicas.len() < Quorum::of(self, shard).voters_min
+            && self.node(node).is_some_and(|node| node.is_in_use() && policy.allows(&node.facts));
         let mut counters = self.counters;
-        placement.replicas.push(new_replica(&mut counters, node));
+        let placed = match (placement.leaving.iter().position(|leaving| leaving.node == node), fills_quorum) {
+            (Some(_), false) => return Ok(()),
+            (Some(at), true) => {
+                // As after a cancelled move, a report that the replica has left must not count.
+                placement.cancels += 1;
+                ReplicaPlacement { successor: None, ..placement.leaving.remove(at) }
+            }
+            (None, true) => new_replica(&mut counters, node),
+            (None, false) => self.check_takes(node, shard).map(|()| new_replica(&mut counters, node))?,
+        };
+        placement.replicas.push(placed);
         batch.put(COUNTERS_KEY, encode(&counters));
         put_collection(batch, &record);
         Ok(())

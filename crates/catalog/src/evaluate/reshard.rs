@@ -14,12 +14,14 @@
 //! Invariants: exactly one shard of the shard map owns each hash. A collection has one reshard at a time. The hash
 //! range of a shard never changes.
 
-use base::{Code, CollectionId, Epoch, Error, IndexId, ReplicaId, ReshardId, Result, ShardId};
+use base::{Code, CollectionId, Epoch, Error, IndexId, NodeId, ReplicaId, ReshardId, Result, ShardId};
 use document::HashRange;
 use storage::KvBatch;
 
 use super::key_choice;
 use super::nodes::forget_retired;
+use crate::policy::Policy;
+use crate::quorum::voters_among;
 use crate::state::{Counters, put_collection, put_counters};
 use crate::{
     Birth, Catalog, CollectionRecord, Failure, IndexSpec, IndexState, ReplicaPlacement, Reply, Reshard,
@@ -57,8 +59,10 @@ impl Catalog {
             return Ok(Reply::Done);
         }
         let mut counters = self.counters;
+        let policy = self.policy_of(&record.namespace);
+        self.check_keeps_quorum(&record, plan, &policy)?;
         let targets =
-            self.new_shards(&mut counters, &record.namespace, record.shard_map.epoch.next(), &plan.targets)?;
+            self.new_shards(&mut counters, &policy, record.shard_map.epoch.next(), &plan.targets)?;
         super::implicit::drop_needless(self, &mut record);
         let has_buckets = self.uses_buckets(&record.options);
         note_birth(&mut record, plan, has_buckets);
@@ -83,22 +87,54 @@ impl Catalog {
         Ok(Reply::Reshard(id))
     }
 
+    /// Fails if the targets would have fewer voters than their sources, because a node has left their area by a change of its labels.
+    fn check_keeps_quorum(
+        &self,
+        record: &CollectionRecord,
+        plan: &ReshardPlan,
+        policy: &Policy,
+    ) -> Result<()> {
+        let had = sources(record, &plan.sources).iter().map(|shard| shard.replicas.len()).max().unwrap_or(0);
+        let (voters, nodes) = (voters_among(had.min(self.replicas_wanted())), self.replicas_under(policy));
+        if nodes >= voters {
+            return Ok(());
+        }
+        let message = format!(
+            "the shards of {} have {voters} voters, but its placement ({policy}) has nodes for only {nodes}: add a node there first",
+            record.namespace
+        );
+        Err(Error::new(Code::OPERATION_FAILED, message))
+    }
+
+    /// Fails unless a shard with voters on these nodes could elect a primary.
+    fn check_founders(&self, nodes: &[NodeId], policy: &Policy) -> Result<()> {
+        let alive = nodes.iter().filter(|node| self.node(**node).is_some_and(|node| !node.dead)).count();
+        let majority = nodes.len() / 2 + 1;
+        if alive >= majority {
+            return Ok(());
+        }
+        let place = policy.only.as_ref().map_or("of this cluster".to_owned(), |area| format!("in {area}"));
+        let message = match alive {
+            0 => format!("no node {place} can hold data: each is dead, or has the role of a router only"),
+            _ => format!(
+                "a new shard needs {majority} of its {} replicas, but the live nodes {place} can hold only {alive}: start a dead node, or \
+                 add a node",
+                nodes.len()
+            ),
+        };
+        Err(Error::new(Code::OPERATION_FAILED, message))
+    }
+
     /// Places new shards for these hashes, which are used from the epoch `since` on.
     pub(super) fn new_shards(
         &self,
         counters: &mut Counters,
-        namespace: &base::Namespace,
+        policy: &Policy,
         since: Epoch,
         ranges: &[HashRange],
     ) -> Result<Vec<ShardPlacement>> {
-        let policy = self.policy_of(namespace);
-        let nodes = placement::for_new_shards(self, &policy, ranges.len());
-        if nodes.iter().any(Vec::is_empty) {
-            let place = policy.only.map_or("of this cluster".to_owned(), |area| format!("in {area}"));
-            let message =
-                format!("no node {place} can hold data: each is dead, or has the role of a router only");
-            return Err(Error::new(Code::OPERATION_FAILED, message));
-        }
+        let nodes = placement::for_new_shards(self, policy, ranges.len());
+        nodes.iter().try_for_each(|nodes| self.check_founders(nodes, policy))?;
         let shards = ranges.iter().zip(nodes).map(|(hashes, nodes)| {
             let shard = counters.shard;
             counters.shard = shard.next();

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use base::{Code, LogIndex, NodeId, ReplicaId, Result, ShardId};
 use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
+use catalog::quorum::Quorum;
 use catalog::{Catalog, Command, ReplicaPlacement};
 use cluster::retry::is_stale;
 use replica::bugs::Bug;
@@ -106,6 +107,15 @@ impl Reconciler {
         unfit
     }
 
+    /// The quorum that a group must reach and keep.
+    pub(super) fn quorum(&self, catalog: &Catalog, shard: ShardId) -> Quorum {
+        if self.cluster.has_bug(Bug::DeadNodesLowerQuorum) {
+            Quorum::default()
+        } else {
+            Quorum::of(catalog, shard)
+        }
+    }
+
     /// Transfers the leadership of the catalog to a voter that is not slow. Returns whether there is one.
     pub(super) async fn leave_catalog(&self, catalog: &Catalog) -> bool {
         let replica = self.cluster.catalog_replica();
@@ -126,9 +136,10 @@ impl Reconciler {
     async fn current_step(&self, shard: ShardId, group: &GroupNow<'_>) -> Result<Option<Step>> {
         let catalog = self.cluster.catalog_now().await?;
         let (unfit, voters_max) = (self.unfit_voters(&catalog, shard), voters_max(&catalog, shard));
-        let placed = catalog.placed(shard);
-        Ok(placed
-            .and_then(|placed| next_step(&GroupWanted { shard, placed, unfit: &unfit, voters_max }, group)))
+        let (placed, quorum) = (catalog.placed(shard), &self.quorum(&catalog, shard));
+        Ok(placed.and_then(|placed| {
+            next_step(&GroupWanted { shard, placed, unfit: &unfit, voters_max, quorum }, group)
+        }))
     }
 
     /// The members that may get a vote. A member that does not answer is not among them, even if it has all entries,

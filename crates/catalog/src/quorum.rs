@@ -1,0 +1,48 @@
+//! How many voters a group must have, whatever has failed (`docs/decisions/104-full-quorums.md`).
+//!
+//! Always holds: that number depends only on what an operator has chosen: the replication factor, the nodes in use, and the placement.
+//! A node that is dead or lacks space still counts, so a write needs as many disks on a bad day as on a good one.
+
+use std::collections::BTreeSet;
+
+use base::id::CATALOG_SHARD;
+use base::{NodeId, ShardId};
+
+use crate::Catalog;
+use crate::policy::Policy;
+
+/// The number of voters among `replicas` replicas, which is odd.
+pub fn voters_among(replicas: usize) -> usize {
+    if replicas.is_multiple_of(2) { replicas.saturating_sub(1) } else { replicas }
+}
+
+impl Catalog {
+    /// The intended number of replicas of a shard with this policy. It is lower than [`Catalog::replicas_wanted`] in a small area.
+    pub fn replicas_under(&self, policy: &Policy) -> usize {
+        let allowed = self.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts));
+        allowed.take(self.cluster().replication_factor as usize).count()
+    }
+}
+
+/// What the leader of a group needs to know to keep its quorum.
+#[derive(Clone, Debug, Default)]
+pub struct Quorum {
+    /// The fewest voters that the group should have.
+    pub voters_min: usize,
+    /// Nodes that are dead or lack space. The group does not wait for their replicas to reach `voters_min`.
+    pub absent: BTreeSet<NodeId>,
+}
+
+impl Quorum {
+    /// The quorum of a shard, or of the catalog.
+    pub fn of(catalog: &Catalog, shard: ShardId) -> Quorum {
+        let replicas = match shard {
+            CATALOG_SHARD => catalog.replicas_wanted(),
+            _ => catalog
+                .placement(shard)
+                .map_or(0, |(record, _)| catalog.replicas_under(&catalog.policy_of(&record.namespace))),
+        };
+        let absent = catalog.nodes().filter(|node| node.dead || node.lacks_space).map(|node| node.id);
+        Quorum { voters_min: voters_among(replicas), absent: absent.collect() }
+    }
+}
