@@ -584,6 +584,9 @@ pub struct Failure {
     /// The additional fields of the reply, as the bytes of a BSON document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<bson::Binary>,
+    /// The node that has the real message and details, because they may quote a document.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld_by: Option<NodeId>,
 }
 
 impl Failure {
@@ -594,7 +597,7 @@ impl Failure {
             bytes: bytes.to_vec(),
         };
         let details = error.details.as_deref().map(binary);
-        Failure { code: error.code.0, message: error.message.clone(), details }
+        Failure { code: error.code.0, message: error.message.clone(), details, withheld_by: None }
     }
 
     /// Converts it back to an error.
@@ -621,11 +624,6 @@ impl IndexFailure {
     /// The failure of an index.
     pub fn new(index: IndexId, error: &Error) -> IndexFailure {
         IndexFailure { index, failure: Failure::new(error) }
-    }
-
-    /// Converts it back to an error.
-    pub fn error(&self) -> Error {
-        self.failure.error()
     }
 }
 

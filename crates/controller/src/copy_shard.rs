@@ -141,7 +141,11 @@ impl ReshardCopies {
         }
         // The message can have values of documents. Clients see it in the reply to their command.
         tracing::warn!(code = %error.code, "the reshard failed and is being aborted");
-        let step = ReshardStep::Abort { failure: Failure::new(&error) };
+        let failure = match error.code {
+            Code::OUT_OF_DISK_SPACE => Failure::new(&error),
+            _ => self.cluster.withhold(cluster::peer::FailedWork::Reshard(collection, reshard), &error),
+        };
+        let step = ReshardStep::Abort { failure };
         if let Err(error) =
             self.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await
         {

@@ -16,6 +16,7 @@ use base::{Code, CollectionId, IndexId, Namespace, Result};
 use bytes::Bytes;
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
 use cluster::build_progress::{BuildKey, ShardBuild};
+use cluster::peer::FailedWork;
 use cluster::retry::ends_command;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
@@ -93,7 +94,8 @@ impl IndexBuilds {
                 Err(error) => {
                     // The message can have values of documents. Clients see it in the reply to their command.
                     tracing::warn!(code = %error.code, index = %builder.spec.name, "an index could not be built");
-                    Command::IndexFailed { collection, failure: IndexFailure::new(index, &error) }
+                    let failure = builds.cluster.withhold(FailedWork::Index(collection, index), &error);
+                    Command::IndexFailed { collection, failure: IndexFailure { index, failure } }
                 }
             };
             // The next leader, or the next reconciliation, builds the index again.

@@ -12,10 +12,12 @@ use std::sync::Arc;
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Namespace, Result};
 use catalog::{
-    Catalog, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, Reply, key_document,
+    Catalog, CollectionRecord, CollectionState, Command, IndexFailure, IndexSpec, IndexState, Reply,
+    key_document,
 };
 use cluster::command::buckets::check_not_buckets;
 use cluster::command::{CreateIndexesCommand, CreateIndexesReply, IndexSelector};
+use cluster::peer::FailedWork;
 use cluster::resolve::{counted_indexes, live_indexes};
 use cluster::{Cluster, OperationContext};
 use shard::client::ShardClient;
@@ -47,12 +49,13 @@ impl Indexes {
         let added = self.add_indexes(cx, before.id, &command.indexes).await?;
         let built = self.cluster.await_catalog(cx, |catalog| match active(catalog, before.id) {
             Some(record) => built(record, &command.indexes),
-            None => Some(Err(Error::new(Code::INDEX_BUILD_ABORTED, "the collection was dropped"))),
+            None => Some(Err(Unbuilt::Aborted("the collection was dropped"))),
         });
         let built = built.await?;
         // By its id: another collection may have its name now.
         let after = active(&self.cluster.catalog_copy(), before.id).cloned();
-        if let Err(error) = built {
+        if let Err(unbuilt) = built {
+            let error = self.error_of(before.id, unbuilt).await;
             if let Some(record) = &after {
                 self.drop_index_ids(cx, record, added).await?;
             }
@@ -64,6 +67,15 @@ impl Indexes {
             num_indexes_after: counted_indexes(after).count(),
             created_collection: false,
         })
+    }
+
+    async fn error_of(&self, collection: CollectionId, unbuilt: Unbuilt) -> Error {
+        match unbuilt {
+            Unbuilt::Aborted(why) => Error::new(Code::INDEX_BUILD_ABORTED, why),
+            Unbuilt::Failed(IndexFailure { index, failure }) => {
+                self.cluster.disclose(FailedWork::Index(collection, index), &failure).await
+            }
+        }
     }
 
     /// Adds indexes to the catalog. Waits while the collection is being resharded.
@@ -208,8 +220,14 @@ fn active(catalog: &Catalog, collection: CollectionId) -> Option<&Arc<Collection
     catalog.collection(collection).filter(|record| record.state == CollectionState::Active)
 }
 
+/// Why an index does not become ready.
+enum Unbuilt {
+    Aborted(&'static str),
+    Failed(IndexFailure),
+}
+
 /// Whether the wanted indexes are ready, or the reason why one cannot be built. `None` while they are being built.
-fn built(record: &CollectionRecord, wanted: &[IndexSpec<()>]) -> Option<Result<()>> {
+fn built(record: &CollectionRecord, wanted: &[IndexSpec<()>]) -> Option<Result<(), Unbuilt>> {
     let id_key = IndexSpec::id_index().key;
     let mut is_building = false;
     // The index on `_id` exists, whatever a command calls it.
@@ -222,11 +240,10 @@ fn built(record: &CollectionRecord, wanted: &[IndexSpec<()>]) -> Option<Result<(
         }
         let failed = named().find(|(_, state)| *state == IndexState::Failed);
         let failure = failed.and_then(|(failed, _)| {
-            record.failures.iter().find(|failure| failure.index == failed.id).map(|failure| failure.error())
+            record.failures.iter().find(|failure| failure.index == failed.id).cloned()
         });
         // Another client may have dropped it, also because its own command for the same index has failed.
-        let dropped = || Error::new(Code::INDEX_BUILD_ABORTED, "the index was dropped");
-        return Some(Err(failure.unwrap_or_else(dropped)));
+        return Some(Err(failure.map_or(Unbuilt::Aborted("the index was dropped"), Unbuilt::Failed)));
     }
     (!is_building).then_some(Ok(()))
 }

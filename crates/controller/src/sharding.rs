@@ -423,7 +423,8 @@ impl Resharding {
             .await?;
         match outcome {
             Some(outcome) if outcome.id == id => {
-                outcome.failure.map_or(Ok(()), |failure| Err(failure.error()))
+                let Some(failure) = outcome.failure else { return Ok(()) };
+                Err(self.cluster.disclose(cluster::peer::FailedWork::Reshard(record.id, id), &failure).await)
             }
             Some(_) => Ok(()),
             None => Err(Error::new(

@@ -9,6 +9,7 @@ pub mod client_operations;
 pub(crate) mod closed_ahead;
 pub mod collation;
 pub mod cutoff;
+mod failures;
 pub mod far_nodes;
 mod fault_injection;
 mod first_use;
@@ -109,6 +110,8 @@ pub struct Cluster {
     pub use_check: OnceLock<first_use::UseCheck>,
     /// How far the index builds of this node's primaries are.
     pub builds: build_progress::BuildProgress,
+    /// The errors that this node has kept out of the catalog.
+    pub withheld: failures::WithheldErrors,
     /// The search indexes of this node's replicas.
     pub search: search_indexes::SearchIndexes,
     /// The derived columns of this node's replicas.
@@ -156,6 +159,7 @@ impl Cluster {
             id_salt: xxhash_rust::xxh3::xxh3_64(cluster_id.as_bytes()),
             search: search_indexes::SearchIndexes::new(segments),
             builds: Default::default(),
+            withheld: Default::default(),
             work: Default::default(),
             seeds: AtomicU64::new(boot.0),
             entropy,

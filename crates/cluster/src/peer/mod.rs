@@ -9,6 +9,7 @@ mod clients;
 mod compaction;
 mod copies;
 mod directory;
+mod failures;
 mod health;
 mod search;
 
@@ -30,6 +31,7 @@ pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
 pub use self::directory::{
     Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing,
 };
+pub use self::failures::FailedWork;
 pub use self::health::{IndexOmissions, NodeReport, PrimaryReport, Quorum};
 pub use self::search::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
@@ -174,6 +176,9 @@ pub enum PeerRequest {
     /// The same for a time that is still ahead, which the voter promises. Since the cluster's version 17.
     #[n(73)]
     CatalogPromise(#[n(0)] Timestamp),
+    /// Asks for an error that the node has kept out of the catalog. Since the cluster's version 20.
+    #[n(90)]
+    WithheldError(#[n(0)] FailedWork),
 }
 
 /// An operation with its context.
@@ -390,6 +395,9 @@ impl Operation {
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]
 pub enum PeerReply {
+    /// The error that was asked for.
+    #[n(90)]
+    WithheldError(#[cbor(n(0), with = "document::cbor")] Error),
     /// To `Operation`.
     #[n(0)]
     Operation(#[n(0)] Box<Executed>),

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use base::{Code, Error, Result};
-use catalog::{CollectionRecord, IndexFailure, IndexSpec};
+use base::Result;
+use catalog::{CollectionRecord, IndexSpec};
 use cluster::OperationContext;
 
-use super::{Indexes, active};
+use super::{Indexes, Unbuilt, active};
 
 impl Indexes {
     /// On return, `_id` is unique over all shards. Fails with `DuplicateKey` (11000), and leaves nothing behind, if it is not.
@@ -20,19 +20,20 @@ impl Indexes {
         let added = self.add_indexes(cx, record.id, &[IndexSpec::unique_ids_index()]).await?;
         // An earlier command may have begun the build.
         let first = record.unique_ids_index().map_or(record.next_index, |(spec, _)| spec.id);
-        let aborted = |why| Error::new(Code::INDEX_BUILD_ABORTED, why);
         let built = self.cluster.await_catalog(cx, |catalog| match active(catalog, record.id) {
-            None => Some(Err(aborted("the collection was dropped"))),
+            None => Some(Err(Unbuilt::Aborted("the collection was dropped"))),
             Some(now) if now.unique_ids_index().is_some() => now.has_unique_ids().then_some(Ok(())),
             Some(now) => {
                 let is_of_client = |id| now.indexes.iter().any(|(spec, _)| spec.id == id && spec.is_shown());
                 let failure =
                     now.failures.iter().rfind(|failed| failed.index >= first && !is_of_client(failed.index));
                 Some(Err(failure
-                    .map_or_else(|| aborted("another command has ended the check"), IndexFailure::error)))
+                    .cloned()
+                    .map_or(Unbuilt::Aborted("another command has ended the check"), Unbuilt::Failed)))
             }
         });
-        let Err(error) = built.await? else { return Ok(()) };
+        let Err(unbuilt) = built.await? else { return Ok(()) };
+        let error = self.error_of(record.id, unbuilt).await;
         if active(&self.cluster.catalog_copy(), record.id).is_some() {
             self.drop_index_ids(cx, record, added).await?;
         }

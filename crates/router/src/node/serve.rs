@@ -103,6 +103,14 @@ impl Router {
                 PeerRequest::IsBuilding(shard) => {
                     Ok(PeerReply::Running(self.cluster.is_building_here(shard)))
                 }
+                PeerRequest::WithheldError(work) => {
+                    self.cluster.withheld.get(work).map(PeerReply::WithheldError).ok_or_else(|| {
+                        PeerFailure::Refused {
+                            error: base::Error::bad_value("this node no longer has the error"),
+                            primary: None,
+                        }
+                    })
+                }
                 PeerRequest::WallClock => Ok(PeerReply::WallClock(self.cluster.clock.wall_ms())),
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.status.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.monitor.health_report().await)),

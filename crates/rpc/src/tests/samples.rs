@@ -521,6 +521,14 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     let run = RemoteOperation { written: Some(written(|_| joint::recorded_run())), ..operation.clone() };
     requests.push(PeerRequest::Queued(Box::new(run)));
     requests.push(PeerRequest::Operation(Box::new(operation)));
+    requests.push(PeerRequest::WithheldError(router::peer::FailedWork::Index(
+        base::CollectionId(3),
+        base::IndexId(2),
+    )));
+    requests.push(PeerRequest::WithheldError(router::peer::FailedWork::Reshard(
+        base::CollectionId(3),
+        base::ReshardId(2),
+    )));
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
