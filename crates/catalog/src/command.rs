@@ -406,7 +406,23 @@ pub enum Command {
         /// The shard.
         shard: ShardId,
     },
-    /// Creates [`crate::Catalog::archive`], unless it exists.
+    /// Prepares [`crate::Catalog::open_archive_of`]. Since the cluster's version 20, as the next one.
+    OpenArchive {
+        /// The database.
+        database: String,
+    },
+    /// Reports that a log of an outdated archive is in another one.
+    LogMoved {
+        /// The collection of the ended shard.
+        collection: CollectionId,
+        /// That shard.
+        shard: ShardId,
+        /// The time of its newest event.
+        newest: Timestamp,
+        /// The key of the other archive.
+        archive: String,
+    },
+    /// Before the cluster's version 20: creates the general archive, unless it exists.
     CreateArchive,
     /// The same for the collections that must stay in an area. Since the cluster's version 17.
     CreateArchiveIn {
@@ -419,7 +435,7 @@ pub enum Command {
         shard: ShardId,
         /// The time of its newest event.
         newest: Option<Timestamp>,
-        /// The area of its archive. Since the cluster's version 17.
+        /// The key of its archive. Since the cluster's version 17.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         area: Option<String>,
     },

@@ -3,6 +3,7 @@
 //! This file has the commands that found and join a cluster, create collections, and change users and roles. Each
 //! other family of commands has its own file. Invariant: an evaluation only reads the catalog.
 
+mod confinement;
 mod drops;
 mod implicit;
 mod index_rules;
@@ -29,6 +30,7 @@ use storage::KvBatch;
 
 use self::drops::Occasion;
 pub use self::recover::NewIds;
+use crate::policy::Policy;
 use crate::record::{encode, first_epoch};
 use crate::settings::HISTORY_ENABLED;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Counters, put_collection, put_node};
@@ -52,7 +54,7 @@ impl Catalog {
                 self.found(&mut batch, name, *replication_factor, node)?
             }
             Command::JoinNode { token, facts } => self.join_node(&mut batch, token, facts)?,
-            Command::RenewNode { node, facts } => self.renew_node(&mut batch, *node, facts),
+            Command::RenewNode { node, facts } => self.renew_node(&mut batch, *node, facts)?,
             Command::CreateCollection { namespace, uuid, options, sharding, drops_seen } => self
                 .create_collection(
                     &mut batch,
@@ -151,11 +153,24 @@ impl Catalog {
             Command::ShardClosed { shard } => self.shard_closed(&mut batch, *shard),
             Command::CreateArchive => self.create_archive(&mut batch, None)?,
             Command::CreateArchiveIn { area } => self.create_archive(&mut batch, Some(area))?,
-            Command::LogArchived { shard, .. } => self.log_archived(&mut batch, *shard),
+            Command::OpenArchive { database } => self.open_archive(&mut batch, database)?,
+            Command::LogArchived { shard, area, .. } => {
+                self.log_archived(&mut batch, *shard, area.as_deref())?
+            }
+            Command::LogMoved { collection, archive, .. } => {
+                self.check_archive(*collection, Some(archive)).map(|()| Reply::Done)?
+            }
             // Its records are not in memory.
             Command::TrimLog { .. } => Reply::Done,
         };
         Ok((batch, reply))
+    }
+
+    /// This catalog as it would be after a batch that it has evaluated.
+    pub fn after(&self, batch: &KvBatch) -> Result<Catalog> {
+        let mut changed = self.clone();
+        changed.apply(batch).map_err(|fault| Error::bad_value(fault.message))?;
+        Ok(changed)
     }
 
     fn found(
@@ -208,6 +223,8 @@ impl Catalog {
             cluster.catalog.retain(|placed| placed.node != gone.id);
             self.replace_node(batch, &mut counters, gone, node.id);
         }
+        // Both steps may change the record of an archive.
+        self.after(batch)?.pin_policies(batch, named.map(|gone| &gone.facts), facts)?;
         cluster.catalog.push(nodes::new_replica(&mut counters, node.id));
         batch.put(COUNTERS_KEY, encode(&counters));
         batch.put(CLUSTER_KEY, encode(&cluster));
@@ -253,14 +270,15 @@ impl Catalog {
         }
     }
 
-    fn renew_node(&self, batch: &mut KvBatch, node: NodeId, facts: &NodeFacts) -> Reply {
+    fn renew_node(&self, batch: &mut KvBatch, node: NodeId, facts: &NodeFacts) -> Result<Reply> {
         if let Some(known) = self.nodes.get(&node)
             && known.is_member()
             && known.facts != *facts
         {
             put_node(batch, &NodeRecord { facts: facts.clone(), ..known.as_ref().clone() });
+            self.pin_policies(batch, Some(&known.facts), facts)?;
         }
-        Reply::Done
+        Ok(Reply::Done)
     }
 
     fn create_collection(
@@ -286,11 +304,33 @@ impl Catalog {
         if !options.is_empty() || sharding.is_some() {
             self.check_collection_options()?;
         }
+        let record = self.new_collection(
+            batch,
+            namespace,
+            &self.policy_of(namespace),
+            (uuid, time),
+            options,
+            sharding,
+        )?;
+        put_collection(batch, &record);
+        Ok(Reply::Collection(Box::new(record)))
+    }
+
+    /// Takes the ids for a collection, and returns its record for the caller to write.
+    fn new_collection(
+        &self,
+        batch: &mut KvBatch,
+        namespace: &Namespace,
+        policy: &Policy,
+        (uuid, time): ([u8; 16], Timestamp),
+        options: &CollectionOptions,
+        sharding: Option<&Sharding>,
+    ) -> Result<CollectionRecord> {
         let indexes = self.first_indexes(&options.collation)?;
         let count = sharding.map_or(1, |sharding| sharding.shards.max(1));
         let ranges = HashRange::WHOLE.split(count as usize);
         let mut counters = self.counters;
-        let shards = self.new_shards(&mut counters, &self.policy_of(namespace), first_epoch(), &ranges)?;
+        let shards = self.new_shards(&mut counters, policy, first_epoch(), &ranges)?;
         let shard_key =
             sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
         let mut record = CollectionRecord {
@@ -332,8 +372,7 @@ impl Catalog {
         record.births.extend(first_birth(&record, self.uses_buckets(options)));
         counters.collection = record.id.next();
         batch.put(COUNTERS_KEY, encode(&counters));
-        put_collection(batch, &record);
-        Ok(Reply::Collection(Box::new(record)))
+        Ok(record)
     }
 
     fn replica_gone(&self, batch: &mut KvBatch, collection: CollectionId, replica: ReplicaId) -> Reply {

@@ -30,6 +30,7 @@ mod cbor;
 pub mod locality;
 pub mod policy;
 pub mod quorum;
+pub mod confinement;
 pub mod survival;
 pub mod voters;
 pub mod balance;

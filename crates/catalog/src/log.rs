@@ -6,6 +6,8 @@
 //! Always holds: a record is in the entry of its command. A shard that leaves [`CollectionRecord::logging_shards`] gets a record
 //! that says so.
 
+use std::collections::BTreeMap;
+
 use base::versions::{ClusterVersion, Feature};
 use base::{CollectionId, EventPosition, HistoryId, IndexId, Namespace, ShardId, Timestamp};
 use bson::{Document, doc};
@@ -69,7 +71,7 @@ pub enum DefinitionChange {
     },
     /// A database was dropped.
     DatabaseDropped(String),
-    /// The replicas of a shard no longer have its log. It is in the archive, or lost.
+    /// The replicas of a shard no longer have its log. It is in an archive, or lost. A later record for the shard names another archive.
     ShardEnded {
         /// Its collection.
         collection: CollectionId,
@@ -77,7 +79,7 @@ pub enum DefinitionChange {
         shard: ShardId,
         /// It has no later event. `None` if it has had none.
         newest: Option<Timestamp>,
-        /// The area of the archive, if it is not the general one.
+        /// The key of the archive.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         area: Option<String>,
     },
@@ -151,6 +153,47 @@ impl DefinitionChange {
         });
         DefinitionChange::View { namespace, existed, options }
     }
+}
+
+/// The log of an ended shard that has had events.
+#[derive(Clone, Debug)]
+pub struct EndedLog {
+    /// Its collection.
+    pub collection: CollectionId,
+    /// The last name of that collection.
+    pub namespace: Namespace,
+    /// The shard.
+    pub shard: ShardId,
+    /// It has no later event.
+    pub newest: Timestamp,
+    /// The key of its archive.
+    pub archive: Option<String>,
+}
+
+/// The logs that readers can still ask for, according to all `records` of the catalog's log. `name_of` knows the collections that exist.
+pub fn ended_logs(
+    records: impl Iterator<Item = storage::Result<(Bytes, Bytes)>>,
+    name_of: impl Fn(CollectionId) -> Option<Namespace>,
+) -> storage::Result<Vec<EndedLog>> {
+    let (mut ended, mut dropped) = (BTreeMap::new(), BTreeMap::new());
+    for pair in records {
+        for change in pair.and_then(|(key, value)| LogRecord::decode(&key, &value))?.changes {
+            match change {
+                DefinitionChange::ShardEnded { collection, shard, area, newest: Some(newest) } => {
+                    ended.insert(shard, (collection, newest, area));
+                }
+                DefinitionChange::Collection { before: Some(before), after: None, .. } => {
+                    dropped.insert(before.id, before.namespace);
+                }
+                _ => {}
+            }
+        }
+    }
+    let log = |(shard, (collection, newest, archive))| {
+        let namespace = name_of(collection).or_else(|| dropped.get(&collection).cloned())?;
+        Some(EndedLog { collection, namespace, shard, newest, archive })
+    };
+    Ok(ended.into_iter().filter_map(log).collect())
 }
 
 impl LogRecord {

@@ -3,6 +3,7 @@
 //! The value of a record is `[format version u8][crc32 u32 LE][BSON]`. Fields may be added with default values, but a
 //! field's name must never be reused.
 
+mod archive;
 mod balancer;
 mod kept;
 mod key_choice;
@@ -21,12 +22,13 @@ use indexing::IndexSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::archive::Archive;
+pub(crate) use self::archive::{archive_key, archive_name};
 pub use self::balancer::BalancerSettings;
 pub use self::kept::KeptDrop;
 pub use self::key_choice::KeyChoice;
 pub(crate) use self::key_choice::key_names;
 pub use self::log::{CollectionLog, LogSwitch};
-pub(crate) use self::log::{archive_area, archive_name};
 pub use self::reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};
 use crate::{CollectionOptions, SearchIndexRecord};

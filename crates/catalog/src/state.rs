@@ -151,13 +151,12 @@ impl Catalog {
         self.log_head
     }
 
-    /// The hidden collection that keeps the change logs of ended shards, once one has had events. It has no name for clients.
-    /// Collections that must stay in an area have one there.
-    pub fn archive(&self, area: Option<&str>) -> Option<&Arc<CollectionRecord>> {
-        self.archives().find(|archive| crate::record::archive_area(&archive.namespace) == Some(area))
+    /// The archive with this [`CollectionRecord::archive_key`].
+    pub fn archive(&self, key: Option<&str>) -> Option<&Arc<CollectionRecord>> {
+        self.archives().find(|archive| archive.archive_key() == key)
     }
 
-    /// All of them.
+    /// The hidden collections that keep the change logs of ended shards. They have no names for clients.
     pub fn archives(&self) -> impl Iterator<Item = &Arc<CollectionRecord>> {
         self.archives.iter().filter_map(|archive| self.collections.get(archive))
     }
@@ -367,7 +366,7 @@ impl Catalog {
         }
         if record.is_archive() {
             self.archives.retain(|known| *known != record.id);
-            self.archives.push(record.id);
+            self.archives.extend((record.state == CollectionState::Active).then_some(record.id));
             self.archives.sort_unstable();
         } else if record.state == CollectionState::Active {
             if self.names.get(&record.namespace) != Some(&record.id) {

@@ -1,6 +1,7 @@
 //! Chooses the nodes that vote in the catalog, which has a replica on every node.
 //!
-//! Always holds: the voters are spread over regions and zones as evenly as possible, and voters that are so spread stay.
+//! Always holds: the voters are spread over regions and zones as evenly as possible, and voters that are so spread stay. Of two
+//! sites, the one at which all data is at home has the majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,9 +30,14 @@ pub fn count(catalog: &Catalog) -> usize {
     if least >= MANY || storing < MANY || !catalog.has(Feature::Regions) {
         return least;
     }
+    if home_site(catalog)
+        .is_some_and(|site| staying.iter().filter(|node| site.contains(&node.id)).count() == FEW / 2 + 1)
+    {
+        return least;
+    }
     let survived = |count| {
         let mut survival = Survival::new(catalog);
-        survival.add(String::new, &spread(catalog, staying.clone(), count, &[]), |_| true);
+        survival.add(String::new, &spread(catalog, staying.clone(), count, &[], None), |_| true);
         [Domain::Region, Domain::Zone].map(|domain| survival.survives(domain))
     };
     if survived(MANY) >= survived(FEW) { MANY } else { least }
@@ -40,7 +46,8 @@ pub fn count(catalog: &Catalog) -> usize {
 /// The nodes that must not vote if others can, while these are the `voters`: draining and dead ones, and those that would crowd a zone.
 pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
     let able = Vec::from_iter(catalog.nodes().filter(|node| node.may_vote()).map(AsRef::as_ref));
-    let chosen = spread(catalog, able.clone(), (count(catalog) - 1) | 1, voters);
+    let home = home_site(catalog);
+    let chosen = spread(catalog, able.clone(), (count(catalog) - 1) | 1, voters, home.as_ref());
     let localities = Locality::of_all(catalog);
     // A node may stand in for a chosen one if it fits as well, because that one may be down.
     let fits = |node: &NodeRecord| {
@@ -49,7 +56,9 @@ pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
                 chosen.iter().filter(|other| *other != new).filter_map(|other| localities.get(other).copied())
             };
             let rank = |node: &NodeId| localities.get(node).map(|own| own.crowding(others()));
-            rank(&node.id) <= rank(new) && node.facts.storage && !voters.contains(&node.id)
+            let is_at_same_site =
+                home.as_ref().is_none_or(|site| site.contains(&node.id) == site.contains(new));
+            rank(&node.id) <= rank(new) && is_at_same_site && node.facts.storage && !voters.contains(&node.id)
         };
         let mut new = chosen.iter().filter(|node| !voters.contains(node));
         let only_new = new.next().filter(|_| new.next().is_none());
@@ -59,14 +68,38 @@ pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
     catalog.nodes().filter(|node| !is_fit(node)).map(|node| node.id).collect()
 }
 
-/// Takes one node after the other from where the fewest were taken. Among equals it prefers nodes with data, and then `voters`.
-fn spread(catalog: &Catalog, mut nodes: Vec<&NodeRecord>, count: usize, voters: &[NodeId]) -> Vec<NodeId> {
+/// The nodes of the site at which all data is at home, if the cluster has two sites.
+fn home_site(catalog: &Catalog) -> Option<BTreeSet<NodeId>> {
+    let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
+    let staying = Vec::from_iter(staying.map(AsRef::as_ref));
+    let mut policies = BTreeSet::from_iter(catalog.policies().map(|(_, policy)| policy));
+    // Most clusters end here, without a look at their collections.
+    policies.iter().find_map(|policy| policy.home_of_two_sites(catalog, &staying))?;
+    let databases = BTreeSet::from_iter(catalog.active().map(|record| record.namespace.database.as_str()));
+    if !databases.is_empty() {
+        policies = databases.into_iter().map(|database| catalog.policy(Some(database))).collect();
+    }
+    let mut sites =
+        BTreeSet::from_iter(policies.iter().map(|policy| policy.home_of_two_sites(catalog, &staying)));
+    sites.pop_first().filter(|_| sites.is_empty())?
+}
+
+/// Takes one node after the other from where the fewest were taken, but first a majority from `home`.
+/// Among equals it prefers nodes with data, and then `voters`.
+fn spread(
+    catalog: &Catalog,
+    mut nodes: Vec<&NodeRecord>,
+    count: usize,
+    voters: &[NodeId],
+    home: Option<&BTreeSet<NodeId>>,
+) -> Vec<NodeId> {
     let (localities, mut chosen): (BTreeMap<_, _>, Vec<NodeId>) = (Locality::of_all(catalog), Vec::new());
     while chosen.len() < count {
         let rank = |node: &NodeRecord| {
             let others = chosen.iter().filter_map(|other| localities.get(other).copied());
             let crowding = localities.get(&node.id).map(|own| own.crowding(others));
-            (crowding, !node.facts.storage, !voters.contains(&node.id), node.id)
+            let is_away = home.is_some_and(|site| 2 * chosen.len() < count && !site.contains(&node.id));
+            (is_away, crowding, !node.facts.storage, !voters.contains(&node.id), node.id)
         };
         let Some((at, _)) = nodes.iter().enumerate().min_by_key(|(_, node)| rank(node)) else { break };
         chosen.push(nodes.swap_remove(at).id);

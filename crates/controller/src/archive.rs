@@ -1,13 +1,17 @@
-//! Moves the change log of an ended shard to the archive of its area: of the source of a reshard, or of a dropped collection.
+//! Moves the change log of an ended shard to the archive of its database: of the source of a reshard, or of a dropped collection.
 //!
 //! The node of the shard's primary does it, and the next one starts again. Always holds: the catalog records the end only when the
 //! log is final. The replicas are removed after that record, so a reader finds the events in them or in the archive, or learns that
 //! they are lost.
 
+mod replace;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, CollectionId, Error, Result};
+use base::versions::Feature;
+use base::{Code, CollectionId, Error, Result, ShardId};
+use catalog::confinement::NO_ARCHIVE;
 use catalog::{CollectionRecord, CollectionState, Command, ShardPlacement};
 use cluster::context::offload;
 use cluster::peer::Operation;
@@ -68,6 +72,18 @@ impl Archiver {
 
     /// Archives the log of a shard that no longer serves, in the background, if this node's replica leads.
     pub(crate) fn archive_log(self: &Arc<Self>, collection: CollectionId, replica: ShardHandle) {
+        self.in_background(replica, move |archiver, replica| async move {
+            archiver.archive(collection, &replica).await
+        });
+    }
+
+    fn in_background<F>(
+        self: &Arc<Self>,
+        replica: ShardHandle,
+        work: impl FnOnce(Arc<Self>, ShardHandle) -> F,
+    ) where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
         let Some(guard) = self
             .cluster
             .is_here(&replica)
@@ -76,12 +92,12 @@ impl Archiver {
         else {
             return;
         };
-        let archiver = Arc::clone(self);
+        let (shard, work) = (replica.shard(), work(Arc::clone(self), replica));
         self.cluster.spawner.spawn(Box::pin(async move {
             let _guard = guard;
-            if let Err(error) = archiver.archive(collection, &replica).await {
+            if let Err(error) = work.await {
                 // The next reconciliation tries again.
-                tracing::debug!(%error, shard = %replica.shard(), "the change log of an ended shard is not archived yet");
+                tracing::debug!(%error, %shard, "the change log of an ended shard is not archived yet");
             }
         }));
     }
@@ -103,40 +119,61 @@ impl Archiver {
             }
         }
         let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
-        let catalog = self.cluster.catalog_copy();
-        let area =
-            catalog.collection(collection).and_then(|record| catalog.policy_of(&record.namespace).only);
-        let area = area.filter(|_| !self.cluster.has_bug(Bug::ArchivedOutsideArea));
+        let mut area = self.cluster.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
         if head.bytes > 0 {
-            match self.copy_log(collection, replica, view, area.as_deref()).await {
+            let catalog = self.cluster.catalog_now().await?;
+            let Some(record) = catalog.collection(collection) else { return Ok(()) };
+            match self.copy_log(replica, view, (collection, shard), &record.namespace.database).await {
                 Err(error)
                     if error.code == Code::OUT_OF_DISK_SPACE || error.code == Code::EXCEEDED_TIME_LIMIT =>
                 {
                     tracing::warn!(%error, %shard, "the change log of an ended shard is discarded; streams that need it fail");
                 }
-                copied => copied?,
+                copied => area = copied?,
             }
         }
         let newest = head.newest.map(|newest| newest.time);
         self.cluster.change_catalog(Command::LogArchived { shard, newest, area }).await.map(drop)
     }
 
+    /// The archive that takes the logs of a database. Creates it if necessary.
+    async fn archive_of(&self, database: &str) -> Result<Arc<CollectionRecord>> {
+        loop {
+            let catalog = self.cluster.catalog_now().await?;
+            let (archive, create) = match catalog.policy(Some(database)).only {
+                _ if catalog.has(Feature::Confinement) => (
+                    catalog.open_archive_of(database),
+                    Command::OpenArchive { database: database.to_owned() },
+                ),
+                Some(area) => (catalog.archive(Some(&area)), Command::CreateArchiveIn { area }),
+                None => (catalog.archive(None), Command::CreateArchive),
+            };
+            match archive {
+                Some(archive) => return Ok(Arc::clone(archive)),
+                None => self.cluster.change_catalog(create).await?,
+            };
+        }
+    }
+
+    /// Copies the log of a shard from a view of its own replica, or of an outdated archive. Returns the key of its archive.
     async fn copy_log(
         self: &Arc<Self>,
-        collection: CollectionId,
         replica: &ShardHandle,
         view: Arc<dyn View>,
-        area: Option<&str>,
-    ) -> Result<()> {
-        let (shard, mut after) = (replica.shard(), None);
+        (collection, shard): (CollectionId, ShardId),
+        database: &str,
+    ) -> Result<Option<String>> {
+        let database = if self.cluster.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
+        let (archive, holder, mut after) = (self.archive_of(database).await?, replica.shard(), None);
+        let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         loop {
             let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));
             let bytes_wanted = self.transfers.archive_bytes(self.ended_logs(collection));
             let read = |offload: offload::Offload| async move {
                 offload.leave(u64::MAX).await;
                 cluster.step(
-                    shard,
-                    change_log::archive_batch(&view, shard, after, bytes_wanted).map_err(Failure::from),
+                    holder,
+                    change_log::archive_batch(&view, log, shard, after, bytes_wanted).map_err(Failure::from),
                 )
             };
             let batch =
@@ -144,9 +181,9 @@ impl Archiver {
             let batch =
                 batch.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "reading the log panicked")))?;
             let started = self.cluster.clock.monotonic();
-            self.send_to_archive(replica, &batch, area).await?;
+            self.send_to_archive(replica, &batch, archive.id).await?;
             if batch.is_last {
-                return Ok(());
+                return Ok(archive.archive_key().map(str::to_owned));
             }
             after = batch.end();
             self.transfers.rest(started, 1).await;
@@ -168,18 +205,14 @@ impl Archiver {
         &self,
         source: &ShardHandle,
         batch: &ArchiveBatch,
-        area: Option<&str>,
+        archive: CollectionId,
     ) -> Result<()> {
         let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
         while self.cluster.is_here(source) && !source.is_stopped() {
-            let Some(shard_ref) = self.cluster.catalog_copy().archive(area).and_then(sole_shard) else {
-                let create = area.map_or(Command::CreateArchive, |area| Command::CreateArchiveIn {
-                    area: area.to_owned(),
-                });
-                self.cluster.change_catalog(create).await?;
-                self.cluster.catalog_now().await?;
-                continue;
-            };
+            let catalog = self.cluster.catalog_copy();
+            let record = catalog.collection(archive).filter(|record| !catalog.is_outdated_archive(record));
+            let replaced = || Error::new(Code::WRITE_CONFLICT, "the archive is being replaced");
+            let shard_ref = record.and_then(sole_shard).ok_or_else(replaced)?;
             match self.client.attempt(&cx, &shard_ref, Operation::Archive(Box::new(batch.clone()))).await {
                 Err(error) if is_stale(&error) && self.cluster.clock.monotonic() >= until => {
                     return Err(Error::new(

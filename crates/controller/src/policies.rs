@@ -13,7 +13,7 @@ use catalog::locality::Domain;
 use catalog::placement::for_new_shards;
 use catalog::policy::{EVEN_REPLICAS, Policy};
 use catalog::survival::Survival;
-use catalog::{Catalog, CollectionRecord, NodeRecord};
+use catalog::{Catalog, CollectionRecord, Command, NodeRecord};
 use cluster::Cluster;
 
 use crate::balancing::Balancer;
@@ -38,29 +38,35 @@ pub async fn placement(
     request: PlacementRequest,
 ) -> Result<Document> {
     let (database, mut catalog) = (request.database.as_deref(), cluster.catalog_now().await?);
+    let former = catalog.policy(database);
     if let Some(policy) = &request.policy {
         if !catalog.has(Feature::Regions) {
             return Err(refused(
                 "a placement can be set once all nodes are upgraded to this release".to_owned(),
             ));
         }
-        let change = policy.change(database)?;
-        check(&catalog, policy)?;
-        catalog = catalog.with_setting(&change)?.into();
+        let policy = with_region(&catalog, policy, &former)?;
+        check(&catalog, &policy)?;
+        let changes = vec![catalog.pinned(&policy, None).change(database)?];
+        let (batch, _) = catalog.evaluate(&Command::ChangeSettings { changes: changes.clone() })?;
+        catalog = catalog.after(&batch)?.into();
         if !request.is_dry_run {
-            cluster.change_settings(vec![change]).await?;
+            cluster.change_settings(changes).await?;
         }
     }
     let (loads, policy) = (survey_loads(cluster, &catalog).await, catalog.policy(database));
-    let selects = |record: &CollectionRecord| match database {
-        Some(database) => record.namespace.database == database,
-        None => catalog.own_policy(Some(&record.namespace.database)).is_none() && !record.is_archive(),
-    };
+    let selects = |record: &CollectionRecord| !record.is_archive() && catalog.has_values_of(record, database);
+    // The preview has the shards in use. Ended shards and archives are not in place either while they are abroad.
+    let mut remains = catalog.abroad(database);
+    remains.retain(|abroad| abroad.record.is_archive() || catalog.kept(abroad.shard.shard).is_none());
+    let released = remains.iter().filter(|abroad| abroad.record.keeps(abroad.shard.shard));
+    let released = BTreeSet::from_iter(released.map(|abroad| abroad.record.namespace.full_name()));
     let preview = Preview::of(&catalog, &balancer.observe(&catalog, &loads), selects);
     let new = for_new_shards(&catalog, &policy, 1).into_iter().map(|nodes| ("a new shard".to_owned(), nodes));
     let (groups, mut survival) =
         (Vec::from_iter(preview.shards.iter().cloned().chain(new)), Survival::new(&catalog));
-    groups.iter().for_each(|(name, nodes)| survival.add(|| name.clone(), nodes, |_| true));
+    let can_vote = |node| loads.get(&node).is_some_and(|load| load.has_room);
+    groups.iter().for_each(|(name, nodes)| survival.add(|| name.clone(), nodes, can_vote));
     let write = groups.iter().map(|(_, nodes)| write_round_trip(&loads, nodes)).collect::<Option<Vec<_>>>();
     let mut reply = doc! {
         "placement": policy.describe(),
@@ -68,19 +74,58 @@ pub async fn placement(
         "survives": survival.describe(),
         "writeRoundTripMs": write.and_then(|times| Some(number(times.iter().max()?.as_millis() as u64))),
         "writesCrossRegions": groups.iter().any(|(_, nodes)| crosses_regions(&catalog, nodes)),
-        "shards": number(preview.shards.len() as u64),
-        "pending": number(preview.pending as u64),
+        "shards": number((preview.shards.len() + remains.len()) as u64),
+        "pending": number((preview.pending + remains.len()) as u64),
         "replicasToMove": number(preview.replicas as u64),
         "bytesToMove": number(preview.bytes),
         "primariesToMove": number(preview.primaries as u64),
+        "region": &policy.region,
+        "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
+        "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
+        "dropsToRelease": Vec::from_iter(released),
     };
     if database.is_none() {
-        let own = catalog
-            .policies()
-            .filter_map(|(name, policy)| Some(doc! { "database": name?, "placement": policy.describe() }));
+        let own = catalog.policies().filter_map(|(name, policy)| {
+            Some(doc! { "database": name?, "placement": policy.describe(), "region": policy.region })
+        });
         reply.insert("databases", Vec::from_iter(own));
     }
     Ok(reply)
+}
+
+/// Whether a new policy lets replicas go where the former one did not.
+fn leaves_area(catalog: &Catalog, former: &Policy, new: &Policy) -> bool {
+    let is_wider = new.only.is_none() || new.only == new.region && former.only != new.only;
+    is_wider
+        || catalog
+            .nodes()
+            .any(|node| node.is_in_use() && new.allows(&node.facts) && !former.allows(&node.facts))
+}
+
+/// Takes the region out of areas that are written `REGION/ZONE`. An area that the `former` policy has, too, keeps its meaning.
+fn with_region(catalog: &Catalog, given: &Policy, former: &Policy) -> Result<Policy> {
+    let mut policy = given.clone();
+    for area in policy.home.iter_mut().chain(&mut policy.only) {
+        let is_label = catalog.nodes().any(|node| node.facts.is_in(area));
+        let Some((region, zone)) =
+            area.split_once('/').filter(|_| !is_label && catalog.has(Feature::Confinement))
+        else {
+            continue;
+        };
+        if policy.region.get_or_insert_with(|| region.to_owned()) != region {
+            return Err(refused("home and only must be in the same region".to_owned()));
+        }
+        *area = zone.to_owned();
+    }
+    let is_same_area =
+        policy.only.as_ref().or(policy.home.as_ref()) == former.only.as_ref().or(former.home.as_ref());
+    if policy.region.is_none()
+        && is_same_area
+        && catalog.nodes().any(|node| node.is_in_use() && former.is_home(&node.facts))
+    {
+        policy.region.clone_from(&former.region);
+    }
+    Ok(policy)
 }
 
 /// How long a write waits for a majority of these nodes, of which the first has the primary. `None` if that was not measured.
@@ -103,7 +148,7 @@ fn crosses_regions(catalog: &Catalog, nodes: &[NodeId]) -> bool {
 fn check(catalog: &Catalog, policy: &Policy) -> Result<()> {
     let nodes = Vec::from_iter(catalog.nodes().filter(|node| node.takes_replicas()).map(AsRef::as_ref));
     for area in policy.home.iter().chain(&policy.only) {
-        check_area(&nodes, area)?;
+        check_area(&nodes, policy, area)?;
     }
     let (allowed, wanted) =
         (nodes.iter().filter(|node| policy.allows(&node.facts)).count(), catalog.replicas_wanted());
@@ -138,8 +183,8 @@ fn check(catalog: &Catalog, policy: &Policy) -> Result<()> {
 }
 
 /// An area must have a node, and its name must mean one place.
-fn check_area(nodes: &[&NodeRecord], area: &str) -> Result<()> {
-    let there = nodes.iter().filter(|node| node.facts.is_in(area));
+fn check_area(nodes: &[&NodeRecord], policy: &Policy, area: &str) -> Result<()> {
+    let there = nodes.iter().filter(|node| policy.covers(area, &node.facts));
     match BTreeSet::from_iter(there.map(|node| node.facts.label(Domain::Region))).len() {
         1 => Ok(()),
         0 => {
@@ -152,11 +197,10 @@ fn check_area(nodes: &[&NodeRecord], area: &str) -> Result<()> {
             } else {
                 format!("there are {known}")
             };
+            let area = policy.region.as_ref().map_or(area.to_owned(), |region| format!("{region}/{area}"));
             Err(refused(format!("no node with data is in a region or zone called {area:?}: {known}")))
         }
-        _ => Err(refused(format!(
-            "several regions have a zone called {area:?}: name a region, or give the zones names of their own"
-        ))),
+        _ => Err(refused(format!("several regions have a zone called {area:?}: write it as REGION/{area}"))),
     }
 }
 

@@ -199,6 +199,9 @@ impl Reconciler {
                 self.index_builds.reconcile(record, &replica).await?;
                 self.reshard_copies.reconcile(record, &replica).await?;
                 self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
+                if self.cluster.catalog_copy().is_outdated_archive(record) {
+                    self.archiver.replace_archive(record.id, replica);
+                }
             }
         }
         self.drop_retired(record).await?;

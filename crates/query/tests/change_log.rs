@@ -222,7 +222,9 @@ fn batches(shard: &Shard) -> Vec<ArchiveBatch> {
     let mut batches: Vec<ArchiveBatch> = Vec::new();
     while !batches.last().is_some_and(|batch| batch.is_last) {
         let after = batches.last().and_then(ArchiveBatch::end);
-        batches.push(archive_batch(&shard.view(), ENDED, after, ARCHIVE_BATCH_BYTES).expect("readable"));
+        batches.push(
+            archive_batch(&shard.view(), LogId::Own, ENDED, after, ARCHIVE_BATCH_BYTES).expect("readable"),
+        );
     }
     batches
 }

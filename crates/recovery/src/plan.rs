@@ -102,7 +102,8 @@ impl Plan {
         let mut planner = Planner {
             purpose,
             copies: &copies,
-            storing: survivors.iter().filter(|node| node.facts.storage).map(|node| node.id).collect(),
+            catalog: &old,
+            storing: survivors.iter().filter(|node| node.facts.storage).copied().collect(),
             ids: old.ids_after_recovery(),
             shards: Vec::new(),
             losses,
@@ -230,8 +231,9 @@ fn new_catalog(old: &CatalogCopy, changes: KvBatch) -> KvBatch {
 struct Planner<'a> {
     purpose: Purpose,
     copies: &'a Copies<'a>,
+    catalog: &'a Catalog,
     /// The survivors that store shards.
-    storing: Vec<NodeId>,
+    storing: Vec<&'a NodeRecord>,
     ids: NewIds,
     shards: Vec<ShardPlan>,
     losses: Vec<Loss>,
@@ -243,6 +245,9 @@ impl Planner<'_> {
         let mut record = old.clone();
         collection::choose_shards(&mut record, self.copies, &mut self.losses);
         let first = self.shards.len();
+        let policy = self.catalog.policy_of(&record.namespace);
+        let allowed = Vec::from_iter(self.storing.iter().copied().filter(|node| policy.allows(&node.facts)));
+        let storing = if allowed.is_empty() { &self.storing } else { &allowed };
         let mut placements = record.shard_map.shards.clone();
         for placement in &mut placements {
             let (namespace, shard) = (record.namespace.clone(), placement.shard);
@@ -252,7 +257,7 @@ impl Planner<'_> {
             if self.purpose == Purpose::Read && copy.is_none_or(ShardCopy::is_unfilled) {
                 continue;
             }
-            let any = || self.storing.get(self.shards.len().checked_rem(self.storing.len())?).copied();
+            let any = || Some(storing.get(self.shards.len().checked_rem(storing.len())?)?.id);
             let node = copy
                 .map(|copy| copy.node)
                 .or_else(any)

@@ -14,6 +14,8 @@ pub(super) struct Misfit {
     pub(super) is_outside: bool,
     /// The node is not at home, where the shard lacks a replica.
     pub(super) is_away: bool,
+    /// The node is not at the site that should have most replicas, and has not.
+    pub(super) is_off_site: bool,
     pub(super) crowding: Crowding,
 }
 
@@ -23,8 +25,8 @@ pub(super) struct Fit {
     /// The intended number of replicas of a shard.
     pub(super) replicas: usize,
     nodes: Vec<NodeFit>,
-    /// How many replicas of a shard belong at home.
-    at_home: usize,
+    /// How many replicas of a shard belong at the [`Policy::majority_site`].
+    on_site: usize,
     has_regions: bool,
 }
 
@@ -32,6 +34,7 @@ struct NodeFit {
     locality: Locality,
     is_allowed: bool,
     is_home: bool,
+    is_on_site: bool,
     is_slow: bool,
 }
 
@@ -41,18 +44,17 @@ impl Fit {
         policy: Policy,
         nodes: impl Iterator<Item = (&'n NodeRecord, Locality)>,
     ) -> Fit {
+        let (site, replicas) = (policy.majority_site(catalog), catalog.replicas_under(&policy));
         let nodes = Vec::from_iter(nodes.map(|(node, locality)| NodeFit {
             locality,
             is_allowed: policy.allows(&node.facts),
             is_home: policy.is_home(&node.facts),
+            is_on_site: site.as_ref().is_some_and(|site| site.contains(&node.id)),
             is_slow: node.slow.is_some(),
         }));
-        let at_home = match policy.has_majority_at_home(catalog) {
-            true => catalog.replicas_wanted() / 2 + 1,
-            false => usize::from(policy.home.is_some()),
-        };
+        let on_site = if site.is_some() { replicas / 2 + 1 } else { 0 };
         let has_regions = nodes.windows(2).any(|pair| pair[0].locality.region != pair[1].locality.region);
-        Fit { replicas: catalog.replicas_under(&policy), policy, nodes, at_home, has_regions }
+        Fit { policy, replicas, nodes, on_site, has_regions }
     }
 
     pub(super) fn allows(&self, node: usize) -> bool {
@@ -69,7 +71,8 @@ impl Fit {
         let crowding = own.locality.crowding(others.clone().map(|other| other.locality));
         Misfit {
             is_outside: !own.is_allowed,
-            is_away: !own.is_home && others.filter(|other| other.is_home).count() < self.at_home,
+            is_away: self.policy.home.is_some() && !own.is_home && !others.clone().any(|other| other.is_home),
+            is_off_site: !own.is_on_site && others.filter(|other| other.is_on_site).count() < self.on_site,
             crowding: Crowding { region: if self.has_regions { crowding.region } else { 0 }, ..crowding },
         }
     }

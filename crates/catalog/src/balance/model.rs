@@ -163,7 +163,10 @@ impl<'a> Model<'a> {
             load,
             is_known: known.is_some(),
             is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),
-            is_busy: is_moving || is_resharded || !replicas.iter().all(answers),
+            is_busy: is_moving
+                || is_resharded
+                || self.catalog.is_outdated_archive(record)
+                || !replicas.iter().all(answers),
             is_settled: !is_moving && !is_resharded,
             replicas,
             leaving,

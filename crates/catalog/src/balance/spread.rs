@@ -33,16 +33,24 @@ enum Separation {
 
 fn separate(model: &mut Model<'_>, shard: usize) -> Option<Separation> {
     let policy = &model.fit(shard).policy;
-    if model.shards[shard].is_busy || !model.settings.enabled && *policy == Policy::default() {
+    let held = &model.shards[shard];
+    // A replica outside of its area does not wait for a node that is down or lacks space.
+    let may_come_home = policy.only.is_some() && held.is_settled && held.leaving.is_empty();
+    if held.is_busy && !may_come_home || !model.settings.enabled && *policy == Policy::default() {
         return None;
     }
-    let (misfit, from, to) = better_node(model, shard)?;
+    let (misfit, from, to) =
+        better_node(model, shard).filter(|(misfit, ..)| !held.is_busy || misfit.is_outside)?;
     if model.is_full(from) || model.is_full(to) {
         return Some(Separation::Waits);
     }
     let (better, name) = (model.misfit(shard, to, Some(from)), model.name(to));
     let why = match misfit.crowding {
-        _ if misfit.is_outside || misfit.is_away && !better.is_away => format!("its placement is {policy}"),
+        _ if misfit.is_outside
+            || (misfit.is_away, misfit.is_off_site) > (better.is_away, better.is_off_site) =>
+        {
+            format!("its placement is {policy}")
+        }
         Crowding { region, .. } if better.crowding.region < region => {
             format!("{} of its replicas are in the same region, and {name} is in another one", region + 1)
         }

@@ -119,6 +119,9 @@ impl Catalog {
             bring_back(&mut record, &restore.to, token);
             put_collection(batch, &record);
         }
+        let holders = restores.iter().filter_map(|restore| restore.holder.zip(restore.holder_to.as_ref()));
+        let renames = restores.iter().map(|restore| (restore.collection, &restore.to)).chain(holders);
+        self.follow_renames(batch, &Vec::from_iter(renames));
         Ok(Reply::Done)
     }
 

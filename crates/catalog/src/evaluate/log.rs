@@ -13,11 +13,11 @@ use storage::{KvBatch, KvOp};
 use super::drops::{Circumstance, Occasion};
 use super::moved_on;
 use crate::log::{Definition, DefinitionChange, HEAD_KEY, LogHead, LogRecord};
-use crate::record::{archive_name, encode};
+use crate::record::encode;
 use crate::settings::CHANGE_LOG_ENABLED;
 use crate::state::{Catalog, Counters, collection_of_key, put_collection, put_counters};
 use crate::view::VIEW_TAG;
-use crate::{CollectionLog, CollectionOptions, CollectionRecord, CollectionState, Command, LogSwitch, Reply};
+use crate::{CollectionLog, CollectionRecord, CollectionState, Command, LogSwitch, Reply};
 
 /// Most bytes of the catalog's log. Every node has it.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -57,7 +57,7 @@ impl Catalog {
     pub(super) fn first_log(&self, record: &CollectionRecord) -> CollectionLog {
         let is_complete = self.wants_log(record);
         let (switch, is_excluded) = (LogSwitch(is_complete.into()), record.options.skips_change_log);
-        CollectionLog { switch, is_complete, is_excluded, archived: Vec::new() }
+        CollectionLog { switch, is_complete, is_excluded, ..CollectionLog::default() }
     }
 
     pub(super) fn switch_log(&self, batch: &mut KvBatch, collection: CollectionId) -> Result<Reply> {
@@ -101,26 +101,21 @@ impl Catalog {
         Reply::Done
     }
 
-    pub(super) fn log_archived(&self, batch: &mut KvBatch, shard: ShardId) -> Reply {
+    pub(super) fn log_archived(
+        &self,
+        batch: &mut KvBatch,
+        shard: ShardId,
+        archive: Option<&str>,
+    ) -> Result<Reply> {
         if let Some((record, _)) = self.placement(shard)
             && self.kept(shard).is_none()
             && record.must_archive(shard)
         {
+            self.check_archive(record.id, archive)?;
             let mut record = CollectionRecord::clone(record);
             record.note_archived([shard]);
             put_collection(batch, &record);
         }
-        Reply::Done
-    }
-
-    pub(super) fn create_archive(&self, batch: &mut KvBatch, area: Option<&str>) -> Result<Reply> {
-        self.check_change_logs()?;
-        if self.archive(area).is_some() {
-            return Ok(Reply::Done);
-        }
-        let options = CollectionOptions::default();
-        let creation = ([0; 16], Timestamp::default());
-        self.create_collection(batch, &archive_name(area), creation, &options, None, self.counters.drops)?;
         Ok(Reply::Done)
     }
 
@@ -296,6 +291,15 @@ impl Before {
         for (namespace, existed) in self.views {
             let view = now.view(&namespace).map(Arc::as_ref);
             changes.push(DefinitionChange::of_view(namespace, existed, view, now.cluster.version));
+        }
+        if let Command::LogMoved { collection, shard, newest, archive } = command {
+            let (newest, area) = (Some(*newest), Some(archive.clone()));
+            changes.push(DefinitionChange::ShardEnded {
+                collection: *collection,
+                shard: *shard,
+                newest,
+                area,
+            });
         }
         if let Command::DropDatabase { database, .. } = command {
             changes.push(DefinitionChange::DatabaseDropped(database.clone()));

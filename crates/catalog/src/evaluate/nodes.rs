@@ -108,14 +108,15 @@ impl Catalog {
         for (database, policy) in self.policies() {
             let Some(area) = policy
                 .only
-                .filter(|area| without.is_none_or(|node| node.is_in_use() && node.facts.is_in(area)))
+                .as_ref()
+                .filter(|_| without.is_none_or(|node| node.is_in_use() && policy.allows(&node.facts)))
             else {
                 continue;
             };
             let staying = self
                 .nodes()
                 .filter(|node| node.takes_replicas() && Some(node.id) != without.map(|node| node.id));
-            let (there, elsewhere): (Vec<_>, Vec<_>) = staying.partition(|node| node.facts.is_in(&area));
+            let (there, elsewhere): (Vec<_>, Vec<_>) = staying.partition(|node| policy.allows(&node.facts));
             if there.len() < replicas && !elsewhere.is_empty() {
                 return Err(illegal(format!(
                     "{} must stay in {area}, which would have {} nodes for {replicas} replicas of each shard: add a node there, or change \
@@ -133,9 +134,14 @@ impl Catalog {
         let is_held = |record: &&std::sync::Arc<CollectionRecord>| {
             record.kept_shards().flat_map(|shard| &shard.replicas).any(|placed| placed.node == gone.id)
         };
-        let mut areas =
-            self.collections().filter(is_held).filter_map(|record| self.policy_of(&record.namespace).only);
-        match areas.find(|area| gone.facts.is_in(area) && !now.is_in(area)) {
+        let mut policies = self
+            .collections()
+            .filter(is_held)
+            .map(|record| self.pinned(&self.policy_of(&record.namespace), None));
+        match policies
+            .find(|policy| policy.allows(&gone.facts) && !policy.allows(now))
+            .and_then(|policy| policy.only)
+        {
             None => Ok(()),
             Some(area) => Err(illegal(format!(
                 "{} had data that must stay in {area}: start it with its former --region and --zone, or with another name and address",

@@ -53,6 +53,7 @@ impl Catalog {
         let mut renamed = CollectionRecord { namespace: to.clone(), ..record.clone() };
         renamed.revise(change.token);
         put_collection(batch, &renamed);
+        self.follow_renames(batch, &[(record.id, to)]);
         if let Some(target) = target {
             self.put_dropped(batch, target, occasion, &Circumstance::ReplacedBy(&record));
         }

@@ -37,6 +37,7 @@ impl Catalog {
             return Err(Error::bad_value(message));
         }
         changes.iter().try_for_each(|change| put_setting(batch, change))?;
+        self.follow_policies(batch, changes)?;
         Ok(Reply::Done)
     }
 }

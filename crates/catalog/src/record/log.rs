@@ -1,13 +1,10 @@
 //! What the catalog knows of the change logs of a collection's shards.
 
-use base::{Namespace, ShardId};
+use base::ShardId;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::{CollectionRecord, CollectionState, ShardPlacement};
-
-/// The name of the archive, which no client can use.
-const ARCHIVE: (&str, &str) = ("local", "$changeLogs");
+use super::{Archive, CollectionRecord, CollectionState, ShardPlacement, archive_key};
 
 /// How often a collection's log was switched on or off. A shard adopts only a higher count, so a late command has no effect.
 #[derive(
@@ -42,6 +39,9 @@ pub struct CollectionLog {
     /// The ended shards whose replicas are no longer needed for their logs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub archived: Vec<ShardId>,
+    /// What it holds, if the collection is an archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Box<Archive>>,
 }
 
 impl CollectionLog {
@@ -50,24 +50,15 @@ impl CollectionLog {
     }
 }
 
-/// The name of the hidden collection that keeps the logs of ended shards: the general one, or that of an area.
-pub(crate) fn archive_name(area: Option<&str>) -> Namespace {
-    let collection = area.map_or(ARCHIVE.1.to_owned(), |area| format!("{}.{area}", ARCHIVE.1));
-    Namespace { database: ARCHIVE.0.to_owned(), collection }
-}
-
-/// The reverse of [`archive_name`]. `None` for other names.
-pub(crate) fn archive_area(namespace: &Namespace) -> Option<Option<&str>> {
-    match namespace.collection.strip_prefix(ARCHIVE.1).filter(|_| namespace.database == ARCHIVE.0)? {
-        "" => Some(None),
-        rest => rest.strip_prefix('.').map(Some),
-    }
-}
-
 impl CollectionRecord {
     /// Whether it is an archive.
     pub fn is_archive(&self) -> bool {
-        archive_area(&self.namespace).is_some()
+        archive_key(&self.namespace).is_some()
+    }
+
+    /// The key by which the catalog's log names this archive.
+    pub fn archive_key(&self) -> Option<&str> {
+        archive_key(&self.namespace).flatten()
     }
 
     /// The shards whose replicas have events of it: those in use, and ended ones until they are archived.

@@ -35,7 +35,7 @@ pub(super) struct Arguments {
     /// The region or zone that has the primaries whenever it can.
     #[arg(long, value_name = "NAME")]
     home: Option<String>,
-    /// The region or zone that has all replicas.
+    /// The region or zone that has all replicas. A zone can be written as REGION/ZONE.
     #[arg(long, value_name = "NAME")]
     only: Option<String>,
     /// The loss that each shard must survive. With 'zone', most replicas are in the home region, so writes stay there.
@@ -47,7 +47,7 @@ pub(super) struct Arguments {
     /// Only show what the change would do.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before replicas move. Without a terminal, nothing is asked.
+    /// Do not ask before replicas move, or after a warning. Without a terminal, nothing is asked.
     #[arg(long, short)]
     yes: bool,
     /// Print the reply of the server as JSON, and do not wait.
@@ -74,7 +74,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         return Ok(());
     }
     let asks = !yes
-        && number(&shown, "replicasToMove") > 0
+        && (number(&shown, "replicasToMove") > 0 || !warnings(database, &shown).is_empty())
         && std::io::stdin().is_terminal()
         && output::is_terminal();
     if asks && !is_confirmed()? {
@@ -143,11 +143,35 @@ pub(super) fn describe(database: Option<&str>, reply: &Document) -> String {
             indicatif::HumanBytes(bytes)
         ),
     });
+    lines.extend(warnings(database, reply).iter().map(|warning| format!("  Warning: {warning}.")));
     lines.extend(
         documents(reply, "databases")
             .map(|own| format!("Placement of {}: {}", text(own, "database"), setting(own))),
     );
     lines.join("\n")
+}
+
+/// What the operator may not have meant.
+fn warnings(database: Option<&str>, reply: &Document) -> Vec<String> {
+    let (name, mut warnings) = (database.unwrap_or("the cluster"), Vec::new());
+    if reply.get_bool("exists").is_ok_and(|exists| !exists) {
+        warnings.push(format!("no database {name} exists. Its placement applies once it is created"));
+    }
+    if let Ok(area) = reply.get_str("leavesArea") {
+        warnings.push(format!(
+            "the data of {name} had to stay in {area}. With this placement it can leave {area}"
+        ));
+    }
+    let released = Vec::from_iter(
+        reply.get_array("dropsToRelease").into_iter().flatten().filter_map(bson::Bson::as_str),
+    );
+    if !released.is_empty() {
+        warnings.push(format!(
+            "these dropped collections have replicas outside of the area, and are deleted, so `psdb undo` cannot bring them back: {}",
+            released.join(", ")
+        ));
+    }
+    warnings
 }
 
 fn setting(described: &Document) -> String {

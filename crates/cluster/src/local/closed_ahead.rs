@@ -82,7 +82,7 @@ fn pays(cluster: &Cluster) -> bool {
     let is_far = |node: &&NodeId| cluster.peers.round_trip(**node) > MARGIN;
     let is_local = |policy: catalog::policy::Policy| {
         let is_here = catalog.node(cluster.node).is_some_and(|node| policy.is_home(&node.facts));
-        is_here && (policy.only.is_some() || policy.has_majority_at_home(&catalog))
+        is_here && (policy.only.is_some() || policy.majority_site(&catalog).is_some())
     };
     2 * voters.iter().filter(is_far).count() >= voters.len()
         && catalog.has(Feature::Regions)

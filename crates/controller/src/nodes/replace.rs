@@ -41,7 +41,9 @@ impl Nodes {
         self.check_majorities(&catalog, member.id).await?;
         // The catalog replaces the member that has the name and the address of a joining node.
         let facts = NodeFacts { name, ..facts };
-        self.cluster.change_catalog(Command::RenewNode { node: member.id, facts: facts.clone() }).await?;
+        // With its former labels, so that the join can refuse a node that has left the area of its data.
+        let former = NodeFacts { labels: member.facts.labels.clone(), ..facts.clone() };
+        self.cluster.change_catalog(Command::RenewNode { node: member.id, facts: former }).await?;
         self.join_node(token, facts).await
     }
 

@@ -29,7 +29,7 @@ pub(super) struct Timeline {
     pub(super) collections: BTreeMap<CollectionId, Arc<Watched>>,
     /// The positions of the later records that concern the scope.
     ahead: VecDeque<EventPosition>,
-    /// The ended shards with events after the reader's position, the time of their newest event, and the area of their archive.
+    /// The ended shards with events after the reader's position, the time of their newest event, and the key of their archive.
     pub(super) ended: BTreeMap<ShardId, (CollectionId, Timestamp, Option<String>)>,
     /// The copy of the catalog whose records were read, and its index.
     pub(super) catalog: Arc<Catalog>,
@@ -65,37 +65,17 @@ impl CatalogCopy {
         }
     }
 
-    /// The ended shards, each with the area of its archive, of the collection that has a name and of those that were dropped with it.
+    /// The ended shards, each with the key of its archive, of the collection that has a name and of those that were dropped with it.
     pub(super) fn ended_shards(&self, name: &Namespace) -> Result<Vec<(ShardId, Option<String>)>> {
-        let mut named = BTreeSet::from_iter(
-            self.catalog.collections().filter(|record| record.namespace == *name).map(|record| record.id),
-        );
-        let mut ended = Vec::new();
-        for pair in self
+        let records = self
             .view
-            .scan(LogRecord::range(EventPosition::first_at(Timestamp::default())), Direction::Forward)
-        {
-            let record = pair
-                .and_then(|(key, value)| LogRecord::decode(&key, &value))
-                .map_err(|fault| self.stop(fault))?;
-            for change in record.changes {
-                match change {
-                    DefinitionChange::ShardEnded { collection, shard, area, newest: Some(_) } => {
-                        ended.push((collection, shard, area))
-                    }
-                    DefinitionChange::Collection { before: Some(dropped), after: None, .. }
-                        if dropped.namespace == *name && self.catalog.collection(dropped.id).is_none() =>
-                    {
-                        named.insert(dropped.id);
-                    }
-                    _ => {}
-                }
-            }
-        }
+            .scan(LogRecord::range(EventPosition::first_at(Timestamp::default())), Direction::Forward);
+        let name_of = |id| Some(self.catalog.collection(id)?.namespace.clone());
+        let ended = catalog::log::ended_logs(records, name_of).map_err(|fault| self.stop(fault))?;
         Ok(ended
             .into_iter()
-            .filter(|(own, ..)| named.contains(own))
-            .map(|(_, shard, area)| (shard, area))
+            .filter(|log| log.namespace == *name)
+            .map(|log| (log.shard, log.archive))
             .collect())
     }
 

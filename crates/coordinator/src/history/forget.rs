@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use access::{Authority, actions};
-use base::{Code, Error, Namespace, Result, Timestamp};
+use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
 use bson::{Document, doc};
 use catalog::{Catalog, CollectionRecord, Command};
 use cluster::OperationContext;
@@ -49,11 +49,14 @@ impl History {
                 };
                 named(catalog, name)
                     .all(|record| is_archived(record) || record.kept_drop.is_some())
-                    .then_some(())
+                    .then(|| lasting_archives(catalog, name))?
             };
-            self.cluster.await_catalog(cx, is_settled).await?;
+            let archives = self.cluster.await_catalog(cx, is_settled).await?;
             self.with_retries(cx, name, || self.trim_archives(cx, name, limits)).await?;
-            if named(&self.cluster.catalog_copy(), name).all(|record| record.kept_drop.is_none()) {
+            let catalog = self.cluster.catalog_now().await?;
+            if named(&catalog, name).all(|record| record.kept_drop.is_none())
+                && lasting_archives(&catalog, name) == Some(archives)
+            {
                 self.check_forgotten(cx, name, limits.until).await?;
                 return Ok(doc! { "droppedCollections": released });
             }
@@ -105,6 +108,14 @@ impl History {
         }
         Ok(())
     }
+}
+
+/// The archives that may have events under a name. `None` while one is being replaced, because its copy would bring trimmed events back.
+fn lasting_archives(catalog: &Catalog, name: &Namespace) -> Option<Vec<CollectionId>> {
+    catalog
+        .archives_of(&name.database)
+        .map(|archive| (!catalog.is_outdated_archive(archive)).then_some(archive.id))
+        .collect()
 }
 
 /// The collection that has a name, and those that were dropped with it.

@@ -57,19 +57,19 @@ fn decode_record<C>(
     Ok(Bytes::copy_from_slice(value))
 }
 
-/// The batch of a shard's own log that follows an event, or its first one. From `bytes_wanted` on, it takes no further record.
+/// The batch of a shard's log that follows an event, or its first one. `log` is where the reader has it.
+/// From `bytes_wanted` on, it takes no further record.
 pub fn archive_batch(
     reader: &dyn Reader,
+    log: LogId,
     shard: ShardId,
     after: Option<EventPosition>,
     bytes_wanted: usize,
 ) -> Result<ArchiveBatch> {
-    let head = LogHead::read(reader, LogId::Own)?;
+    let head = LogHead::read(reader, log)?;
     let after = after.max(head.trimmed);
     let (mut records, mut bytes) = (Vec::new(), 0);
-    for pair in
-        reader.scan(LogId::Own.range(after.map_or(head.start(), EventPosition::next)), Direction::Forward)
-    {
+    for pair in reader.scan(log.range(after.map_or(head.start(), EventPosition::next)), Direction::Forward) {
         let (key, value) = pair?;
         if bytes >= bytes_wanted {
             return Ok(ArchiveBatch { shard, after, records, is_last: false });

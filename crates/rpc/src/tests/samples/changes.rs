@@ -96,6 +96,8 @@ pub(super) fn requests() -> impl Iterator<Item = PeerRequest> {
         Command::SwitchLog { collection },
         Command::LogStarted { collection, switch: LogSwitch(3) },
         Command::ShardClosed { shard },
+        Command::OpenArchive { database: "shop".to_owned() },
+        Command::LogMoved { collection, shard, newest: TIME, archive: "#4".to_owned() },
         Command::CreateArchive,
         Command::LogArchived { shard, newest: Some(TIME), area: Some("eu".to_owned()) },
         Command::CreateArchiveIn { area: "eu".to_owned() },

@@ -63,6 +63,7 @@ fn policy(call: &Call<'_>) -> Result<Option<Policy>> {
         home: call.fields.str("home").map(str::to_owned),
         only: call.fields.str("only").map(str::to_owned),
         survive: call.fields.str("survive").map(domain).transpose()?,
+        region: None,
     };
     match (call.fields.bool("reset").unwrap_or(false), policy == Policy::default()) {
         (true, false) => {
