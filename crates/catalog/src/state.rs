@@ -183,6 +183,16 @@ impl Catalog {
         self.nodes.get(&node)
     }
 
+    /// What a message to users calls a node.
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.node(node).map_or_else(|| Catalog::unnamed(node), |record| record.facts.name.clone())
+    }
+
+    /// What a message calls a node whose name is not known. The usual form of an id, `n5`, may be the name of another node.
+    pub fn unnamed(node: NodeId) -> String {
+        format!("node #{}", node.get())
+    }
+
     /// Whether a node is marked as slow.
     pub fn is_slow(&self, node: NodeId) -> bool {
         self.node(node).is_some_and(|record| record.slow.is_some())

@@ -129,9 +129,9 @@ fn a_second_cluster_is_abandoned_while_it_is_empty_and_only_causes_warnings_afte
     first.kill();
     let first = machines.start(0, &[]);
     let second = machines.start(1, &[]);
-    await_text("expects n1 of cluster", || first.log());
+    await_text("expects node #1 of cluster", || first.log());
     await_text("a node of another cluster", || second.log());
-    await_output("expects n1 of cluster", || machines.ask(0, &["status"]));
+    await_output("expects node #1 of cluster", || machines.ask(0, &["status"]));
     assert!(machines.ask(0, &["find", "a.b"]).stdout.contains("mistake"));
 
     second.kill();

@@ -138,7 +138,7 @@ fn the_original_is_fenced_while_its_copy_runs_and_is_rebuilt_afterwards() {
     let _second = manual.start(&machine.files);
     await_copies(&first, [1, 3, 4], 2);
     let refused = laptop.refuse();
-    assert!(refused.stderr.contains("n4 has replaced this node"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("node #4 has replaced this node"), "{}", refused.stderr);
     await_copies(&first, [1, 3, 4], 2);
 }
 

@@ -53,6 +53,7 @@ impl Compactor {
         let answers = join_all(nodes.iter().map(|node| self.compact_on(*node, request, &cx.interrupt))).await;
         let mut compacted = Compacted::default();
         for (node, answer) in nodes.iter().zip(answers) {
+            let node = self.cluster.catalog_copy().name_of(*node);
             match answer {
                 Ok(bytes) => compacted.bytes = compacted.bytes.saturating_add(bytes),
                 Err(PeerFailure::Refused { error, .. }) => {

@@ -341,7 +341,7 @@ impl<'c> Picture<'c> {
     }
 
     fn name(&self, node: NodeId) -> String {
-        cluster::resolve::name_of(self.catalog, node)
+        self.catalog.name_of(node)
     }
 
     fn primary(&self, shard: ShardId) -> Option<&PrimaryReport> {

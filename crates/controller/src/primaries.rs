@@ -54,9 +54,10 @@ impl Primaries {
         }
         let membership = replica.membership();
         let successor = membership.voters.iter().find(|voter| membership.nodes.get(voter) == Some(&to));
-        let successor = successor.ok_or_else(|| stale(format!("{shard} has no voting replica on {to}")))?;
+        let name = self.cluster.catalog_copy().name_of(to);
+        let successor = successor.ok_or_else(|| stale(format!("{shard} has no voting replica on {name}")))?;
         if self.cluster.is_too_early_for(to, shard).await {
-            return Err(stale(format!("the replica of {shard} on {to} is still building a search index")));
+            return Err(stale(format!("the replica of {shard} on {name} is still building a search index")));
         }
         replica.transfer_to(*successor).await;
         Ok(replica.commit_index())

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use base::{Namespace, NodeId, ShardId};
+use base::{Namespace, ShardId};
 
 use crate::IdRange;
 
@@ -24,7 +24,7 @@ pub enum Loss {
     /// The damaged catalog lacked shards of the collection, which has this many documents.
     Adopted(Namespace, u64),
     /// Other damage that a node has found, as a sentence.
-    Note(NodeId, String),
+    Note(String, String),
     /// The unique index with this name is built from documents of different ages.
     MaybeDuplicates(Namespace, String),
     /// The same for the `_id`s of a collection with a placement key.

@@ -90,9 +90,9 @@ impl Plan {
         let mut old = newest.load().map_err(|fault| fault.to_string())?;
         old.check_supports(SUPPORTED).map_err(|error| error.message)?;
         let copies = best_copies(&reports, bug);
-        let notes = reports
-            .iter()
-            .flat_map(|report| report.notes.iter().map(|note| Loss::Note(report.node, note.clone())));
+        let notes = reports.iter().flat_map(|report| {
+            report.notes.iter().map(|note| Loss::Note(old.name_of(report.node), note.clone()))
+        });
         let mut losses = Vec::from_iter(notes);
         if let Some(damage) = &newest.damage {
             losses.push(Loss::CatalogDamaged(damage.clone()));
@@ -156,19 +156,20 @@ fn check_related(reports: &[&Report]) -> Result<(), String> {
     for (one, other) in reports.iter().zip(reports.iter().skip(1)) {
         if one.cluster_id != other.cluster_id {
             return Err(format!(
-                "the survivors {} and {} belong to different clusters",
-                one.node, other.node
+                "the survivors #{} and #{} belong to different clusters",
+                one.node.get(),
+                other.node.get()
             ));
         }
         if one.node == other.node {
-            return Err(format!("two of the survivors are node {}: leave one of them out", one.node));
+            return Err(format!("two of the survivors are node #{}: leave one of them out", one.node.get()));
         }
     }
     let histories: Vec<_> =
-        reports.iter().filter_map(|report| Some((report.node, report.recoveries()?))).collect();
+        reports.iter().filter_map(|report| Some((report.node.get(), report.recoveries()?))).collect();
     match histories.iter().zip(histories.iter().skip(1)).find(|(one, other)| one.1 != other.1) {
         Some(((one, _), (other, _))) => Err(format!(
-            "the survivors {one} and {other} were recovered apart, and never merge. Recover one of them, and let the other \
+            "the survivors #{one} and #{other} were recovered apart, and never merge. Recover one of them, and let the other \
              join with an empty directory"
         )),
         None => Ok(()),
@@ -179,8 +180,12 @@ fn survivors<'a>(reports: &[&Report], catalog: &'a Catalog) -> Result<Vec<&'a No
     let record = |report: &&Report| {
         // A node that was removed may still be all that is left.
         let known = catalog.node(report.node).filter(|node| node.is_member() || reports.len() == 1);
-        let unknown =
-            || format!("{} is not a member according to the newest catalog: leave it out", report.node);
+        let unknown = || {
+            format!(
+                "{} is not a member according to the newest catalog: leave it out",
+                catalog.name_of(report.node)
+            )
+        };
         known.map(AsRef::as_ref).ok_or_else(unknown)
     };
     reports.iter().map(record).collect()

@@ -36,8 +36,10 @@ pub(crate) async fn hear(
     own: NodeId,
     from: NodeId,
     told: Timestamp,
+    name_of: impl Fn(NodeId) -> String,
 ) -> Result<(), Status> {
     clock.hear(told).await.map_err(|ahead| {
+        let [own, from] = [own, from].map(name_of);
         let ahead_s = ahead.ahead_ms / 1000;
         Status::failed_precondition(format!(
             "the clock of {from} is {ahead_s} s ahead of that of {own}: correct the clock that is wrong"

@@ -72,6 +72,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// What a message to users calls a node.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        self.security.fence().name_of(node)
+    }
+
     /// This node's hello to another one.
     pub(crate) fn hello(&self, peer: NodeId) -> Hello {
         self.security.fence().complete(self.identity.hello(peer))

@@ -92,6 +92,11 @@ impl Fence {
         self.started.read().clone()
     }
 
+    /// What a message to users calls a node.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        self.started().map_or_else(|| Catalog::unnamed(node), |started| started.name_of(node))
+    }
+
     /// Adds what the receiver checks to a hello of this node.
     pub(crate) fn complete(&self, hello: Hello) -> Hello {
         let Some(started) = self.started() else { return hello };
@@ -107,7 +112,8 @@ impl Fence {
     /// Checks the hello of another node of the cluster.
     pub(crate) fn check(&self, hello: &Hello, is_authenticated: bool) -> Result<Admitted, Status> {
         let Some(started) = self.started() else { return Ok(Admitted::default()) };
-        let (own, from) = (hello.to, hello.node);
+        let (own, from) = (started.name_of(hello.to), hello.node);
+        let name = started.name_of(from);
         if is_authenticated {
             let recoveries = hello.recoveries.clone().map(Refusal::Recoveries);
             recoveries.iter().for_each(|recoveries| started.consider(from, recoveries));
@@ -118,7 +124,7 @@ impl Fence {
         }
         started.check_running()?;
         if let Some(successor) = started.local.catalog().and_then(|catalog| catalog.node(from)?.replaced_by) {
-            let message = format!("{from} was removed from the cluster: {successor} has replaced it");
+            let message = format!("{name} was removed from the cluster: a new node has replaced it");
             return Err(refusal(Code::PermissionDenied, message, &Refusal::ReplacedBy(successor)));
         }
         // Programs of version 3 have no history.
@@ -132,11 +138,11 @@ impl Fence {
         if open.as_ref().is_some_and(|open| open.boot != history.boot() && is_running(open))
             && started.witness.mark_of(from).is_some_and(|mark| history.contains(mark))
         {
-            return Err(Status::unavailable(format!("another process is connected to {own} as {from}")));
+            return Err(Status::unavailable(format!("another process is connected to {own} as {name}")));
         }
         started.witness.admit(from, history).map_err(|mark| {
             let message =
-                format!("{from} runs on an old or copied directory: {own} has seen a later state of it");
+                format!("{name} runs on an old or copied directory: {own} has seen a later state of it");
             refusal(Code::FailedPrecondition, message, &Refusal::Lacks(mark))
         })?;
         let process = open
@@ -155,6 +161,10 @@ impl Fence {
 }
 
 impl Started {
+    fn name_of(&self, node: NodeId) -> String {
+        self.local.catalog().map_or_else(|| Catalog::unnamed(node), |catalog| catalog.name_of(node))
+    }
+
     fn recoveries(&self) -> Option<Vec<i64>> {
         Some(self.local.catalog()?.cluster().recoveries.iter().map(|recovery| recovery.0).collect())
     }
@@ -162,7 +172,7 @@ impl Started {
     /// Nodes with different recoveries have different data under the same ids. A node without a catalog has none.
     fn check_recoveries(&self, hello: &Hello) -> Result<(), Status> {
         let (Some(own), Some(theirs)) = (self.recoveries(), &hello.recoveries) else { return Ok(()) };
-        let (node, from) = (hello.to, hello.node);
+        let [node, from] = [hello.to, hello.node].map(|node| self.name_of(node));
         let message = match () {
             () if own == *theirs => return Ok(()),
             () if own.starts_with(theirs) => format!("the cluster of {node} was recovered without {from}"),
@@ -177,13 +187,17 @@ impl Started {
         let is_before = |theirs: &[i64]| {
             self.recoveries().is_some_and(|own| own.len() < theirs.len() && theirs.starts_with(&own))
         };
+        let from = self.name_of(from);
         let reason = match said {
             Refusal::Lacks(mark) if !self.witness.history().contains(*mark) => format!(
                 "{from} has seen a later state of this node than its data directory has: the directory is an old one, \
                  or a copy of it has run"
             ),
             Refusal::ReplacedBy(successor) => {
-                format!("{successor} has replaced this node: its data directory is an old one, or a copy")
+                format!(
+                    "node #{} has replaced this node: its data directory is an old one, or a copy",
+                    successor.get()
+                )
             }
             Refusal::Recoveries(theirs) if is_before(theirs) => {
                 format!("{from} reports that the cluster was recovered without this data directory")
@@ -204,6 +218,12 @@ impl Started {
 }
 
 impl Admitted {
+    /// See [`Fence::name_of`].
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let started = self.0.as_ref().and_then(|(started, ..)| started.upgrade());
+        started.map_or_else(|| Catalog::unnamed(node), |started| started.name_of(node))
+    }
+
     /// Takes the count of a frame or a ping, before the rest of it. Fails if the stream must end.
     pub(crate) fn hear(&self, writes: Option<u64>) -> Result<(), Status> {
         let Some((started, node, process)) = &self.0 else { return Ok(()) };
@@ -211,7 +231,12 @@ impl Admitted {
         started.check_running()?;
         *process.heard.lock() = Instant::now();
         let mark = Mark { boot: process.boot, writes: writes.unwrap_or_default() };
-        let superseded = |_| Status::failed_precondition(format!("another process has connected as {node}"));
+        let superseded = |_| {
+            Status::failed_precondition(format!(
+                "another process has connected as {}",
+                started.name_of(*node)
+            ))
+        };
         started.witness.hear(*node, mark).map_err(superseded)
     }
 }

@@ -106,7 +106,9 @@ impl Incoming {
                 return Some(status);
             }
             self.presence.note(self.from);
-            if let Err(status) = hear(&self.clock, self.own, self.from, frame.clock).await {
+            if let Err(status) =
+                hear(&self.clock, self.own, self.from, frame.clock, |node| self.admitted.name_of(node)).await
+            {
                 return Some(status);
             }
             self.take(frame);

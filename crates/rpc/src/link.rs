@@ -237,11 +237,11 @@ impl Link {
     }
 
     fn unreachable(&self, reason: &str) -> PeerFailure {
-        PeerFailure::Unreachable(format!("{} at {}: {reason}", self.peer, self.address))
+        PeerFailure::Unreachable(format!("{} at {}: {reason}", self.context.name_of(self.peer), self.address))
     }
 
     fn lost(&self, reason: &str) -> PeerFailure {
-        PeerFailure::Lost(format!("{} at {}: {reason}", self.peer, self.address))
+        PeerFailure::Lost(format!("{} at {}: {reason}", self.context.name_of(self.peer), self.address))
     }
 
     /// What is known about the other node.
@@ -335,7 +335,7 @@ impl Link {
             let first = answers.message().await.map_err(refused)?.ok_or("it sent no hello")?;
             let (node, boot) = self.context.identity.check(first.hello.clone()).map_err(reason_of)?;
             if node != self.peer {
-                return Err(format!("the node at this address is {node}"));
+                return Err(format!("the node at this address is {}", self.context.name_of(node)));
             }
             if let Some(hello) = &first.hello {
                 security.fence().check(hello, is_authenticated).map_err(reason_of)?;
@@ -437,7 +437,9 @@ impl Link {
     /// Advances this node's clock to that of the other node. Fails if one of them must be wrong.
     async fn follow_clock(&self, told: Timestamp) -> Result<(), String> {
         let Context { clock, identity, .. } = self.context.as_ref();
-        hear(clock, identity.node, self.peer, told).await.map_err(|status| status.message().to_owned())
+        hear(clock, identity.node, self.peer, told, |node| self.context.name_of(node))
+            .await
+            .map_err(|status| status.message().to_owned())
     }
 
     /// How long the other node has been silent, if it was last heard on this connection at `heard`.

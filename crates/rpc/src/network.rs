@@ -223,11 +223,16 @@ impl Peers for Network {
     ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
         Box::pin(async move {
             let Some(link) = self.link(to) else {
-                return Err(PeerFailure::Unreachable(format!("this node has no address for {to}")));
+                return Err(PeerFailure::Unreachable(format!(
+                    "this node has no address for {}",
+                    self.inner.context.name_of(to)
+                )));
             };
             // One round trip for the request, and one for the quorum that the other node may have to ask.
             let timeout = timeout.saturating_add(link.round_trip.times(2));
-            let late = || format!("{to} did not answer within {} ms", timeout.as_millis());
+            let late = || {
+                format!("{} did not answer within {} ms", self.inner.context.name_of(to), timeout.as_millis())
+            };
             // Most calls have no limit, and need no timer.
             tokio::select! {
                 biased;

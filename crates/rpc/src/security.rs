@@ -133,13 +133,19 @@ impl<'s> StreamCheck<'s> {
         let (from, _) = self.identity.check(hello.clone())?;
         let name = node_name(&self.identity.cluster_id, from);
         if !self.caller.is_plain && !self.caller.peer.is_called(&name) {
-            return Err(Status::unauthenticated(format!("the certificate is not that of {from}")));
+            return Err(Status::unauthenticated(format!(
+                "the certificate is not that of {}",
+                self.security.fence.name_of(from)
+            )));
         }
         // First, because its refusals tell a removed node why it must stop.
         let admitted =
             hello.map(|hello| self.security.fence.check(&hello, !self.caller.is_plain)).transpose()?;
         if self.security.members.borrow().removed.contains(&from) {
-            return Err(Status::permission_denied(format!("{from} was removed from the cluster")));
+            return Err(Status::permission_denied(format!(
+                "{} was removed from the cluster",
+                self.security.fence.name_of(from)
+            )));
         }
         Ok((from, admitted.unwrap_or_default()))
     }

@@ -180,7 +180,7 @@ impl Node {
         let (from, admitted) = check.hello(opening.hello.clone())?;
         let identity = check.identity;
         greet(&self.clock, &opening);
-        hear(&self.clock, identity.node, from, opening.clock).await?;
+        hear(&self.clock, identity.node, from, opening.clock, |node| admitted.name_of(node)).await?;
         let answers =
             Arc::new(Answers::new(self.security.fence().complete(identity.hello(from)), self.clock.clone()));
         let incoming = Incoming {
@@ -291,7 +291,10 @@ impl Node {
         caller: Caller,
     ) -> Result<JoinAnswer, Status> {
         if !caller.peer.is_called(&tls::node_name(&self.identity()?.cluster_id, former)) {
-            return Err(Status::unauthenticated(format!("the certificate is not that of {former}")));
+            return Err(Status::unauthenticated(format!(
+                "the certificate is not that of {}",
+                self.security.fence().name_of(former)
+            )));
         }
         Ok(self.service.replace(former, successor).await.map_or_else(JoinAnswer::Refused, JoinAnswer::Joined))
     }

@@ -51,7 +51,7 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(async move {
             Err(base::Error::new(
                 base::Code::COMMAND_NOT_SUPPORTED,
-                format!("this node cannot replace {former}"),
+                format!("this node cannot replace node #{}", former.get()),
             ))
         })
     }

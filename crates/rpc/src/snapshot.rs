@@ -161,7 +161,7 @@ pub(crate) async fn receive(
         return Err(Status::invalid_argument("a snapshot must begin with its start"));
     };
     let (from, _) = check.hello(Some(*hello))?;
-    hear(clock, check.identity.node, from, told).await?;
+    hear(clock, check.identity.node, from, told, catalog::Catalog::unnamed).await?;
     let installed = match service.begin_snapshot(from, header).await {
         Ok(receiver) => match fill(&mut parts, receiver).await? {
             Ok(receiver) => service.install_snapshot(receiver).await,

@@ -42,6 +42,7 @@ impl From<storage::Fault> for Failure {
 /// Says what a call means.
 pub(crate) fn describe_call(Call { cluster_id, expected, machine, .. }: &Call) -> String {
     format!(
-        "a node on {machine} calls this node's address, and expects {expected} of cluster {cluster_id} here"
+        "a node on {machine} calls this node's address, and expects node #{} of cluster {cluster_id} here",
+        expected.get()
     )
 }

@@ -272,9 +272,13 @@ impl Locator {
                     }
                 }
                 (Visit::Stranger(cluster), Some(node)) => {
+                    let name = self
+                        .host
+                        .catalog_state()
+                        .map_or_else(|| catalog::Catalog::unnamed(node), |catalog| catalog.name_of(node));
                     let text = format!(
-                        "a node of another cluster ({}) answers at {address}, the address of {node}. Clients that use it \
-                         see other data. If it is {node} after the loss of its data, export what was written there, move \
+                        "a node of another cluster ({}) answers at {address}, the address of {name}. Clients that use it \
+                         see other data. If it is {name} after the loss of its data, export what was written there, move \
                          its data directory away, and start it with --join {}",
                         cluster.chars().take(64).collect::<String>().escape_debug(),
                         self.introducer.address

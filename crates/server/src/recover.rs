@@ -149,7 +149,11 @@ impl Recovery {
         let unlisted = saved.filter(|(id, _)| {
             self.plan.given_up.iter().chain(&self.plan.survivors).all(|known| known.id != *id)
         });
-        let unlisted = Vec::from_iter(unlisted.map(|(id, peer)| Member { id, name: id.to_string(), peer }));
+        let unlisted = Vec::from_iter(unlisted.map(|(id, peer)| Member {
+            id,
+            name: catalog::Catalog::unnamed(id),
+            peer,
+        }));
         let ask = async |member: &Member| {
             let greeting = rpc::greet(&member.peer, &security, ANSWER_TIMEOUT).await.ok()?;
             let node = greeting.node.filter(|_| greeting.cluster_id.as_ref() == Some(cluster_id))?;

@@ -59,7 +59,7 @@ impl Catalog {
     /// A node of the cluster. Fails with `NodeNotFound`.
     fn member(&self, node: NodeId) -> Result<&NodeRecord> {
         let record = self.nodes.get(&node).filter(|record| record.is_member());
-        let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node {node}"));
+        let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node #{}", node.get()));
         record.map(AsRef::as_ref).ok_or_else(missing)
     }
 
@@ -311,13 +311,17 @@ impl Catalog {
         let place_of = |node: NodeId| placement.replicas.iter().position(|placed| placed.node == node);
         let Some(at) = place_of(from) else {
             let done = place_of(to).is_some();
-            let refusal = || illegal(format!("shard {shard} has no replica on {from}"));
+            let refusal =
+                || illegal(format!("shard {shard} has no replica on {from}", from = self.name_of(from)));
             return if done { Ok(()) } else { Err(refusal()) };
         };
         self.check_cancels(shard, cancels_seen)?;
         self.check_takes(to, shard)?;
         if placement.members().any(|placed| placed.node == to) {
-            return Err(illegal(format!("shard {shard} already has a replica on {to}")));
+            return Err(illegal(format!(
+                "shard {shard} already has a replica on {to}",
+                to = self.name_of(to)
+            )));
         }
         self.check_settled(placement, from)?;
         let mut counters = self.counters;

@@ -139,9 +139,10 @@ impl Cluster {
         let request = PeerRequest::ClientOperations(request.clone());
         match self.peers.call(node, request, ANSWER_TIMEOUT).await.map_err(unanswered)? {
             PeerReply::Status(reply) => Ok(reply),
-            other => {
-                Err(Error::new(Code::INTERNAL_ERROR, format!("{node} sent an unexpected reply: {other:?}")))
-            }
+            other => Err(Error::new(
+                Code::INTERNAL_ERROR,
+                format!("{} sent an unexpected reply: {other:?}", self.catalog_copy().name_of(node)),
+            )),
         }
     }
 

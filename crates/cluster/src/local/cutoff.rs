@@ -215,9 +215,10 @@ impl Cluster {
         match self.peers.call(node, PeerRequest::CloseShard { shard, at }, timeout).await.map_err(unanswered)
         {
             Ok(PeerReply::Index(index)) => Ok(index),
-            Ok(other) => {
-                Err(Error::new(Code::INTERNAL_ERROR, format!("{node} sent an unexpected reply: {other:?}")))
-            }
+            Ok(other) => Err(Error::new(
+                Code::INTERNAL_ERROR,
+                format!("{} sent an unexpected reply: {other:?}", self.catalog_copy().name_of(node)),
+            )),
             // The read itself was not sent, so it has lost no connection.
             Err(error) if is_stale(&error) => Err(Error::new(Code::HOST_UNREACHABLE, error.message)),
             Err(error) => Err(error),

@@ -22,7 +22,11 @@ impl Cluster {
         }
         let error = Error::new(
             Code::NOT_WRITABLE_PRIMARY,
-            format!("the replica of {} on {} is not the primary", replica.shard(), self.node),
+            format!(
+                "the replica of {} on {} is not the primary",
+                replica.shard(),
+                self.catalog_copy().name_of(self.node)
+            ),
         );
         Err(refused(replica, self.node, error))
     }
@@ -67,7 +71,7 @@ pub fn check_fresh<M: StateMachine>(
         return Ok(());
     }
     let message = format!(
-        "the replica of {} on {own} is {staleness_ms} ms behind, and {limit_ms} ms are allowed",
+        "a replica of {} is {staleness_ms} ms behind, and {limit_ms} ms are allowed",
         replica.shard()
     );
     Err(refused(replica, own, Error::new(Code::STALE_CONFIG, message)))

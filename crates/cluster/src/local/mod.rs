@@ -199,7 +199,8 @@ impl Cluster {
         match self.peers.call(primary, PeerRequest::ShardIndex(shard), timeout).await? {
             PeerReply::Index(index) => Ok(index),
             other => {
-                let message = format!("{primary} sent an unexpected reply: {other:?}");
+                let message =
+                    format!("{} sent an unexpected reply: {other:?}", self.catalog_copy().name_of(primary));
                 let error = Error::new(Code::INTERNAL_ERROR, message);
                 Err(PeerFailure::Refused { error, primary: None })
             }

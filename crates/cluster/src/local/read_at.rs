@@ -63,8 +63,11 @@ impl Cluster {
         if replica.applied_index() < index
             && tokio::time::timeout(limit(), replica.applied(index)).await.is_err()
         {
-            let message =
-                format!("the replica of {} on {} is behind the snapshot", replica.shard(), self.node);
+            let message = format!(
+                "the replica of {} on {} is behind the snapshot",
+                replica.shard(),
+                self.catalog_copy().name_of(self.node)
+            );
             return Err(Error::new(Code::STALE_CONFIG, message));
         }
         let read = replica.read_at(at.time).await?;
@@ -108,7 +111,8 @@ impl Cluster {
         match self.peers.call(primary, request, timeout).await.map_err(unanswered)? {
             PeerReply::Index(index) => Ok(index),
             other => {
-                let message = format!("{primary} sent an unexpected reply: {other:?}");
+                let message =
+                    format!("{} sent an unexpected reply: {other:?}", self.catalog_copy().name_of(primary));
                 Err(Error::new(Code::INTERNAL_ERROR, message))
             }
         }

@@ -307,5 +307,5 @@ pub fn counted_indexes(record: &CollectionRecord) -> impl Iterator<Item = &Index
 
 /// The name of a node, or its id if the catalog lacks it.
 pub fn name_of(catalog: &Catalog, node: base::NodeId) -> String {
-    catalog.node(node).map_or_else(|| node.to_string(), |node| node.facts.name.clone())
+    catalog.name_of(node)
 }

@@ -612,6 +612,8 @@ pub struct NoPeers;
 
 impl Peers for NoPeers {
     fn call(&self, to: NodeId, _: PeerRequest, _: Duration) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
-        Box::pin(async move { Err(PeerFailure::Unreachable(format!("this node has no connection to {to}"))) })
+        Box::pin(async move {
+            Err(PeerFailure::Unreachable(format!("this node has no connection to node #{}", to.get())))
+        })
     }
 }

@@ -67,7 +67,7 @@ impl Nodes {
     /// The progress of a node's drain or removal. Fails with `NodeNotFound` if the node never existed.
     pub async fn node_progress(&self, node: NodeId) -> Result<NodeProgress> {
         let catalog = self.cluster.catalog_now().await?;
-        let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node {node}"));
+        let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node #{}", node.get()));
         let record = catalog.node(node).ok_or_else(missing)?;
         let replicas = catalog.replicas_on(node).count();
         let replicas_total = match record.state {

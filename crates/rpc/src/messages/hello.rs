@@ -79,9 +79,10 @@ impl Identity {
     /// the operator of the other node.
     pub(crate) fn check(&self, hello: Option<Hello>) -> Result<(NodeId, BootId), Status> {
         let hello = hello.ok_or_else(|| Status::invalid_argument("the first message has no hello"))?;
-        let (node, other) = (self.node, hello.node);
+        // Until the hello is accepted, its ids may mean other nodes than in this cluster.
+        let [node, other, meant] = [self.node, hello.node, hello.to].map(catalog::Catalog::unnamed);
         if !SUPPORTED.overlaps(hello.versions) {
-            return Err(Status::failed_precondition(incompatible(node, SUPPORTED, other, hello.versions)));
+            return Err(Status::failed_precondition(incompatible(&node, SUPPORTED, &other, hello.versions)));
         }
         if hello.cluster_id != self.cluster_id {
             let cluster = &self.cluster_id;
@@ -90,19 +91,18 @@ impl Identity {
                 "{node} belongs to cluster {cluster}, and {other} to cluster {other_cluster}"
             )));
         }
-        if hello.to != node {
-            let meant = hello.to;
+        if hello.to != self.node {
             return Err(Status::failed_precondition(format!("this is {node}, and {other} meant {meant}")));
         }
-        if other == node {
-            return Err(Status::failed_precondition(format!("{node} is the id of both ends")));
+        if hello.node == self.node {
+            return Err(Status::failed_precondition(format!("both ends are {node}")));
         }
-        Ok((other, hello.boot))
+        Ok((hello.node, hello.boot))
     }
 }
 
 /// The error for two nodes without a common version: which versions they support, and what to do.
-fn incompatible(one: NodeId, ones: Versions, two: NodeId, twos: Versions) -> String {
+fn incompatible(one: &str, ones: Versions, two: &str, twos: Versions) -> String {
     let (older, olders, newer, newers) = match ones.end_before(twos.min) {
         true => (one, ones, two, twos),
         false => (two, twos, one, ones),
@@ -148,8 +148,8 @@ mod tests {
         assert!(checked(min, max.next()).is_ok());
         assert!(checked(min.previous(), min).is_ok());
         let newer = checked(max.next(), max.next().next()).expect_err("too new");
-        assert!(newer.message().contains("upgrade n1"), "{newer}");
+        assert!(newer.message().contains("upgrade node #1"), "{newer}");
         let older = checked(min.previous(), min.previous()).expect_err("too old");
-        assert!(older.message().contains("upgrade n2"), "{older}");
+        assert!(older.message().contains("upgrade node #2"), "{older}");
     }
 }

@@ -113,11 +113,11 @@ async fn only_the_certificate_of_a_node_can_ask_for_its_replacement() {
     };
     let expected = Expected::Node(node_name("blue", member.id));
     let reaches_service = ask(&two.security, expected.clone(), 2).await;
-    assert!(reaches_service.contains("cannot replace n2"), "{reaches_service}");
+    assert!(reaches_service.contains("cannot replace node #2"), "{reaches_service}");
     for refused in
         [ask(&two.security, expected, 3).await, ask(&without_certificate(), Expected::Anyone, 3).await]
     {
-        assert!(refused.contains("the certificate is not that of n3"), "{refused}");
+        assert!(refused.contains("the certificate is not that of node #3"), "{refused}");
     }
 }
 
@@ -127,7 +127,7 @@ async fn a_node_cannot_pass_for_another_one() {
     let member = certified(&authority, 1, 1).await;
     let impostor = certified(&authority, 2, 3).await;
     impostor.knows([(member.id, member.address.as_str())]);
-    refused(&impostor, member.id, "the certificate is not that of n2").await;
+    refused(&impostor, member.id, "the certificate is not that of node #2").await;
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn a_removed_node_gets_no_answer_any_more() {
     other.connected_to(member.id).await;
     ask(&other, member.id).await;
     member.security.set_members(without(&[2]));
-    refused(&other, member.id, "n2 was removed from the cluster").await;
+    refused(&other, member.id, "node #2 was removed from the cluster").await;
     // Its clients are told at once to go to another node.
     let reply = other.network.call(member.id, PeerRequest::Status, LONG).await;
     let code = |failure| match failure {

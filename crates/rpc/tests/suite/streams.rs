@@ -94,7 +94,7 @@ async fn a_node_of_another_cluster_is_refused() {
     let blue = Node::start(1).await;
     let green = Node::start_as(identity("green", 2, 2), "127.0.0.1:0", patient()).await;
     green.knows([(blue.id, blue.address.as_str())]);
-    refused(&green, blue.id, "belongs to cluster blue, and n2 to cluster green").await;
+    refused(&green, blue.id, "belongs to cluster blue, and node #2 to cluster green").await;
     assert!(blue.service.received().is_empty());
 }
 
@@ -112,9 +112,9 @@ async fn a_node_follows_the_clocks_of_others_unless_they_are_far_ahead() {
 
     let (wrong, _) = start(3, CLOCK_AHEAD_MS_MAX + 5_000).await;
     wrong.knows([(slow.id, slow.address.as_str())]);
-    refused(&wrong, slow.id, "the clock of n3 is 601 s ahead of that of n1").await;
+    refused(&wrong, slow.id, "the clock of node #3 is 601 s ahead of that of node #1").await;
     slow.knows([(wrong.id, wrong.address.as_str())]);
-    refused(&slow, wrong.id, "the clock of n3 is 601 s ahead of that of n1").await;
+    refused(&slow, wrong.id, "the clock of node #3 is 601 s ahead of that of node #1").await;
     assert_eq!(slow_clock.ahead_ms(), 4_000);
 }
 
@@ -141,7 +141,7 @@ async fn a_new_node_follows_timestamps_that_a_corrected_clock_has_left_ahead() {
 async fn a_node_with_a_new_id_receives_nothing_for_its_old_id() {
     let (one, three) = (Node::start(1).await, Node::start(3).await);
     one.knows([(NodeId(2), three.address.as_str())]);
-    refused(&one, NodeId(2), "this is n3, and n1 meant n2").await;
+    refused(&one, NodeId(2), "this is node #3, and node #1 meant node #2").await;
     assert!(three.service.received().is_empty());
 }
 
@@ -151,7 +151,7 @@ async fn a_node_refuses_a_peer_with_its_own_id() {
     let twin = Node::start_as(identity("blue", 1, 5), "127.0.0.1:0", patient()).await;
     twin.knows([(one.id, one.address.as_str()), (NodeId(2), one.address.as_str())]);
     assert_eq!(twin.network.health().keys().copied().collect::<Vec<_>>(), [NodeId(2)]);
-    refused(&twin, NodeId(2), "meant n2").await;
+    refused(&twin, NodeId(2), "meant node #2").await;
 }
 
 /// Checks that `node` cannot reach `to`, and that the reason contains `sentence`.

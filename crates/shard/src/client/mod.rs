@@ -469,7 +469,7 @@ fn has_failure(answer: &Result<PeerReply, PeerFailure>) -> bool {
 }
 
 fn unexpected_reply(node: NodeId, reply: &PeerReply) -> PeerFailure {
-    let message = format!("{node} sent an unexpected reply: {reply:?}");
+    let message = format!("node #{} sent an unexpected reply: {reply:?}", node.get());
     let error = Error::new(Code::INTERNAL_ERROR, message);
     PeerFailure::Refused { error, primary: None }
 }

@@ -215,8 +215,11 @@ impl Views {
             }
         };
         if tokio::time::timeout(limit, caught_up).await.is_err() {
-            let message =
-                format!("the replica of {} on {} is behind earlier reads", shard.shard(), self.cluster.node);
+            let message = format!(
+                "the replica of {} on {} is behind earlier reads",
+                shard.shard(),
+                self.cluster.catalog_copy().name_of(self.cluster.node)
+            );
             return Err(Error::new(Code::STALE_CONFIG, message));
         }
         shard.read_behind().await
