@@ -64,9 +64,20 @@ const Recommendations = ({ recommendations = [] }) =>
     </Panel>
   );
 
+/** @type {(node: {region?: ?string, zone?: ?string}) => string} */
+const place = ({ region, zone }) => [region, zone].filter(Boolean).join(" / ");
+
+const PLACE_COLUMN = { title: "Region / zone", cell: place };
+
+const PLACEMENT_COLUMNS = [
+  { title: "Database", cell: (/** @type {{database: ?string}} */ { database }) => database ?? "(the cluster)" },
+  { title: "Placement", cell: (/** @type {{summary: string}} */ { summary }) => summary },
+];
+
 const NODE_COLUMNS = [
   { title: "Node", cell: ({ name }) => <a href={link("cluster", { node: name })}>{name}</a> },
   { title: "State", cell: (node) => <NodeState node={node} /> },
+  PLACE_COLUMN,
   { title: "Address", cell: (node) => node.listen },
   { title: "Version", cell: (node) => node.version ?? "–" },
   { title: "Documents", kind: "number", cell: (node) => bytes(node.dataBytes) },
@@ -113,7 +124,12 @@ function Verdict({ health, report }) {
             {Number.isFinite(health.dataBytes) && `${bytes(health.dataBytes)} of documents in `}
             {count(health.shardCount, "shard")}, as {health.answeredBy} saw it at {time(health.now)}
           </p>
-          {health.survives && <p class="muted">The cluster survives {health.survives.summary}.</p>}
+          {health.survives && (
+            <p class="muted">
+              The cluster survives {health.survives.summary}
+              {health.survives.because && `: ${health.survives.because}`}.
+            </p>
+          )}
           <Backups backups={health.backups} />
         </div>
         {health.problems.map(({ what, since, advice, command }) => (
@@ -148,11 +164,16 @@ export function Overview({ health, doctor }) {
       <Panel title="Nodes">
         <Table
           label="Nodes"
-          columns={NODE_COLUMNS}
+          columns={NODE_COLUMNS.filter((column) => column !== PLACE_COLUMN || health.nodes.some(place))}
           rows={health.nodes.toSorted((a, b) => a.up - b.up || byName(a, b))}
           size={10}
         />
       </Panel>
+      {health.placements?.length > 0 && (
+        <Panel title="Placements">
+          <Table label="Placements" columns={PLACEMENT_COLUMNS} rows={health.placements} size={5} />
+        </Panel>
+      )}
       {["warning", "critical"].includes(health.level) && <Readiness doctor={doctor} />}
     </>
   );

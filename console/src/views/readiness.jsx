@@ -35,13 +35,13 @@ export function standing({ data, error }) {
 }
 
 /** @param {Finding} finding */
-function line({ state, message, remedy }) {
+function line({ check, state, message, remedy }) {
   const [level, word] = STATES[state] ?? STATES.unknown;
   return (
     <div class="finding">
       <Badge level={level}>{word}</Badge>
       <p>
-        {message}{" "}
+        <strong>{check}:</strong> {message}{" "}
         <span class="muted">{remedy?.split("`").map((part, at) => (at % 2 ? <code>{part}</code> : part))}</span>
       </p>
     </div>

@@ -46,6 +46,7 @@ function Collections({ collections, open }) {
         <>
           <span class="swatch toned" style={toneOf(collections.indexOf(each))} />{" "}
           <a href={dataLink(...splitNamespace(each.name))}>{each.name}</a>
+          {each.placement && <div class="muted">{each.placement}</div>}
         </>
       ),
     },
