@@ -69,6 +69,7 @@ class Release:
     @staticmethod
     def describe(program: Path, version: str, architecture: str, notices: str) -> "Release":
         documents = [REPOSITORY / "README.md", REPOSITORY / "CHANGELOG.md", *(REPOSITORY / "docs").rglob("*.md")]
+        documents.append(REPOSITORY / "packaging/prometheus/alerts.yml")
         return Release(
             program=program,
             version=version,

@@ -25,6 +25,8 @@ def test_a_broken_link_is_relayed_and_a_slow_disk_is_relieved(tmp_path):
         for node in cluster.nodes:
             link = {"nodes": ["n1", "n2"], "relay": "n3"}
             until(lambda node=node, link=link: node.admin({"psdbHealth": 1})["brokenLinks"] == [link], "the relay")
+            because = "only one node can relay between n1 and n2"
+            until(lambda node=node, because=because: node.admin({"psdbHealth": 1})["survives"].get("because") == because, because)
             client = node.connect()
             client.shop.create_collection(node.name)
             with client.start_session() as session:
@@ -69,6 +71,10 @@ def test_a_confined_database_stays_in_its_region_and_serves_alone(tmp_path):
         with client.shop.watch(resume_after=token) as stream:
             assert [stream.next()["operationType"] for _ in range(2)] == ["insert", "drop"]
 
+        def losses():
+            return next(each for each in home[0].admin({"psdbDoctor": 1, "strict": True})["findings"] if each["check"] == "losses")
+
+        until(lambda: losses()["state"] == "ok" and "placement asks" in losses()["message"], "a chosen region")
         cluster.set_round_trip(abroad, home, math.inf)
         client.shop.orders.insert_many({"_id": n} for n in range(20))
         assert client.shop.orders.count_documents({}) == 20

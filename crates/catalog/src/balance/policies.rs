@@ -161,6 +161,19 @@ fn the_catalog_has_five_voters_unless_one_zone_would_have_most() {
     assert_eq!(first.summary(), "the loss of any one node");
 }
 
+#[test]
+fn a_broken_link_depends_on_its_relays() {
+    let cluster = cluster(&["a", "b", "c", "c", "a"], 0);
+    let with_relays = |relays: &[u32]| {
+        let mut survival = survival(&cluster, &[(1..=5).map(NodeId).collect()]);
+        survival.add_task("relay", relays.iter().copied().map(NodeId), &[NodeId(1), NodeId(2)]);
+        survival.summary()
+    };
+    assert_eq!(with_relays(&[3]), "no loss of a node");
+    assert_eq!(with_relays(&[3, 4]), "the loss of any one node");
+    assert_eq!(with_relays(&[3, 4, 5]), "the loss of any 2 nodes or any one zone");
+}
+
 /// The nodes that are slow after each of some rounds of two seconds. `vitals` gets the round and the node.
 fn slow_nodes(
     places: &[&str],

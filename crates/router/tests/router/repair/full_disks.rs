@@ -105,6 +105,33 @@ async fn a_full_follower_gets_entries_only_while_a_majority_needs_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_health_does_not_rely_on_a_full_disk() {
+    for (free, level) in [(SCARCE, "warning"), (FULL, "critical")] {
+        let cluster = filled(3, SUPPORTED).await;
+        let survived =
+            async || cluster.health(1).await.get_document("survives").and_then(|of| of.get_i32("nodes")).ok();
+        assert_eq!(survived().await, Some(1));
+        cluster.leave(&[(2, free)]).await;
+        assert_eq!(survived().await, Some(0));
+        cluster.kill(3);
+        sleep(Duration::from_secs(15)).await;
+        assert_eq!(cluster.health(1).await.get_str("level").ok(), Some(level));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_rebuild_is_promised_on_a_full_disk() {
+    let cluster = filled(4, SUPPORTED).await;
+    let (spare, holders): (Vec<u32>, Vec<u32>) =
+        (1..=4).partition(|node| cluster.keyspaces(*node).is_empty());
+    cluster.kill(holders[2]);
+    cluster.leave(&[(spare[0], FULL)]).await;
+    cluster.assert_problem(&format!("have no room on n{}", spare[0])).await;
+    cluster.leave(&[(spare[0], PLENTY)]).await;
+    cluster.assert_problem("are rebuilt on others").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn full_nodes_read_delete_and_drop_and_recover() {
     for (nodes, free) in [(1, SCARCE), (1, FULL), (3, SCARCE), (3, FULL)] {
         let cluster = filled(nodes, SUPPORTED).await;
