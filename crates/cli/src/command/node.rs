@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bson::{Document, doc};
 use client::{Client, ClientError};
 
+use super::availability::{Copies, Outage};
 use super::status::{documents, nodes_table, text};
 use super::{availability, invite};
 use crate::connection::Target;
@@ -153,7 +154,7 @@ async fn drain(client: &Client, name: &str) -> Result<(), Failure> {
                 break;
             }
         }
-        stall.explain(client, left, &bar).await;
+        stall.explain(client, left, &bar).await?;
         tokio::time::sleep(POLL).await;
         progress = ask(client, "progress", name).await?;
     }
@@ -176,7 +177,7 @@ async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure
         }
         bar.set_length(shards.unsigned_abs());
         bar.set_position((shards - pending).unsigned_abs());
-        stall.explain(client, pending, &bar).await;
+        stall.explain(client, pending, &bar).await?;
         tokio::time::sleep(POLL).await;
     };
     bar.finish_and_clear();
@@ -194,25 +195,51 @@ async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure
     output::say(format!("The replication factor is {factor}; {state}"))
 }
 
-/// The work that was left at the last progress, and when that was. The time is taken out once the wait was explained.
+/// Watches work that may have stopped.
 #[derive(Default)]
 pub(super) struct Stall {
+    /// The work that was left at the last progress.
     left: i64,
+    /// The time of that progress, or of the last look at the cluster.
     since: Option<Instant>,
+    /// Whether that look has found a shard without a majority, and no copy under way.
+    was_blocked: Option<bool>,
 }
 
 impl Stall {
-    /// Prints the problems of the cluster, such as a full disk or a silent node, if nothing has moved for a while.
-    pub(super) async fn explain(&mut self, client: &Client, left: i64, bar: &indicatif::ProgressBar) {
+    /// Prints the problems of the cluster, such as a full disk or a silent node, if nothing has moved for a while. Fails if it finds
+    /// twice that a shard has no majority, because only an operator can end that.
+    pub(super) async fn explain(
+        &mut self,
+        client: &Client,
+        left: i64,
+        bar: &indicatif::ProgressBar,
+    ) -> Result<(), Failure> {
         if left != self.left {
-            *self = Stall { left, since: Some(Instant::now()) };
-        } else if self.since.take_if(|since| since.elapsed() > STALL).is_some() {
-            // The user may not be allowed to read the health.
-            let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
-            bar.suspend(|| {
-                documents(&health, "problems").for_each(|problem| output::warn(text(problem, "what")))
-            });
+            *self = Stall { left, since: Some(Instant::now()), was_blocked: None };
         }
+        if left == 0 || self.since.is_none_or(|since| since.elapsed() < STALL) {
+            return Ok(());
+        }
+        // The user may not be allowed to read the health.
+        let (status, health) = availability::read(client).await.unwrap_or_default();
+        let is_blocked = Copies::of(&status).unavailable.values().any(|outage| *outage == Outage::NoMajority)
+            && documents(&status, "nodes").all(|node| documents(node, "receiving").next().is_none());
+        self.since = Some(Instant::now());
+        match self.was_blocked.replace(is_blocked) {
+            None => bar.suspend(|| {
+                documents(&health, "problems").for_each(|problem| output::warn(text(problem, "what")))
+            }),
+            Some(true) if is_blocked => {
+                bar.finish_and_clear();
+                return Err(Failure::refused(format!(
+                    "{}. The change is recorded, and goes on without this command; 'psdb status' says what to do",
+                    text(&health, "summary")
+                )));
+            }
+            Some(_) => {}
+        }
+        Ok(())
     }
 }
 

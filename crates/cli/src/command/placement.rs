@@ -91,7 +91,7 @@ pub(super) async fn apply(client: &Client, database: Option<&str>, change: &Docu
     while let pending @ 1.. = number(&progress, "pending") {
         bar.set_length(number(&progress, "shards").unsigned_abs());
         bar.set_position((number(&progress, "shards") - pending).unsigned_abs());
-        stall.explain(client, pending, &bar).await;
+        stall.explain(client, pending, &bar).await?;
         tokio::time::sleep(POLL).await;
         progress = ask(client, database, &Document::new(), false).await?;
         if progress.get("placement") != wanted.as_ref() {

@@ -3,15 +3,20 @@
 //! `wire` calls it for administrators, on any node. Always holds: a request becomes an entry of the catalog, and the
 //! nodes do the rest (`reconcile`). Repeating a request has no further effect.
 
+use std::time::Duration;
+
 use base::{Code, Error, NodeId, Result, ShardId};
 use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
 use cluster::OperationContext;
+use cluster::peer::Quorum;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Nodes;
 
 /// Number of shards whose primaries are looked for concurrently.
 const SHARDS_AT_A_TIME: usize = 64;
+/// How long the primary of a shard is looked for if most of its nodes have no connection.
+const MINORITY_WAIT: Duration = Duration::from_secs(5);
 
 /// The progress of a node's drain or removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +66,12 @@ impl Nodes {
             let leaving = catalog.cluster().leaving.iter();
             leaving.into_iter().all(|placed| placed.node != node).then_some(())
         };
-        self.cluster.await_catalog(cx, has_left).await
+        let left = self.cluster.while_catalog_has_quorum(self.cluster.await_catalog(cx, has_left)).await;
+        left.unwrap_or_else(|| {
+            let message = "the removal is recorded, but the catalog has lost its majority. Start the nodes that are down, and the \
+                           removal ends by itself";
+            Err(Error::new(Code::HOST_UNREACHABLE, message))
+        })
     }
 
     /// The progress of a node's drain or removal. Fails with `NodeNotFound` if the node never existed.
@@ -117,7 +127,16 @@ impl Nodes {
     ) -> Result<()> {
         let held = catalog.replicas_on(dead.id).map(|(shard, _)| shard);
         let kept: Vec<ShardId> = held.filter(|shard| catalog.kept(*shard).is_some()).collect();
-        let check = async |shard: ShardId| match self.primaries.confirmed_primary(cx, shard).await {
+        let find_primary = async |shard: ShardId| {
+            let found = self.primaries.confirmed_primary(cx, shard);
+            let is_connected = |node| node == self.cluster.node || self.cluster.peers.outage(node).is_none();
+            if Quorum::of_placed(catalog.placed(shard).unwrap_or_default()).is_met(is_connected) {
+                return found.await;
+            }
+            let late = |_| Error::new(Code::NOT_WRITABLE_PRIMARY, "no primary has answered");
+            tokio::time::timeout(MINORITY_WAIT, found).await.map_err(late)?
+        };
+        let check = async |shard: ShardId| match find_primary(shard).await {
             Ok(_) => Ok(()),
             Err(error) if error.code == Code::SHARD_NOT_FOUND => Ok(()),
             Err(error) if error.code == Code::NOT_WRITABLE_PRIMARY => {
