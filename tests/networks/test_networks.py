@@ -58,7 +58,18 @@ def test_a_confined_database_stays_in_its_region_and_serves_alone(tmp_path):
         assert "has nodes for only 1" in psdb("shop", "--only", "us").stderr
         assert "would not be survived" in psdb("shop", "--only", "eu", "--survive", "region").stderr
         assert "Replicas to move: 4" in psdb("shop", "--only", "eu", "--dry-run").stdout
-        assert "All shards are in place" in psdb("shop", "--only", "eu").stdout
+        tokens = {}
+        for name in ("shop", "other"):
+            with client[name].watch() as stream:
+                tokens[name] = stream.resume_token
+            client[name].early.insert_one({})
+            client[name].early.drop()
+        until(lambda: ".early" not in str(home[0].admin({"psdbStatus": 1})["nodes"]), "the end of the dropped shards")
+        for name in tokens:
+            assert "All shards are in place" in psdb(name, "--only", "eu").stdout
+        for name, token in tokens.items():
+            with client[name].watch(resume_after=token) as stream:
+                assert [stream.next()["operationType"] for _ in range(2)] == ["insert", "drop"], "the archived logs have moved"
         with pytest.raises(OperationFailure, match="placement is only eu"):
             client.admin.command("moveChunk", "shop.orders", find={"_id": 1}, to="n1")
 
@@ -75,6 +86,14 @@ def test_a_confined_database_stays_in_its_region_and_serves_alone(tmp_path):
             return next(each for each in home[0].admin({"psdbDoctor": 1, "strict": True})["findings"] if each["check"] == "losses")
 
         until(lambda: losses()["state"] == "ok" and "placement asks" in losses()["message"], "a chosen region")
+        client.shop.twice.insert_many([{"email": "ada@example.com"}, {"email": "ada@example.com"}])
+        for node in home:
+            with pytest.raises(OperationFailure) as refusal:
+                node.connect().shop.twice.create_index("email", unique=True)
+            assert refusal.value.details["keyValue"] == {"email": "ada@example.com"}
+        assert "can leave eu" in psdb("shop", "--home", "eu", "--dry-run").stdout
+        assert "no database shpo exists" in psdb("shpo", "--only", "eu", "--dry-run").stdout
+
         cluster.set_round_trip(abroad, home, math.inf)
         client.shop.orders.insert_many({"_id": n} for n in range(20))
         assert client.shop.orders.count_documents({}) == 20

@@ -20,10 +20,18 @@ pub(crate) struct Placements {
 }
 
 impl Placement {
-    /// The field `placement` of a record or a reply.
+    /// The field `placement` of a record or a reply. A zone gets its `region`, because another cluster may have that zone elsewhere.
     pub(crate) fn in_document(document: &Document) -> Option<Placement> {
         let fields = document.get_document("placement").ok()?;
-        let field = |name: &str| Some((name.to_owned(), Bson::from(fields.get_str(name).ok()?)));
+        let region = document.get_str("region").ok().filter(|region| !region.is_empty());
+        let field = |name: &str| {
+            let value = fields.get_str(name).ok()?;
+            let region = region.filter(|region| name != "survive" && value != *region);
+            Some((
+                name.to_owned(),
+                Bson::from(region.map_or_else(|| value.to_owned(), |region| format!("{region}/{value}"))),
+            ))
+        };
         Some(Placement(["home", "only", "survive"].into_iter().filter_map(field).collect()))
     }
 

@@ -189,6 +189,8 @@ pub fn repairs(catalog: &Catalog) -> Vec<Proposal> {
 }
 
 #[cfg(test)]
+mod bad_days;
+#[cfg(test)]
 mod examples;
 #[cfg(test)]
 mod policies;

@@ -13,7 +13,7 @@ use base::{NodeId, ReplicaId, ShardId};
 
 use crate::balance::Model;
 use crate::policy::Policy;
-use crate::quorum::Quorum;
+use crate::quorum::QuorumFloor;
 pub use crate::quorum::voters_among;
 use crate::{Catalog, ReplicaPlacement, voters};
 
@@ -54,7 +54,7 @@ pub struct GroupWanted<'a> {
     /// See [`voters_max`].
     pub voters_max: usize,
     /// The quorum that it must reach and keep.
-    pub quorum: &'a Quorum,
+    pub quorum: &'a QuorumFloor,
 }
 
 /// The current state of a group, as known to its leader.
@@ -316,7 +316,7 @@ mod tests {
             placed: &placed,
             unfit: &unfit,
             voters_max: voters_max(&Catalog::default(), shard),
-            quorum: &Quorum::default(),
+            quorum: &QuorumFloor::default(),
         };
         let leader = voters[0];
         next_step(&wanted, &GroupNow { leader, voters: &voters, learners: &learners, caught_up: &caught_up })
@@ -338,7 +338,7 @@ mod tests {
                     placed: &placed(wanted),
                     unfit: &unfit,
                     voters_max: 3,
-                    quorum: &Quorum::default(),
+                    quorum: &QuorumFloor::default(),
                 },
                 &now,
             )
@@ -352,7 +352,7 @@ mod tests {
         let step = |wanted: &[u64], voters: &[u64], caught_up: &[u64], absent: &[u32]| {
             let learners =
                 Vec::from_iter(wanted.iter().filter(|id| !voters.contains(id)).copied().map(ReplicaId));
-            let quorum = Quorum {
+            let quorum = QuorumFloor {
                 voters_min: wanted.len().max(3),
                 absent: absent.iter().copied().map(NodeId).collect(),
             };

@@ -26,16 +26,16 @@ impl Catalog {
 
 /// What the leader of a group needs to know to keep its quorum.
 #[derive(Clone, Debug, Default)]
-pub struct Quorum {
+pub struct QuorumFloor {
     /// The fewest voters that the group should have.
     pub voters_min: usize,
     /// Nodes that are dead or lack space. The group does not wait for their replicas to reach `voters_min`.
     pub absent: BTreeSet<NodeId>,
 }
 
-impl Quorum {
+impl QuorumFloor {
     /// The quorum of a shard, or of the catalog.
-    pub fn of(catalog: &Catalog, shard: ShardId) -> Quorum {
+    pub fn of(catalog: &Catalog, shard: ShardId) -> QuorumFloor {
         let replicas = match shard {
             CATALOG_SHARD => catalog.replicas_wanted(),
             _ => catalog
@@ -43,6 +43,6 @@ impl Quorum {
                 .map_or(0, |(record, _)| catalog.replicas_under(&catalog.policy_of(&record.namespace))),
         };
         let absent = catalog.nodes().filter(|node| node.dead || node.lacks_space).map(|node| node.id);
-        Quorum { voters_min: voters_among(replicas), absent: absent.collect() }
+        QuorumFloor { voters_min: voters_among(replicas), absent: absent.collect() }
     }
 }

@@ -10,6 +10,7 @@
 mod availability;
 mod expiry;
 mod network;
+mod placement;
 mod readiness;
 mod rebuild;
 mod recommendations;
@@ -219,7 +220,8 @@ impl HealthMonitor {
             let incomplete = IncompleteIndexes::of(&picture, cx);
             let others = [
                 network::broken_links(&picture, sightings),
-                network::outside(&picture, sightings),
+                placement::abroad(&picture, sightings),
+                placement::unmet(&picture, sightings),
                 network::slow_nodes(&picture, sightings),
                 expiry::problem(&picture, sightings),
                 incomplete.problem(sightings),

@@ -68,6 +68,7 @@ pub async fn placement(
     let can_vote = |node| loads.get(&node).is_some_and(|load| load.has_room);
     groups.iter().for_each(|(name, nodes)| survival.add(|| name.clone(), nodes, can_vote));
     let write = groups.iter().map(|(_, nodes)| write_round_trip(&loads, nodes)).collect::<Option<Vec<_>>>();
+    let copies = |policy: &Policy| number(catalog.replicas_under(policy) as u64);
     let mut reply = doc! {
         "placement": policy.describe(),
         "inherited": database.is_some() && catalog.own_policy(database).is_none(),
@@ -80,13 +81,14 @@ pub async fn placement(
         "bytesToMove": number(preview.bytes),
         "primariesToMove": number(preview.primaries as u64),
         "region": &policy.region,
+        "copies": copies(&policy),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
         "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
         "dropsToRelease": Vec::from_iter(released),
     };
     if database.is_none() {
         let own = catalog.policies().filter_map(|(name, policy)| {
-            Some(doc! { "database": name?, "placement": policy.describe(), "region": policy.region })
+            Some(doc! { "database": name?, "placement": policy.describe(), "copies": copies(&policy), "region": policy.region })
         });
         reply.insert("databases", Vec::from_iter(own));
     }

@@ -183,7 +183,7 @@ described
 
 /// They are no records of their own, because an earlier `psdb backup` refuses records that it does not know.
 fn placements(catalog: &Catalog) -> impl Iterator<Item = Document> {
-    catalog.policies().map(|(database, policy)| doc! { "database": database, "placement": policy.describe() })
+    catalog.policies().map(|(database, policy)| doc! { "database": database, "placement": policy.describe(), "region": policy.region })
 }
 
 /// A number that changes with [`unlogged`] and with [`placements`].

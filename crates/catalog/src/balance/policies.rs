@@ -17,7 +17,7 @@ use crate::{Command, SlowCause, Slowness, voters};
 const NINE: [&str; 9] = ["eu/a", "eu/b", "eu/c", "us/a", "us/b", "us/c", "ap/a", "ap/b", "ap/c"];
 const SLOW_DISK: Slowness = Slowness { cause: SlowCause::Disk, ms: 200, usual_ms: 1 };
 
-fn cluster(places: &[&str], shards: usize) -> Cluster {
+pub(super) fn cluster(places: &[&str], shards: usize) -> Cluster {
     let cluster = Cluster::new(
         3,
         &Vec::from_iter(places.iter().map(|place| Some(*place).filter(|place| !place.is_empty()))),
@@ -26,15 +26,15 @@ fn cluster(places: &[&str], shards: usize) -> Cluster {
     cluster.with_shards(&placed)
 }
 
-fn policy(home: Option<&str>, only: Option<&str>, survive: Option<Domain>) -> Policy {
-    Policy { home: home.map(str::to_owned), only: only.map(str::to_owned), survive }
+pub(super) fn policy(home: Option<&str>, only: Option<&str>, survive: Option<Domain>) -> Policy {
+    Policy { home: home.map(str::to_owned), only: only.map(str::to_owned), survive, region: None }
 }
 
-fn set(cluster: &mut Cluster, policy: &Policy) {
+pub(super) fn set(cluster: &mut Cluster, policy: &Policy) {
     cluster.run(&Command::ChangeSettings { changes: vec![policy.change(Some("shop")).expect("encodes")] });
 }
 
-fn groups(cluster: &Cluster) -> Vec<Vec<NodeId>> {
+pub(super) fn groups(cluster: &Cluster) -> Vec<Vec<NodeId>> {
     cluster.shards().iter().map(|shard| shard.replicas.iter().map(|replica| replica.node).collect()).collect()
 }
 
@@ -51,7 +51,7 @@ fn leaders(cluster: &Cluster) -> BTreeSet<u32> {
 }
 
 /// The catalog's voters after they have followed the zones.
-fn settled_voters(cluster: &Cluster, voters: &[NodeId]) -> Vec<NodeId> {
+pub(super) fn settled_voters(cluster: &Cluster, voters: &[NodeId]) -> Vec<NodeId> {
     let (unfit, count) = (voters::unfit(&cluster.catalog, voters), (voters::count(&cluster.catalog) - 1) | 1);
     let mut nodes = Vec::from_iter(cluster.catalog.nodes().map(|node| node.id));
     nodes.sort_by_key(|node| (unfit.contains(node), !voters.contains(node), std::cmp::Reverse(*node)));
@@ -119,9 +119,9 @@ fn no_replica_leaves_its_only_area() {
     cluster.run(&Command::RemoveNode { node: NodeId(3) });
     let of_other = policy(None, Some("ap"), None).change(Some("other")).expect("encodes");
     cluster.run(&Command::ChangeSettings { changes: vec![of_other] });
-    cluster.run(&Command::CreateArchiveIn { area: "ap".to_owned() });
+    cluster.run(&Command::OpenArchive { database: "other".to_owned() });
     assert!(groups(&cluster).concat().iter().all(|node| node.get() <= 2));
-    let archive = cluster.catalog.archive(Some("ap")).expect("created");
+    let archive = cluster.catalog.open_archive_of("other").expect("created");
     assert!(archive.kept_shards().flat_map(|shard| &shard.replicas).all(|replica| replica.node.get() > 6));
 }
 

@@ -9,7 +9,7 @@ use storage::KvBatch;
 
 use crate::balance::Model;
 use crate::placement::REPLICATION_FACTOR_MAX;
-use crate::quorum::Quorum;
+use crate::quorum::QuorumFloor;
 use crate::record::encode;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Catalog, Counters, collection_key, put_collection, put_node};
 use crate::{
@@ -271,7 +271,7 @@ impl Catalog {
         if placement.replicas.len() >= factor || placement.replicas.iter().any(|placed| placed.node == node) {
             return Ok(());
         }
-        let fills_quorum = placement.replicas.len() < Quorum::of(self, shard).voters_min
+        let fills_quorum = placement.replicas.len() < QuorumFloor::of(self, shard).voters_min
             && self.node(node).is_some_and(|node| node.is_in_use() && policy.allows(&node.facts));
         let mut counters = self.counters;
         let placed = match (placement.leaving.iter().position(|leaving| leaving.node == node), fills_quorum) {

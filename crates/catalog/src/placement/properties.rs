@@ -98,7 +98,7 @@ impl Group {
             placed: &self.placed,
             unfit: &self.unfit,
             voters_max: voters_wanted(self.shard, usize::MAX),
-            quorum: &Quorum::default(),
+            quorum: &QuorumFloor::default(),
         };
         let (voters, learners) = (&self.voters, &self.learners);
         next_step(&wanted, &GroupNow { leader: self.leader, voters, learners, caught_up: &caught_up })

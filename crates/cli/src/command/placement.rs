@@ -1,5 +1,6 @@
 //! `psdb placement`: shows and changes the regions and zones that have the data of a database.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -113,6 +114,18 @@ pub(super) async fn ask(
         doc! { "psdbPlacement": database.map_or(bson::Bson::Int32(1), Into::into), "dryRun": is_dry_run };
     command.extend(change.clone());
     Ok(client.run_command("admin", command).await?)
+}
+
+/// How many disks acknowledge a write to each database with its own placement, and to the others. Empty if the cluster does not say.
+pub(super) async fn quorums(client: &Client) -> BTreeMap<String, i64> {
+    let Ok(reply) = ask(client, None, &Document::new(), false).await else { return BTreeMap::new() };
+    let quorum = |own: &Document| {
+        Some((
+            own.get_str("database").unwrap_or("the cluster").to_owned(),
+            (own.get_i64("copies").ok()? + 1) / 2,
+        ))
+    };
+    documents(&reply, "databases").chain([&reply]).filter_map(quorum).collect()
 }
 
 /// A reply in sentences.

@@ -1,4 +1,4 @@
-//! Partial failures: slow nodes, broken links, replicas outside of their area.
+//! Partial failures: slow nodes and broken links.
 //!
 //! Always holds: a link counts as broken if either of its ends uses a relay.
 
@@ -72,29 +72,6 @@ pub(super) fn slow_nodes(picture: &Picture<'_>, sightings: &mut Sightings) -> Op
         duration: sightings.see("slow nodes", 0).0,
         advice: format!(
             "A slow node gives up its primaries, and gets them back after it has been well for a while. On {name}, check {check}."
-        ),
-        command: None,
-    })
-}
-
-/// Replicas on nodes that the placement of their database does not allow.
-pub(super) fn outside(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
-    let catalog = picture.catalog;
-    let (record, area, node) = catalog.active().find_map(|record| {
-        let area = catalog.policy_of(&record.namespace).only?;
-        let mut nodes = record
-            .kept_shards()
-            .flat_map(|shard| shard.members())
-            .filter_map(|replica| catalog.node(replica.node));
-        let node = nodes.find(|node| node.is_member() && !node.facts.is_in(&area))?;
-        Some((record, area, node))
-    })?;
-    Some(Problem {
-        is_critical: false,
-        what: format!("{} must stay in {area}, but has a replica on {}", record.namespace, node.facts.name),
-        duration: sightings.see("outside", 0).0,
-        advice: format!(
-            "The balancer moves it as soon as a node in {area} can take it. If this lasts, check the labels of the nodes, or add one there."
         ),
         command: None,
     })

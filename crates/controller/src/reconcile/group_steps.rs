@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use base::{Code, LogIndex, NodeId, ReplicaId, Result, ShardId};
 use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
-use catalog::quorum::Quorum;
+use catalog::quorum::QuorumFloor;
 use catalog::{Catalog, Command, ReplicaPlacement};
 use cluster::retry::is_stale;
 use replica::bugs::Bug;
@@ -108,11 +108,11 @@ impl Reconciler {
     }
 
     /// The quorum that a group must reach and keep.
-    pub(super) fn quorum(&self, catalog: &Catalog, shard: ShardId) -> Quorum {
+    pub(super) fn quorum(&self, catalog: &Catalog, shard: ShardId) -> QuorumFloor {
         if self.cluster.has_bug(Bug::DeadNodesLowerQuorum) {
-            Quorum::default()
+            QuorumFloor::default()
         } else {
-            Quorum::of(catalog, shard)
+            QuorumFloor::of(catalog, shard)
         }
     }
 

@@ -1,0 +1,167 @@
+//! Tests of quorums and areas in clusters that are already degraded, or whose settings change a second time.
+
+use base::{Code, CollectionId, Namespace, NodeId, ShardId, Timestamp};
+use document::HashRange;
+use proptest::prelude::*;
+
+use super::policies::{cluster, groups, policy, set, settled_voters};
+use super::testing::{Cluster, facts};
+use crate::policy::Policy;
+use crate::quorum::voters_among;
+use crate::{Command, ReshardPlan};
+
+fn creation(database: &str) -> Command {
+    let namespace = Namespace::new(database, "new").expect("valid");
+    Command::CreateCollection {
+        namespace,
+        uuid: [9; 16],
+        options: Default::default(),
+        sharding: None,
+        drops_seen: 0,
+    }
+}
+
+fn ids(nodes: &[u32]) -> Vec<NodeId> {
+    nodes.iter().copied().map(NodeId).collect()
+}
+
+fn relabel(cluster: &mut Cluster, node: u32, place: &str) {
+    cluster.run(&Command::RenewNode { node: NodeId(node), facts: facts(&format!("n{node}"), Some(place)) });
+}
+
+fn allowed(cluster: &Cluster) -> Vec<u32> {
+    let policy = cluster.catalog.policy(Some("shop"));
+    cluster.catalog.nodes().filter(|node| policy.allows(&node.facts)).map(|node| node.id.get()).collect()
+}
+
+#[test]
+fn a_shard_of_an_earlier_release_gets_its_replica_on_the_dead_node() {
+    let mut cluster = Cluster::new(3, &[None; 3]).with_shards(&[ids(&[1, 2])]);
+    cluster.run(&Command::MarkDead { node: NodeId(3) });
+    super::repairs(&cluster.catalog).iter().for_each(|repair| cluster.carry_out(&repair.action));
+    assert_eq!((groups(&cluster), super::repairs(&cluster.catalog)), (vec![ids(&[1, 2, 3])], Vec::new()));
+}
+
+#[test]
+fn a_leaving_replica_stays_if_the_quorum_needs_it() {
+    let mut cluster = Cluster::new(3, &[None; 4]).with_shards(&[ids(&[1, 2, 3])]);
+    cluster.run(&Command::MoveReplica {
+        shard: ShardId(100),
+        from: NodeId(1),
+        to: NodeId(4),
+        cancels_seen: 0,
+    });
+    cluster.run(&Command::MarkDead { node: NodeId(3) });
+    cluster.run(&Command::RemoveNode { node: NodeId(3) });
+    super::repairs(&cluster.catalog).iter().for_each(|repair| cluster.carry_out(&repair.action));
+    assert_eq!((groups(&cluster), cluster.catalog.cancels(ShardId(100))), (vec![ids(&[4, 2, 1])], 1));
+}
+
+#[test]
+fn a_wrong_label_does_not_let_a_split_lower_the_quorum() {
+    let mut cluster = cluster(&["eu/a", "eu/b", "eu/c"], 1);
+    set(&mut cluster, &policy(None, Some("eu"), None));
+    relabel(&mut cluster, 3, "ue/c");
+    let record = cluster.catalog.collection(CollectionId(1)).expect("created");
+    let plan = ReshardPlan::of_key(record, vec![ShardId(100)], HashRange::WHOLE.split(2));
+    let refusal = cluster.refusal(&Command::BeginReshard { collection: record.id, reshards_seen: 0, plan });
+    assert!(refusal.message.contains("nodes for only 2"), "{refusal}");
+}
+
+#[test]
+fn an_area_keeps_its_meaning_when_its_name_appears_elsewhere() {
+    for (home, area, stranger) in [
+        ("eu/dc1", "dc1", "us/dc1"),
+        ("eu/a", "eu", "us/eu"),
+        ("dc1", "dc1", "us/dc1"),
+        ("eu/dc1", "dc1", "dc1"),
+    ] {
+        let mut joined = cluster(&["ap/x", home, home], 0);
+        set(&mut joined, &policy(None, Some(area), None));
+        let mut relabelled = joined.clone();
+        joined.add_node(3, Some(stranger));
+        joined.add_node(3, Some(home));
+        relabel(&mut relabelled, 1, stranger);
+        assert_eq!((allowed(&joined), allowed(&relabelled)), (vec![2, 3, 5], vec![2, 3]), "{stranger}");
+    }
+}
+
+#[test]
+fn the_nodes_of_a_zone_get_their_region_one_by_one() {
+    let mut cluster = cluster(&["dc1"; 3], 0);
+    set(&mut cluster, &policy(None, Some("dc1"), None));
+    for node in 1..=3 {
+        relabel(&mut cluster, node, "eu/dc1");
+        assert_eq!(allowed(&cluster), [1, 2, 3]);
+    }
+    cluster.add_node(3, Some("us/dc1"));
+    assert_eq!(allowed(&cluster), [1, 2, 3]);
+}
+
+#[test]
+fn an_archive_is_outdated_when_one_of_its_databases_gets_another_policy() {
+    for others in [1, 300] {
+        let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "us/a"], 0);
+        let databases = (0..others).map(|number| format!("other{number}")).chain(["shop".to_owned()]);
+        databases.for_each(|database| cluster.run(&Command::OpenArchive { database }));
+        let first = cluster.catalog.open_archive_of("shop").expect("opened").clone();
+        set(&mut cluster, &policy(None, Some("eu"), None));
+        assert!(cluster.catalog.open_archive_of("other0").is_none());
+        assert_eq!(cluster.catalog.abroad(Some("shop")).len(), 1);
+        let (archive, newest) = (first.archive_key().expect("it has one").to_owned(), Timestamp::default());
+        let late = Command::LogMoved { collection: CollectionId(7), shard: ShardId(7), newest, archive };
+        assert_eq!(cluster.refusal(&late).code, Code::WRITE_CONFLICT);
+
+        cluster.run(&Command::OpenArchive { database: "shop".to_owned() });
+        let second = cluster.catalog.open_archive_of("shop").expect("opened").namespace.clone();
+        let unrelated = policy(Some("us"), None, None).change(Some("other0")).expect("encodes");
+        cluster.run(&Command::ChangeSettings { changes: vec![unrelated] });
+        assert!(cluster.catalog.open_archive_of("shop").is_some());
+        set(&mut cluster, &Policy::default());
+        assert!(cluster.catalog.open_archive_of("shop").is_none(), "the first archive stays outdated");
+        assert_eq!(cluster.catalog.policy_of(&second).only.as_deref(), Some("eu"));
+    }
+}
+
+#[test]
+fn a_replica_comes_home_although_its_node_abroad_is_down() {
+    let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "us/a"], 1);
+    cluster.down.insert(NodeId(4));
+    set(&mut cluster, &policy(None, Some("eu"), None));
+    assert_eq!(cluster.catalog.abroad(Some("shop")).len(), 1);
+    cluster.converge(10, |_, _, _, _| {});
+    assert!(cluster.catalog.abroad(Some("shop")).is_empty());
+}
+
+proptest! {
+    #[test]
+    fn a_new_shard_has_all_its_voters_or_is_refused(factor in 1..8_u32, dead in prop::collection::vec(any::<bool>(), 1..9)) {
+        let mut cluster = Cluster::new(factor, &vec![None; dead.len()]);
+        (1..).zip(&dead).filter(|(_, dead)| **dead).for_each(|(node, _)| cluster.run(&Command::MarkDead { node: NodeId(node) }));
+        let (voters, alive) = (voters_among(dead.len().min(factor as usize)), dead.iter().filter(|dead| !**dead).count());
+        if 2 * alive > voters {
+            cluster.run(&creation("shop"));
+            let are_dead = Vec::from_iter(groups(&cluster)[0].iter().map(|node| dead[node.get() as usize - 1]));
+            prop_assert_eq!(are_dead, Vec::from_iter((0..voters).map(|at| at >= alive)));
+        } else {
+            prop_assert_eq!(cluster.refusal(&creation("shop")).code, Code::OPERATION_FAILED);
+        }
+    }
+
+    #[test]
+    fn of_two_sites_the_home_has_all_majorities(away in 1..5_usize, at_home in 2..5_usize, kind in 0..3_usize) {
+        let (far, near, home) = [("us/#", "eu/#", "eu"), ("us/u#", "eu/e#", "e0"), ("far", "near", "near")][kind];
+        let places = |pattern: &'static str, count| (0..count).map(move |at: usize| pattern.replace('#', &at.to_string()));
+        let places = Vec::from_iter(places(far, away).chain(places(near, at_home)));
+        let mut cluster = cluster(&Vec::from_iter(places.iter().map(String::as_str)), 8);
+        set(&mut cluster, &policy(Some(home), None, None));
+        cluster.converge(100, |_, _, _, _| {});
+        cluster.run(&creation("shop"));
+        let voters = settled_voters(&cluster, &ids(&[1, 2, 3]));
+        prop_assert_eq!(&settled_voters(&cluster, &voters), &voters);
+        for nodes in groups(&cluster).iter().chain([&voters]) {
+            let there = nodes.iter().filter(|node| node.get() as usize > away).count();
+            prop_assert!(2 * there > nodes.len() && there < nodes.len(), "{nodes:?}");
+        }
+    }
+}

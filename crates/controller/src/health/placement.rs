@@ -1,0 +1,107 @@
+//! Watches the placement policies: nodes, labels and the replication factor can change after a policy was accepted.
+//!
+//! Always holds: a policy that is not met is a problem, and its advice says whether waiting is enough.
+
+use std::collections::BTreeMap;
+
+use catalog::confinement::Abroad;
+use catalog::locality::Domain;
+use catalog::placement::for_new_shards;
+use catalog::policy::Policy;
+use catalog::survival::Survival;
+use catalog::{Catalog, CollectionState};
+
+use super::availability::{self, Group, GroupRole};
+use super::verdict::Problem;
+use super::{Picture, Sightings};
+
+/// Values of a confined database on a node outside of its area.
+pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let catalog = picture.catalog;
+    let (database, area, Abroad { record, shard, node }) =
+        catalog.policies().find_map(|(database, policy)| {
+            Some((database, policy.only?, catalog.abroad(database).into_iter().next()?))
+        })?;
+    let holder = match record.state {
+        _ if record.is_archive() => format!("The archived change log of {}", owner(database)),
+        CollectionState::Dropping => format!("The dropped collection {}", record.namespace),
+        CollectionState::Active => record.namespace.to_string(),
+    };
+    let remedy = match catalog.kept(shard.shard).filter(|_| !record.is_archive()) {
+        Some(_) => format!("The balancer moves it as soon as a node in {area} can take it."),
+        None => "That replica is removed as soon as its events are copied to the right archive.".to_owned(),
+    };
+    Some(Problem {
+        is_critical: false,
+        what: format!("{holder} must stay in {area}, but has a replica on {}", node.facts.name),
+        duration: sightings.see("outside", 0).0,
+        advice: format!(
+            "{remedy} If this lasts, check the labels and the disks of the nodes, or add a node in {area}."
+        ),
+        command: Some(command(database)),
+    })
+}
+
+/// A home without a node, or a loss that a policy promises to survive and does not.
+pub(super) fn unmet(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let catalog = picture.catalog;
+    catalog.policies().find(|(_, policy)| policy.needs_all_votes())?;
+    let mut groups: BTreeMap<Option<&str>, Vec<&Group<'_>>> = BTreeMap::new();
+    for group in picture.groups.values().filter(|group| group.role == GroupRole::Data) {
+        let database = group.record.map(|record| record.namespace.database.as_str());
+        groups.entry(database.filter(|_| catalog.own_policy(database).is_some())).or_default().push(group);
+    }
+    let (database, (what, advice)) = catalog.policies().find_map(|(database, policy)| {
+        let own = groups.get(&database).map_or(&[][..], Vec::as_slice);
+        Some((database, lost_home(catalog, &policy).or_else(|| fatal_loss(picture, &policy, own))?))
+    })?;
+    Some(Problem {
+        is_critical: false,
+        what: format!("The placement of {} {what}", owner(database)),
+        duration: sightings.see("unmet placement", 0).0,
+        advice,
+        command: Some(command(database)),
+    })
+}
+
+fn lost_home(catalog: &Catalog, policy: &Policy) -> Option<(String, String)> {
+    let home = policy.home.as_ref()?;
+    catalog.nodes().all(|node| !node.is_in_use() || !policy.is_home(&node.facts)).then(|| {
+        (
+            format!("has its home in {home}, where no node is in use"),
+            format!("Add a node in {home}, or change the placement."),
+        )
+    })
+}
+
+fn fatal_loss<'c>(picture: &Picture<'c>, policy: &Policy, groups: &[&Group<'c>]) -> Option<(String, String)> {
+    let (catalog, domain) = (picture.catalog, policy.survive?);
+    let (now, mut best) = (availability::survival(picture, groups.iter().copied()), Survival::new(catalog));
+    let is_alive = |node| catalog.node(node).is_some_and(|node| !node.dead);
+    for_new_shards(catalog, policy, 1)
+        .iter()
+        .for_each(|nodes| best.add(|| "a new shard".to_owned(), nodes, is_alive));
+    let (name, why) = (domain.name(), flaw(&now, domain).or_else(|| flaw(&best, domain))?);
+    let advice = match best.survives(domain) {
+        true => "The nodes can meet the placement once all of them are healthy, and the balancer has moved the replicas.".to_owned(),
+        false => format!("That takes at least three replicas, on live nodes in three {name}s. Start or add a node, raise the replication factor, or change the placement."),
+    };
+    Some((format!("asks to survive the loss of a {name}, which it would not: {why}"), advice))
+}
+
+fn flaw(survival: &Survival<'_>, domain: Domain) -> Option<String> {
+    (!survival.survives(domain))
+        .then(|| survival.weakness(domain).unwrap_or_else(|| "a shard has no voter to spare".to_owned()))
+}
+
+fn owner(database: Option<&str>) -> &str {
+    database.unwrap_or("the cluster")
+}
+
+/// Names only a database that needs no quotes in a shell.
+fn command(database: Option<&str>) -> String {
+    let is_plain = |name: &&str| name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
+    database
+        .filter(is_plain)
+        .map_or_else(|| "psdb placement".to_owned(), |name| format!("psdb placement {name}"))
+}
