@@ -82,6 +82,7 @@ pub async fn placement(
         "primariesToMove": number(preview.primaries as u64),
         "region": &policy.region,
         "copies": copies(&policy),
+    "replicationFactor": i64::from(catalog.cluster().replication_factor),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
         "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
         "dropsToRelease": Vec::from_iter(released),

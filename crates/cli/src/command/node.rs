@@ -249,6 +249,7 @@ async fn remove(client: &Client, name: &str) -> Result<(), Failure> {
         let command = doc! { "psdbNode": 1, "remove": name };
         match client.run_command("admin", command).await {
             Ok(_) => {
+                super::placement::warn_of_small_quorum(client).await;
                 return output::say(format!("{name} was removed from the cluster and can be stopped"));
             }
             // Another node is still taking over its vote in the catalog.

@@ -1,6 +1,5 @@
 //! `psdb placement`: shows and changes the regions and zones that have the data of a database.
 
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -116,16 +115,26 @@ pub(super) async fn ask(
     Ok(client.run_command("admin", command).await?)
 }
 
-/// How many disks acknowledge a write to each database with its own placement, and to the others. Empty if the cluster does not say.
-pub(super) async fn quorums(client: &Client) -> BTreeMap<String, i64> {
-    let Ok(reply) = ask(client, None, &Document::new(), false).await else { return BTreeMap::new() };
-    let quorum = |own: &Document| {
-        Some((
-            own.get_str("database").unwrap_or("the cluster").to_owned(),
-            (own.get_i64("copies").ok()? + 1) / 2,
-        ))
-    };
-    documents(&reply, "databases").chain([&reply]).filter_map(quorum).collect()
+/// Warns if the cluster, or the area of a database, has too few nodes for the quorum of its replication factor.
+pub(super) async fn warn_of_small_quorum(client: &Client) {
+    // The user may not be allowed to read placements.
+    let reply = ask(client, None, &Document::new(), false).await.unwrap_or_default();
+    let smallest = [&reply]
+        .into_iter()
+        .chain(documents(&reply, "databases"))
+        .min_by_key(|own| number(own, "copies"))
+        .unwrap_or(&reply);
+    let (copies, factor, disks) =
+        (number(smallest, "copies"), number(&reply, "replicationFactor"), |copies: i64| (copies + 1) / 2);
+    if disks(copies) < disks(factor) {
+        output::warn(format!(
+            "{} has nodes for only {copies} of its {factor} copies, so a write is now acknowledged by {} instead of {} disks. Add a node to \
+             restore that quorum",
+            smallest.get_str("database").unwrap_or("the cluster"),
+            disks(copies),
+            disks(factor)
+        ));
+    }
 }
 
 /// A reply in sentences.
