@@ -47,3 +47,14 @@ fn the_commands_of_the_manual_bring_a_collection_and_a_cluster_back() {
     run("All nodes are lost", &new, 1);
     assert_eq!(new.ok(&["count", "shop.orders_restored"]).trim(), "2");
 }
+
+#[test]
+fn the_commands_of_the_readme_restore_a_new_backup() {
+    let (node, mut section) = (NodeProcess::start(&[]), Section::of("README.md", "Backup"));
+    node.ok(&["insert", "shop.orders", "{_id: 1}"]);
+    for _ in 0..3 {
+        let done = section.run("", &[("PSDB_URI", &node.uri())]);
+        assert_eq!(done.code, 0, "{}", done.stderr);
+    }
+    assert_eq!(node.ok(&["count", "shop.orders_restored"]).trim(), "1");
+}

@@ -122,3 +122,26 @@ pub(super) fn end_reshard(
     }
     record.drop_needless_ids();
 }
+
+#[cfg(test)]
+mod tests {
+    use base::versions::SUPPORTED;
+
+    use super::super::tests::{create, founded_by, run};
+    use super::*;
+    use crate::Command;
+
+    #[test]
+    fn a_choice_is_refused_if_its_proposer_has_seen_a_former_key() {
+        let mut catalog = founded_by(SUPPORTED);
+        run(&mut catalog, &create()).expect("created");
+        let record = catalog.active().next().expect("created").clone();
+        let mut choose = |seen: Vec<String>| {
+            let choice = KeyChoice { key: seen.clone(), number: 1, ..KeyChoice::default() };
+            let command = Command::ChooseKey { collection: record.id, choice, key_seen: Some(seen) };
+            run(&mut catalog, &command).map(drop).map_err(|error| error.code)
+        };
+        assert_eq!(choose(key_names(Some("town"), base::Epoch(1))), Err(Code::WRITE_CONFLICT));
+        assert_eq!(choose(record.shard_key.clone()), Ok(()));
+    }
+}

@@ -6,7 +6,7 @@
 //!    other process runs as this node, and all of its groups have a majority elsewhere (`Router::replace_node`).
 //! 3. It saves its new identity, sets its data aside, and starts like a node that has just joined.
 //!
-//! Invariants: no data is moved before the cluster has agreed, and none is ever deleted. A node that was fenced never opens
+//! Invariants: no data is moved before the cluster has agreed, and a rebuild deletes none. A node that was fenced never opens
 //! its replicas again, not even after a restart. A start after a crash in step 3 completes that step.
 
 use std::collections::BTreeSet;
@@ -191,7 +191,7 @@ fn become_successor(
     if directory.identity() == Some(&former) {
         let folder = directory.set_aside(&reason)?;
         warn!(
-            "this node is rebuilt from the other nodes as {}. Its data as {} is in {}, which it never reads or removes",
+            "this node is rebuilt from the other nodes as {}. Its data as {} is in {}, which it removes only if a placement forbids that data here",
             identity.node_id,
             former.node_id,
             folder.display()
