@@ -55,6 +55,9 @@ class Proxy:
         for listening in self.sockets:
             listening.close()
 
+    def set_round_trip(self, one: int, other: int, seconds: float) -> None:
+        self.delays_s[one * NODES_MAX + other] = self.delays_s[other * NODES_MAX + one] = seconds / 2
+
     async def serve(self) -> None:
         for to, each in enumerate(self.sockets):
             await asyncio.start_server(functools.partial(self.join, to), sock=each)
@@ -156,7 +159,7 @@ class LinkedCluster:
     def set_round_trip(self, some: Iterable[LinkedNode], others: Iterable[LinkedNode], seconds: float) -> None:
         """`math.inf` cuts the links until the next call."""
         for a, b in itertools.product(some, others):
-            self.proxy.delays_s[a.number * NODES_MAX + b.number] = self.proxy.delays_s[b.number * NODES_MAX + a.number] = seconds / 2
+            self.proxy.set_round_trip(a.number, b.number, seconds)
 
     def separate_regions(self, round_trip_s: float) -> None:
         """Also mends all cuts."""
