@@ -54,8 +54,8 @@ def retire_node(month):
     if len(month.places) < RUNNING_NODES_MAX or month.faults:
         raise Impossible
     node = list(month.places)[-1]
-    month.command({"removeShard": node.name})
-    eventually(lambda: month.client().admin.command("removeShard", node.name)["state"] == "completed", f"the removal of {node.name}")
+    month.command({"psdbNode": 1, "drain": node.name})
+    eventually(lambda: month.client().admin.command("psdbNode", remove=node.name), f"the removal of {node.name}")
     node.kill()
     shutil.rmtree(node.data)
     month.places.pop(node)

@@ -18,6 +18,7 @@ mod faults;
 mod nodes;
 mod settings;
 mod definitions;
+pub(crate) mod state;
 
 use std::sync::Arc;
 

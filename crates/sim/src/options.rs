@@ -114,6 +114,9 @@ const SEARCH_BUGS: [Bug; 5] = [
     Bug::ColumnsOfNewestView,
 ];
 
+/// The bugs that months find.
+const MONTH_BUGS: [Bug; 3] = [Bug::DeadNodesLowerQuorum, Bug::FailureQuotesValue, Bug::FullDiskCountsAsVoter];
+
 impl Options {
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
@@ -130,6 +133,7 @@ impl Options {
     pub(crate) fn kind(&self) -> Kind {
         if let Some(bug) = self.bug.0 {
             return match bug {
+                _ if MONTH_BUGS.contains(&bug) => Kind::Month,
                 _ if bug.is_of_scenarios() || STREAM_BUGS.contains(&bug) || AREA_BUGS.contains(&bug) => {
                     Kind::Scenario
                 }

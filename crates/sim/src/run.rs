@@ -40,7 +40,7 @@ pub struct Report {
     pub column_scans: u64,
     /// What must not have happened.
     pub violations: Vec<String>,
-    /// The measurements of a large cluster as text.
+    /// The measurements of a large cluster, or the last state of a month that has failed.
     pub figures: Vec<String>,
     /// What operations have taken, in a run that counts it.
     pub costs: BTreeMap<Pattern, Cost>,
@@ -74,6 +74,9 @@ async fn simulate(options: Options) -> Report {
         biased;
         () = world.violated.notified() => {}
         () = whole => {}
+    }
+    if options.kind() == Kind::Month && !world.history.lock().violations.is_empty() {
+        month::state::describe(&world);
     }
     world.nodes.values().for_each(crate::world::node::SimulatedNode::kill);
     report(&world)

@@ -228,7 +228,6 @@ impl World {
 
     /// Adds a measurement to the report.
     pub(crate) fn figure(&self, sentence: String) {
-        self.trace(&sentence);
         self.figures.lock().push(sentence);
     }
 
