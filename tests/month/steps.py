@@ -65,7 +65,7 @@ def create(month, database=None):
     if len(month.collections) >= COLLECTIONS_MAX:
         raise Impossible
     name = (database or month.random.choice(DATABASES), f"c{next(month.numbers)}")
-    month.command({"create": name[1]}, name[0])
+    month.command({"shardCollection": ".".join(name), "key": {"_id": "hashed"}, "numInitialChunks": 1})
     month.collections[name] = set()
 
 
