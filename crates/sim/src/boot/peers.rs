@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::{Code, Error, Interrupt, InterruptReason, NodeId, Timestamp};
 use futures::future::BoxFuture;
-use router::peer::{Operation, PeerFailure, PeerReply, PeerRequest, Peers};
+use router::peer::{Operation, Outage, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::sync::oneshot;
 
 use crate::world::gates::Effect;
@@ -45,6 +45,11 @@ impl Peers for PeerConnections {
 
     fn longest_round_trip(&self) -> Duration {
         self.world.network.longest_round_trip(self.from)
+    }
+
+    fn outage(&self, to: NodeId) -> Option<Outage> {
+        let duration = self.world.outage(self.from, to)?;
+        Some(Outage { reason: format!("there is no connection to {to}"), duration })
     }
 
     fn relay(&self, to: NodeId) -> Option<NodeId> {

@@ -60,14 +60,6 @@ impl Area {
     pub(super) fn contains(self, place: Place) -> bool {
         self == Area::Region(place.region) || self == Area::Zone(place)
     }
-
-    /// Its label.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Area::Region(region) => region,
-            Area::Zone(place) => place.zone,
-        }
-    }
 }
 
 impl fmt::Display for Place {

@@ -208,7 +208,7 @@ impl<'a> Operator<'a> {
                         }
                         return Err(NotDone::Refused(error));
                     }
-                    Err(failure) => world.trace(&format!("{what}: {failure:?}")),
+                    Err(failure) => world.schedule(&format!("  failed: {failure:?}")),
                 }
                 sleep_ms(200).await;
             }

@@ -29,26 +29,19 @@ pub(super) async fn turn_everything_on(operator: &mut Operator<'_>) -> Step {
 pub(super) async fn confine(operator: &mut Operator<'_>) -> Step {
     let (world, area) = (operator.world, draw_area(operator));
     let is_too_small = operator.nodes_given(area) < operator.machines.len().min(operator.factor as usize);
-    // The operator could not tell which zone is meant. The previous version does not record that either.
-    let has_namesake = operator
-        .machines
-        .values()
-        .any(|other| other.place.zone == area.name() && !area.contains(other.place));
-    if has_namesake
-        || is_too_small && world.chance(85)
-        || matches!(area, Area::Zone(_)) && !operator.is_upgraded
-    {
+    // The previous version does not record the region of a zone.
+    if is_too_small && world.chance(85) || matches!(area, Area::Zone(_)) && !operator.is_upgraded {
         return Err(NotDone::Impossible);
     }
     let survive = world.chance(10).then_some(Domain::Zone);
-    let policy = Policy { only: Some(area.name().to_owned()), survive, ..Policy::default() };
+    let policy = Policy { only: Some(name_of(operator, area)), survive, ..Policy::default() };
     place(operator, draw_database(operator), policy, Some(area)).await
 }
 
 pub(super) async fn set_home(operator: &mut Operator<'_>) -> Step {
     let survive = operator.world.pick(&[None, None, Some(Domain::Zone), Some(Domain::Region)]);
     let home =
-        (survive.is_none() || operator.world.chance(70)).then(|| draw_area(operator).name().to_owned());
+        (survive.is_none() || operator.world.chance(70)).then(|| name_of(operator, draw_area(operator)));
     place(operator, draw_database(operator), Policy { home, survive, ..Policy::default() }, None).await
 }
 
@@ -73,6 +66,16 @@ pub(super) async fn switch_balancer(operator: &mut Operator<'_>) -> Step {
     let is_on = operator.world.chance(40);
     let what = if is_on { "start the balancer" } else { "stop the balancer" };
     operator.command(what, move |router| async move { router.set_balancer(is_on).await }).await
+}
+
+/// A zone is written with its region only if another region has a zone of that name.
+fn name_of(operator: &Operator<'_>, area: Area) -> String {
+    let mut others = operator.machines.values().filter(|machine| !area.contains(machine.place));
+    match area {
+        Area::Region(region) => region.to_owned(),
+        Area::Zone(place) if others.any(|other| other.place.zone == place.zone) => place.to_string(),
+        Area::Zone(place) => place.zone.to_owned(),
+    }
 }
 
 fn draw_area(operator: &Operator<'_>) -> Area {

@@ -13,7 +13,7 @@ use router::{ClusterBackend, MonitoringBackend, OperationContext};
 use tokio::time::Instant;
 
 use super::layout::Area;
-use super::operator::Operator;
+use super::operator::{LastingFault, Operator};
 use crate::faults;
 use crate::groups::Member;
 use crate::rpc::CallFailure;
@@ -49,6 +49,12 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
         let summary = health.get_str("summary").unwrap_or_default();
         if health.get_str("level").is_ok_and(|level| level == "critical") {
             return world.count("check: health", "critical");
+        }
+        // Unless a link is broken, a group that is said to have a majority must elect a leader.
+        let has_broken_link =
+            operator.faults.iter().any(|fault| matches!(fault, LastingFault::BrokenLink(..)));
+        if has_broken_link && health.get_array("unavailable").is_ok_and(|groups| !groups.is_empty()) {
+            return world.count("check: health", "unavailable beside a broken link");
         }
         if let Err(what) = await_service(operator, Service::Reads).await {
             world.violation(format!("the health says {summary:?}, but {what}"));

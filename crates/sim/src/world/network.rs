@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::World;
+use crate::options::Kind;
 
 /// Number of pairs in a chunk of a simulated snapshot. It is small, so that there are many chunks.
 const CHUNK_PAIRS: usize = 40;
@@ -36,6 +37,8 @@ pub(crate) struct Network {
     blocked: Mutex<Vec<(NodeId, NodeId)>>,
     /// The directions that lead through a third node.
     relays: Mutex<BTreeMap<(NodeId, NodeId), NodeId>>,
+    /// Since when each node has known that it has no connection to another.
+    outages: Mutex<BTreeMap<(NodeId, NodeId), Instant>>,
     /// The node that gets no Raft messages of the catalog, but all others.
     without_catalog: Mutex<Option<NodeId>>,
     /// Directions with an additional delay, in milliseconds.
@@ -218,6 +221,21 @@ impl Network {
 }
 
 impl World {
+    /// For how long a node has had no connection to another. Only the nodes of a month know that, because their health reports it. In
+    /// other runs, nodes must cope with faults that they have not detected.
+    pub(crate) fn outage(&self, from: NodeId, to: NodeId) -> Option<Duration> {
+        if self.options.kind() != Kind::Month {
+            return None;
+        }
+        let mut way = self.network.relay(from, to).into_iter().chain([to]);
+        let mut outages = self.network.outages.lock();
+        if self.network.is_blocked(from, to) || way.any(|node| self.node(node).process().is_none()) {
+            return Some(outages.entry((from, to)).or_insert_with(Instant::now).elapsed());
+        }
+        outages.remove(&(from, to));
+        None
+    }
+
     /// The time that a node sends with a message.
     pub(crate) fn tell_clock(&self, from: NodeId, clock: &HybridClock) -> Timestamp {
         self.node(from).tell(clock).unwrap_or_else(|what| {

@@ -235,8 +235,9 @@ impl Process {
                 for other in world.nodes.keys().filter(|other| *other != node) {
                     let process = world.node(*other).process().filter(|process| !process.is_silent());
                     let boot = process.map(|process| process.boot);
-                    let is_blocked =
-                        world.network.is_blocked(*node, *other) || world.network.is_blocked(*other, *node);
+                    let is_blocked = world.outage(*node, *other).is_some()
+                        || world.network.is_blocked(*node, *other)
+                        || world.network.is_blocked(*other, *node);
                     if boot.is_none() || is_blocked || boots.insert(*other, boot) != Some(boot) {
                         host.peer_lost(*other);
                     }
