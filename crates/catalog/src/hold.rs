@@ -108,6 +108,14 @@ mod tests {
     }
 
     #[test]
+    fn the_hold_of_an_earlier_release_says_nothing_about_encryption() {
+        let time = bson::serialize_to_bson(&Timestamp::from_millis(1)).expect("a value");
+        let stored = bson::doc! { "id": "1", "location": "/b", "held": &time, "restorable": &time, "renewed": &time, "follows": true };
+        let hold: Hold = document::record::from_slice(&document::record::to_vec(&stored)).expect("a hold");
+        assert_eq!(hold.is_encrypted, None);
+    }
+
+    #[test]
     fn the_oldest_live_hold_counts_and_their_number_is_limited() {
         let mut catalog = Catalog::default();
         catalog.cluster =
