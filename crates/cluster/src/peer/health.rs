@@ -40,7 +40,7 @@ pub struct NodeReport {
 }
 
 /// The nodes whose votes a group counts.
-#[derive(Clone, Debug, Encode, Decode)]
+#[derive(Clone, Debug, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Quorum {
     /// The voters.
@@ -60,9 +60,16 @@ impl Quorum {
         Quorum { voters: nodes(&membership.voters), outgoing: nodes(&membership.voters_outgoing) }
     }
 
-    /// The quorum to assume for a group of which only the placement is known.
-    pub fn of_placed(placed: &[catalog::ReplicaPlacement]) -> Quorum {
-        Quorum { voters: placed.iter().map(|replica| replica.node).collect(), outgoing: Vec::new() }
+    /// The quorum to assume for a shard of which only the placement is known. While replicas move, its oldest ones may still be the
+    /// voters: a shard without a majority gets new places too, but never moves there.
+    pub fn of_placed(shard: &catalog::ShardPlacement) -> Quorum {
+        let mut members = Vec::from_iter(shard.members());
+        members.sort_by_key(|member| member.replica);
+        let oldest = members.iter().take(if shard.leaving.is_empty() { 0 } else { shard.replicas.len() });
+        Quorum {
+            voters: shard.replicas.iter().map(|replica| replica.node).collect(),
+            outgoing: oldest.map(|replica| replica.node).collect(),
+        }
     }
 
     /// Each set of nodes of which the group needs a majority.
@@ -117,4 +124,16 @@ pub struct PrimaryReport {
     /// the cluster's version 4.
     #[n(6)]
     pub acknowledged: Option<Vec<(ReplicaId, NodeId, LogIndex)>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_joint_quorum_needs_both_majorities() {
+        let quorum = Quorum { voters: [1, 4, 5].map(NodeId).into(), outgoing: [1, 2, 3].map(NodeId).into() };
+        let is_met = |up: [u32; 3]| quorum.is_met(|node| up.contains(&node.get()));
+        assert_eq!([[1, 4, 5], [1, 2, 3], [1, 2, 4]].map(is_met), [false, false, true]);
+    }
 }

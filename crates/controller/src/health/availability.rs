@@ -119,7 +119,9 @@ fn judge<'c>(
         (Some(primary), Some(told)) if told.voters == primary.voters => told.clone(),
         (Some(primary), _) => Quorum { voters: primary.voters.clone(), outgoing: Vec::new() },
         (None, Some(told)) => told.clone(),
-        (None, None) => Quorum::of_placed(placed),
+        (None, None) => {
+            picture.catalog.placement(shard).map(|(_, shard)| Quorum::of_placed(shard)).unwrap_or_default()
+        }
     };
     let is_up = |node: NodeId| picture.report(node).is_some() && !picture.damaged.contains(&(shard, node));
     let is_absent =

@@ -34,7 +34,7 @@ impl HealthMonitor {
         }
         let quorum = |shard: &ShardPlacement| match cluster.host.shard(shard.shard) {
             Some(replica) => Quorum::of(&replica.membership()),
-            None => Quorum::of_placed(&shard.replicas),
+            None => Quorum::of_placed(shard),
         };
         match catalog.active().flat_map(|record| &record.shard_map.shards).map(quorum).any(reaches) {
             true => Ok(()),

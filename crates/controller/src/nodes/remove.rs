@@ -130,7 +130,7 @@ impl Nodes {
         let find_primary = async |shard: ShardId| {
             let found = self.primaries.confirmed_primary(cx, shard);
             let is_connected = |node| node == self.cluster.node || self.cluster.peers.outage(node).is_none();
-            if Quorum::of_placed(catalog.placed(shard).unwrap_or_default()).is_met(is_connected) {
+            if catalog.kept(shard).is_none_or(|shard| Quorum::of_placed(shard).is_met(is_connected)) {
                 return found.await;
             }
             let late = |_| Error::new(Code::NOT_WRITABLE_PRIMARY, "no primary has answered");
