@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use base::{NodeId, ReplicaId};
 use parking_lot::Mutex;
 use router::Host;
-use storage::{DataDirectory, DiskStore, EngineRaftLog, LogErasure, TemporaryFiles};
+use storage::{DataDirectory, DiskStore, EngineRaftLog, FaultKind, LogErasure, TemporaryFiles};
 
 use self::set_aside::{FormerData, is_excluded};
 use crate::engines::Engines;
@@ -101,6 +101,9 @@ impl Erasure {
             return None;
         }
         let (of_log, of_store) = (self.erase_log(&mut work.pass), self.store.erase_dropped());
+        if let Some(damage) = of_log.as_ref().err().filter(|fault| fault.kind == FaultKind::Corruption) {
+            self.host.fault_latch().set(damage.clone());
+        }
         let obstacle = match (&of_log, of_store) {
             (Err(fault), _) => Some(fault.to_string()),
             (_, Err(fault)) => Some(fault.to_string()),
