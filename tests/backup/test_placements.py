@@ -5,7 +5,7 @@ from processes import Backup, Cluster, Processes, stop
 
 
 def in_region(processes: Processes, name: str, region: str, *options: str) -> Cluster:
-    return Cluster(processes, name, options=["--region", region, "--zone", f"{region}-a", *options])
+    return Cluster(processes, name, options=["--region", region, "--zone", "dc1", *options])
 
 
 def place(cluster: Cluster, database: str | int, **policy: str) -> None:
@@ -25,7 +25,7 @@ def test_the_roles_keep_own_inherited_and_unused_placements(processes: Processes
         cluster.client = pymongo.MongoClient(f"mongodb://root:password@{cluster.address}/")
         cluster.client.admin.command("createUser", role, pwd="password", roles=[role])
     place(source, 1, only="eu")
-    place(source, "shop", only="eu-a")
+    place(source, "shop", only="dc1")
     place(source, "unused", home="eu")
     for database in ("shop", "blog"):
         source.client[database].users.insert_one({})
@@ -57,6 +57,11 @@ def test_a_placement_that_does_not_fit_needs_a_decision(processes: Processes, ba
     backup.ok(*one, "placed.users", "--placement", "backup")
     backup.ok("restore", target)
     assert placements(target) == {"": {}} | {name: {"only": "eu"} for name in ("new", "placed", "shop")}
+
+    place(source, "shop", only="dc1")
+    backup.ok("create", source)
+    place(abroad, "shop", only="dc1")
+    backup.fails(1, "--only eu/dc1 in the backup, but this cluster refuses it", "restore", abroad, "--replace")
 
 
 def test_a_later_confinement_also_covers_earlier_moments(processes: Processes, backup: Backup) -> None:
