@@ -26,6 +26,7 @@ use storage::Purpose;
 use crate::adoption::await_shards;
 use crate::background::Running;
 use crate::expiry_clock::AgeProof;
+use crate::failed_indexes::FailedIndexes;
 use crate::kept_drops;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -138,6 +139,7 @@ impl ChangeLogs {
     /// Trims logs in rounds, for ever.
     pub(crate) async fn keep_logs_trimmed(self: &Arc<Self>) {
         let (clock, mut events, mut holds) = (&self.cluster.clock, AgeProof::default(), AgeProof::default());
+        let mut failed_indexes = FailedIndexes::default();
         loop {
             tokio::time::sleep(ROUND_INTERVAL).await;
             let (catalog, now_ms) = (self.cluster.catalog_copy(), clock.state().events_ms);
@@ -153,6 +155,11 @@ impl ChangeLogs {
                 self.trim_logs(&catalog, aged_ms.min(held_ms).min(undone_ms), &undos).await;
                 let release = kept_drops::release(&self.cluster, &catalog, Timestamp::from_millis(aged_ms));
                 let _ = tokio::time::timeout(TRIM_TIME_MAX, release).await;
+                let _ = tokio::time::timeout(
+                    TRIM_TIME_MAX,
+                    failed_indexes.drop_abandoned(&self.cluster, &catalog),
+                )
+                .await;
             }
         }
     }

@@ -46,7 +46,7 @@ impl Indexes {
         command: CreateIndexesCommand,
     ) -> Result<CreateIndexesReply> {
         let before = self.cluster.existing_collection(&command.namespace).await?;
-        let added = self.add_indexes(cx, before.id, &command.indexes).await?;
+        let mut added = self.add_indexes(cx, before.id, &command.indexes).await?;
         let built = self.cluster.await_catalog(cx, |catalog| match active(catalog, before.id) {
             Some(record) => built(record, &command.indexes),
             None => Some(Err(Unbuilt::Aborted("the collection was dropped"))),
@@ -57,6 +57,13 @@ impl Indexes {
         if let Err(unbuilt) = built {
             let error = self.error_of(before.id, unbuilt).await;
             if let Some(record) = &after {
+                // An earlier attempt of the command may have added the failed index.
+                for (spec, state) in &record.indexes {
+                    let is_wanted = command.indexes.iter().any(|wanted| wanted.name == spec.name);
+                    if is_wanted && *state == IndexState::Failed && !added.contains(&spec.id) {
+                        added.push(spec.id);
+                    }
+                }
                 self.drop_index_ids(cx, record, added).await?;
             }
             return Err(error.context(format!("Index build failed: Collection {}", command.namespace)));

@@ -35,6 +35,7 @@ mod transactions;
 mod archive;
 pub mod copy_shard;
 mod index_build;
+mod failed_indexes;
 mod kept_drops;
 mod change_logs;
 mod reconcile;
