@@ -71,7 +71,7 @@ async fn begin(operator: &mut Operator<'_>) -> Step {
 async fn take_step(operator: &mut Operator<'_>) {
     loop {
         let is_degraded = operator.has_faults();
-        let (name, step) = match operator.world.choose(52) {
+        let (name, step) = match operator.world.choose(56) {
             0..=5 => ("confine", settings::confine(operator).await),
             6..=7 => ("set a home or a loss to survive", settings::set_home(operator).await),
             8 => ("reset a placement", settings::reset_placement(operator).await),
@@ -86,16 +86,17 @@ async fn take_step(operator: &mut Operator<'_>) {
             23..=25 => ("upgrade", nodes::upgrade(operator).await),
             26..=28 => ("create", definitions::create(operator).await),
             29..=31 => ("reshard", definitions::reshard(operator).await),
-            32..=33 => ("fail a unique index", definitions::fail_index(operator).await),
-            34 => ("create indexes", definitions::create_indexes(operator).await),
-            35 => ("drop", definitions::drop_collection(operator, false).await),
-            36..=37 => ("drop and keep", definitions::drop_collection(operator, true).await),
-            38..=39 => ("undo a drop", definitions::undo_drop(operator).await),
-            40 => ("rename", definitions::rename(operator).await),
-            41..=43 => ("lose a node", faults::lose_node(operator).await),
-            44..=45 => ("fill a disk", faults::fill_disk(operator).await),
-            46 => ("break a link", faults::break_link(operator).await),
-            47 => ("lose a zone or region", faults::lose_area(operator).await),
+            32..=35 => ("fail a unique index", definitions::fail_index(operator).await),
+            36 => ("create indexes", definitions::create_indexes(operator).await),
+            37 => ("drop", definitions::drop_collection(operator, false).await),
+            38..=39 => ("drop and keep", definitions::drop_collection(operator, true).await),
+            40..=41 => ("undo a drop", definitions::undo_drop(operator).await),
+            42 => ("rename", definitions::rename(operator).await),
+            43..=45 => ("lose a node", faults::lose_node(operator).await),
+            46..=48 => ("fill a disk", faults::fill_disk(operator).await),
+            49 => ("break a link", faults::break_link(operator).await),
+            50 => ("lose a zone or region", faults::lose_area(operator).await),
+            51 => ("abandon a failing index", definitions::abandon_index(operator).await),
             _ => ("mend a fault", faults::mend_one(operator).await),
         };
         let outcome = match step {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replica::bugs::{Bug, InjectedBug};
-use sim::{CostTable, Kind, Options, Pattern, SCENARIOS, Size, run};
+use sim::{CostTable, Counts, Kind, Options, Pattern, SCENARIOS, Size, run};
 
 /// Number of seeds in every test run. `.ci/run` adds others for each change.
 const SEEDS: u64 = 60;
@@ -106,6 +106,38 @@ fn operations_by_a_unique_key_take_no_more_calls_in_a_larger_cluster() {
         costs.insert(Pattern::ReadByKey, costs[&Pattern::NewestTen]);
     }
     assert_eq!(table.violations().len(), 1, "{table}");
+}
+
+#[test]
+fn months_keep_their_promises_and_can_be_replayed() {
+    let month = |seed| run(Options { kind: Some(Kind::Month), ..Options::new(seed) });
+    let (reports, mut counts) = (Vec::from_iter((0..6).map(month)), Counts::default());
+    for report in &reports {
+        assert!(report.violations.is_empty(), "seed {}: {:#?}", report.seed, report.violations);
+        counts.merge(&report.counts);
+    }
+    for (check, outcome) in [
+        ("check: disks at an acknowledgement", "needed 2"),
+        ("check: confined databases", "nodes abroad searched"),
+        ("check: loss of a node", "without a fault"),
+        ("check: acknowledged writes", "collections read"),
+    ] {
+        assert!(counts.get(check, outcome) > 0, "{check} has not run:\n{counts}");
+    }
+    assert_eq!(reports[0], month(0));
+}
+
+#[test]
+fn each_check_of_a_month_detects_its_bug() {
+    for (bug, first_seed, violation) in [
+        (Bug::DeadNodesLowerQuorum, 0, "are no majority of"),
+        (Bug::FailureQuotesValue, 0, "a value is abroad"),
+        (Bug::FullDiskCountsAsVoter, 0, "says that it survives"),
+    ] {
+        let month = |seed| run(Options { bug: InjectedBug(Some(bug)), ..Options::new(seed) });
+        let mut violations = (first_seed..1_000).flat_map(|seed| month(seed).violations);
+        assert!(violations.any(|what| what.contains(violation)), "{bug:?} was not detected");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! Invariant: after each step, clients know every collection with acknowledged documents under its present name.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use base::{Code, Namespace};
 use bson::doc;
@@ -60,16 +61,26 @@ pub(super) async fn reshard(operator: &mut Operator<'_>) -> Step {
 
 /// Builds a unique index of the mark. The error that the client gets quotes the mark.
 pub(super) async fn fail_index(operator: &mut Operator<'_>) -> Step {
-    let name = operator.clients.draw_name().ok_or(NotDone::Impossible)?;
-    // A renamed collection has several marks.
-    if operator.clients.collections.lock()[&name].acknowledged.len() < 6 {
-        return Err(NotDone::Impossible);
-    }
+    let name = draw_with_duplicates(operator)?;
     match create_unique_index(operator, name.clone(), MARKED).await {
         Err(NotDone::Refused(error)) if error.code == Code::DUPLICATE_KEY => {}
         Err(other) => return Err(other),
         Ok(()) => operator.world.violation(format!("{name} has a unique index of equal values")),
     }
+    Ok(())
+}
+
+/// Begins such a build and mostly ends the command before the build fails. The index must not go on refusing writes.
+pub(super) async fn abandon_index(operator: &mut Operator<'_>) -> Step {
+    let (world, name) = (operator.world, draw_with_duplicates(operator)?);
+    world.schedule(&format!("begin a unique index of {MARKED} in {name}"));
+    let (command, patience) = (unique_index(name, MARKED), Duration::from_millis(world.choose(40)));
+    let begun = operator.ask(|router| async move {
+        Ok(tokio::time::timeout(patience, router.create_indexes(&OperationContext::default(), command))
+            .await
+            .is_ok())
+    });
+    world.trace(&format!("the command has ended by itself: {:?}", begun.await));
     Ok(())
 }
 
@@ -169,6 +180,15 @@ pub(super) async fn rename(operator: &mut Operator<'_>) -> Step {
     renamed
 }
 
+fn draw_with_duplicates(operator: &Operator<'_>) -> Step<Namespace> {
+    let name = operator.clients.draw_name().ok_or(NotDone::Impossible)?;
+    // A renamed collection has several marks.
+    if operator.clients.collections.lock()[&name].acknowledged.len() < 6 {
+        return Err(NotDone::Impossible);
+    }
+    Ok(name)
+}
+
 fn new_mark(operator: &Operator<'_>, database: &'static str) -> Mark {
     let mark = Mark(operator.clients.new_number());
     operator.world.marks.lock().databases.insert(mark, database);
@@ -190,10 +210,14 @@ fn shard_request(name: &Namespace, field: &str, count: u32) -> ShardRequest {
     }
 }
 
+fn unique_index(namespace: Namespace, field: &str) -> CreateIndexesCommand {
+    let indexes = vec![IndexSpec::new(vec![(field.to_owned(), SortDirection::Ascending)], true)];
+    CreateIndexesCommand { namespace, indexes }
+}
+
 async fn create_unique_index(operator: &mut Operator<'_>, namespace: Namespace, field: &str) -> Step {
     let what = format!("create a unique index of {field} in {namespace}");
-    let indexes = vec![IndexSpec::new(vec![(field.to_owned(), SortDirection::Ascending)], true)];
-    let command = CreateIndexesCommand { namespace, indexes };
+    let command = unique_index(namespace, field);
     operator
         .command(&what, |router| async move {
             router.create_indexes(&OperationContext::default(), command).await.map(drop)

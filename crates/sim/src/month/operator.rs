@@ -208,6 +208,7 @@ impl<'a> Operator<'a> {
                         }
                         return Err(NotDone::Refused(error));
                     }
+                    Err(CallFailure::Unreachable) => {}
                     Err(failure) => world.schedule(&format!("  failed: {failure:?}")),
                 }
                 sleep_ms(200).await;

@@ -10,6 +10,7 @@ use base::{NodeId, ReplicaId, ShardId};
 use bson::Document;
 use catalog::SettingChange;
 use router::{ClusterBackend, MonitoringBackend, OperationContext};
+use storage::RaftLog;
 use tokio::time::Instant;
 
 use super::layout::Area;
@@ -42,7 +43,7 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
         return world.violation(format!("the health does not say what is survived: {health}"));
     };
     // The reply is about the voters of a moment that has passed.
-    if before != voters(world) {
+    if before != voters(world) || has_proposed_voters(world) {
         return world.count("check: health", "outdated");
     }
     let Some((loss, lost)) = world.draw(survivable_losses(operator, survives)) else {
@@ -114,6 +115,18 @@ fn voters(world: &World) -> BTreeMap<ShardId, Vec<ReplicaId>> {
         }
     }
     voters
+}
+
+/// Whether a leader has just proposed another membership, which may take effect at any moment.
+fn has_proposed_voters(world: &World) -> bool {
+    world.processes().iter().any(|(_, process)| {
+        let log = process.engines().1;
+        process.host.replicas().iter().filter(|status| status.is_leader).any(|status| {
+            let Ok(Some((_, last))) = log.bounds(status.name.replica) else { return false };
+            let open = log.entries(status.name.replica, status.commit.next(), last.next(), usize::MAX);
+            open.is_ok_and(|entries| entries.iter().any(|entry| entry.kind != 0))
+        })
+    })
 }
 
 /// Waits until the service works through some node. Fails with the last error.
