@@ -128,7 +128,7 @@ pub(super) async fn warn_of_small_quorum(client: &Client) {
         (number(smallest, "copies"), number(&reply, "replicationFactor"), |copies: i64| (copies + 1) / 2);
     if disks(copies) < disks(factor) {
         output::warn(format!(
-            "{} has nodes for only {copies} of its {factor} copies, so a write is now acknowledged by {} instead of {} disks. Add a node to \
+            "warning: {} has nodes for only {copies} of its {factor} copies, so a write is now acknowledged by {} instead of {} disks. Add a node to \
              restore that quorum",
             smallest.get_str("database").unwrap_or("the cluster"),
             disks(copies),

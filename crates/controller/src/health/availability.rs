@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::id::CATALOG_SHARD;
+use base::versions::Feature;
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::{Document, doc};
 use catalog::placement::{voters_among, voters_max};
@@ -181,6 +182,13 @@ pub(super) fn survival<'g, 'c: 'g>(
             .quorum
             .sets()
             .for_each(|voters| survival.add_placed(|| group.name(), voters, acknowledges, chosen));
+        // Nodes of earlier versions do not report a joint configuration, so any move may be in one.
+        if let Some((_, shard)) = catalog
+            .placement(group.shard)
+            .filter(|(_, shard)| !shard.leaving.is_empty() && !catalog.has(Feature::FullQuorums))
+        {
+            survival.add_placed(|| group.name(), &Quorum::of_placed(shard).outgoing, acknowledges, chosen);
+        }
     }
     let answering = || picture.nodes.iter().filter(|seen| seen.report.is_ok());
     let broken = indirect_links(picture);
@@ -229,8 +237,18 @@ pub(super) fn describe(picture: &Picture<'_>) -> Document {
         ("fullNodes", picture.nodes.iter().filter(|seen| picture.is_full(seen.record.id)).count()),
         ("brokenLinks", indirect_links(picture).len()),
     ];
+    let mut survives = survival(picture, groups());
+    // This node's copy of the catalog may lack the newest shards.
+    for (shard, (_, primary)) in
+        picture.primaries.iter().filter(|(shard, _)| !picture.catalog.knew_shard(**shard))
+    {
+        let acknowledges = |node| {
+            primary.up_to_date.contains(&node) && picture.report(node).is_some() && !picture.is_full(node)
+        };
+        survives.add(|| format!("shard {}", shard.get()), &primary.voters, acknowledges);
+    }
     doc! {
-        "survives": survival(picture, groups()).describe(),
+        "survives": survives.describe(),
         "unavailable": Vec::from_iter(unavailable),
         "counts": Document::from_iter(counts.map(|(name, count)| (name.to_owned(), number(count as u64).into()))),
     }

@@ -20,7 +20,8 @@ const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// A continuous backup whose newest moment is older is behind.
 const BACKUP_AGE_MS_MAX: u64 = 5 * 60 * 1000;
 
-const SPACE_ADVICE: &str = "Free some space, delete documents, drop collections or indexes, or add a node.";
+const SPACE_ADVICE: &str =
+    "Free some space, delete documents, drop collections or indexes, or add a node and drain the full one.";
 
 pub(super) struct Problem {
     pub(super) is_critical: bool,

@@ -8,7 +8,8 @@ use std::time::Duration;
 use base::{Code, Error, NodeId, Result, ShardId};
 use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
 use cluster::OperationContext;
-use cluster::peer::Quorum;
+use cluster::peer::{PeerRequest, Quorum};
+use cluster::survey::ANSWER_TIMEOUT;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Nodes;
@@ -137,6 +138,7 @@ impl Nodes {
             tokio::time::timeout(MINORITY_WAIT, found).await.map_err(late)?
         };
         let check = async |shard: ShardId| match find_primary(shard).await {
+            Ok(primary) if primary == dead.id => Err(has_returned(dead)),
             Ok(_) => Ok(()),
             Err(error) if error.code == Code::SHARD_NOT_FOUND => Ok(()),
             Err(error) if error.code == Code::NOT_WRITABLE_PRIMARY => {
@@ -145,13 +147,23 @@ impl Nodes {
             Err(error) => Err(error),
         };
         let asked = futures::stream::iter(kept.into_iter().map(check)).buffer_unordered(SHARDS_AT_A_TIME);
-        asked.try_for_each(|()| std::future::ready(Ok(()))).await
+        asked.try_for_each(|()| std::future::ready(Ok(()))).await?;
+        // A node that has returned meanwhile may be what gave those shards their majority.
+        match self.cluster.peers.call(dead.id, PeerRequest::Status, ANSWER_TIMEOUT).await {
+            Ok(_) => Err(has_returned(dead)),
+            Err(_) => Ok(()),
+        }
     }
 
     fn votes_in_catalog(&self, node: NodeId) -> bool {
         let membership = self.cluster.catalog_replica().membership();
         membership.voters.iter().any(|voter| membership.nodes.get(voter) == Some(&node))
     }
+}
+
+fn has_returned(node: &NodeRecord) -> Error {
+    let message = format!("{} is running again: drain it first, and wait until it is empty", node.facts.name);
+    Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message)
 }
 
 fn without_primary(catalog: &Catalog, dead: &NodeRecord, shard: ShardId) -> String {
