@@ -7,7 +7,7 @@ use base::versions::{ClusterVersion, Feature, Versions};
 use storage::KeyRange;
 
 use super::*;
-use crate::{NodeFacts, SettingChange};
+use crate::{CollectionOptions, NodeFacts, SettingChange};
 
 const FIRST: CollectionId = CollectionId(1);
 
