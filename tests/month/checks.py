@@ -58,11 +58,13 @@ def search_abroad(month):
 
 
 def cause_survivable_loss(month):
-    survives, up = month.ask({"psdbHealth": 1})["survives"], month.up()
+    health, up = month.ask({"psdbHealth": 1}), month.up()
+    survives = health["survives"]
     place = month.places[month.random.choice(up)]
     losses = {"nodes": month.random.sample(up, survives["nodes"])}
     for domain, prefix in (("zone", place), ("region", place.partition("/")[0])):
-        if survives[domain]["survives"]:
+        # A move may take a vote into another place between the reply and the loss.
+        if survives[domain]["survives"] and not health["tasks"]:
             losses[domain] = [node for node in up if month.places[node].startswith(prefix)]
     kind, lost = month.random.choice(list(losses.items()))
     if not lost:

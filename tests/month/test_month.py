@@ -17,7 +17,7 @@ from tests.harness.links import Proxy
 from tests.month import checks, steps
 from tests.month.deployment import DATABASES, HOME, Deployment, eventually
 
-SEED, STEPS = int(os.environ.get("PSDB_SEED", "1")), int(os.environ.get("PSDB_STEPS", "8"))
+SEED, STEPS = int(os.environ.get("PSDB_SEED", "1")), int(os.environ.get("PSDB_STEPS", "14"))
 # IllegalOperation, ConflictingOperationInProgress and OutOfDiskSpace.
 REFUSALS = (20, 117, 14031)
 LAYOUTS = (["eu/a", "eu/b", "eu/c", "us/a"], ["us/d", "eu/a", "eu/a", "eu/a"], ["ap/e", "eu/a", "eu/b", "eu/c", "us/d"])

@@ -129,13 +129,13 @@ fn months_keep_their_promises_and_can_be_replayed() {
 
 #[test]
 fn each_check_of_a_month_detects_its_bug() {
-    for (bug, first_seed, violation) in [
-        (Bug::DeadNodesLowerQuorum, 0, "are no majority of"),
-        (Bug::FailureQuotesValue, 0, "a value is abroad"),
-        (Bug::FullDiskCountsAsVoter, 0, "says that it survives"),
+    for (bug, violation) in [
+        (Bug::DeadNodesLowerQuorum, "are no majority of"),
+        (Bug::FailureQuotesValue, "a value is abroad"),
+        (Bug::FullDiskCountsAsVoter, "says that it survives"),
     ] {
         let month = |seed| run(Options { bug: InjectedBug(Some(bug)), ..Options::new(seed) });
-        let mut violations = (first_seed..1_000).flat_map(|seed| month(seed).violations);
+        let mut violations = (0..1_000).flat_map(|seed| month(seed).violations);
         assert!(violations.any(|what| what.contains(violation)), "{bug:?} was not detected");
     }
 }
