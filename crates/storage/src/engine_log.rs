@@ -430,7 +430,9 @@ fn caught<T>(doing: &str, call: impl FnOnce() -> raft_engine::Result<T>) -> Resu
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("it panicked");
-            Err(Fault::io(failure(doing, text)))
+            // A forced rewrite unwraps its errors. Damage must rebuild the node, and not merely stop it.
+            let (is_damage, message) = (text.contains("Corruption("), failure(doing, text));
+            Err(if is_damage { Fault::corruption(message) } else { Fault::io(message) })
         }
     }
 }

@@ -205,7 +205,7 @@ impl<F: FileSystem> FileSystem for RecordedFiles<F> {
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> std::io::Result<()> {
         self.recorder.release(path.as_ref())?;
-        self.inner.delete(path)
+        if_present(self.inner.delete(path)).map(drop)
     }
 
     /// The engine recycles a file by renaming it.
