@@ -27,6 +27,8 @@ pub enum Step {
     AddLearner(ReplicaId, NodeId),
     /// Promotes learners to voters, all at once.
     Promote(Vec<ReplicaId>),
+    /// The same, although some of them are on absent nodes, and may be empty.
+    ForcePromote(Vec<ReplicaId>),
     /// Promotes learners, and demotes or removes voters, all at once.
     Replace {
         /// Learners to promote.
@@ -124,7 +126,7 @@ fn promotion_of_absent(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<S
     let absent = behind.into_iter().filter(|placed| wanted.quorum.absent.contains(&placed.node));
     let promote = Vec::from_iter(ready.into_iter().chain(absent).take(missing).map(|placed| placed.replica));
     let responding = now.voters.iter().chain(&promote).filter(|voter| now.caught_up.contains(voter)).count();
-    (promote.len() == missing && 2 * responding > count).then_some(Step::Promote(promote))
+    (promote.len() == missing && 2 * responding > count).then_some(Step::ForcePromote(promote))
 }
 
 /// The members of a group by their future role, in the order of preference.
@@ -372,10 +374,10 @@ mod tests {
                 },
             )
         };
-        assert_eq!(step(&[1, 2, 3], &[1], &[1, 2], &[3]), Some(Step::Promote(ids(&[2, 3]))));
+        assert_eq!(step(&[1, 2, 3], &[1], &[1, 2], &[3]), Some(Step::ForcePromote(ids(&[2, 3]))));
         assert_eq!(
             step(&[1, 2, 3, 4, 5], &[1, 2, 3], &[1, 2, 3], &[4, 5]),
-            Some(Step::Promote(ids(&[4, 5])))
+            Some(Step::ForcePromote(ids(&[4, 5])))
         );
         assert_eq!(step(&[1, 2, 3], &[1], &[1, 2], &[]), None, "the third is catching up");
         assert_eq!(step(&[1, 2, 3], &[1], &[1], &[2, 3]), None, "the change could not be committed");

@@ -43,6 +43,8 @@ pub enum MemberChange {
     AddLearner(ReplicaId, NodeId),
     /// Gives a vote to a learner that has caught up.
     Promote(ReplicaId),
+    /// Gives a vote to a learner even if it is empty, to raise the quorum. The other voters must be a majority without it.
+    ForcePromote(ReplicaId),
     /// Removes a replica. Its id is never used again.
     Remove(ReplicaId),
 }
@@ -171,7 +173,9 @@ pub(crate) fn conf_change(changes: &[MemberChange]) -> ConfChangeV2 {
     let single = |change: &MemberChange| {
         let (change_type, replica) = match *change {
             MemberChange::AddLearner(replica, _) => (ConfChangeType::AddLearnerNode, replica),
-            MemberChange::Promote(replica) => (ConfChangeType::AddNode, replica),
+            MemberChange::Promote(replica) | MemberChange::ForcePromote(replica) => {
+                (ConfChangeType::AddNode, replica)
+            }
             MemberChange::Remove(replica) => (ConfChangeType::RemoveNode, replica),
         };
         ConfChangeSingle { change_type, node_id: replica.get(), ..ConfChangeSingle::default() }

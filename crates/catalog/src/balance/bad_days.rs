@@ -58,7 +58,7 @@ fn a_leaving_replica_stays_if_the_quorum_needs_it() {
 }
 
 #[test]
-fn a_wrong_label_does_not_let_a_split_lower_the_quorum() {
+fn a_wrong_label_gives_no_new_shard_a_lower_quorum() {
     let mut cluster = cluster(&["eu/a", "eu/b", "eu/c"], 1);
     set(&mut cluster, &policy(None, Some("eu"), None));
     relabel(&mut cluster, 3, "ue/c");
@@ -66,6 +66,8 @@ fn a_wrong_label_does_not_let_a_split_lower_the_quorum() {
     let plan = ReshardPlan::of_key(record, vec![ShardId(100)], HashRange::WHOLE.split(2));
     let refusal = cluster.refusal(&Command::BeginReshard { collection: record.id, reshards_seen: 0, plan });
     assert!(refusal.message.contains("nodes for only 2"), "{refusal}");
+    assert_eq!(cluster.refusal(&creation("shop")), refusal);
+    cluster.run(&creation("other"));
 }
 
 #[test]

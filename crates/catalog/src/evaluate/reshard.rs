@@ -60,7 +60,6 @@ impl Catalog {
         }
         let mut counters = self.counters;
         let policy = self.policy_of(&record.namespace);
-        self.check_keeps_quorum(&record, plan, &policy)?;
         let targets =
             self.new_shards(&mut counters, &policy, record.shard_map.epoch.next(), &plan.targets)?;
         super::implicit::drop_needless(self, &mut record);
@@ -87,21 +86,22 @@ impl Catalog {
         Ok(Reply::Reshard(id))
     }
 
-    /// Fails if the targets would have fewer voters than their sources, because a node has left their area by a change of its labels.
-    fn check_keeps_quorum(
-        &self,
-        record: &CollectionRecord,
-        plan: &ReshardPlan,
-        policy: &Policy,
-    ) -> Result<()> {
-        let had = sources(record, &plan.sources).iter().map(|shard| shard.replicas.len()).max().unwrap_or(0);
-        let (voters, nodes) = (voters_among(had.min(self.replicas_wanted())), self.replicas_under(policy));
+    /// Fails if new shards would have fewer voters than others in their area, because a node has left it by a change of its labels.
+    fn check_keeps_quorum(&self, policy: &Policy) -> Result<()> {
+        let (wanted, nodes) = (self.replicas_wanted(), self.replicas_under(policy));
+        let Some(area) = policy.only.as_ref().filter(|_| nodes < voters_among(wanted)) else { return Ok(()) };
+        let is_there = |own: Policy| own.only == policy.only && own.region == policy.region;
+        let shards = self
+            .active()
+            .filter(|record| is_there(self.policy_of(&record.namespace)))
+            .flat_map(|record| &record.shard_map.shards);
+        let voters = voters_among(shards.map(|shard| shard.replicas.len().min(wanted)).max().unwrap_or(0));
         if nodes >= voters {
             return Ok(());
         }
         let message = format!(
-            "the shards of {} have {voters} voters, but its placement ({policy}) has nodes for only {nodes}: add a node there first",
-            record.namespace
+            "shards in {area} have {voters} voters, but {area} has nodes for only {nodes}: check the --region and --zone of the nodes, or add a \
+             node there"
         );
         Err(Error::new(Code::OPERATION_FAILED, message))
     }
@@ -133,6 +133,7 @@ impl Catalog {
         since: Epoch,
         ranges: &[HashRange],
     ) -> Result<Vec<ShardPlacement>> {
+        self.check_keeps_quorum(policy)?;
         let nodes = placement::for_new_shards(self, policy, ranges.len());
         nodes.iter().try_for_each(|nodes| self.check_founders(nodes, policy))?;
         let shards = ranges.iter().zip(nodes).map(|(hashes, nodes)| {

@@ -107,7 +107,7 @@ impl Group {
     fn take(&mut self, step: Step) {
         match step {
             Step::AddLearner(replica, _) => self.learners.push(replica),
-            Step::Promote(promote) => self.replace(&promote, &[], &[]),
+            Step::Promote(promote) | Step::ForcePromote(promote) => self.replace(&promote, &[], &[]),
             Step::Replace { promote, demote, remove } => {
                 let demote: Vec<_> = demote.into_iter().map(|(replica, _)| replica).collect();
                 self.replace(&promote, &demote, &remove);

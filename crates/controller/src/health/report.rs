@@ -116,8 +116,11 @@ impl HealthMonitor {
             Some((*voter, node(voter)?, replica.commit_index().min(*progress.get(voter)?)))
         };
         // With an even number of replicas, one stays a learner, and is a copy like the others.
+        let is_placed = |placed: &[catalog::ReplicaPlacement]| placed.len() == membership.nodes.len();
+        let catalog = self.cluster.catalog_copy();
         let has_lasting_learner = membership.learners.len() == 1
-            && membership.nodes.len() == self.cluster.catalog_copy().replicas_wanted();
+            && membership.nodes.len() <= catalog.replicas_wanted()
+            && catalog.placed(shard).is_some_and(is_placed);
         let learners = || membership.learners.iter().filter(|_| has_lasting_learner);
         let current = || membership.voters.iter().chain(learners()).filter(is_current);
         (!progress.is_empty()).then(|| PrimaryReport {

@@ -183,6 +183,7 @@ fn changes(step: Step) -> Vec<MemberChange> {
     match step {
         Step::AddLearner(replica, node) => vec![MemberChange::AddLearner(replica, node)],
         Step::Promote(replicas) => replicas.into_iter().map(MemberChange::Promote).collect(),
+        Step::ForcePromote(replicas) => replicas.into_iter().map(MemberChange::ForcePromote).collect(),
         Step::Replace { promote, demote, remove } => {
             let promoted = promote.into_iter().map(MemberChange::Promote);
             let demoted = demote.into_iter().map(|(replica, node)| MemberChange::AddLearner(replica, node));

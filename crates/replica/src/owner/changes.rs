@@ -100,7 +100,7 @@ impl<M: StateMachine> Owner<M> {
                 let is_empty = self.group.matched(replica).is_none_or(|index| index.get() == 0);
                 is_empty && !self.context.has_bug(Bug::PromoteEmptyLearner)
             }
-            MemberChange::AddLearner(..) | MemberChange::Remove(_) => false,
+            MemberChange::AddLearner(..) | MemberChange::ForcePromote(_) | MemberChange::Remove(_) => false,
         }
     }
 
