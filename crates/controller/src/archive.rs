@@ -121,9 +121,7 @@ impl Archiver {
         let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
         let mut area = self.cluster.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
         if head.bytes > 0 {
-            let catalog = self.cluster.catalog_now().await?;
-            let Some(record) = catalog.collection(collection) else { return Ok(()) };
-            match self.copy_log(replica, view, (collection, shard), &record.namespace.database).await {
+            match self.copy_log(replica, view, (collection, shard), None).await {
                 Err(error)
                     if error.code == Code::OUT_OF_DISK_SPACE || error.code == Code::EXCEEDED_TIME_LIMIT =>
                 {
@@ -136,10 +134,22 @@ impl Archiver {
         self.cluster.change_catalog(Command::LogArchived { shard, newest, area }).await.map(drop)
     }
 
-    /// The archive that takes the logs of a database. Creates it if necessary.
-    async fn archive_of(&self, database: &str) -> Result<Arc<CollectionRecord>> {
+    /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.
+    async fn archive_of(
+        &self,
+        collection: CollectionId,
+        last_database: Option<&str>,
+    ) -> Result<Arc<CollectionRecord>> {
         loop {
+            // The name and the archive come from one state of the catalog, so any later rename finds the database in that archive.
             let catalog = self.cluster.catalog_now().await?;
+            let database = catalog
+                .collection(collection)
+                .map(|record| record.namespace.database.as_str())
+                .or(last_database);
+            let database = database
+                .ok_or_else(|| Error::new(Code::WRITE_CONFLICT, "the collection has gone meanwhile"))?;
+            let database = if self.cluster.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
             let (archive, create) = match catalog.policy(Some(database)).only {
                 _ if catalog.has(Feature::Confinement) => (
                     catalog.open_archive_of(database),
@@ -161,10 +171,10 @@ impl Archiver {
         replica: &ShardHandle,
         view: Arc<dyn View>,
         (collection, shard): (CollectionId, ShardId),
-        database: &str,
+        last_database: Option<&str>,
     ) -> Result<Option<String>> {
-        let database = if self.cluster.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
-        let (archive, holder, mut after) = (self.archive_of(database).await?, replica.shard(), None);
+        let (archive, holder, mut after) =
+            (self.archive_of(collection, last_database).await?, replica.shard(), None);
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         loop {
             let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));

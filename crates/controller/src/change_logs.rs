@@ -168,12 +168,17 @@ impl ChangeLogs {
         let until = Timestamp::from_millis(until_ms);
         let overdue = Timestamp::from_millis(until_ms - (retention_ms(catalog) / 8).min(OVERDUE_MS_MAX));
         let replicas = self.measure_logs().await;
-        let share =
-            share_of(replicas.iter().map(|(_, logs)| logs.bytes).collect(), self.node_bytes_max(catalog));
+        // An outdated archive does not grow, and must not take the room of its own copy.
+        let is_copied = |replica: &ShardHandle| {
+            catalog.placement(replica.shard()).is_some_and(|(record, _)| catalog.is_outdated_archive(record))
+        };
+        let sizes = replicas.iter().filter(|(replica, _)| !is_copied(replica)).map(|(_, logs)| logs.bytes);
+        let share = share_of(sizes.collect(), self.node_bytes_max(catalog));
         let shard_bytes_max = bytes_of(catalog, CHANGE_LOG_SHARD_MIB);
         let exceeding = |(replica, logs): &(ShardHandle, Measured)| {
             let (record, placement) = catalog.placement(replica.shard())?;
             let is_led = self.cluster.is_here(replica);
+            let share = if is_copied(replica) { self.node_bytes_max(catalog) } else { share };
             let bytes_max = if is_led && !record.is_archive() { share.min(shard_bytes_max) } else { share };
             let is_due =
                 logs.bytes > bytes_max || is_led && logs.oldest.is_some_and(|oldest| oldest <= overdue);

@@ -85,13 +85,13 @@ impl Catalog {
                 None => self.policies().chain(after.policies()).map(|(database, _)| database).any(leaves),
             };
             if is_outdated {
-                outdate(batch, record, []);
+                change_archive(batch, record, |archive| archive.is_outdated = true);
             }
         }
         Ok(())
     }
 
-    /// Outdates the archives with logs of collections that get a name in another database.
+    /// Follows collections that get a name in another database. Their archived logs then belong to that database.
     pub(super) fn follow_renames(&self, batch: &mut KvBatch, renames: &[(CollectionId, &Namespace)]) {
         for archive in self.archives() {
             let leaves = |(collection, to): &&(CollectionId, &Namespace)| {
@@ -101,7 +101,12 @@ impl Catalog {
                 })
             };
             if renames.iter().any(|rename| leaves(&rename)) {
-                outdate(batch, archive, renames.iter().filter(leaves).map(|(_, to)| to.database.as_str()));
+                change_archive(batch, archive, |archive| {
+                    for (_, to) in renames.iter().filter(leaves) {
+                        archive.is_outdated |= self.policy_of(to).stored() != archive.policy;
+                        archive.add(&to.database);
+                    }
+                });
             }
         }
     }
@@ -127,12 +132,10 @@ impl Catalog {
     }
 }
 
-/// Marks an archive as outdated. `owners` are further databases to which some of its events belong now.
-fn outdate<'a>(batch: &mut KvBatch, record: &CollectionRecord, owners: impl IntoIterator<Item = &'a str>) {
+fn change_archive(batch: &mut KvBatch, record: &CollectionRecord, change: impl FnOnce(&mut Archive)) {
     let mut record = record.clone();
     if let Some(archive) = &mut record.log.archive {
-        archive.is_outdated = true;
-        owners.into_iter().for_each(|database| archive.add(database));
+        change(archive);
         put_collection(batch, &record);
     }
 }

@@ -25,14 +25,16 @@ impl Archiver {
     }
 
     async fn replace(self: &Arc<Self>, archive: CollectionId, replica: &ShardHandle) -> Result<()> {
+        let before = self.cluster.catalog_now().await?;
         for log in self.logs_in(archive).await? {
-            self.move_log(replica, log).await?;
+            // Only the name of a collection that was gone before the list was made cannot change any more.
+            let is_gone = before.collection(log.collection).is_none();
+            self.move_log(replica, log, is_gone).await?;
         }
         self.cluster.change_catalog(Command::DropCollection { collection: archive }).await.map(drop)
     }
 
     async fn logs_in(&self, archive: CollectionId) -> Result<Vec<EndedLog>> {
-        self.cluster.catalog_now().await?;
         let (view, catalog) = self.cluster.catalog_replica().read_behind().await?;
         let Some(archive) = catalog.collection(archive).cloned() else { return Ok(Vec::new()) };
         let ended = self.cluster.on_query_threads(async move {
@@ -45,7 +47,7 @@ impl Archiver {
         Ok(ended)
     }
 
-    async fn move_log(self: &Arc<Self>, replica: &ShardHandle, log: EndedLog) -> Result<()> {
+    async fn move_log(self: &Arc<Self>, replica: &ShardHandle, log: EndedLog, is_gone: bool) -> Result<()> {
         let (EndedLog { collection, namespace, shard, newest, .. }, (view, _)) =
             (log, replica.read_internal().await?);
         let head = self
@@ -54,10 +56,7 @@ impl Archiver {
         if !head.is_copied || head.bytes == 0 {
             return Ok(());
         }
-        // The collection may have been renamed since the logs were listed.
-        let catalog = self.cluster.catalog_now().await?;
-        let database =
-            &catalog.collection(collection).map_or(&namespace, |record| &record.namespace).database;
+        let database = is_gone.then_some(namespace.database.as_str());
         let archive = self.copy_log(replica, view, (collection, shard), database).await?.unwrap_or_default();
         self.cluster.change_catalog(Command::LogMoved { collection, shard, newest, archive }).await.map(drop)
     }
