@@ -1,4 +1,4 @@
-"""A node that a placement excludes keeps no value in any file."""
+"""A node that a placement excludes erases the values from its files, and reports those that it has set aside."""
 
 import contextlib
 import os
@@ -19,7 +19,7 @@ def folders_with(node: Node, mark: str) -> set[str]:
     return found
 
 
-def test_values_leave_the_log_the_store_and_former_data_despite_a_crash(tmp_path: Path) -> None:
+def test_values_leave_the_log_and_the_store_despite_a_crash_and_former_data_is_reported(tmp_path: Path) -> None:
     with Processes(tmp_path) as processes:
         cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=2, options=["--region", "eu"])
         abroad, client, mark = cluster.add(["--region", "us"]), cluster[0].connect(), secrets.token_urlsafe(12)
@@ -39,6 +39,7 @@ def test_values_leave_the_log_the_store_and_former_data_despite_a_crash(tmp_path
         until(lambda: client.admin.command("psdbPlacement", "shop")["pending"] == 0, "the placement")
         abroad.kill()
         abroad.start()
-        until(lambda: not folders_with(abroad, mark), "the erasure")
+        until(lambda: folders_with(abroad, mark) == {"set-aside"}, "the erasure")
+        until(lambda: "a placement forbids" in str(client.admin.command("psdbHealth")["problems"]), "the warning")
         assert abroad.connect(readPreference="nearest").blog.posts.distinct("_id") == ["stays"]
         assert client.shop.users.count_documents({}) == 2

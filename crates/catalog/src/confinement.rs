@@ -89,7 +89,9 @@ impl Catalog {
             for (position, shard) in record.all_shards().enumerate() {
                 let mut nodes = shard.members().filter_map(|placed| self.node(placed.node));
                 let node = nodes.find(|node| {
-                    node.is_member() && !policy.allows(&node.facts) && (position < serving || !node.dead)
+                    node.is_member()
+                        && !policy.allows(&node.facts)
+                        && (position < serving || record.keeps(shard.shard) || !node.dead)
                 });
                 found.extend(node.map(|node| Abroad { record, shard, node }));
             }

@@ -27,7 +27,6 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             () if dropped <= until => "its events are too old",
             () if !catalog.keeps_history() => "the history is switched off",
             () if is_draining => "a node with its replicas is drained",
-            () if is_abroad(catalog, record) => "a replica is outside of the area of its database",
             () if has_lost_replica(catalog, record) => "one of its replicas is lost",
             // The oldest one may free enough.
             () if position == 0 && !cluster.host.disk().allows(Purpose::Background) => {
@@ -41,12 +40,6 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             tracing::info!(namespace = %record.namespace, reason, "a dropped collection can no longer be brought back");
         }
     }
-}
-
-fn is_abroad(catalog: &Catalog, record: &CollectionRecord) -> bool {
-    let policy = catalog.policy_of(&record.namespace);
-    let members = record.shard_map.shards.iter().flat_map(|shard| shard.members());
-    members.filter_map(|placed| catalog.node(placed.node)).any(|node| !policy.allows(&node.facts))
 }
 
 fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {

@@ -3,6 +3,7 @@
 //! A change is one entry of the catalog, which the balancer then follows. Always holds: a policy is accepted only if the nodes can meet it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
@@ -52,6 +53,7 @@ pub async fn placement(
         catalog = catalog.after(&batch)?.into();
         if !request.is_dry_run {
             cluster.change_settings(changes).await?;
+            catalog = release_drops(cluster, database).await?;
         }
     }
     let (loads, policy) = (survey_loads(cluster, &catalog).await, catalog.policy(database));
@@ -94,6 +96,19 @@ pub async fn placement(
         reply.insert("databases", Vec::from_iter(own));
     }
     Ok(reply)
+}
+
+/// Gives up the kept drops outside of the area. Only this command does, after its preview: a wrong label must not end an undo.
+async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<Catalog>> {
+    let catalog = cluster.catalog_now().await?;
+    let kept = catalog.abroad(database).into_iter().filter(|abroad| abroad.record.keeps(abroad.shard.shard));
+    let kept = BTreeSet::from_iter(
+        kept.filter_map(|abroad| Some((abroad.record.id, abroad.record.kept_drop.as_ref()?.time))),
+    );
+    for (collection, dropped) in kept {
+        cluster.change_catalog(Command::ReleaseCollection { collection, dropped }).await?;
+    }
+    cluster.catalog_now().await
 }
 
 /// Whether a new policy lets replicas go where the former one did not.

@@ -119,9 +119,9 @@ impl Erasure {
             format!("files of this node may still have values of removed replicas, and are erased when this has ended: {obstacle}")
         });
         self.warn(WARNING, late);
-        let doubt = work.former.erase_forbidden(&self.directory, &self.host);
+        let doubt = work.former.warning(&self.directory, &self.host);
         let failed = |fault| {
-            Some(format!("data in set-aside that a placement forbids here cannot be erased: {fault}"))
+            Some(format!("set-aside cannot be searched for data that a placement forbids here: {fault}"))
         };
         self.warn(SET_ASIDE_WARNING, doubt.unwrap_or_else(failed));
         of_log.ok().flatten()

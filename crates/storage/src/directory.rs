@@ -70,7 +70,6 @@ impl DataDirectory {
         create_folder(path)?;
         let lock = lock(path)?;
         set_aside::finish(path)?;
-        set_aside::finish_erasing(path)?;
         replacement::finish(path)?;
         let identity = identity::read(path)?.map(|(identity, _)| identity);
         for subdirectory in SUBDIRECTORIES {

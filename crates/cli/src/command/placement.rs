@@ -98,6 +98,13 @@ pub(super) async fn apply(client: &Client, database: Option<&str>, change: &Docu
             bar.finish_and_clear();
             return Err(Failure::refused("another client has changed the placement"));
         }
+        if progress.get_array("dropsToRelease").is_ok_and(|drops| !drops.is_empty()) {
+            bar.finish_and_clear();
+            return Err(Failure::refused(
+                "the placement is set, but a collection was dropped before it had moved, and is kept outside of the area. Undo that drop, or \
+                 repeat this command to delete the collection",
+            ));
+        }
     }
     bar.finish_and_clear();
     output::say("All shards are in place")
@@ -189,7 +196,7 @@ fn warnings(database: Option<&str>, reply: &Document) -> Vec<String> {
     );
     if !released.is_empty() {
         warnings.push(format!(
-            "these dropped collections have replicas outside of the area, and are deleted, so `psdb undo` cannot bring them back: {}",
+            "these dropped collections have replicas outside of the area. Setting this placement deletes them, and `psdb undo` then cannot bring them back: {}",
             released.join(", ")
         ));
     }

@@ -1,7 +1,6 @@
-//! Erases the former data that a rebuild or a recovery has kept, if a placement forbids that data on this node.
+//! Reports the former data that a rebuild or a recovery has kept, if a placement may forbid that data on this node.
 //!
-//! Such a folder may have the only copy of lost writes. Invariant: it is erased only if it certainly has a shard whose database must not
-//! be here, and that shard has left the node. If the node cannot tell, it asks the operator.
+//! Such a folder may have the only copy of lost writes, also of other databases. Invariant: only the operator deletes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,8 +18,8 @@ pub(super) struct FormerData {
 }
 
 impl FormerData {
-    /// Returns a warning if folders stay that may have forbidden data.
-    pub(super) fn erase_forbidden(
+    /// Returns a warning if folders may have forbidden data.
+    pub(super) fn warning(
         &mut self,
         directory: &DataDirectory,
         host: &Host,
@@ -36,24 +35,12 @@ impl FormerData {
         for aside in directory.data_set_aside()? {
             let shards =
                 self.shards.entry(aside.folder.clone()).or_insert_with(|| shards_of(&aside, directory));
-            let (mut is_forbidden, mut is_unknown, mut is_moving) = (false, shards.is_none(), false);
-            for shard in shards.iter().flatten() {
-                let Some((record, placement)) = catalog.placement(*shard) else {
-                    is_unknown = true;
-                    continue;
-                };
-                let is_allowed = catalog.policy_of(&record.namespace).allows(&node.facts);
-                let is_placed_here = placement.members().any(|placed| placed.node == identity.node_id);
-                is_forbidden |= !is_allowed;
-                is_moving |= is_placed_here && (!is_allowed || host.shard(*shard).is_none());
-            }
-            if is_forbidden && !is_moving {
-                directory.erase_set_aside(&aside)?;
-                tracing::warn!(
-                    "{} is erased, because a placement forbids some of its data on this node",
-                    aside.folder.display()
-                );
-            } else if is_forbidden || is_unknown {
+            let is_allowed = |shard: &ShardId| {
+                catalog
+                    .placement(*shard)
+                    .is_some_and(|(record, _)| catalog.policy_of(&record.namespace).allows(&node.facts))
+            };
+            if !shards.as_ref().is_some_and(|shards| shards.iter().all(is_allowed)) {
                 doubtful.push(aside.folder.display().to_string());
             }
         }

@@ -35,6 +35,7 @@ pub(super) async fn check_at_end(operator: &mut Operator<'_>) -> Result<(), Stri
         {
             continue;
         }
+        release_kept_drops(operator, database).await;
         let mut seconds = 0..RECOVERY_SECONDS_MAX;
         while !check_database(operator, database).await {
             seconds.next().ok_or_else(|| format!("the placement of {database} stays pending"))?;
@@ -42,6 +43,18 @@ pub(super) async fn check_at_end(operator: &mut Operator<'_>) -> Result<(), Stri
         }
     }
     Ok(())
+}
+
+/// Follows the advice of the status for a kept drop that is abroad: sets the `only` of its database again.
+async fn release_kept_drops(operator: &mut Operator<'_>, database: &str) {
+    let Some(catalog) = crate::cluster::check::catalog(operator.world) else { return };
+    if catalog.abroad(Some(database)).iter().any(|abroad| abroad.record.kept_drop.is_some()) {
+        let policy = catalog::policy::Policy { home: None, survive: None, ..catalog.policy(Some(database)) };
+        let request =
+            PlacementRequest { database: Some(database.to_owned()), policy: Some(policy), is_dry_run: false };
+        let reply = operator.ask(|router| async move { router.placement(request).await }).await;
+        operator.world.trace(&format!("the placement of {database} is set again: {reply:?}"));
+    }
 }
 
 /// Lifts the bars of the nodes that are not abroad by what the operator is about to command.

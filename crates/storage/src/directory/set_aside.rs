@@ -1,6 +1,6 @@
 //! The folder `set-aside` of a data directory: what a node has stopped using, and has not removed. Each occasion has a
-//! numbered folder in it. The operator removes these. The node does so only if a placement forbids their data here, and a failed
-//! initialisation replaces the folder of the one before.
+//! numbered folder in it. The node never removes these; the operator does. Only a failed initialisation replaces
+//! the folder of the one before.
 //!
 //! Invariant: once a node has begun to set its data aside, every start completes that before it reads anything.
 
@@ -9,15 +9,13 @@ use std::path::{Path, PathBuf};
 use super::identity::{self, IDENTITY_FILE, Identity, SPARE};
 use super::{DataDirectory, SUBDIRECTORIES, keys, saved};
 use crate::files::{
-    PRIVATE_FILE, create_folder, if_present, io, list_folder, remove_if_present, replace_file, sync_folder,
+    PRIVATE_FILE, create_folder, io, list_folder, remove_if_present, replace_file, sync_folder,
 };
 use crate::{Fault, Result};
 
 pub(super) const FOLDER: &str = "set-aside";
 /// The saved file that has the number of the folder to which the node's data is being moved.
 pub(super) const MOVING: &str = "setting-aside";
-/// Where a folder is while it is removed. What a crash leaves of it no longer tells whose data it has.
-const ERASING_FOLDER: &str = "erasing";
 const REASON_FILE: &str = "reason.txt";
 /// Says that the directory had no plaintext when the folder was made, and that no rewrite has ended since.
 const ENCRYPTED_FILE: &str = "encrypted.txt";
@@ -63,21 +61,6 @@ impl DataDirectory {
         };
         Ok(list_folder(&self.path.join(FOLDER))?.into_iter().filter_map(describe).collect())
     }
-
-    /// Removes one of them. After a crash, the next start completes that.
-    pub fn erase_set_aside(&self, SetAside { folder, .. }: &SetAside) -> Result<()> {
-        finish_erasing(&self.path)?;
-        io("moving", folder, std::fs::rename(folder, self.path.join(ERASING_FOLDER)))?;
-        sync_folder(&self.path.join(FOLDER))?;
-        sync_folder(&self.path)?;
-        finish_erasing(&self.path)
-    }
-}
-
-/// Completes [`DataDirectory::erase_set_aside`], if it has begun.
-pub(super) fn finish_erasing(directory: &Path) -> Result<()> {
-    let folder = directory.join(ERASING_FOLDER);
-    io("removing", &folder, if_present(std::fs::remove_dir_all(&folder))).map(drop)
 }
 
 /// Completes [`DataDirectory::set_aside`], if it has begun.
