@@ -41,7 +41,7 @@ impl Disk {
                 Err(fault) => return fault,
             };
             match self.budget.stopped() {
-                Some(stopped) => warnings.set(WARNING, warning(&directory, reserve_bytes, stopped)),
+                Some(stopped) => warnings.set(WARNING, warning(&directory, &self.budget, stopped)),
                 None => warnings.clear(WARNING),
             }
             if refilled.elapsed() >= REFILL_INTERVAL
@@ -56,7 +56,11 @@ impl Disk {
     }
 }
 
-fn warning(directory: &DataDirectory, reserve_bytes: u64, stopped: Purpose) -> String {
+fn warning(directory: &DataDirectory, budget: &DiskBudget, stopped: Purpose) -> String {
+    let needed = budget.check(stopped).err().map_or_else(
+        || "space is freed".to_owned(),
+        |short| format!("more than {} MiB are free", short.floor_bytes >> 20),
+    );
     let consequence = match stopped {
         Purpose::Background => "splits, moves, index builds and large sorts stop on this node",
         Purpose::Write => "writes are refused unless they delete, or another node can take them",
@@ -66,10 +70,10 @@ fn warning(directory: &DataDirectory, reserve_bytes: u64, stopped: Purpose) -> S
         }
     };
     format!(
-        "the free space on the disk of {} is {} the reserve of {} MiB: {consequence}. This ends when space is freed",
+        "the free space on the disk of {} has fallen {} the reserve of {} MiB: {consequence}. This ends when {needed}",
         directory.path().display(),
         if stopped == Purpose::Background { "close to" } else { "below" },
-        reserve_bytes >> 20
+        budget.reserve_bytes() >> 20
     )
 }
 

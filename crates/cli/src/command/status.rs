@@ -217,7 +217,10 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
             text(node, "health"),
             if up { text(node, "version") } else { String::new() },
             if up { duration(execute::number(node, "uptimeSeconds")) } else { String::new() },
-            free.map_or(String::new(), |bytes| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))),
+            free.map_or(String::new(), |bytes| match bytes >> 20 {
+                mib @ ..2048 => format!("{mib} MiB"),
+                mib => format!("{:.1} GiB", mib as f64 / 1024.0),
+            }),
             if up { format!("{primaries} of {replicas}") } else { text(node, "reason") },
         ];
         row.splice(1..1, places.iter().map(|name| label(node, name).unwrap_or_default()));
