@@ -87,6 +87,7 @@ pub async fn placement(
     "replicationFactor": i64::from(catalog.cluster().replication_factor),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
         "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
+        "archivesAwaitUpgrade": !catalog.has(Feature::Confinement) && has_archive_outside(&catalog, &policy),
         "dropsToRelease": Vec::from_iter(released),
     };
     if database.is_none() {
@@ -109,6 +110,11 @@ async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<
         cluster.change_catalog(Command::ReleaseCollection { collection, dropped }).await?;
     }
     cluster.catalog_now().await
+}
+
+fn has_archive_outside(catalog: &Catalog, policy: &Policy) -> bool {
+    let members = catalog.archives().flat_map(|record| record.all_shards()).flat_map(|shard| shard.members());
+    members.filter_map(|placed| catalog.node(placed.node)).any(|node| !policy.allows(&node.facts))
 }
 
 /// Whether a new policy lets replicas go where the former one did not.

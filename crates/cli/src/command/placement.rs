@@ -191,6 +191,11 @@ fn warnings(database: Option<&str>, reply: &Document) -> Vec<String> {
             "the data of {name} had to stay in {area}. With this placement it can leave {area}"
         ));
     }
+    if reply.get_bool("archivesAwaitUpgrade").unwrap_or(false) {
+        warnings.push(format!(
+            "archived change logs outside of the area may have values of {name} until all nodes are upgraded"
+        ));
+    }
     let released = Vec::from_iter(
         reply.get_array("dropsToRelease").into_iter().flatten().filter_map(bson::Bson::as_str),
     );

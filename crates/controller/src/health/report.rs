@@ -80,12 +80,14 @@ impl HealthMonitor {
                 .into_iter()
                 .filter_map(|node| Some((node, self.cluster.peers.relay(node)?)));
             let relayed = Some(Vec::from_iter(relayed)).filter(|relayed| !relayed.is_empty());
-            let mut unreachable = self.cluster.other_members();
-            unreachable.retain(|node| self.cluster.peers.outage(*node).is_some());
+            let members = self.cluster.other_members().into_iter();
+            let (unreachable, mut connected): (Vec<_>, Vec<_>) =
+                members.partition(|node| self.cluster.peers.outage(*node).is_some());
+            connected.push(self.cluster.node);
             let shards = self.cluster.host.shards();
-            let quorums = shards.iter().filter_map(|replica| untold_quorum(replica, &unreachable));
+            let quorums = shards.iter().filter_map(|replica| untold_quorum(replica, &connected));
             let quorums =
-                Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog_replica(), &unreachable)));
+                Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog_replica(), &connected)));
             let is_understood = self.cluster.has(Feature::FullQuorums);
             Box::new(NodeReport {
                 process,
@@ -138,12 +140,13 @@ impl HealthMonitor {
 /// See [`NodeReport::quorums`].
 fn untold_quorum<M: StateMachine>(
     replica: &ReplicaHandle<M>,
-    unreachable: &[NodeId],
+    connected: &[NodeId],
 ) -> Option<(ShardId, LogIndex, Quorum)> {
     let membership = replica.membership();
     let is_untold = match replica.leader_node() {
         Some(leader) => {
-            unreachable.contains(&leader)
+            // The node of the last known leader may also have been replaced or removed.
+            !connected.contains(&leader)
                 || replica.leader() == Some(replica.replica()) && membership.is_joint()
         }
         None => true,

@@ -138,7 +138,7 @@ fn regain_quorum(picture: &Picture<'_>, silent: &BTreeSet<NodeId>) -> String {
     const RECOVER: &str =
         "stop the remaining nodes and run `psdb recover --data DIR`, which first says what may be lost.";
     if silent.is_empty() {
-        return format!("Too many copies are damaged to rebuild them: {RECOVER}");
+        return format!("Too many copies are lost or damaged to rebuild them: {RECOVER}");
     }
     format!(
         "Bring back {}, and keep the data directories: the data is served again once a majority of its copies is started. Only if \
