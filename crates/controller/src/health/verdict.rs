@@ -440,6 +440,7 @@ fn affected_among<'g>(
         affected.collections.extend(group.record.map(|record| record.namespace.to_string()));
         let nodes =
             group.placed.iter().map(|replica| replica.node).chain(group.quorum.sets().flatten().copied());
+        let nodes = nodes.filter(|node| picture.catalog.node(*node).is_some_and(|node| node.is_member()));
         affected.silent.extend(nodes.filter(|node| picture.report(*node).is_none()));
     }
     (affected.shards > 0).then_some(affected)

@@ -551,7 +551,7 @@ fn cluster(out: &mut Exposition, host: &Host, running: &Running) {
     let (mut nodes, mut draining, mut collections) = (0, 0, 0);
     let (mut shards, mut moves, mut reshards) = (0, 0, 0);
     if let Some(catalog) = host.catalog_state() {
-        nodes = catalog.nodes().filter(|node| node.replaced_by.is_none()).count();
+        nodes = catalog.nodes().filter(|node| node.is_member()).count();
         draining = catalog.nodes().filter(|node| node.state == NodeState::Draining).count();
         collections = catalog.active().count();
         shards = catalog.active().map(|collection| collection.shard_map.shards.len()).sum();
