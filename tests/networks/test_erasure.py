@@ -40,6 +40,6 @@ def test_values_leave_the_log_and_the_store_despite_a_crash_and_former_data_is_r
         abroad.kill()
         abroad.start()
         until(lambda: folders_with(abroad, mark) == {"set-aside"}, "the erasure")
-        until(lambda: "a placement forbids" in str(client.admin.command("psdbHealth")["problems"]), "the warning")
+        until(lambda: "a placement forbids" in str(client.admin.command("psdbStatus")["nodes"]), "the warning")
         assert abroad.connect(readPreference="nearest").blog.posts.distinct("_id") == ["stays"]
         assert client.shop.users.count_documents({}) == 2

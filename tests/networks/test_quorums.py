@@ -12,16 +12,17 @@ def test_shards_that_grow_or_begin_beside_a_dead_node_need_two_disks(tmp_path):
     with Processes(tmp_path) as processes:
         cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=3)
         first, second, third = (cluster[at] for at in range(3))
-        first.admin({"psdbReplication": 1, "factor": 1})
-        until(lambda: first.admin({"psdbReplication": 1})["pending"] == 0, "the voters of the catalog")
-        first.admin({"psdbBalancer": 1, "nodeDeadAfterSeconds": 5})
+        admin = first.connect().admin.command
+        admin({"psdbReplication": 1, "factor": 1})
+        until(lambda: admin({"psdbReplication": 1})["pending"] == 0, "the voters of the catalog")
+        admin({"psdbBalancer": 1, "nodeDeadAfterSeconds": 5})
         third.kill()
-        until(lambda: first.admin({"psdbNode": 1, "progress": third.name})["dead"], "the mark")
+        until(lambda: admin({"psdbNode": 1, "progress": third.name})["dead"], "the mark")
         shop = first.connect().shop
         shop.grown.insert_one({})
-        first.admin({"psdbReplication": 1, "factor": 3})
+        admin({"psdbReplication": 1, "factor": 3})
         shop.new.insert_one({})
-        until(lambda: first.admin({"psdbHealth": 1})["counts"]["groupsLackingVoters"] == 0, "three voters")
+        until(lambda: admin({"psdbHealth": 1})["counts"]["groupsLackingVoters"] == 0, "three voters")
 
         second.kill()
         for name in ("grown", "new"):

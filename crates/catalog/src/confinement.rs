@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use base::versions::Feature;
 
+use crate::policy::Policy;
 use crate::{Catalog, CollectionRecord, CollectionState, NodeRecord, ShardPlacement};
 
 /// The key that the catalog's log has in place of an archive's, if the log of a shard was discarded.
@@ -35,6 +36,17 @@ impl Catalog {
                 .archive
                 .as_ref()
                 .map_or(self.has(Feature::Confinement), |archive| archive.is_outdated)
+    }
+
+    /// The present policies of the databases whose events an outdated archive may have. Empty for any other collection.
+    pub(crate) fn policies_in_outdated(&self, record: &CollectionRecord) -> Vec<Policy> {
+        if !self.is_outdated_archive(record) {
+            return Vec::new();
+        }
+        self.policies()
+            .filter(|(database, _)| self.has_values_of(record, *database))
+            .map(|(_, policy)| policy)
+            .collect()
     }
 
     /// The archives that may have events of a database.

@@ -86,6 +86,11 @@ impl<'c> Survival<'c> {
         }
     }
 
+    /// Claims no survived loss, because some needs are not known.
+    pub fn doubt(&mut self, reason: &str) {
+        self.limit(0, || reason.to_owned());
+    }
+
     /// The places on which a policy makes its shards depend: a place that has all nodes which the policy allows, the home among two
     /// regions, and any region if the policy only asks to survive a zone.
     pub fn chosen_by(&self, policy: &Policy) -> Places {

@@ -51,6 +51,8 @@ use crate::status::Describe;
 
 /// The advised pause between two requests, for each shard of the cluster.
 const REFRESH_PER_SHARD: Duration = Duration::from_millis(3);
+/// How long a request waits for this node's copy of the catalog, if that is behind its leader's.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// With more shards, the reply is made on the query threads.
 const SERVED_SHARDS_MAX: usize = 256;
 /// After this many advised pauses without a request, a problem or a task may be another one of the same name.
@@ -103,6 +105,8 @@ struct Picture<'c> {
     quorums: BTreeMap<ShardId, (LogIndex, Quorum)>,
     /// The catalog, and each current or future shard.
     groups: BTreeMap<ShardId, Group<'c>>,
+    /// Whether this node's copy of the catalog lacks committed changes, such as a shard or a label.
+    is_outdated: bool,
     /// [`Bug::FullDiskCountsAsVoter`].
     relies_on_full_disks: bool,
     /// How many copies each shard should have.
@@ -181,15 +185,36 @@ impl HealthMonitor {
         }
     }
 
+    /// Asks all nodes for their reports. Also returns the copy of the catalog that goes with them, and whether that copy is outdated.
+    async fn ask_reports(&self) -> Result<(Arc<Catalog>, Vec<survey::NodeReply>, bool)> {
+        let mut is_repeated = false;
+        loop {
+            let replica = self.cluster.catalog_replica();
+            let (applied, catalog) = (replica.applied_index(), self.cluster.catalog_copy());
+            let here = Box::pin(async {
+                let report = tokio::time::timeout(ANSWER_TIMEOUT, self.health_report()).await;
+                report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
+            });
+            let replies =
+                self.cluster.ask_nodes(&survey::members(&catalog)?, PeerRequest::Health, here).await;
+            // The second copy has all that was committed before the request.
+            let Some(committed) =
+                catalog_commit(&replies).filter(|committed| *committed > applied && !is_repeated)
+            else {
+                return Ok((catalog, replies, false));
+            };
+            let _ = tokio::time::timeout(CATCH_UP_WAIT, replica.applied(committed)).await;
+            if self.cluster.catalog_replica().applied_index() < committed {
+                return Ok((catalog, replies, true));
+            }
+            is_repeated = true;
+        }
+    }
+
     /// The reply to `psdbHealth`.
     pub async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
-        let catalog = self.cluster.catalog_copy();
+        let (catalog, replies, is_outdated) = self.ask_reports().await?;
         let nodes = survey::members(&catalog)?;
-        let here = Box::pin(async {
-            let report = tokio::time::timeout(ANSWER_TIMEOUT, self.health_report()).await;
-            report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
-        });
-        let replies = self.cluster.ask_nodes(&nodes, PeerRequest::Health, here).await;
         // Afterwards, so that a replica which has less than it has acknowledged has lost it.
         let held = self
             .ask_held(
@@ -206,7 +231,7 @@ impl HealthMonitor {
             self.cluster.offload(cx).await;
         }
         let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
-        let mut picture = Picture::new(&catalog, &self.cluster);
+        let mut picture = Picture { is_outdated, ..Picture::new(&catalog, &self.cluster) };
         let mut reply = {
             let sightings = &mut self.memory.lock().sightings;
             sightings.begin(self.cluster.clock.monotonic(), Duration::from_millis(refresh_ms.unsigned_abs()));
@@ -275,6 +300,17 @@ fn damaged_of(report: &NodeReport) -> impl Iterator<Item = &Document> {
     report.process.get_array("damaged").into_iter().flatten().filter_map(Bson::as_document)
 }
 
+/// The commit index that the catalog's leader has reported.
+fn catalog_commit(replies: &[survey::NodeReply]) -> Option<LogIndex> {
+    let leaders = replies.iter().filter_map(|reply| match reply {
+        Ok(PeerReply::Health(report)) => {
+            report.primaries.iter().find(|primary| primary.shard == CATALOG_SHARD)
+        }
+        _ => None,
+    });
+    leaders.flat_map(|leader| leader.acknowledged.iter().flatten()).map(|(_, _, index)| *index).max()
+}
+
 impl<'c> Picture<'c> {
     fn new(catalog: &'c Catalog, cluster: &Cluster) -> Picture<'c> {
         let (nodes, primaries, damaged, groups) = Default::default();
@@ -287,6 +323,7 @@ impl<'c> Picture<'c> {
             damaged,
             quorums: [(CATALOG_SHARD, (own.applied_index(), Quorum::of(&own.membership())))].into(),
             groups,
+            is_outdated: false,
             relies_on_full_disks: cluster.has_bug(Bug::FullDiskCountsAsVoter),
             copies_wanted: catalog.replicas_wanted(),
         }

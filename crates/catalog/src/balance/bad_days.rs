@@ -126,6 +126,19 @@ fn an_archive_is_outdated_when_one_of_its_databases_gets_another_policy() {
 }
 
 #[test]
+fn an_outdated_archive_gets_no_replica_outside_of_the_area_of_its_events() {
+    let mut cluster = cluster(&["eu/a"], 0);
+    cluster.run(&Command::OpenArchive { database: "shop".to_owned() });
+    let mut unconfined = cluster.clone();
+    set(&mut cluster, &policy(None, Some("eu"), None));
+    let repairs = [&mut cluster, &mut unconfined].map(|cluster| {
+        cluster.add_node(3, Some("us/a"));
+        super::repairs(&cluster.catalog).len()
+    });
+    assert_eq!(repairs, [0, 1]);
+}
+
+#[test]
 fn a_replica_comes_home_although_its_node_abroad_is_down() {
     let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "us/a"], 1);
     cluster.down.insert(NodeId(4));

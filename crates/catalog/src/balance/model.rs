@@ -55,6 +55,8 @@ pub(crate) struct Shard<'a> {
     pub(super) is_pinned: bool,
     /// Whether its group matches its placement, and is not being resharded.
     pub(super) is_settled: bool,
+    /// The further policies that a new replica of an outdated archive must obey.
+    further_policies: Vec<Policy>,
     /// The position of its policy in `fits`.
     fit: usize,
 }
@@ -171,6 +173,7 @@ impl<'a> Model<'a> {
             replicas,
             leaving,
             primary,
+            further_policies: self.catalog.policies_in_outdated(record),
             fit,
         };
         let position = self.shards.len();
@@ -221,7 +224,14 @@ impl<'a> Model<'a> {
     pub(super) fn can_take(&self, shard: usize, node: usize) -> bool {
         let held = &self.shards[shard];
         let is_free = !held.replicas.contains(&node) && !held.leaving.contains(&node);
-        self.nodes[node].accepts_replicas && is_free && self.fit(shard).allows(node)
+        self.nodes[node].accepts_replicas && is_free && self.allows(shard, node)
+    }
+
+    /// Whether the policies of a shard's data allow a new replica on a node.
+    pub(super) fn allows(&self, shard: usize, node: usize) -> bool {
+        let facts = &self.nodes[node].record.facts;
+        self.fit(shard).allows(node)
+            && self.shards[shard].further_policies.iter().all(|policy| policy.allows(facts))
     }
 
     pub(super) fn fit(&self, shard: usize) -> &Fit {

@@ -70,7 +70,7 @@ fn fill_quorum(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
         return None;
     }
     let is_candidate = |node: &usize| {
-        model.nodes[*node].record.is_in_use() && fit.allows(*node) && !held.replicas.contains(node)
+        model.nodes[*node].record.is_in_use() && model.allows(shard, *node) && !held.replicas.contains(node)
     };
     let objections = |node: &usize| (model.nodes[*node].record.dead, held.leaving.contains(node));
     let best = (0..model.nodes.len()).filter(is_candidate).min_by_key(objections);

@@ -238,14 +238,8 @@ pub(super) fn describe(picture: &Picture<'_>) -> Document {
         ("brokenLinks", indirect_links(picture).len()),
     ];
     let mut survives = survival(picture, groups());
-    // This node's copy of the catalog may lack the newest shards.
-    for (shard, (_, primary)) in
-        picture.primaries.iter().filter(|(shard, _)| !picture.catalog.knew_shard(**shard))
-    {
-        let acknowledges = |node| {
-            primary.up_to_date.contains(&node) && picture.report(node).is_some() && !picture.is_full(node)
-        };
-        survives.add(|| format!("shard {}", shard.get()), &primary.voters, acknowledges);
+    if picture.is_outdated {
+        survives.doubt("this node's copy of the catalog is behind, so ask another node");
     }
     doc! {
         "survives": survives.describe(),

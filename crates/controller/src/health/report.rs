@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::versions::Feature;
 use base::{LogIndex, MonoTime, NodeId, ReplicaId, ShardId};
 use cluster::client_operations::{REFUSALS, REFUSES_CLIENTS};
 use cluster::peer::{NodeReport, PrimaryReport, Quorum};
@@ -88,7 +87,7 @@ impl HealthMonitor {
             let quorums = shards.iter().filter_map(|replica| untold_quorum(replica, &connected));
             let quorums =
                 Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog_replica(), &connected)));
-            let is_understood = self.cluster.has(Feature::FullQuorums);
+            // Earlier programs skip the last three fields. A dead node delays the next version just when they matter.
             Box::new(NodeReport {
                 process,
                 primaries,
@@ -96,10 +95,9 @@ impl HealthMonitor {
                 disk_full_s,
                 omissions,
                 relayed,
-                unreachable: is_understood.then_some(unreachable),
-                stops_replication: is_understood
-                    .then(|| !self.cluster.host.disk().allows(Purpose::Replication)),
-                quorums: is_understood.then_some(quorums),
+                unreachable: Some(unreachable),
+                stops_replication: Some(!self.cluster.host.disk().allows(Purpose::Replication)),
+                quorums: Some(quorums),
             })
         })
     }
