@@ -27,7 +27,7 @@ pub struct NodeReport {
     /// The nodes that it reaches only through another one, each with that relay. Since the cluster's version 17.
     #[n(6)]
     pub relayed: Option<Vec<(NodeId, NodeId)>>,
-    /// The nodes to which it has no connection. This and the following fields are sent since the cluster's version 20.
+    /// The nodes to which it has no connection. Programs before the cluster's version 20 neither send nor read this field and the next ones.
     #[n(7)]
     pub unreachable: Option<Vec<NodeId>>,
     /// Whether its disk is also too full for the entries of primaries on other nodes.

@@ -132,7 +132,12 @@ fn judge<'c>(
     };
     let up_to_date = primary.iter().flat_map(|primary| &primary.up_to_date);
     let current = Vec::from_iter(up_to_date.copied().filter(|node| is_up(*node)));
-    let state = if !quorum.is_met(is_up) {
+    // A replica that joins later gets its state from a leader, so it cannot help to elect one.
+    let is_founder = |node: NodeId| placed.iter().any(|replica| replica.node == node && replica.founder);
+    let waits_for_node = primary.is_none()
+        && !quorum.sets().flatten().all(|node| is_up(*node))
+        && !quorum.is_met(|node| has_copy(node) || is_up(node) && is_founder(node));
+    let state = if !quorum.is_met(is_up) || waits_for_node {
         GroupState::NoQuorum
     } else if primary.is_none() || !quorum.is_met(|node| current.contains(&node) || has_copy(node)) {
         // The leader of a quiesced group does not notice that its followers have lost their replicas.
