@@ -123,7 +123,8 @@ impl Archiver {
         if head.bytes > 0 {
             match self.copy_log(replica, view, (collection, shard), None).await {
                 Err(error)
-                    if error.code == Code::OUT_OF_DISK_SPACE || error.code == Code::EXCEEDED_TIME_LIMIT =>
+                    if error.code == Code::OUT_OF_DISK_SPACE && self.needs_space_of(shard)
+                        || error.code == Code::EXCEEDED_TIME_LIMIT =>
                 {
                     tracing::warn!(%error, %shard, "the change log of an ended shard is discarded; streams that need it fail");
                 }
@@ -132,6 +133,15 @@ impl Archiver {
         }
         let newest = head.newest.map(|newest| newest.time);
         self.cluster.change_catalog(Command::LogArchived { shard, newest, area }).await.map(drop)
+    }
+
+    /// Whether a node with a replica of an ended shard lacks space. Otherwise its log can wait until the archive has room.
+    fn needs_space_of(&self, shard: ShardId) -> bool {
+        let catalog = self.cluster.catalog_copy();
+        let mut members = catalog.placement(shard).into_iter().flat_map(|(_, placement)| placement.members());
+        !catalog.has(Feature::FullNodes)
+            || !self.cluster.host.disk().allows(storage::Purpose::Background)
+            || members.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space))
     }
 
     /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.

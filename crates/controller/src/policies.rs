@@ -100,6 +100,7 @@ pub async fn placement(
 }
 
 /// Gives up the kept drops outside of the area. Only this command does, after its preview: a wrong label must not end an undo.
+/// Returns the catalog that still has them, so that the reply names them.
 async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<Catalog>> {
     let catalog = cluster.catalog_now().await?;
     let kept = catalog.abroad(database).into_iter().filter(|abroad| abroad.record.keeps(abroad.shard.shard));
@@ -109,7 +110,7 @@ async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<
     for (collection, dropped) in kept {
         cluster.change_catalog(Command::ReleaseCollection { collection, dropped }).await?;
     }
-    cluster.catalog_now().await
+    Ok(catalog)
 }
 
 fn has_archive_outside(catalog: &Catalog, policy: &Policy) -> bool {

@@ -80,6 +80,13 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     if asks && !is_confirmed()? {
         return Err(Failure::refused("nothing was changed"));
     }
+    if asks
+        && ask(&client, database, &change, true).await?.get("dropsToRelease") != shown.get("dropsToRelease")
+    {
+        return Err(Failure::refused(
+            "nothing was changed, because the dropped collections differ from the preview now: repeat the command",
+        ));
+    }
     apply(&client, database, &change).await
 }
 

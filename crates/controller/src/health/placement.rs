@@ -2,7 +2,7 @@
 //!
 //! Always holds: a policy that is not met is a problem, and its advice says whether waiting is enough.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::confinement::Abroad;
 use catalog::locality::Domain;
@@ -18,10 +18,19 @@ use super::{Picture, Sightings};
 /// Values of a confined database on a node outside of its area.
 pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
     let catalog = picture.catalog;
-    let (database, area, Abroad { record, shard, node }) =
-        catalog.policies().find_map(|(database, policy)| {
-            Some((database, policy.only?, catalog.abroad(database).into_iter().next()?))
-        })?;
+    let mut all = Vec::new();
+    for (database, area) in catalog.policies().filter_map(|(database, policy)| Some((database, policy.only?)))
+    {
+        all.extend(catalog.abroad(database).into_iter().map(|abroad| (database, area.clone(), abroad)));
+    }
+    let others = match BTreeSet::from_iter(all.iter().map(|(_, _, abroad)| abroad.record.id)).len() {
+        0 | 1 => String::new(),
+        count => format!("; {count} collections in all have a replica outside of their area"),
+    };
+    // A collection in use comes first, because its new writes go abroad too.
+    let (database, area, Abroad { record, shard, node }) = all.into_iter().min_by_key(|(_, _, abroad)| {
+        abroad.record.is_archive() || abroad.record.state != CollectionState::Active
+    })?;
     let holder = match record.state {
         _ if record.is_archive() => format!("The archived change log of {}", owner(database)),
         CollectionState::Dropping => format!("The dropped collection {}", record.namespace),
@@ -34,7 +43,7 @@ pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option
     };
     Some(Problem {
         is_critical: false,
-        what: format!("{holder} must stay in {area}, but has a replica on {}", node.facts.name),
+        what: format!("{holder} must stay in {area}, but has a replica on {}{others}", node.facts.name),
         duration: sightings.see("outside", 0).0,
         advice: format!(
             "{remedy} If this lasts, check the labels and the disks of the nodes, or add a node in {area}."
