@@ -131,9 +131,12 @@ fn has_proposed_voters(world: &World) -> bool {
 
 /// Waits until the service works through some node. Fails with the last error.
 pub(super) async fn await_service(operator: &Operator<'_>, service: Service) -> Result<(), String> {
-    let began = Instant::now();
+    let (began, mut node) = (Instant::now(), operator.draw_up());
     loop {
-        match probe(operator, service).await {
+        // In turn, because chance could spend all the time on a node that is cut off.
+        let up = operator.up();
+        node = up[up.iter().position(|last| *last == node).map_or(0, |at| (at + 1) % up.len())];
+        match probe(operator, node, service).await {
             Ok(()) => return Ok(()),
             Err((what, failure)) if began.elapsed() > FAILOVER => {
                 return Err(format!("{what} keep failing: {failure:?}"));
@@ -143,8 +146,12 @@ pub(super) async fn await_service(operator: &Operator<'_>, service: Service) -> 
     }
 }
 
-async fn probe(operator: &Operator<'_>, service: Service) -> Result<(), (&'static str, CallFailure)> {
-    let (clients, node) = (operator.clients, operator.draw_up());
+async fn probe(
+    operator: &Operator<'_>,
+    node: NodeId,
+    service: Service,
+) -> Result<(), (&'static str, CallFailure)> {
+    let clients = operator.clients;
     if service == Service::Writes {
         let number = i64::from(clients.new_number());
         let change = operator.ask(|router| async move {
