@@ -203,8 +203,13 @@ impl HealthMonitor {
             else {
                 return Ok((catalog, replies, false));
             };
-            let _ = tokio::time::timeout(CATCH_UP_WAIT, replica.applied(committed)).await;
-            if self.cluster.catalog_replica().applied_index() < committed {
+            // A snapshot may replace the replica meanwhile.
+            let caught_up = async {
+                while self.cluster.catalog_replica().applied_index() < committed {
+                    tokio::time::sleep(CATCH_UP_WAIT / 100).await;
+                }
+            };
+            if tokio::time::timeout(CATCH_UP_WAIT, caught_up).await.is_err() {
                 return Ok((catalog, replies, true));
             }
             is_repeated = true;
