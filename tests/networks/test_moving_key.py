@@ -7,7 +7,7 @@ from pathlib import Path
 
 from pymongo.client_session import ClientSession
 
-from tests.harness import LinkedCluster, Processes
+from tests.harness import LinkedCluster, Processes, until
 
 
 def move(session: ClientSession) -> None:
@@ -39,10 +39,16 @@ def test_a_read_that_a_reshard_spreads_finds_a_moving_key_once(tmp_path: Path) -
                 while not done.is_set():
                     own.with_transaction(move)
 
+        def read(some: list[int]) -> list[list[dict]]:
+            return [shop.command("getMore", cursor, collection="users", session=session)["cursor"]["nextBatch"] for cursor in some]
+
         with ThreadPoolExecutor() as pool:
             moving = pool.submit(keep_moving)
             try:
-                batches = [shop.command("getMore", cursor, collection="users", session=session)["cursor"]["nextBatch"] for cursor in cursors]
+                # Otherwise all reads could end before the first move.
+                batches = read(cursors[:1])
+                until(lambda: [shop.users.find_one({"email": "moving"})] != batches[0], "the first move")
+                batches += read(cursors[1:])
             finally:
                 done.set()
             moving.result()
