@@ -25,7 +25,8 @@ def test_a_read_that_a_reshard_spreads_finds_a_moving_key_once(tmp_path: Path) -
         shop.users.insert_one({"_id": 0, "email": "moving"})
         cluster.place("shop", home="c")
         session = shop.client.start_session()
-        cursors = [shop.command("find", "users", filter={"email": "moving"}, batchSize=0, session=session)["cursor"]["id"] for _ in range(25)]
+        # Too few for a read lease, with which this node would keep a cursor and its view.
+        cursors = [shop.command("find", "users", filter={"email": "moving"}, batchSize=0, session=session)["cursor"]["id"] for _ in range(20)]
         # The shard's cursors go with their node, so the reads continue in the new shards.
         far.stop()
         far.start()
