@@ -6,7 +6,7 @@
 //!    keyspaces share a `file`.
 //! 3. The `manifest` then names the new tables and the applied indexes, in one `commit`.
 //! 4. A `compaction` will `merge` the `runs` of tables that the `policy` chooses, or in which a `survey` finds much that is no
-//!    longer needed. Flushes and compactions are `job`s.
+//!    longer needed. Flushes and compactions are `job`s. The `throttle` slows writers that outrun them.
 //! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened. Its scans return the `live`
 //!    keys, and jump over the `gaps` that earlier ones have found.
 //!
@@ -27,6 +27,7 @@ mod file;
 mod filter;
 pub mod fuzz;
 mod gaps;
+mod group;
 mod job;
 mod keyspace;
 mod label;
@@ -40,6 +41,7 @@ mod policy;
 mod prefetch;
 mod reclaim;
 mod rewrite;
+mod run;
 mod run_cursor;
 mod runs;
 mod salvage;
@@ -47,6 +49,9 @@ mod sample;
 mod signal;
 mod survey;
 mod table;
+#[cfg(test)]
+mod tests;
+mod throttle;
 mod verify;
 mod view;
 mod writer;
@@ -56,6 +61,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
@@ -63,10 +69,12 @@ use parking_lot::{Mutex, RwLock};
 use self::file::{FileNumber, Files, TableFile};
 use self::job::Job;
 use self::keyspace::Keyspace;
-use self::manifest::{KeyspaceRecord, Manifest};
+use self::manifest::{KeyspaceRecord, KeyspaceState, Manifest};
+use self::run::Run;
 pub use self::salvage::SalvagedStore;
 use self::signal::{Activity, Signal};
-use self::table::{Run, Table, TableFacts};
+use self::table::{Table, TableFacts};
+use self::throttle::{FREE_LAYERS_MAX, LAYERS_MAX};
 use self::view::LsmView;
 use crate::files::io;
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
@@ -75,14 +83,11 @@ use crate::{
     View,
 };
 
-/// Writers of a keyspace with more layers wait for compactions.
-const LAYERS_MAX: usize = 32;
-
 /// The [`Store`] of data directory format 2. Dropping it flushes it. Views may outlive it.
 pub(crate) struct LsmStore {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    verified: Mutex<verify::Position>,
+    verified: Mutex<Option<verify::Pass>>,
 }
 
 /// What the store and its threads share.
@@ -92,8 +97,8 @@ struct Shared {
     keyspaces: RwLock<BTreeMap<KeyspaceName, Arc<Keyspace>>>,
     /// Locked during a flush, before the manifest.
     flushing: Mutex<()>,
-    /// Locked while a thread looks for a large compaction, and during one.
-    large_merge: Mutex<()>,
+    /// A thread locks one of them while it looks for a large compaction, and during one. One thread is always left for small ones.
+    large_merges: Vec<Mutex<()>>,
     /// Locked during a commit. The runs of keyspaces change only then.
     manifest: Mutex<Manifest>,
     /// Dropped keyspaces that the manifest may still have.
@@ -122,7 +127,7 @@ impl LsmStore {
     pub(crate) fn open(folder: &Path, options: StoreOptions) -> Result<LsmStore> {
         let system = &options.file_system;
         system.ensure_folder(folder)?;
-        let (manifest, records) = Manifest::open(folder, &options)?;
+        let (mut manifest, records) = Manifest::open(folder, &options)?;
         let mut present = BTreeMap::new();
         for path in system.list_folder(folder)? {
             if let Some(number) = FileNumber::of(&path) {
@@ -140,14 +145,20 @@ impl LsmStore {
         let activity = Arc::<Activity>::default();
         let keyspaces =
             records.into_iter().map(|(name, record)| (name, restore(name, record, &activity, &mut file_of)));
-        let keyspaces = RwLock::new(keyspaces.collect());
+        let keyspaces: BTreeMap<_, _> = keyspaces.collect();
+        for (name, keyspace) in &keyspaces {
+            manifest.restore(
+                *name,
+                KeyspaceState { applied: keyspace.applied(), runs: keyspace.version().runs.clone() },
+            );
+        }
         let leftovers = present.into_iter().filter(|(number, _)| !used.contains_key(number));
         let shared = Arc::new(Shared {
+            large_merges: (1..options.compaction_threads()).map(|_| Mutex::new(())).collect(),
             options,
             files,
-            keyspaces,
+            keyspaces: RwLock::new(keyspaces),
             flushing: Mutex::new(()),
-            large_merge: Mutex::new(()),
             is_durable: manifest.is_durable().into(),
             manifest: Mutex::new(manifest),
             dropped: Mutex::default(),
@@ -211,6 +222,7 @@ impl LsmStore {
         check: impl FnOnce(LogIndex) -> Result<()>,
     ) -> Result<()> {
         let keyspace = self.shared.get(name)?;
+        self.shared.throttle(&keyspace, batch);
         self.shared.wait_for_room(&keyspace)?;
         self.insert(&keyspace, batch, applied, check)
     }
@@ -311,7 +323,7 @@ impl Store for LsmStore {
     }
 
     fn has_room(&self, name: KeyspaceName) -> bool {
-        self.shared.get(name).is_ok_and(|keyspace| !self.shared.is_behind(&keyspace))
+        self.shared.get(name).is_ok_and(|keyspace| !self.shared.is_behind(&keyspace, FREE_LAYERS_MAX))
     }
 
     fn apply_at_once(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
@@ -419,19 +431,27 @@ impl Shared {
     }
 
     /// Whether writes must wait for a flush or a compaction. On a full disk they do not: the budget admits only those that make room.
-    fn is_behind(&self, keyspace: &Keyspace) -> bool {
+    fn is_behind(&self, keyspace: &Keyspace, layers_max: usize) -> bool {
         let is_behind = self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
-            || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > LAYERS_MAX;
+            || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > layers_max;
         is_behind && !self.lacks_space.load(Ordering::Acquire)
     }
 
+    fn throttle(&self, keyspace: &Keyspace, batch: &KvBatch) {
+        let layers = keyspace.layers_len();
+        if layers > FREE_LAYERS_MAX && self.is_behind(keyspace, FREE_LAYERS_MAX) {
+            let pause = keyspace.throttle.lock().pause(batch.size_bytes(), layers, Instant::now());
+            pause.into_iter().for_each(std::thread::sleep);
+        }
+    }
+
     fn wait_for_room(&self, keyspace: &Keyspace) -> Result<()> {
-        while self.is_behind(keyspace) {
+        while self.is_behind(keyspace, LAYERS_MAX) {
             let seen = self.activity.changed.count();
             self.check_poison()?;
             if !self.options.has_threads {
                 background::step(self)?;
-            } else if self.is_behind(keyspace) {
+            } else if self.is_behind(keyspace, LAYERS_MAX) {
                 self.flush_wanted.raise();
                 self.activity.changed.wait(seen);
             }
@@ -486,11 +506,17 @@ fn restore(
         let file = file_of(facts.file);
         Table::new(facts, file)
     };
-    let runs: Vec<Run> =
-        record.runs.into_iter().map(|run| Run(run.into_iter().map(&mut table).collect())).collect();
-    runs.iter().for_each(commit::hold);
-    let mut tables = runs.iter().flat_map(|run| run.0.iter());
-    let lost = tables.find(|table| table.file.bytes.load(Ordering::Relaxed) < table.facts.end()).cloned();
+    let runs: Vec<Run> = record
+        .runs
+        .into_iter()
+        .map(|run| Run::new(&Vec::from_iter(run.into_iter().map(&mut table))))
+        .collect();
+    runs.iter().flat_map(Run::groups).for_each(commit::hold);
+    let lost = runs
+        .iter()
+        .flat_map(Run::tables)
+        .find(|table| table.file.bytes.load(Ordering::Relaxed) < table.facts.end())
+        .cloned();
     let keyspace = Keyspace::new(name, record.applied, runs, activity.clone());
     if let Some(table) = lost {
         keyspace.note(Fault::corruption(format!("{} is missing or truncated", table.file.path().display())));

@@ -6,6 +6,9 @@ use std::time::Duration;
 use crate::file_system::{FileSystem, OsFileSystem};
 use crate::{DiskBudget, Keyring, Progress};
 
+const COMPACTION_THREADS_MAX: usize = 16;
+const FLUSH_THREADS_MAX: usize = 8;
+
 /// Settings of the store on disk.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
@@ -23,6 +26,10 @@ pub struct StoreOptions {
     pub open_tables_max: usize,
     /// Whether it flushes and compacts in threads of its own. A test that must be repeatable calls `DiskStore::step` instead.
     pub has_threads: bool,
+    /// The cores of the machine, from which the numbers of its threads follow.
+    pub cores: usize,
+    /// Whether `Store::verify` notes in a file how far it is, so that the next process begins there.
+    pub saves_verification: bool,
     /// Where its files are. A store of format 1 is always on that of the operating system.
     pub file_system: Arc<dyn FileSystem>,
     /// Where opening reports what it does.
@@ -43,6 +50,8 @@ impl Default for StoreOptions {
             calm_after: Duration::from_secs(10),
             open_tables_max: 900,
             has_threads: true,
+            cores: 1,
+            saves_verification: false,
             file_system: Arc::new(OsFileSystem),
             progress: Arc::default(),
             budget: DiskBudget::default(),
@@ -52,6 +61,16 @@ impl Default for StoreOptions {
 }
 
 impl StoreOptions {
+    /// At least two, so that small runs are merged while a large compaction takes its time.
+    pub(crate) fn compaction_threads(&self) -> usize {
+        (self.cores / 2).clamp(2, COMPACTION_THREADS_MAX)
+    }
+
+    /// How many memtables one flush writes at a time.
+    pub(crate) fn flush_threads(&self) -> usize {
+        (self.cores / 4).clamp(1, FLUSH_THREADS_MAX)
+    }
+
     /// Smaller tables share their files.
     pub(crate) fn small_table_bytes(&self) -> u64 {
         self.table_bytes / 32

@@ -14,9 +14,7 @@ use super::{Shared, commit, compaction};
 use crate::budget::Purpose;
 use crate::{Fault, FaultKind, Result};
 
-/// With two, small runs are merged while a large compaction takes its time.
-const COMPACTION_THREADS: usize = 2;
-/// Only one thread at a time merges more than so many full tables.
+/// A merge of more than so many full tables is large.
 const SMALL_MERGE_TABLES_MAX: u64 = 16;
 /// A pause for space is this part of `StoreOptions::calm_after`.
 const PAUSES_PER_CALM: u32 = 10;
@@ -35,7 +33,7 @@ enum Next {
 
 pub(super) fn start(shared: &Arc<Shared>, threads: &mut Vec<JoinHandle<()>>) -> Result<()> {
     threads.push(spawn(shared, "store-flush", |shared| &shared.flush_wanted, flush_largest)?);
-    for _ in 0..COMPACTION_THREADS {
+    for _ in 0..shared.options.compaction_threads() {
         threads.push(spawn(shared, "store-compact", |shared| &shared.activity.changed, compact)?);
     }
     Ok(())
@@ -119,8 +117,10 @@ fn compact(shared: &Shared) -> Result<Next> {
     let room = shared.options.budget.room(Purpose::Compaction);
     // The flushes and the Raft log of clients' writes must still find space.
     let room = room - (room / 4).min(2 * shared.options.memtable_bytes_max);
-    let (turn, small_bytes) =
-        (shared.large_merge.try_lock(), SMALL_MERGE_TABLES_MAX * shared.options.table_bytes);
+    let (turn, small_bytes) = (
+        shared.large_merges.iter().find_map(|turn| turn.try_lock()),
+        SMALL_MERGE_TABLES_MAX * shared.options.table_bytes,
+    );
     let merged_bytes = if turn.is_some() { u64::MAX } else { small_bytes };
     let (mut jobs, mut bytes, mut is_pending) = (Vec::new(), 0, false);
     for keyspace in keyspaces {

@@ -9,20 +9,25 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use base::LogIndex;
+use parking_lot::Mutex;
 
+use super::group::Group;
 use super::job::Job;
-use super::manifest::KeyspaceRecord;
-use super::table::Run;
+use super::manifest::KeyspaceState;
+use super::run::Run;
 use super::{Shared, output, runs};
 use crate::files::synced;
-use crate::{FaultKind, Result};
+use crate::{FaultKind, Purpose, Result};
+
+/// A flush of so many bytes, or of a quarter of the limit for memtables, is a sign of load.
+const LOAD_BYTES: u64 = 24 << 20;
 
 /// Does jobs of different keyspaces, and makes them durable together with the drops of keyspaces. Any fault but a lack of space
 /// poisons the store.
 pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
     let memtable_bytes: u64 = jobs.iter().map(Job::memtable_bytes).sum();
     let (options, files) = (&shared.options, &shared.files);
-    for job in jobs.iter().filter(|_| memtable_bytes >= options.memtable_bytes_max / 4) {
+    for job in jobs.iter().filter(|_| memtable_bytes >= LOAD_BYTES.min(options.memtable_bytes_max / 4)) {
         if job.memtable_bytes() >= options.small_table_bytes() {
             job.keyspace.upkeep.lock().loaded = Some(Instant::now());
         }
@@ -30,11 +35,15 @@ pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
     shared.poison_on_fault(remove_leftovers(shared))?;
     jobs.sort_by_cached_key(Job::bytes);
     let (mut results, mut shortage) = (Vec::new(), Ok(()));
-    for group in jobs.chunk_by_mut(|_, next| output::is_small(shared, next)) {
-        match output::write(shared, group) {
+    let mut batches: Vec<_> = jobs.chunk_by_mut(|_, next| output::is_small(shared, next)).collect();
+    // On a disk that is nearly full, smaller jobs must get their space first.
+    let is_parallel = memtable_bytes > 0 && options.budget.allows(Purpose::Background);
+    let outcomes = write_batches(shared, &mut batches, if is_parallel { options.flush_threads() } else { 1 });
+    for (batch, outcome) in batches.into_iter().zip(outcomes) {
+        match outcome {
             Err(fault) if fault.kind == FaultKind::Full => {
-                group.iter_mut().filter(|job| job.sealed.is_none()).for_each(Job::refuse_for_space);
-                results.resize(results.len() + group.len(), None);
+                batch.iter_mut().filter(|job| job.sealed.is_none()).for_each(Job::refuse_for_space);
+                results.resize(results.len() + batch.len(), None);
                 shortage = Err(fault);
             }
             written => results.extend(shared.poison_on_fault(written)?),
@@ -63,6 +72,29 @@ pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
     shortage
 }
 
+/// The outcome of [`output::write`] for each batch of jobs. The caller's thread is one of `threads`.
+fn write_batches(
+    shared: &Shared,
+    batches: &mut [&mut [Job]],
+    threads: usize,
+) -> Vec<Result<Vec<Option<Run>>>> {
+    let (threads, mut outcomes) = (threads.min(batches.len()), vec![Ok(Vec::new()); batches.len()]);
+    let queue = Mutex::new(batches.iter_mut().zip(&mut outcomes));
+    let work = || {
+        for (batch, outcome) in std::iter::from_fn(|| queue.lock().next()) {
+            *outcome = output::write(shared, batch);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            // If a thread does not start, the others do its share.
+            let _ = std::thread::Builder::new().name("store-flush".to_owned()).spawn_scoped(scope, work);
+        }
+        work();
+    });
+    outcomes
+}
+
 /// Takes away the results that are outdated, and commits the others. Returns the memory of the memtables that they replace.
 fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<u64> {
     let mut manifest = shared.manifest.lock();
@@ -82,15 +114,18 @@ fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<
             None => (LogIndex(job.keyspace.durable.load(Ordering::Acquire)), &[][..]),
         };
         let before = job.keyspace.version().runs.clone();
-        for table in before.iter().filter(|_| !deleted.is_empty()).flat_map(|run| run.0.iter()) {
+        let reached = before
+            .iter()
+            .flat_map(Run::groups)
+            .filter(|group| deleted.iter().any(|range| group.overlaps(range)));
+        for table in reached.flat_map(|group| &group.tables) {
             let is_kept = |range| table.clone().without(range).is_some_and(|rest| Arc::ptr_eq(&rest, table));
             table.is_cut.store(!deleted.iter().all(is_kept), Ordering::Release);
         }
         let runs = runs::replace(&runs::without(&before, deleted), job.runs(), result);
-        let facts = runs.iter().map(|run| run.0.iter().map(|table| table.facts.clone()).collect()).collect();
-        changes.push((job.keyspace.name, Some(KeyspaceRecord { applied, runs: facts })));
+        changes.push((job.keyspace.name, Some(KeyspaceState { applied, runs: runs.clone() })));
         // From here on the manifest may name the files, even if the commit fails.
-        runs.iter().for_each(hold);
+        runs::difference(&runs, &before).into_iter().for_each(hold);
         committed.push((job, applied, before, runs));
     }
     if !changes.is_empty() || !manifest.is_durable() {
@@ -99,14 +134,16 @@ fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<
         shared.is_durable.store(true, Ordering::Release);
     }
     let mut released = 0;
-    for (job, applied, before, runs) in &mut committed {
-        released += job.keyspace.set_runs(std::mem::take(runs), job.sealed.is_some());
+    for (job, applied, before, runs) in &committed {
+        released += job.keyspace.set_runs(runs.clone(), job.sealed.is_some());
         job.keyspace.durable.store(applied.get(), Ordering::Release);
         // Waits for whoever chooses a job from the earlier runs, while the replaced ones are still busy.
         drop(job.keyspace.upkeep.lock());
-        before.iter().for_each(release);
+        runs::difference(before, runs).into_iter().for_each(release);
     }
-    dropped.iter().for_each(|keyspace| keyspace.version().runs.iter().for_each(release));
+    dropped
+        .iter()
+        .for_each(|keyspace| keyspace.version().runs.iter().flat_map(Run::groups).for_each(release));
     drop(manifest);
     remove_leftovers(shared)?;
     Ok(released)
@@ -121,16 +158,16 @@ fn remove_leftovers(shared: &Shared) -> Result<()> {
     leftovers.iter().try_for_each(|path| shared.files.system.remove_if_present(path))
 }
 
-/// Counts the tables of a run as named by the manifest.
-pub(super) fn hold(run: &Run) {
-    for table in run.0.iter() {
+/// Counts the tables of a group as named by the manifest.
+pub(super) fn hold(group: &Arc<Group>) {
+    for table in &group.tables {
         table.file.live_bytes.fetch_add(table.facts.bytes(), Ordering::Relaxed);
         table.file.is_obsolete.store(false, Ordering::Relaxed);
     }
 }
 
-fn release(run: &Run) {
-    for table in run.0.iter() {
+fn release(group: &Arc<Group>) {
+    for table in &group.tables {
         let before = table.file.live_bytes.fetch_sub(table.facts.bytes(), Ordering::Relaxed);
         table.file.is_obsolete.store(before == table.facts.bytes(), Ordering::Relaxed);
     }

@@ -10,8 +10,8 @@ use std::time::Instant;
 use super::job::Job;
 use super::keyspace::{Keyspace, SKIPPED_NOTABLE};
 use super::policy::{self, Policy, RunSize};
-use super::table::Run;
-use super::{LAYERS_MAX, runs, survey};
+use super::run::Run;
+use super::{runs, survey};
 use crate::budget::Purpose;
 use crate::{FaultKind, Result, StoreOptions};
 
@@ -19,6 +19,8 @@ use crate::{FaultKind, Result, StoreOptions};
 const CALM_SURVEY_FACTOR: u32 = 6;
 /// A tiny part with fewer runs is not worth a job.
 const TRIVIAL_RUNS_MAX: usize = 4;
+/// With more layers, the policy goes before a requested compaction.
+const REQUEST_LAYERS_MAX: usize = 16;
 
 /// The limits of a compaction.
 #[derive(Clone, Copy)]
@@ -36,7 +38,7 @@ pub(super) fn next(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room)
     let is_requested = !keyspace.upkeep.lock().waiting.is_empty();
     // A request waits until no run is busy, but writers must not stall for that.
     let follows_policy =
-        keyspace.damage().is_none() && (!is_requested || keyspace.layers_len() > LAYERS_MAX / 2);
+        keyspace.damage().is_none() && (!is_requested || keyspace.layers_len() > REQUEST_LAYERS_MAX);
     let planned =
         || by_policy(keyspace, options, policy, room).or_else(|| for_reads(keyspace, options, room));
     let chosen = match follows_policy.then(planned).flatten() {
@@ -110,16 +112,12 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
             .find(|chosen| sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>() <= bytes_max);
         let Some(chosen) = chosen else {
             // A run may be too large for the disk, while its table with a hole is not.
-            let mut tables = part.iter().take(sizes.len()).flat_map(|run| run.0.iter());
-            let table =
-                tables.find(|table| !table.facts.holes.is_empty() && table.facts.bytes() <= bytes_max)?;
-            return Some(Job::compaction(
-                keyspace,
-                &upkeep,
-                options,
-                vec![Run([table.clone()].into())],
-                false,
-            ));
+            let mut groups =
+                part.iter().take(sizes.len()).flat_map(Run::groups).filter(|group| group.has_holes);
+            let table = groups.find_map(|group| {
+                group.pick(|table| !table.facts.holes.is_empty() && table.facts.bytes() <= bytes_max)
+            })?;
+            return Some(Job::compaction(keyspace, &upkeep, options, vec![Run::new(&[table])], false));
         };
         let is_oldest = chosen.end == part.len();
         Some(Job::compaction(keyspace, &upkeep, options, part[chosen].to_vec(), is_oldest))
@@ -129,17 +127,23 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
 /// The merge of a part whose tombstones are in the way of reads.
 fn for_reads(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Option<Job> {
     let skipped = |runs: &[Run]| -> u64 {
-        runs.iter().flat_map(|run| run.0.iter()).map(|table| table.skipped.load(Ordering::Relaxed)).sum()
+        runs.iter().flat_map(Run::tables).map(|table| table.skipped.load(Ordering::Relaxed)).sum()
     };
     let upkeep = keyspace.upkeep.lock();
-    let version = Some(keyspace.version()).filter(|version| skipped(&version.runs) >= SKIPPED_NOTABLE)?;
+    // The sums visit every table, so reads must have paid for them.
+    let seen = Some(keyspace.skipped.load(Ordering::Relaxed)).filter(|seen| *seen >= SKIPPED_NOTABLE)?;
+    let version = keyspace.version();
     let parts = runs::parts(&version.runs).into_iter();
     let free = parts.filter(|part| skipped(part) >= SKIPPED_NOTABLE && !part.iter().any(Run::is_busy));
-    free.map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).find(|job| {
+    let job = free.map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).find(|job| {
         let rewritten = job.rewritten_bytes();
         policy::is_paid_by_reads(skipped(job.runs()), rewritten)
             && rewritten <= room.disk_bytes.min(room.merged_bytes)
-    })
+    });
+    if job.is_none() {
+        keyspace.skipped.fetch_sub(seen, Ordering::Relaxed);
+    }
+    job
 }
 
 /// The merge of a part in which much is hidden, if a survey is due.
@@ -215,8 +219,8 @@ fn needed_bytes(rewritten: u64, hidden: u64) -> u64 {
 fn size_of(run: &Run, divides: bool) -> RunSize {
     RunSize {
         bytes: run.bytes(),
-        entries: run.0.iter().map(|table| table.facts.entries).sum(),
-        tombstones: run.0.iter().map(|table| table.facts.tombstones).sum(),
-        needs_rewrite: run.0.iter().any(|table| table.needs_rewrite(divides)),
+        entries: run.groups().map(|group| group.entries).sum(),
+        tombstones: run.groups().map(|group| group.tombstones).sum(),
+        needs_rewrite: run.groups().any(|group| group.needs_rewrite(divides)),
     }
 }

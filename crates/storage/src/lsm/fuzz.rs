@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use super::LsmStore;
 use super::block::{self, Place};
-use super::file::{Extent, FileNumber};
-use super::manifest::{self, KeyspaceRecord, Manifest};
-use super::table::TableFacts;
+use super::file::{Extent, FileNumber, Files};
+use super::manifest::{self, KeyspaceState, Manifest};
+use super::run::Run;
+use super::table::{Table, TableFacts};
 use crate::files::PRIVATE_FILE;
 use crate::memory_file_system::MemoryFileSystem;
 use crate::{Direction, KeyRange, KeyspaceName, KvBatch, Result, Store, StoreOptions};
@@ -46,7 +47,9 @@ pub fn table(mut input: &[u8]) -> Option<usize> {
         holes: Vec::new(),
     };
     let name = KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
-    let (options, record) = (options(), KeyspaceRecord { applied: LogIndex(1), runs: vec![vec![facts]] });
+    let options = options();
+    let table = Table::new(facts, Files::new(Path::new(FOLDER), &options, file).existing(file, 0));
+    let record = KeyspaceState { applied: LogIndex(1), runs: vec![Run::new(&[table])] };
     Manifest::open(Path::new(FOLDER), &options).ok()?.0.commit(vec![(name, Some(record))]).ok()?;
     use_store_with("00000001.tables", &contents, options).ok()
 }

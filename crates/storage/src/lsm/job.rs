@@ -9,11 +9,12 @@ use std::time::Instant;
 
 use super::Shared;
 use super::keyspace::{Keyspace, Sealed, Upkeep};
-use super::table::{Run, Table};
+use super::run::Run;
+use super::table::Table;
 use crate::{CompactionDone, Fault, Result, StoreOptions};
 
 /// Neighbours that need no merge are still joined if they are smaller than this share of their keyspace, and far from full. Each
-/// commit visits all tables of a keyspace.
+/// table takes memory, and mostly a file.
 const KEPT_SHARE: u64 = 256;
 
 pub(super) struct Job {
@@ -87,8 +88,11 @@ impl Job {
         is_wanted: impl Fn(&Table) -> bool,
     ) -> Option<Job> {
         let (upkeep, version) = (keyspace.upkeep.lock(), keyspace.version());
-        let wanted = version.runs.iter().flat_map(|run| run.0.iter()).filter(|table| is_wanted(table));
-        let run = wanted.map(|table| Run([table.clone()].into())).find(|run| !run.is_busy())?;
+        let run = Run::new(&[version
+            .runs
+            .iter()
+            .flat_map(Run::groups)
+            .find_map(|group| group.pick(&is_wanted))?]);
         let mut job = Job::compaction(keyspace, &upkeep, options, vec![run], false);
         job.kept_bytes_min = u64::MAX;
         Some(job)
@@ -130,14 +134,14 @@ impl Job {
         let keyspace = self.keyspace.clone();
         let _locked = keyspace.upkeep.lock();
         self.release_runs();
-        let run = Run([table].into());
+        let run = Run::new(&[table]);
         run.set_busy(true);
         (self.runs, self.hiding, self.kept_bytes_min) = (vec![run], newer, u64::MAX);
     }
 
     /// Whether its result would have keys that were deleted since it began.
     pub(super) fn is_outdated(&self) -> bool {
-        self.runs.iter().flat_map(|run| run.0.iter()).any(|table| table.is_cut.load(Ordering::Acquire))
+        self.runs.iter().flat_map(Run::tables).any(|table| table.is_cut.load(Ordering::Acquire))
     }
 
     /// Leaves its runs as they are, and to other jobs.
@@ -154,9 +158,9 @@ impl Job {
                 table.facts.bytes() >= self.kept_bytes_min
                     && !table.needs_rewrite(self.divides)
                     && !(self.is_oldest && table.facts.tombstones > 0)
-                    && self.runs.iter().all(|other| other.is(run) || !table.overlaps_any(&other.0))
+                    && self.runs.iter().all(|other| other.is(run) || !other.overlaps(table))
             };
-            tables.extend(run.0.iter().filter(is_unchanged).cloned());
+            tables.extend(run.tables().filter(is_unchanged).cloned());
         }
         tables.sort_by(|one, two| one.facts.first.cmp(&two.facts.first));
         tables

@@ -17,12 +17,14 @@ use parking_lot::{Mutex, RwLock};
 use super::gaps::{Gap, Gaps};
 use super::memtable::{Memtable, Sequence};
 use super::reclaim::{Epoch, Reclaimer};
+use super::run::Run;
 use super::runs;
 use super::signal::Activity;
-use super::table::{Run, Table};
+use super::table::Table;
+use super::throttle::Throttle;
 use crate::{CompactionDone, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch};
 
-/// Reads wake the compactions whenever they have stepped over so many more tombstones of a table.
+/// Reads wake the compactions whenever they have stepped over so many more tombstones of tables.
 pub(super) const SKIPPED_NOTABLE: u64 = 4_096;
 
 pub(super) struct Keyspace {
@@ -37,6 +39,9 @@ pub(super) struct Keyspace {
     pub(super) is_dropped: AtomicBool,
     /// Locked while a job takes its tables.
     pub(super) upkeep: Mutex<Upkeep>,
+    /// The tombstones of tables that reads have stepped over since a compaction for them was last looked for in vain.
+    pub(super) skipped: AtomicU64,
+    pub(super) throttle: Mutex<Throttle>,
     damage: Mutex<Option<Fault>>,
     /// They change only while `writing` is locked.
     gaps: RwLock<Gaps>,
@@ -120,6 +125,8 @@ impl Keyspace {
             is_dirty: false.into(),
             is_dropped: false.into(),
             upkeep: Mutex::default(),
+            skipped: 0.into(),
+            throttle: Mutex::default(),
             damage: Mutex::new(None),
             gaps: RwLock::default(),
             reclaimer: Mutex::default(),
@@ -252,9 +259,9 @@ impl Keyspace {
     /// Notes that a read has stepped over tombstones, of a table or of a memtable.
     pub(super) fn count_skipped(&self, count: u64, table: Option<&Table>) {
         self.activity.tombstones_skipped.fetch_add(count, Ordering::Relaxed);
-        let Some(before) = table.map(|table| table.skipped.fetch_add(count, Ordering::Relaxed)) else {
-            return;
-        };
+        let Some(table) = table else { return };
+        table.skipped.fetch_add(count, Ordering::Relaxed);
+        let before = self.skipped.fetch_add(count, Ordering::Relaxed);
         // A store that was only opened and read stays as it is.
         if before % SKIPPED_NOTABLE + count >= SKIPPED_NOTABLE && self.activity.changed.count() > 0 {
             self.activity.changed.raise();

@@ -10,7 +10,8 @@ use bytes::{BufMut, Bytes};
 
 use super::block::{self, END_BYTES, Place};
 use super::file::{Extent, FileNumber, TableFile};
-use super::table::{Run, Table, TableFacts};
+use super::run::Run;
+use super::table::{Table, TableFacts};
 use crate::codec::{self, Reader};
 use crate::file_system::OpenFile;
 use crate::{FaultKind, Keyring, KeyspaceName, Result};
@@ -94,8 +95,10 @@ pub(super) fn keyspaces_of(file: &TableFile) -> Result<Option<&[KeyspaceName]>> 
 /// The age of a table that was merged from these runs.
 pub(super) fn merged_age(merged: &TableFacts, runs: &[Run]) -> Result<LogIndex> {
     let mut age = LogIndex(0);
-    let tables = runs.iter().flat_map(|run| run.0.iter());
-    for table in tables.filter(|table| table.facts.first <= merged.last && merged.first <= table.facts.last) {
+    for table in runs
+        .iter()
+        .flat_map(|run| run.tables_from(&merged.first).take_while(|table| table.facts.first <= merged.last))
+    {
         match table.file.descriptor().and_then(|file| read(table, &*file)) {
             Ok(label) => age = age.max(label.age),
             Err(fault) if fault.kind == FaultKind::Corruption => {}

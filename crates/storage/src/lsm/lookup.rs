@@ -5,7 +5,8 @@ use bytes::Bytes;
 
 use super::block::Block;
 use super::filter::{self, KeyHash};
-use super::table::{Run, Table};
+use super::run::Run;
+use super::table::Table;
 use crate::Result;
 
 /// The number of tables whose blocks are kept. They stay in memory even if the cache drops them.

@@ -18,7 +18,9 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 
-pub(super) use self::record::KeyspaceRecord;
+use self::record::Replay;
+pub(super) use self::record::{KeyspaceRecord, KeyspaceState};
+use super::run::Run;
 use crate::codec::{self, Reader};
 use crate::encryption::{KeyId, Location};
 use crate::file_system::FileSystem;
@@ -29,7 +31,7 @@ const COPIES: [&str; 2] = ["manifest.1", "manifest.2"];
 const HEADER_BYTES: usize = codec::SEAL_BYTES + 20;
 /// The list is written anew when it is longer than this, and than three times its current records.
 const LIST_BYTES_MIN: u64 = 256 << 10;
-/// Also after so many commits: for each edit, a start visits all tables of its keyspace.
+/// Also after so many commits: a start replays each of them.
 const COMMITS_PER_LIST_MAX: u64 = 4_096;
 /// An encrypted list begins with this in place of a keyspace. An envelope with the records of each commit follows.
 const ENCRYPTED_MARK: [u8; 20] = [u8::MAX; 20];
@@ -44,7 +46,7 @@ pub(super) struct Manifest {
     rewritten_with: Option<KeyId>,
     folder: PathBuf,
     header: Header,
-    records: Records,
+    records: BTreeMap<KeyspaceName, KeyspaceState>,
     records_bytes: u64,
     copies: Copies,
     /// Whether the list may have earlier records of a dropped keyspace.
@@ -73,6 +75,7 @@ struct Header {
 
 impl Manifest {
     /// Reads the newest intact copy, and changes no file. A folder without tables gets an empty manifest if it has none.
+    /// The caller gives the tables of each record to [`Manifest::restore`].
     pub(super) fn open(folder: &Path, options: &StoreOptions) -> Result<(Manifest, Records)> {
         let mut manifest = Manifest {
             system: options.file_system.clone(),
@@ -102,10 +105,13 @@ impl Manifest {
         if manifest.matches(&copies) {
             manifest.copies = Copies::Equal;
         }
-        let records = replay(list.clone())?;
-        manifest.records_bytes = records.values().map(KeyspaceRecord::size_bytes).sum();
-        manifest.records = records.clone();
-        Ok((manifest, records))
+        Ok((manifest, replay(list.clone())?))
+    }
+
+    /// Takes the state of a keyspace that was made from its record.
+    pub(super) fn restore(&mut self, name: KeyspaceName, state: KeyspaceState) {
+        self.records_bytes += state.size_bytes();
+        self.records.insert(name, state);
     }
 
     /// Whether the records are certain to survive a power loss. They are after any commit.
@@ -114,14 +120,15 @@ impl Manifest {
     }
 
     /// Makes changes durable, all or none. A keyspace without a record is dropped.
-    pub(super) fn commit(&mut self, changes: Vec<(KeyspaceName, Option<KeyspaceRecord>)>) -> Result<()> {
+    pub(super) fn commit(&mut self, changes: Vec<(KeyspaceName, Option<KeyspaceState>)>) -> Result<()> {
         let mut added = Vec::new();
         for (name, record) in changes {
             let previous = self.records.remove(&name);
             self.has_dropped |= previous.is_some() && record.is_none();
-            self.records_bytes += record.as_ref().map_or(0, KeyspaceRecord::size_bytes);
-            self.records_bytes -= previous.as_ref().map_or(0, KeyspaceRecord::size_bytes);
-            let encoded = record.as_ref().map(|record| self.encode(record, &previous.unwrap_or_default()));
+            self.records_bytes += record.as_ref().map_or(0, KeyspaceState::size_bytes);
+            self.records_bytes -= previous.as_ref().map_or(0, KeyspaceState::size_bytes);
+            let previous = previous.map(|state| state.runs).unwrap_or_default();
+            let encoded = record.as_ref().map(|record| self.encode(record, &previous));
             put_record(&mut added, name, &encoded.unwrap_or_default());
             self.records.extend(record.map(|record| (name, record)));
         }
@@ -189,7 +196,7 @@ impl Manifest {
     }
 
     /// Holes need an edit in any case. Only a cluster that has left the earlier programs behind deletes ranges.
-    fn encode(&self, record: &KeyspaceRecord, previous: &KeyspaceRecord) -> Vec<u8> {
+    fn encode(&self, record: &KeyspaceState, previous: &[Run]) -> Vec<u8> {
         let whole = (!self.allows_edits).then(|| record.encode_whole()).flatten();
         whole.unwrap_or_else(|| record.encode_edit(previous))
     }
@@ -198,7 +205,7 @@ impl Manifest {
     pub(super) fn rewrite(&mut self) -> Result<()> {
         let mut list = Vec::new();
         for (name, record) in &self.records {
-            put_record(&mut list, *name, &self.encode(record, &KeyspaceRecord::default()));
+            put_record(&mut list, *name, &self.encode(record, &[]));
         }
         self.rewritten_with = self.keyring.current_id();
         let list = self.stored(list, 0);
@@ -319,15 +326,15 @@ fn put_record(out: &mut Vec<u8>, name: KeyspaceName, record: &[u8]) {
 
 /// The last record of each keyspace in a list.
 fn replay(list: Bytes) -> Result<Records> {
-    let (mut reader, mut records) = (Reader::new(list, "the manifest"), Records::new());
+    let (mut reader, mut records) = (Reader::new(list, "the manifest"), BTreeMap::<_, Replay>::new());
     while !reader.is_empty() {
         let (name, record) = (codec::keyspace(&mut reader)?, reader.blob()?);
-        let previous = records.remove(&name).unwrap_or_default();
-        if !record.is_empty() {
-            records.insert(name, KeyspaceRecord::decode(record, previous)?);
+        match record.is_empty() {
+            true => drop(records.remove(&name)),
+            false => records.entry(name).or_default().apply(record)?,
         }
     }
-    Ok(records)
+    records.into_iter().map(|(name, replay)| Ok((name, replay.finish()?))).collect()
 }
 
 /// The name and the contents of a copy that has this list.

@@ -8,8 +8,9 @@ use smallvec::SmallVec;
 
 use super::block::Entry;
 use super::memtable::{Memtable, MemtableCursor, Sequence};
+use super::run::Run;
 use super::run_cursor::RunCursor;
-use super::table::{Run, Table};
+use super::table::Table;
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
 /// The entries of several sources in a range, tombstones included. It must not be used after a fault.

@@ -13,7 +13,8 @@ use super::block::Entry;
 use super::job::Job;
 use super::memtable::Sequence;
 use super::merge::Merge;
-use super::table::{Run, Table};
+use super::run::Run;
+use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
 use super::{Shared, label, runs};
 use crate::budget::{DiskReservation, Purpose};
@@ -70,7 +71,7 @@ impl Output<'_> {
         }
         self.merge(job, &KeyRange { start, end: None }, &mut tables)?;
         self.own.take().map(FileWriter::finish).transpose()?;
-        Ok((!self.is_given_up(job)).then(|| Run(tables.into())))
+        Ok((!self.is_given_up(job)).then(|| Run::new(&tables)))
     }
 
     fn merge(&mut self, job: &Job, range: &KeyRange, tables: &mut Vec<Arc<Table>>) -> Result<()> {

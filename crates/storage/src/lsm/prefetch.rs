@@ -13,7 +13,8 @@ use bytes::Bytes;
 use super::block::Block;
 use super::filter::{self, KeyHash};
 use super::lookup::{Kept, RunLookup};
-use super::table::{Run, Table};
+use super::run::Run;
+use super::table::Table;
 use crate::cursor::warm_value;
 
 /// The keys that are looked up together.

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::block::{Block, Entry};
-use super::table::{Run, Table};
+use super::run::Run;
+use super::table::Table;
 use crate::cursor::{WARMED_VALUE_BYTES_MAX, warm};
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
@@ -139,7 +140,7 @@ impl RunCursor {
 
     /// The table of the current entry.
     pub(super) fn table(&self) -> Option<&Table> {
-        self.run.0.get(self.table?).map(|table| &**table)
+        self.run.table(self.table?)
     }
 
     /// Enters the next block that may have keys in the range. Returns false if there is none.
@@ -150,7 +151,7 @@ impl RunCursor {
             Reach::Next => self.next_block(range, direction)?,
             Reach::None => None,
         };
-        let (Some(position), Some(table)) = (position, self.table.and_then(|table| self.run.0.get(table)))
+        let (Some(position), Some(table)) = (position, self.table.and_then(|table| self.run.table(table)))
         else {
             return Ok(false);
         };
@@ -172,19 +173,18 @@ impl RunCursor {
     }
 
     fn first_block(&mut self, range: &KeyRange, direction: Direction) -> Result<Option<usize>> {
-        let tables = &self.run.0;
         let (table, bound) = match direction {
             Direction::Forward => {
-                (Some(tables.partition_point(|table| table.facts.last < range.start)), Some(&range.start))
+                (self.run.seek(&range.start).map(|(position, _)| position), Some(&range.start))
             }
             Direction::Reverse => {
                 let end = range.end.as_ref();
-                (
-                    tables
-                        .partition_point(|table| end.is_none_or(|end| table.facts.first < *end))
-                        .checked_sub(1),
-                    end,
-                )
+                let below = end.and_then(|end| {
+                    self.run
+                        .seek(end)
+                        .map(|(position, table)| position + usize::from(table.facts.first < *end))
+                });
+                (below.unwrap_or(self.run.len()).checked_sub(1), end)
             }
         };
         if !self.enter_table(table, range)? {
@@ -214,7 +214,7 @@ impl RunCursor {
 
     /// Returns false if there is no such table, or if its keys are outside of the range.
     fn enter_table(&mut self, position: Option<usize>, range: &KeyRange) -> Result<bool> {
-        let table = position.and_then(|position| self.run.0.get(position));
+        let table = position.and_then(|position| self.run.table(position));
         let Some(table) = table.filter(|table| table.overlaps(range)) else { return Ok(false) };
         if self.table != position {
             self.index = table.index(self.keep)?;

@@ -13,12 +13,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::filter::KeyHash;
-use super::table::{Run, Table};
+use super::group::Group;
+use super::run::Run;
+use super::table::Table;
 use crate::{KeyRange, Result};
 
-/// The runs of each group of kinds that no table connects with another one.
+/// The rewrite of a single table splits its group. A run with more groups than this is divided anew.
+const GROUPS_MAX: usize = 96;
+
+/// The runs of each set of kinds that no table connects with another one.
 pub(super) fn parts(runs: &[Run]) -> Vec<Vec<Run>> {
-    let mut spans: Vec<_> = runs.iter().flat_map(|run| run.0.iter()).map(|table| table.kinds()).collect();
+    let mut spans: Vec<_> = runs.iter().flat_map(Run::groups).map(|group| group.kinds.clone()).collect();
     spans.sort_unstable_by_key(|span| *span.start());
     spans.dedup_by(|next, span| {
         let is_connected = next.start() <= span.end();
@@ -31,31 +36,39 @@ pub(super) fn parts(runs: &[Run]) -> Vec<Vec<Run>> {
         return vec![runs.to_vec()];
     }
     let within = |run: &Run, span: &RangeInclusive<u8>| {
-        let tables = run.0.iter().filter(|table| span.contains(table.kinds().start()));
-        Some(Run(tables.cloned().collect())).filter(|run| !run.0.is_empty())
+        let groups = run.groups().filter(|group| span.contains(group.kinds.start()));
+        Some(Run::of_groups(groups.cloned())).filter(|run| !run.is_empty())
     };
     spans.iter().map(|span| runs.iter().filter_map(|run| within(run, span)).collect()).collect()
 }
 
-/// The same tables in as few runs as their overlaps allow.
+/// The same tables in as few runs as the overlaps of their groups allow.
 pub(super) fn layers(runs: &[Run]) -> Vec<Run> {
     if runs.len() < 2 {
         return runs.to_vec();
     }
-    let mut layers: Vec<Vec<Arc<Table>>> = Vec::new();
-    for table in runs.iter().rev().flat_map(|run| run.0.iter()) {
-        let depth = layers.iter().rposition(|layer| table.overlaps_any(layer)).map_or(0, |below| below + 1);
-        match layers.get_mut(depth) {
-            Some(layer) => {
-                layer.insert(
-                    layer.partition_point(|other| other.facts.last < table.facts.first),
-                    table.clone(),
-                );
-            }
-            None => layers.push(vec![table.clone()]),
+    let mut layers: Vec<Vec<Arc<Group>>> = Vec::new();
+    for group in runs.iter().rev().flat_map(Run::groups) {
+        let place = |layer: &[Arc<Group>]| layer.partition_point(|other| other.last < group.first);
+        let below = layers
+            .iter()
+            .rposition(|layer| layer.get(place(layer)).is_some_and(|next| next.first <= group.last));
+        match layers.get_mut(below.map_or(0, |below| below + 1)) {
+            Some(layer) => layer.insert(place(layer), group.clone()),
+            None => layers.push(vec![group.clone()]),
         }
     }
-    layers.into_iter().rev().map(|layer| Run(layer.into())).collect()
+    layers.into_iter().rev().map(Run::of_groups).collect()
+}
+
+/// The groups of some runs that other runs lack.
+pub(super) fn difference<'a>(runs: &'a [Run], others: &[Run]) -> Vec<&'a Arc<Group>> {
+    let others = addresses(others);
+    runs.iter().flat_map(Run::groups).filter(|group| !others.contains(&Arc::as_ptr(group))).collect()
+}
+
+pub(super) fn addresses(runs: &[Run]) -> BTreeSet<*const Group> {
+    runs.iter().flat_map(Run::groups).map(Arc::as_ptr).collect()
 }
 
 /// What is left of runs after some ranges are deleted.
@@ -64,10 +77,11 @@ pub(super) fn without(runs: &[Run], ranges: &[KeyRange]) -> Vec<Run> {
         return runs.to_vec();
     }
     let rest = |table: &Arc<Table>| ranges.iter().try_fold(table.clone(), Table::without);
-    runs.iter()
-        .map(|run| Run(run.0.iter().filter_map(rest).collect()))
-        .filter(|run| !run.0.is_empty())
-        .collect()
+    let cut = |group: &Arc<Group>| match ranges.iter().any(|range| group.overlaps(range)) {
+        true => Group::divide(&Vec::from_iter(group.tables.iter().filter_map(rest)), usize::MAX).collect(),
+        false => vec![group.clone()],
+    };
+    runs.iter().map(|run| Run::of_groups(run.groups().flat_map(cut))).filter(|run| !run.is_empty()).collect()
 }
 
 /// The newest entry of a key in some runs, which is `None` for a tombstone.
@@ -79,16 +93,30 @@ pub(super) fn get(runs: &[Run], key: &[u8]) -> Result<Option<Option<Bytes>>> {
 /// The runs with the result of a job in place of its inputs, which are neighbours within their part. Without inputs, the result
 /// is the newest run.
 pub(super) fn replace(runs: &[Run], inputs: &[Run], result: &Run) -> Vec<Run> {
-    let taken: BTreeSet<_> = inputs.iter().flat_map(|run| run.0.iter().map(Arc::as_ptr)).collect();
+    // An input may be a part of a group, and its run may have been divided anew since the job began.
+    let (whole, loose) = (addresses(inputs), difference(inputs, runs));
+    let taken: BTreeSet<_> = loose.iter().flat_map(|group| &group.tables).map(Arc::as_ptr).collect();
     let is_taken = |table: &Arc<Table>| taken.contains(&Arc::as_ptr(table));
-    let oldest = runs.iter().rposition(|run| run.0.iter().any(is_taken));
-    let rest = runs.iter().enumerate().map(|(position, run)| {
-        let mut tables: Vec<_> = run.0.iter().filter(|table| !is_taken(table)).cloned().collect();
-        if Some(position) == oldest {
-            tables.extend(result.0.iter().cloned());
-            tables.sort_by(|one, two| one.facts.first.cmp(&two.facts.first));
+    let has_input = |group: &Arc<Group>| {
+        whole.contains(&Arc::as_ptr(group))
+            || loose.iter().any(|other| other.first <= group.last && group.first <= other.last)
+                && group.tables.iter().any(is_taken)
+    };
+    let (mut runs, mut result) = (runs.to_vec(), Some(result));
+    for run in runs.iter_mut().rev().filter(|run| run.groups().any(has_input)) {
+        let mut groups = Vec::from_iter(result.take().into_iter().flat_map(Run::groups).cloned());
+        for group in run.groups().filter(|group| !whole.contains(&Arc::as_ptr(group))) {
+            match has_input(group) {
+                true => groups
+                    .extend(group.tables.split(is_taken).flat_map(|rest| Group::divide(rest, usize::MAX))),
+                false => groups.push(group.clone()),
+            }
         }
-        Run(tables.into())
-    });
-    oldest.is_none().then(|| result.clone()).into_iter().chain(rest).filter(|run| !run.0.is_empty()).collect()
+        groups.sort_by(|one, two| one.first.cmp(&two.first));
+        *run = match groups.len() > GROUPS_MAX {
+            true => Run::new(&Vec::from_iter(groups.iter().flat_map(|group| &group.tables).cloned())),
+            false => Run::of_groups(groups),
+        };
+    }
+    result.cloned().into_iter().chain(runs).filter(|run| !run.is_empty()).collect()
 }

@@ -17,7 +17,8 @@ use super::block::{self, Block, BlockBuilder};
 use super::file::{Extent, FileNumber, Files};
 use super::keyspace::Keyspace;
 use super::manifest::{self, Records};
-use super::table::{Run, Table, TableFacts, index_value};
+use super::run::Run;
+use super::table::{Table, TableFacts, index_value};
 use super::view::LsmView;
 use super::{carve, label};
 use crate::kv::key_after;
@@ -48,7 +49,7 @@ impl SalvagedStore {
             for run in record.runs.into_iter().rev() {
                 let tables =
                     run.into_iter().filter_map(|facts| store.check(&files, name, facts, &runs).transpose());
-                let run = Run(tables.collect::<Result<_>>()?);
+                let run = Run::new(&tables.collect::<Result<Vec<_>>>()?);
                 runs.push(run);
             }
             runs.reverse();
@@ -149,8 +150,7 @@ impl SalvagedStore {
                 true => format!("{} is missing or truncated", file.path().display()),
                 false => file.damage(offset).message,
             };
-            let uncovers_older =
-                older.iter().flat_map(|run| run.0.iter()).any(|table| table.overlaps(&range));
+            let uncovers_older = older.iter().flat_map(Run::tables).any(|table| table.overlaps(&range));
             self.lost_ranges.entry(name).or_default().push(LostRange { range, uncovers_older, cause });
         }
         Ok(keys.map(|(first, last)| Table::new(TableFacts { first, last, ..facts.clone() }, file.clone())))

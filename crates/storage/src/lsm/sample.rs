@@ -11,7 +11,8 @@ use bytes::Bytes;
 use super::block::{Block, Entry};
 use super::filter::KeyHash;
 use super::memtable::{Memtable, Sequence};
-use super::table::{Run, Table};
+use super::run::Run;
+use super::table::Table;
 use crate::{KeyRange, Result};
 
 /// After this many slots for each wanted key, a scan is likely to be cheaper.
@@ -79,7 +80,8 @@ impl Population<'_> {
     fn blocks(&self) -> Result<Vec<Blocks<'_>>> {
         let mut all = Vec::new();
         for (run, tables) in self.runs.iter().enumerate() {
-            for table in tables.0.iter().filter(|table| table.overlaps(self.range)) {
+            for table in tables.tables_from(&self.range.start).take_while(|table| table.overlaps(self.range))
+            {
                 let index = table.index(true)?;
                 // The index has last keys, so the first block that ends after the range may begin in it.
                 let inside = index.within(self.range);

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use super::run::Run;
 use super::runs;
-use super::table::{Run, Table};
+use super::table::Table;
 use crate::Result;
 
 /// The error is about five percent of the bytes that newer tables overlap.
@@ -41,7 +42,7 @@ fn overlapped(runs: &[Run]) -> Vec<Overlapped<'_>> {
     let mut overlapped = Vec::new();
     for (position, run) in runs.iter().enumerate() {
         let newer = &runs[..position];
-        let tables = run.0.iter().filter(|table| newer.iter().any(|run| table.overlaps_any(&run.0)));
+        let tables = run.tables().filter(|table| newer.iter().any(|run| run.overlaps(table)));
         overlapped.extend(tables.map(|table| (table, newer)));
     }
     overlapped

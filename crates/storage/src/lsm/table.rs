@@ -1,7 +1,7 @@
-//! Tables and runs, and how they are read.
+//! Tables, and how they are read.
 //!
 //! A table is a sequence of blocks, then an index of the blocks, then a Bloom filter. The manifest has its place and its
-//! first and last key, so opening a store reads no table. A run is a sequence of tables whose keys do not overlap.
+//! first and last key, so opening a store reads no table.
 //!
 //! Deleting a range of keys writes no table. Tables within the range are dropped, and those that reach into it get a hole: their
 //! entries there are left out of every block that is read, until a compaction rewrites them.
@@ -41,7 +41,7 @@ pub(super) struct Table {
     pub(super) facts: TableFacts,
     pub(super) file: Arc<TableFile>,
     /// Whether a job is replacing it. It is set while the upkeep of its keyspace is locked.
-    is_busy: AtomicBool,
+    pub(super) is_busy: AtomicBool,
     /// Whether the manifest has dropped or replaced it for a deleted range. A compaction that has read it must be given up.
     pub(super) is_cut: AtomicBool,
     /// How often reads have stepped over one of its tombstones.
@@ -49,10 +49,6 @@ pub(super) struct Table {
     /// If it has holes: its index without the blocks that lie within one.
     index_around_holes: OnceLock<Block>,
 }
-
-/// Tables in the order of their keys.
-#[derive(Clone, Default)]
-pub(super) struct Run(pub(super) Arc<[Arc<Table>]>);
 
 impl TableFacts {
     /// The offset after the table.
@@ -95,16 +91,18 @@ impl Table {
 
     /// Whether it has holes, its file is mostly unused, or it has several kinds of keys although its keyspace `divides` them.
     pub(super) fn needs_rewrite(&self, divides: bool) -> bool {
-        let live = self.file.live_bytes.load(Ordering::Relaxed);
-        self.file.bytes.load(Ordering::Relaxed).saturating_sub(live) > live.max(UNUSED_BYTES_MIN)
+        self.is_file_wasted(self.file.live_bytes.load(Ordering::Relaxed))
             || !self.facts.holes.is_empty()
             || divides && self.kinds().len() > 1
     }
 
-    /// Whether its range of keys meets that of one of the tables of a run.
-    pub(super) fn overlaps_any(&self, run: &[Arc<Table>]) -> bool {
-        let next = run.get(run.partition_point(|other| other.facts.last < self.facts.first));
-        next.is_some_and(|other| other.facts.first <= self.facts.last)
+    /// Whether its file would be mostly unused without the other tables there.
+    pub(super) fn is_minor(&self) -> bool {
+        self.is_file_wasted(self.facts.bytes())
+    }
+
+    fn is_file_wasted(&self, live_bytes: u64) -> bool {
+        self.file.bytes.load(Ordering::Relaxed).saturating_sub(live_bytes) > live_bytes.max(UNUSED_BYTES_MIN)
     }
 
     /// The place of the block at a position of the index.
@@ -178,7 +176,7 @@ impl Table {
         Block::new(self.file.read(extent, keep)?).ok_or_else(|| self.file.damage(extent.offset))
     }
 
-    fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>> {
+    pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>> {
         if !filter::may_contain(&self.file.read(self.facts.filter, true)?, hash) {
             return Ok(None);
         }
@@ -194,34 +192,4 @@ pub(super) fn index_value(extent: Extent) -> [u8; 12] {
     out.put_u64_le(extent.offset);
     out.put_u32_le(extent.bytes);
     value
-}
-
-impl Run {
-    pub(super) fn bytes(&self) -> u64 {
-        self.0.iter().map(|table| table.facts.bytes()).sum()
-    }
-
-    pub(super) fn is(&self, other: &Run) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        self.0.iter().any(|table| table.is_busy.load(Ordering::Acquire))
-    }
-
-    pub(super) fn set_busy(&self, is_busy: bool) {
-        self.0.iter().for_each(|table| table.is_busy.store(is_busy, Ordering::Release));
-    }
-
-    /// The value of a key, which is `None` for a tombstone. `None` if the run has no entry of the key.
-    pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>> {
-        self.table_of(key).map_or(Ok(None), |(_, table)| table.get(key, hash))
-    }
-
-    /// The table that may have a key, and its position.
-    #[inline]
-    pub(super) fn table_of(&self, key: &[u8]) -> Option<(usize, &Table)> {
-        let position = self.0.partition_point(|table| *table.facts.last < *key);
-        self.0.get(position).filter(|table| *table.facts.first <= *key).map(|table| (position, &**table))
-    }
 }

@@ -86,7 +86,10 @@ impl View for LsmView {
 
     fn size_bytes(&self, range: &KeyRange) -> Result<u64> {
         let version = &self.current.version;
-        let tables = version.layers.iter().flat_map(|run| run.0.iter()).filter(|table| table.overlaps(range));
+        let tables = version
+            .layers
+            .iter()
+            .flat_map(|run| run.tables_from(&range.start).take_while(|table| table.overlaps(range)));
         let stored: Result<u64> = tables.map(|table| table.bytes_in(range)).sum();
         let in_memory: u64 = version.memtables.iter().map(|memtable| memtable.bytes_in(range)).sum();
         Ok(stored.map_err(|fault| self.keyspace.note(fault))? + in_memory)

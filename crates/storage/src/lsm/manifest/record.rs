@@ -7,12 +7,15 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use base::LogIndex;
 use bytes::{BufMut, Bytes};
 
 use crate::codec::{self, Reader};
 use crate::lsm::file::{Extent, FileNumber};
+use crate::lsm::run::Run;
+use crate::lsm::runs;
 use crate::lsm::table::TableFacts;
 use crate::{Fault, Result};
 
@@ -22,11 +25,11 @@ const NEW_TABLE: u8 = 1;
 const KEPT_TABLES: u8 = 2;
 const END_OF_RUN: u8 = 3;
 /// The encoding of a table, without its keys.
-const TABLE_BYTES: usize = 69;
+const TABLE_BYTES: u64 = 69;
 /// No file, and no count of a table, comes near this. Sums of such numbers do not overflow.
 const NUMBER_MAX: u64 = 1 << 40;
 
-/// The durable state of a keyspace.
+/// The durable state of a keyspace, as it is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::lsm) struct KeyspaceRecord {
     pub(in crate::lsm) applied: LogIndex,
@@ -40,11 +43,28 @@ impl Default for KeyspaceRecord {
     }
 }
 
-impl KeyspaceRecord {
+/// The same in an open store, with which it shares its tables.
+pub(in crate::lsm) struct KeyspaceState {
+    pub(in crate::lsm) applied: LogIndex,
+    pub(in crate::lsm) runs: Vec<Run>,
+}
+
+/// The records of a keyspace so far. An edit moves no table, so its cost does not depend on how many it keeps.
+#[derive(Default)]
+pub(super) struct Replay {
+    applied: u64,
+    /// Every table that they have named.
+    tables: Vec<Option<TableFacts>>,
+    /// The runs of the last record, as positions in `tables`.
+    runs: Vec<Vec<Range<usize>>>,
+}
+
+impl KeyspaceState {
     /// About the size of an encoding that refers to no other.
     pub(super) fn size_bytes(&self) -> u64 {
-        let tables = self.tables().map(|table| TABLE_BYTES + table.first.len() + table.last.len());
-        (TABLE_BYTES + tables.sum::<usize>()) as u64
+        let groups = self.runs.iter().flat_map(Run::groups);
+        TABLE_BYTES
+            + groups.map(|group| TABLE_BYTES * group.tables.len() as u64 + group.bounds_bytes).sum::<u64>()
     }
 
     /// The form that data directory format 2 has. `None` if a table has holes.
@@ -53,30 +73,41 @@ impl KeyspaceRecord {
         out.put_u64_le(self.applied.get());
         for run in &self.runs {
             out.put_u64_le(run.len() as u64);
-            run.iter().for_each(|table| put_table(&mut out, table));
+            run.tables().for_each(|table| put_table(&mut out, &table.facts));
         }
-        self.tables().all(|table| table.holes.is_empty()).then_some(out)
+        self.runs.iter().flat_map(Run::groups).all(|group| !group.has_holes).then_some(out)
     }
 
-    pub(super) fn encode_edit(&self, previous: &KeyspaceRecord) -> Vec<u8> {
-        let known: BTreeMap<_, _> =
-            previous.tables().zip(0..).map(|found| ((found.0.file, found.0.start), found)).collect();
+    pub(super) fn encode_edit(&self, previous: &[Run]) -> Vec<u8> {
+        // The previous positions of the groups that stay, and of the tables of the other groups.
+        let (staying, mut groups, mut tables) =
+            (runs::addresses(&self.runs), BTreeMap::new(), BTreeMap::new());
+        let mut positions = 0..0;
+        for group in previous.iter().flat_map(Run::groups) {
+            positions = positions.end..positions.end + group.tables.len() as u32;
+            match staying.contains(&Arc::as_ptr(group)) {
+                true => drop(groups.insert(Arc::as_ptr(group), positions.clone())),
+                false => tables.extend(group.tables.iter().map(Arc::as_ptr).zip(positions.clone())),
+            }
+        }
         let mut out = Vec::new();
         out.put_u64_le(EDIT_MARK);
         out.put_u64_le(self.applied.get());
         for run in &self.runs {
             let mut kept = 0..0;
-            for table in run {
-                match known.get(&(table.file, table.start)).filter(|(known, _)| known.holes == table.holes) {
-                    Some(&(_, position)) if position == kept.end => kept.end += 1,
-                    Some(&(_, position)) => {
-                        put_kept(&mut out, std::mem::replace(&mut kept, position..position + 1))
-                    }
-                    None => {
+            for group in run.groups() {
+                if let Some(positions) = groups.remove(&Arc::as_ptr(group)) {
+                    keep(&mut out, &mut kept, positions);
+                    continue;
+                }
+                for table in &group.tables {
+                    if let Some(&position) = tables.get(&Arc::as_ptr(table)) {
+                        keep(&mut out, &mut kept, position..position + 1);
+                    } else {
                         put_kept(&mut out, std::mem::take(&mut kept));
                         out.put_u8(NEW_TABLE);
-                        put_table(&mut out, table);
-                        codec::put_ranges(&mut out, &table.holes);
+                        put_table(&mut out, &table.facts);
+                        codec::put_ranges(&mut out, &table.facts.holes);
                     }
                 }
             }
@@ -85,54 +116,88 @@ impl KeyspaceRecord {
         }
         out
     }
+}
 
-    /// Reads a record of either form.
-    pub(super) fn decode(bytes: Bytes, previous: KeyspaceRecord) -> Result<KeyspaceRecord> {
+impl Replay {
+    /// Reads the next record, of either form.
+    pub(super) fn apply(&mut self, bytes: Bytes) -> Result<()> {
         let mut reader = Reader::new(bytes, "a record of the manifest");
-        let (applied, runs) = match reader.u64()? {
-            EDIT_MARK => (reader.u64()?, edited_runs(&mut reader, previous)?),
-            applied => (applied, whole_runs(&mut reader)?),
-        };
-        if applied == EDIT_MARK || !runs.iter().all(|run| run.is_sorted_by(|one, two| one.last < two.first)) {
+        let applied = reader.u64()?;
+        if applied == EDIT_MARK {
+            return self.edit(&mut reader);
+        }
+        *self = Replay { applied, ..Replay::default() };
+        while !reader.is_empty() {
+            let start = self.tables.len();
+            for _ in 0..reader.u64()? {
+                self.tables.push(Some(table(&mut reader)?));
+            }
+            self.runs.push(std::iter::once(start..self.tables.len()).collect());
+        }
+        Ok(())
+    }
+
+    fn edit(&mut self, reader: &mut Reader<'_>) -> Result<()> {
+        self.applied = reader.u64()?;
+        // Each range follows the position after its last table in the previous record.
+        let (mut previous, mut count, mut run) = (Vec::new(), 0, Vec::new());
+        for range in self.runs.drain(..).flatten() {
+            count += range.len();
+            previous.push((count, range));
+        }
+        while !reader.is_empty() || !run.is_empty() {
+            match reader.u8()? {
+                NEW_TABLE => {
+                    let facts = table(reader)?;
+                    append(&mut run, self.tables.len()..self.tables.len() + 1);
+                    self.tables.push(Some(TableFacts { holes: codec::ranges(reader)?, ..facts }));
+                }
+                KEPT_TABLES => {
+                    let (mut from, to) = (reader.u32()? as usize, reader.u32()? as usize);
+                    count = to
+                        .checked_sub(from)
+                        .and_then(|kept| count.checked_sub(kept))
+                        .ok_or_else(impossible)?;
+                    let mut ranges = previous.iter().skip(previous.partition_point(|(end, _)| *end <= from));
+                    while from < to {
+                        let (end, range) = ranges.next().ok_or_else(impossible)?;
+                        append(&mut run, range.end - (end - from)..range.end - end.saturating_sub(to));
+                        from = *end;
+                    }
+                }
+                END_OF_RUN => self.runs.push(std::mem::take(&mut run)),
+                _ => return Err(impossible()),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self) -> Result<KeyspaceRecord> {
+        let mut take = |position: usize| self.tables.get_mut(position)?.take();
+        let runs = self.runs.into_iter().map(|run| run.into_iter().flatten().map(&mut take).collect());
+        let runs: Vec<Vec<TableFacts>> = runs.collect::<Option<_>>().ok_or_else(impossible)?;
+        if self.applied == EDIT_MARK
+            || !runs.iter().all(|run| run.is_sorted_by(|one, two| one.last < two.first))
+        {
             return Err(impossible());
         }
-        Ok(KeyspaceRecord { applied: LogIndex(applied), runs })
-    }
-
-    fn tables(&self) -> impl Iterator<Item = &TableFacts> {
-        self.runs.iter().flatten()
+        Ok(KeyspaceRecord { applied: LogIndex(self.applied), runs })
     }
 }
 
-fn whole_runs(reader: &mut Reader<'_>) -> Result<Vec<Vec<TableFacts>>> {
-    let mut runs = Vec::new();
-    while !reader.is_empty() {
-        runs.push((0..reader.u64()?).map(|_| table(reader)).collect::<Result<_>>()?);
+fn append(run: &mut Vec<Range<usize>>, next: Range<usize>) {
+    match run.last_mut() {
+        Some(last) if last.end == next.start => last.end = next.end,
+        _ => run.push(next),
     }
-    Ok(runs)
 }
 
-fn edited_runs(reader: &mut Reader<'_>, previous: KeyspaceRecord) -> Result<Vec<Vec<TableFacts>>> {
-    let mut previous: Vec<_> = previous.runs.into_iter().flatten().map(Some).collect();
-    let (mut runs, mut run) = (Vec::new(), Vec::new());
-    while !reader.is_empty() || !run.is_empty() {
-        match reader.u8()? {
-            NEW_TABLE => {
-                let facts = table(reader)?;
-                run.push(TableFacts { holes: codec::ranges(reader)?, ..facts });
-            }
-            KEPT_TABLES => {
-                for kept in
-                    previous.get_mut(reader.u32()? as usize..reader.u32()? as usize).ok_or_else(impossible)?
-                {
-                    run.push(kept.take().ok_or_else(impossible)?);
-                }
-            }
-            END_OF_RUN => runs.push(std::mem::take(&mut run)),
-            _ => return Err(impossible()),
-        }
+/// Adds positions to those that are `kept` and not yet written.
+fn keep(out: &mut Vec<u8>, kept: &mut Range<u32>, next: Range<u32>) {
+    match kept.end == next.start {
+        true => kept.end = next.end,
+        false => put_kept(out, std::mem::replace(kept, next)),
     }
-    Ok(runs)
 }
 
 fn put_kept(out: &mut Vec<u8>, positions: Range<u32>) {

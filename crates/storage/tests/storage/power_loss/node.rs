@@ -177,6 +177,8 @@ impl<'a> Node<'a> {
             calm_after: [Duration::from_millis(has_threads.into()), Duration::from_secs(3_600)]
                 [choose(2) as usize],
             open_tables_max: 1_000,
+            cores: if has_threads { 1 << choose(5) } else { 1 },
+            saves_verification: true,
             has_threads,
             file_system: Arc::new(system.clone()),
             budget: budget.clone(),

@@ -1,0 +1,112 @@
+//! Tests of what the engine shares and keeps, which its interface does not show.
+
+use base::{Generation, ReplicaId, ShardId};
+
+use super::*;
+use crate::memory_file_system::MemoryFileSystem;
+use crate::{Direction, KeyRange};
+
+const NAME: KeyspaceName =
+    KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
+
+fn options(block_bytes: usize, table_bytes: u64) -> StoreOptions {
+    let file_system = Arc::new(MemoryFileSystem::default());
+    StoreOptions { block_bytes, table_bytes, has_threads: false, file_system, ..StoreOptions::default() }
+}
+
+fn open(options: &StoreOptions) -> Result<(LsmStore, Arc<Keyspace>)> {
+    let store = LsmStore::open(Path::new("/"), options.clone())?;
+    store.allow_edits();
+    store.create_keyspace(NAME)?;
+    store.shared.get(NAME).map(|keyspace| (store, keyspace))
+}
+
+fn key(number: usize) -> String {
+    format!("d{number:06}")
+}
+
+fn flush(store: &LsmStore, numbers: impl IntoIterator<Item = usize>) -> Result<()> {
+    let mut batch = KvBatch::default();
+    numbers.into_iter().for_each(|number| batch.put(key(number), key(number).repeat(30)));
+    store.apply(NAME, &batch, store.applied_index(NAME)?.next())?;
+    store.flush()
+}
+
+fn has_keys_below(store: &LsmStore, end: usize) -> Result<bool> {
+    let pairs: Vec<_> =
+        store.view(NAME)?.scan(KeyRange::prefix("d"), Direction::Reverse).collect::<Result<_>>()?;
+    Ok(pairs.into_iter().eq((0..end).rev().map(|number| (key(number).into(), key(number).repeat(30).into()))))
+}
+
+#[test]
+fn flushes_and_small_compactions_share_the_groups_of_a_large_run() -> Result<()> {
+    let (store, keyspace) = open(&options(16, 16))?;
+    flush(&store, 0..1_000)?;
+    let before = keyspace.version();
+    assert_eq!((before.runs[0].len(), before.runs[0].groups().count()), (1_000, 16));
+    for round in 0..20 {
+        flush(&store, [round * 37])?;
+        while store.step()? {}
+    }
+    let after = keyspace.version();
+    assert!(store.statistics().compactions > 0 && has_keys_below(&store, 1_000)?);
+    assert!(runs::difference(&before.runs, &after.runs).is_empty());
+    assert!(runs::difference(&before.runs, &after.layers).is_empty());
+    Ok(())
+}
+
+#[test]
+fn a_job_keeps_its_table_while_others_split_the_groups_of_its_run() -> Result<()> {
+    let options = options(16, 16);
+    let (store, keyspace) = open(&options)?;
+    flush(&store, 0..300)?;
+    let is_busy = || keyspace.version().runs[0].is_busy();
+    let rewrite = |number| Job::rewrite(&keyspace, &options, |table| table.facts.first == key(number));
+    assert!(!is_busy());
+    let slow = rewrite(0).expect("it is free");
+    for number in 1..150 {
+        assert!(is_busy() && rewrite(0).is_none());
+        commit::execute(&store.shared, vec![rewrite(number * 7 % 300).expect("it is free")])?;
+    }
+    commit::execute(&store.shared, vec![slow])?;
+    assert!(!is_busy() && keyspace.version().runs[0].groups().count() < 100);
+    drop(store);
+    assert_eq!(options.file_system.list_folder(Path::new("/"))?.len(), 302);
+    assert!(has_keys_below(&open(&options)?.0, 300)?);
+    Ok(())
+}
+
+#[test]
+fn writes_go_on_through_the_throttle_while_a_compaction_is_behind() -> Result<()> {
+    let (store, keyspace) = open(&options(16, 16))?;
+    store.shared.compactions_active.store(1, Ordering::Release);
+    for layers in 1..=LAYERS_MAX {
+        flush(&store, [0])?;
+        assert_eq!((keyspace.layers_len(), store.has_room(NAME)), (layers, layers <= FREE_LAYERS_MAX));
+    }
+    Ok(())
+}
+
+#[test]
+fn short_processes_verify_everything_together_and_a_resumed_pass_does_alone() -> Result<()> {
+    for (damaged, steps) in [(99, 20), (0, usize::MAX)] {
+        let options = StoreOptions { saves_verification: true, ..options(16, 16) };
+        let (store, keyspace) = open(&options)?;
+        flush(&store, 0..100)?;
+        (0..20).try_for_each(|_| store.verify(100).map(drop))?;
+        let path = keyspace.version().runs[0].table(damaged).expect("a table for each key").file.path();
+        drop(store);
+        options
+            .file_system
+            .open_writable(&path)
+            .and_then(|file| file.write_at(b"damage", 0))
+            .expect("written");
+        let finds_damage = |_| {
+            let (store, _) = open(&options).expect("it opens");
+            (0..steps).any(|_| store.verify(100).expect("readable"));
+            !store.damaged().is_empty()
+        };
+        assert_eq!((0..10).position(finds_damage), Some(if damaged == 0 { 0 } else { 3 }));
+    }
+    Ok(())
+}
