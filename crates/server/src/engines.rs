@@ -33,9 +33,12 @@ impl Engines {
         progress: Arc<Progress>,
     ) -> Result<Engines, Failure> {
         let open_segments_max = files.tables / OPEN_SEGMENTS_SHARE;
+        let machine_bytes = memory::machine_memory_bytes();
         let store_options = StoreOptions {
             cache_bytes: settings.cache_bytes,
-            memtable_bytes_max: memory::memtable_bytes(memory::machine_memory_bytes()),
+            memtable_bytes_max: memory::memtable_bytes(machine_bytes),
+            cores: std::thread::available_parallelism().map_or(1, usize::from),
+            saves_verification: true,
             open_tables_max: files.tables - open_segments_max,
             progress: progress.clone(),
             budget: budget.clone(),
@@ -49,8 +52,9 @@ impl Engines {
             keyring: directory.keyring(),
             budget: budget.clone(),
         };
-        let log_options =
+        let mut log_options =
             LogOptions { progress, budget, keyring: directory.keyring(), ..LogOptions::default() };
+        log_options.purge_threshold_bytes *= memory::flush_factor(machine_bytes);
         let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
         let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
         if !store.needs_migration() {

@@ -16,6 +16,9 @@ const OWN_FILES: usize = 96;
 const OPEN_TABLES_SHARE: usize = 8;
 const OPEN_TABLES_MIN: usize = 32;
 const OPEN_TABLES_MAX: usize = 4_096;
+/// With a high limit they get a smaller part, up to the tables of about 2 TiB.
+const MANY_TABLES_SHARE: usize = 16;
+const MANY_TABLES_MAX: usize = 65_536;
 /// Connections with other nodes: a part of all files, within these limits.
 const PEER_CONNECTIONS_SHARE: usize = 8;
 const PEER_CONNECTIONS_MIN: usize = 32;
@@ -65,6 +68,7 @@ impl FileLimits {
 
     fn of(files: usize) -> FileLimits {
         let tables = (files / OPEN_TABLES_SHARE).clamp(OPEN_TABLES_MIN, OPEN_TABLES_MAX);
+        let tables = tables.max((files / MANY_TABLES_SHARE).min(MANY_TABLES_MAX));
         let peers = (files / PEER_CONNECTIONS_SHARE).clamp(PEER_CONNECTIONS_MIN, PEER_CONNECTIONS_MAX);
         let own = OWN_FILES + ADMIN_CONNECTIONS_MAX + tables + peers;
         FileLimits { tables, clients: files.saturating_sub(own) }
@@ -81,5 +85,6 @@ mod tests {
         assert_eq!(FileLimits::of(256), FileLimits { tables: 32, clients: 32 });
         assert_eq!(FileLimits::of(1_024), FileLimits { tables: 128, clients: 608 });
         assert_eq!(FileLimits::of(65_536), FileLimits { tables: 4_096, clients: 60_768 });
+        assert_eq!([524_288, usize::MAX].map(|files| FileLimits::of(files).tables), [32_768, 65_536]);
     }
 }

@@ -8,6 +8,9 @@ const MIB: u64 = 1 << 20;
 const OTHER_BYTES: u64 = 256 * MIB;
 /// The least memory with which the default options work.
 const MACHINE_BYTES_MIN: u64 = 512 * MIB;
+/// A machine that is sold with 16 GiB shows a little less.
+const MACHINE_BYTES_PER_FLUSH_FACTOR: u64 = 15 << 30;
+const FLUSH_FACTOR_MAX: u64 = 4;
 
 /// The default size of the cache.
 pub(crate) fn default_cache_bytes(machine_bytes: u64) -> u64 {
@@ -23,6 +26,13 @@ pub(crate) fn default_request_memory(machine_bytes: u64) -> u64 {
 /// The limit for all memtables.
 pub(crate) fn memtable_bytes(machine_bytes: u64) -> u64 {
     (machine_bytes / 16).clamp(32 * MIB, storage::StoreOptions::default().memtable_bytes_max)
+        * flush_factor(machine_bytes)
+}
+
+/// How many times larger than the defaults a machine's flushes are. The memtables, the bytes between two flushes and the Raft log that
+/// holds these bytes must grow together. The factor is limited because a start after a crash replays these bytes.
+pub(crate) fn flush_factor(machine_bytes: u64) -> u64 {
+    (machine_bytes / MACHINE_BYTES_PER_FLUSH_FACTOR).clamp(1, FLUSH_FACTOR_MAX)
 }
 
 /// The warning for a node that may need more memory than it has, or that has next to none for clients.
@@ -32,7 +42,8 @@ pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64
             "this node has only {request_memory} bytes for requests, so it will refuse many: give --request-memory a size such as 256MiB"
         ));
     }
-    let needed = cache_bytes.saturating_add(request_memory).saturating_add(OTHER_BYTES);
+    let needed =
+        cache_bytes.saturating_add(request_memory).saturating_add(OTHER_BYTES * flush_factor(machine_bytes));
     let (least, advice) = match machine_bytes < MACHINE_BYTES_MIN {
         true => (MACHINE_BYTES_MIN.max(needed), "give it more"),
         false => (needed, "give it more, or lower --cache-bytes or --request-memory"),

@@ -24,7 +24,7 @@ use crate::engines::Engines;
 use crate::facts::process_status;
 use crate::locator::{self, Locator};
 use crate::place::Place;
-use crate::{Failure, setup};
+use crate::{Failure, memory, setup};
 
 /// Interval for checking whether a node has received its replica of the catalog.
 pub(super) const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -111,6 +111,8 @@ impl Foundation {
         spawner: Arc<dyn Spawner>,
     ) -> Result<Host, Failure> {
         let witness = Arc::new(Witness::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
+        let mut compaction = CompactionPolicy::default();
+        compaction.unflushed_bytes_max *= memory::flush_factor(memory::machine_memory_bytes());
         let options = HostOptions {
             node: place.identity.node_id,
             store: engines.segments.watch(engines.store.clone()),
@@ -121,7 +123,7 @@ impl Foundation {
             spawner,
             transport: Arc::new(network.clone()),
             trace: None,
-            compaction: CompactionPolicy::default(),
+            compaction,
             bug: Default::default(),
         };
         let (runtime, progress) = (tokio::runtime::Handle::current(), self.view.startup.progress.clone());
