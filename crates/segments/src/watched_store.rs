@@ -66,6 +66,14 @@ impl Store for WatchedStore {
         self.store.fill(name, batch)
     }
 
+    fn ingest(&self, name: KeyspaceName, batch: &KvBatch, purpose: storage::Purpose) -> Result<()> {
+        self.store.ingest(name, batch, purpose)
+    }
+
+    fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {
+        self.store.finish_ingestion(name)
+    }
+
     fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {
         self.store.applied_index(name)
     }

@@ -6,7 +6,7 @@
 
 use base::{Generation, LogIndex, ReplicaId, ShardId};
 use rustix::time::{ClockId, clock_gettime};
-use storage::{DiskStore, KeyRange, KeyspaceName, KvBatch, Result, Store, StoreOptions};
+use storage::{DiskStore, KeyRange, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions};
 
 const NAME: KeyspaceName =
     KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
@@ -16,6 +16,7 @@ const BATCH_DOCUMENTS: u64 = 100;
 fn main() -> Result<()> {
     match std::env::args().nth(1).as_deref() {
         Some("load") => [1, 4].into_iter().try_for_each(load),
+        Some("snapshot") => [false, true].into_iter().try_for_each(snapshot),
         _ => [500, 50_000].into_iter().try_for_each(tables),
     }
 }
@@ -109,5 +110,29 @@ fn load(clients: u64) -> Result<()> {
         bytes("i")?,
         scan / documents
     );
+    Ok(())
+}
+
+/// Documents and their index entries in the order of their keys, through memtables or as an ingestion.
+fn snapshot(ingests: bool) -> Result<()> {
+    let ((_folder, store), mut spent) = (open(StoreOptions::default())?, 0.0);
+    for round in 0..3 * BATCHES {
+        let mut batch = KvBatch::default();
+        for number in round * BATCH_DOCUMENTS..(round + 1) * BATCH_DOCUMENTS {
+            match round < BATCHES {
+                true => batch.put(key(b'd', &[number]), document(number)),
+                false => batch.put(key(b'i', &[1, number / 20, number]), ""),
+            }
+        }
+        spent += cpu_us(1, |_| match ingests {
+            true => store.ingest(NAME, &batch, Purpose::Background),
+            false => store.fill(NAME, &batch).and_then(|()| settle(&store)),
+        })?;
+    }
+    spent += cpu_us(1, |_| {
+        store.finish_ingestion(NAME).and_then(|()| store.flush()).and_then(|()| settle(&store))
+    })?;
+    let way = if ingests { "ingestion" } else { "memtables" };
+    println!("{way}: {:.1} µs for a document", spent / (BATCHES * BATCH_DOCUMENTS) as f64);
     Ok(())
 }

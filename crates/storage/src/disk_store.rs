@@ -6,7 +6,7 @@
 
 mod legacy;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::legacy::fjall_store::{self, FjallStore};
 use crate::lsm::{LsmStore, SalvagedStore};
 use crate::{
-    CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
+    CompactionDone, Fault, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions, StoreStatistics, View,
 };
 
 pub use self::legacy::MigrationLimits;
@@ -31,6 +31,8 @@ pub struct DiskStore {
     /// Set before `earlier` is taken away.
     current: OnceLock<LsmStore>,
     earlier: RwLock<Option<Earlier>>,
+    /// The keyspaces whose ingestion has begun in format 1, which fills them instead.
+    filling: Mutex<BTreeSet<KeyspaceName>>,
 }
 
 /// A store of format 1.
@@ -50,6 +52,7 @@ impl DiskStore {
             options,
             current: OnceLock::new(),
             earlier: RwLock::new(None),
+            filling: Mutex::default(),
         };
         store
             .open_engine()
@@ -173,6 +176,7 @@ impl Store for DiskStore {
     }
 
     fn drop_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        self.filling.lock().remove(&name);
         self.either(|_| None, |earlier| earlier.damaged.lock().remove(&name));
         self.write(|store| store.drop_keyspace(name), |copy| copy.drop_keyspace(name))
     }
@@ -202,6 +206,22 @@ impl Store for DiskStore {
 
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
         self.write(|store| store.fill(name, batch), |copy| copy.fill(name, batch))
+    }
+
+    fn ingest(&self, name: KeyspaceName, batch: &KvBatch, purpose: Purpose) -> Result<()> {
+        match self.current.get() {
+            // What has begun before the end of a migration goes on as it began.
+            Some(store) if !self.filling.lock().contains(&name) => store.ingest(name, batch, purpose),
+            _ => {
+                self.filling.lock().insert(name);
+                self.fill(name, batch)
+            }
+        }
+    }
+
+    fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {
+        self.filling.lock().remove(&name);
+        self.read(|store| store.finish_ingestion(name))
     }
 
     fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {

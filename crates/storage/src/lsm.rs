@@ -10,6 +10,8 @@
 //! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened. Its scans return the `live`
 //!    keys, and jump over the `gaps` that earlier ones have found.
 //!
+//! An empty keyspace can `ingest` a snapshot, which goes to tables directly.
+//!
 //! A deleted range writes no tombstones to tables. The manifest lists it as a hole of each table that it overlaps
 //! (`docs/decisions/054-deletes-and-views.md`).
 //!
@@ -28,6 +30,7 @@ mod filter;
 pub mod fuzz;
 mod gaps;
 mod group;
+mod ingest;
 mod job;
 mod keyspace;
 mod label;
@@ -79,8 +82,8 @@ use self::view::LsmView;
 use crate::files::io;
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{
-    CompactionDone, Fault, FaultKind, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics,
-    View,
+    CompactionDone, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions,
+    StoreStatistics, View,
 };
 
 /// The [`Store`] of data directory format 2. Dropping it flushes it. Views may outlive it.
@@ -307,6 +310,7 @@ impl Store for LsmStore {
             shared.flush_wanted.raise();
         }
         keyspace.upkeep.lock().waiting.clear();
+        *keyspace.ingestion.lock() = None;
         Ok(())
     }
 
@@ -333,6 +337,14 @@ impl Store for LsmStore {
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
         let check = |before| if before == LogIndex(0) { Ok(()) } else { Err(not_empty(name, before)) };
         self.write(name, batch, LogIndex(0), check)
+    }
+
+    fn ingest(&self, name: KeyspaceName, batch: &KvBatch, purpose: Purpose) -> Result<()> {
+        ingest::add(&self.shared, &*self.shared.get(name)?, batch, purpose)
+    }
+
+    fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {
+        ingest::finish(self, &self.shared.get(name)?)
     }
 
     fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {

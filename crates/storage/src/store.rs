@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{Generation, LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 
-use crate::{Cursor, Direction, Fault, KeyRange, KvBatch, Pair, Result};
+use crate::{Cursor, Direction, Fault, KeyRange, KvBatch, Pair, Purpose, Result};
 
 /// The name of one replica's keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,9 +69,22 @@ pub trait Store: Send + Sync + 'static {
         self.apply(name, batch, applied)
     }
 
-    /// Writes a batch of a snapshot into a keyspace that no entry was applied to, and leaves its applied index at 0.
+    /// Writes a batch, in any order of keys, into a keyspace that no entry was applied to, and leaves its applied index at 0.
     /// Does not fsync. Fails when the keyspace does not exist or has an applied index.
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()>;
+
+    /// Like [`Store::fill`] for a keyspace that was never written, and for puts whose keys ascend over all calls. They may go to tables
+    /// directly, within the disk space of `purpose`, and stay invisible until [`Store::finish_ingestion`]. Blocks on disk.
+    ///
+    /// A fault of the kind `Full`, or `Corruption` for a batch that breaks these rules, ends only this ingestion. Drop the keyspace then.
+    fn ingest(&self, name: KeyspaceName, batch: &KvBatch, _purpose: Purpose) -> Result<()> {
+        self.fill(name, batch)
+    }
+
+    /// Shows what was ingested to new views. It is durable after the next flush. Blocks on disk, and fails like [`Store::ingest`].
+    fn finish_ingestion(&self, _name: KeyspaceName) -> Result<()> {
+        Ok(())
+    }
 
     /// The applied index as views see it; 0 if no entry was applied.
     fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex>;

@@ -54,8 +54,17 @@ impl SnapshotReceiver {
         let batch = chunk.into_batch().ok_or(NotInstalled::Damaged)?;
         self.check_chunk(&batch).map_err(|fault| self.header.refuse(&fault.message))?;
         *self.context.receiving.lock().entry(name).or_default() += bytes as u64;
-        let filled = self.context.blocking(move |store| store.fill(name, &batch)).await;
-        filled.map_err(|fault| stop(&self.context, fault))
+        let purpose = self.purpose.unwrap_or(Purpose::Compaction);
+        let added = self.context.blocking(move |store| store.ingest(name, &batch, purpose)).await;
+        added.map_err(|fault| self.give_up(fault))
+    }
+
+    fn give_up(&self, fault: Fault) -> NotInstalled {
+        match fault.kind {
+            FaultKind::Full => NotInstalled::NoSpace,
+            FaultKind::Corruption => self.header.refuse(&fault.message),
+            _ => stop(&self.context, fault),
+        }
     }
 
     fn check_chunk(&self, batch: &KvBatch) -> storage::Result<()> {
@@ -203,6 +212,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     async fn install(&self, mut receiver: SnapshotReceiver) -> Result<Message, NotInstalled> {
         let (header, name) = (receiver.header.clone(), receiver.name);
+        let finished = receiver.context.blocking(move |store| store.finish_ingestion(name)).await;
+        finished.map_err(|fault| receiver.give_up(fault))?;
         self.check_complete(&header, name)?;
         // Later, the installation would have to wait for space, and no replica could be dropped meanwhile.
         let context = &self.inner.context;

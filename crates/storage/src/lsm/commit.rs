@@ -26,7 +26,7 @@ const LOAD_BYTES: u64 = 24 << 20;
 /// poisons the store.
 pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
     let memtable_bytes: u64 = jobs.iter().map(Job::memtable_bytes).sum();
-    let (options, files) = (&shared.options, &shared.files);
+    let options = &shared.options;
     for job in jobs.iter().filter(|_| memtable_bytes >= LOAD_BYTES.min(options.memtable_bytes_max / 4)) {
         if job.memtable_bytes() >= options.small_table_bytes() {
             job.keyspace.upkeep.lock().loaded = Some(Instant::now());
@@ -48,9 +48,6 @@ pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
             }
             written => results.extend(shared.poison_on_fault(written)?),
         }
-    }
-    if results.iter().any(Option::is_some) {
-        shared.poison_on_fault(synced(&files.folder, files.system.sync_folder(&files.folder)))?;
     }
     let released = shared.poison_on_fault(commit(shared, &jobs, &mut results))?;
     for (mut job, result) in jobs.into_iter().zip(results) {
@@ -96,7 +93,11 @@ fn write_batches(
 }
 
 /// Takes away the results that are outdated, and commits the others. Returns the memory of the memtables that they replace.
-fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<u64> {
+pub(super) fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<u64> {
+    let files = &shared.files;
+    if results.iter().any(Option::is_some) {
+        synced(&files.folder, files.system.sync_folder(&files.folder))?;
+    }
     let mut manifest = shared.manifest.lock();
     shared.check_poison()?;
     // Drops come first: a keyspace may have been created again. A keyspace is marked before it is listed here.
@@ -131,8 +132,9 @@ fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<
     if !changes.is_empty() || !manifest.is_durable() {
         // Before the lock is released: the manifest in memory may be ahead of its files.
         shared.poison_on_fault(manifest.commit(changes))?;
-        shared.is_durable.store(true, Ordering::Release);
     }
+    // A verification may have restored the copies.
+    shared.is_durable.store(true, Ordering::Release);
     let mut released = 0;
     for (job, applied, before, runs) in &committed {
         released += job.keyspace.set_runs(runs.clone(), job.sealed.is_some());
@@ -150,7 +152,7 @@ fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<
 }
 
 /// They may be what has filled the disk. But a manifest that is not durable may give way to an older one, which names them.
-fn remove_leftovers(shared: &Shared) -> Result<()> {
+pub(super) fn remove_leftovers(shared: &Shared) -> Result<()> {
     if !shared.is_durable.load(Ordering::Acquire) {
         return Ok(());
     }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::gaps::{Gap, Gaps};
+use super::ingest::Ingestion;
 use super::memtable::{Memtable, Sequence};
 use super::reclaim::{Epoch, Reclaimer};
 use super::run::Run;
@@ -22,7 +23,7 @@ use super::runs;
 use super::signal::Activity;
 use super::table::Table;
 use super::throttle::Throttle;
-use crate::{CompactionDone, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch};
+use crate::{CompactionDone, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch, Result};
 
 /// Reads wake the compactions whenever they have stepped over so many more tombstones of tables.
 pub(super) const SKIPPED_NOTABLE: u64 = 4_096;
@@ -31,6 +32,8 @@ pub(super) struct Keyspace {
     pub(super) name: KeyspaceName,
     /// Locked while a batch is applied, while the memtable is sealed, and while the keyspace is dropped.
     pub(super) writing: Mutex<()>,
+    /// A running ingestion, or why it has failed. Locked before `writing`.
+    pub(super) ingestion: Mutex<Option<Result<Box<Ingestion>>>>,
     current: RwLock<Current>,
     /// The applied index in the manifest.
     pub(super) durable: AtomicU64,
@@ -115,6 +118,7 @@ impl Keyspace {
         Keyspace {
             name,
             writing: Mutex::new(()),
+            ingestion: Mutex::new(None),
             current: RwLock::new(Current {
                 version,
                 sequence: Sequence::default(),

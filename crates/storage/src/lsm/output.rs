@@ -2,12 +2,11 @@
 //!
 //! Invariant: every write is within the budget of disk space. The files of a job that fails or is given up are removed.
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::block::Entry;
 use super::job::Job;
@@ -23,7 +22,7 @@ use crate::{Direction, FaultKind, KeyRange, Result};
 
 struct Output<'a> {
     shared: &'a Shared,
-    space: Rc<RefCell<DiskReservation>>,
+    space: Arc<Mutex<DiskReservation>>,
     /// The file that small results share.
     common: Option<FileWriter>,
     /// The file of a large result. Small tables do not end it.
@@ -35,7 +34,7 @@ pub(super) fn write(shared: &Shared, jobs: &mut [Job]) -> Result<Vec<Option<Run>
     // A flush reserves nothing, so that no compaction's reservation keeps it from beginning.
     let compactions = jobs.iter().filter(|job| job.sealed.is_none());
     let expected = compactions.map(|job| job.expected_bytes.unwrap_or_else(|| job.rewritten_bytes())).sum();
-    let space = Rc::new(RefCell::new(shared.options.budget.reserve(Purpose::Compaction, expected)?));
+    let space = Arc::new(Mutex::new(shared.options.budget.reserve(Purpose::Compaction, expected)?));
     let mut output = Output { shared, space, common: None, own: None };
     let write = |job: &mut Job| match output.write(job) {
         // The changes of a damaged keyspace are still written. Its runs stay as they are.
@@ -102,11 +101,13 @@ impl Output<'_> {
             let mut table = TableWriter::begin(file, options, first)?;
             pending = loop {
                 match next()? {
-                    Some(entry) if !table.ends_before(&entry, job.divides) => table.push(entry)?,
+                    Some(entry) if !table.ends_before(file, &entry, job.divides) => {
+                        table.push(file, entry)?
+                    }
                     other => break other,
                 }
             };
-            let table = table.finish()?;
+            let table = table.finish(file)?;
             let age = match &job.sealed {
                 Some(sealed) => sealed.applied,
                 None => label::merged_age(&table.facts, job.runs())?,

@@ -3,12 +3,11 @@
 //! Invariant: a file is fsynced when it is finished, and it is removed again unless the manifest comes to name it.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::block::{self, BlockBuilder, Entry};
 use super::file::{Extent, Files, TableFile};
@@ -38,13 +37,13 @@ pub(super) struct FileWriter {
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
-    space: Rc<RefCell<DiskReservation>>,
+    space: Arc<Mutex<DiskReservation>>,
 }
 
-/// A table that is being written. It has at least one entry.
-pub(super) struct TableWriter<'a> {
-    out: &'a mut FileWriter,
-    options: &'a StoreOptions,
+/// A table that is being written. It has at least one entry. Each call gets the same file.
+pub(super) struct TableWriter {
+    block_bytes: usize,
+    table_bytes: u64,
     start: u64,
     block: BlockBuilder,
     index: BlockBuilder,
@@ -60,7 +59,7 @@ pub(super) struct TableWriter<'a> {
 }
 
 impl FileWriter {
-    pub(super) fn create(files: &Arc<Files>, space: Rc<RefCell<DiskReservation>>) -> Result<FileWriter> {
+    pub(super) fn create(files: &Arc<Files>, space: Arc<Mutex<DiskReservation>>) -> Result<FileWriter> {
         let (table_file, key) = (files.add(), files.keyring.current());
         table_file.key.get_or_init(|| key.as_ref().map(|key| key.id));
         let path = table_file.path();
@@ -103,7 +102,7 @@ impl FileWriter {
         let offset = self.bytes();
         if body.len() >= BUFFER_BYTES {
             self.write_buffer()?;
-            self.space.borrow_mut().spend(body.len() as u64)?;
+            self.space.lock().spend(body.len() as u64)?;
             io("writing", &self.table_file.path(), self.file.write_at(&body, self.written))?;
             self.written += body.len() as u64;
         } else {
@@ -118,7 +117,7 @@ impl FileWriter {
     }
 
     fn write_buffer(&mut self) -> Result<()> {
-        self.space.borrow_mut().spend(self.buffer.len() as u64)?;
+        self.space.lock().spend(self.buffer.len() as u64)?;
         io("writing", &self.table_file.path(), self.file.write_at(&self.buffer, self.written))?;
         self.written += self.buffer.len() as u64;
         self.buffer.clear();
@@ -126,12 +125,12 @@ impl FileWriter {
     }
 }
 
-impl<'a> TableWriter<'a> {
-    pub(super) fn begin(out: &'a mut FileWriter, options: &'a StoreOptions, first: Entry) -> Result<Self> {
+impl TableWriter {
+    pub(super) fn begin(out: &mut FileWriter, options: &StoreOptions, first: Entry) -> Result<Self> {
         let mut writer = TableWriter {
             start: out.bytes(),
-            out,
-            options,
+            block_bytes: options.block_bytes,
+            table_bytes: options.table_bytes,
             block: BlockBuilder::default(),
             index: BlockBuilder::default(),
             unindexed: None,
@@ -143,19 +142,19 @@ impl<'a> TableWriter<'a> {
             untried: 0,
             untried_next: 0,
         };
-        writer.push(first)?;
+        writer.push(out, first)?;
         Ok(writer)
     }
 
     /// Adds an entry whose key is above all earlier ones.
-    pub(super) fn push(&mut self, (key, value): Entry) -> Result<()> {
+    pub(super) fn push(&mut self, out: &mut FileWriter, (key, value): Entry) -> Result<()> {
         if key <= self.last {
             return Err(Fault::corruption("the keys of a table that is being merged do not ascend"));
         }
-        let added = if self.out.key.is_some() { block::ENCRYPTION_BYTES } else { 0 };
+        let added = if out.key.is_some() { block::ENCRYPTION_BYTES } else { 0 };
         // One byte more would take the allocator's next size class. A large value gets a block of its own.
-        if self.block.bytes_with(&key, value.as_deref()) + added > self.options.block_bytes {
-            self.end_block()?;
+        if self.block.bytes_with(&key, value.as_deref()) + added > self.block_bytes {
+            self.end_block(out)?;
         }
         if let Some(extent) = self.unindexed.take() {
             self.index.push(separator(&self.last, &key), Some(&index_value(extent)));
@@ -164,8 +163,8 @@ impl<'a> TableWriter<'a> {
         self.hashes.push(KeyHash::of(&key));
         self.tombstones += u64::from(value.is_none());
         self.last = key;
-        if self.block.size_bytes() >= self.options.block_bytes {
-            self.end_block()?;
+        if self.block.size_bytes() >= self.block_bytes {
+            self.end_block(out)?;
         }
         Ok(())
     }
@@ -175,23 +174,23 @@ impl<'a> TableWriter<'a> {
     /// In a keyspace that `divides` its kinds of keys, a table has one kind. Documents with ascending ids then form tables that
     /// overlap no others, which compactions keep as they are. For the same reason, the tombstones of the oldest entries of a log
     /// do not share a table with its newest ones.
-    pub(super) fn ends_before(&self, (key, value): &Entry, divides: bool) -> bool {
+    pub(super) fn ends_before(&self, out: &FileWriter, (key, value): &Entry, divides: bool) -> bool {
         let ends_tombstones = value.is_some() && self.tombstones == self.hashes.len() as u64;
-        self.out.bytes() - self.start >= self.options.table_bytes
+        out.bytes() - self.start >= self.table_bytes
             || self.hashes.len() >= TABLE_ENTRIES_MAX
             || self.index.size_bytes() >= INDEX_BYTES_MAX
             || divides && (ends_tombstones || key.first() != self.last.first())
     }
 
-    pub(super) fn finish(mut self) -> Result<Arc<Table>> {
-        self.end_block()?;
+    pub(super) fn finish(mut self, out: &mut FileWriter) -> Result<Arc<Table>> {
+        self.end_block(out)?;
         if let Some(extent) = self.unindexed {
             self.index.push(&self.last, Some(&index_value(extent)));
         }
-        let index = self.index.finish(|plain| self.out.append(plain, false))?;
-        let filter = self.out.append(&filter::build(&self.hashes), false)?;
+        let index = self.index.finish(|plain| out.append(plain, false))?;
+        let filter = out.append(&filter::build(&self.hashes), false)?;
         let facts = TableFacts {
-            file: self.out.table_file.number,
+            file: out.table_file.number,
             start: self.start,
             index,
             filter,
@@ -201,13 +200,13 @@ impl<'a> TableWriter<'a> {
             last: Bytes::copy_from_slice(&self.last),
             holes: Vec::new(),
         };
-        Ok(Table::new(facts, self.out.table_file.clone()))
+        Ok(Table::new(facts, out.table_file.clone()))
     }
 
-    fn end_block(&mut self) -> Result<()> {
+    fn end_block(&mut self, out: &mut FileWriter) -> Result<()> {
         if self.block.size_bytes() > 0 {
             let (plain_bytes, tries) = (self.block.size_bytes(), self.untried == 0);
-            let extent = self.block.finish(|plain| self.out.append(plain, tries))?;
+            let extent = self.block.finish(|plain| out.append(plain, tries))?;
             // A try takes as long as everything else that a flush or a compaction does with the block.
             (self.untried, self.untried_next) = match tries {
                 false => (self.untried - 1, self.untried_next),

@@ -11,6 +11,7 @@ mod erasure;
 mod faulty_files;
 mod full_log;
 mod group_commit;
+mod ingestion;
 mod keyspaces;
 mod libraries;
 mod lsm;

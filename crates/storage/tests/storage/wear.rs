@@ -10,7 +10,8 @@ use bytes::Bytes;
 use storage::file_system::FileSystem;
 use storage::memory::MemoryFileSystem;
 use storage::{
-    Direction, DiskBudget, DiskStore, FaultKind, KeyRange, KvBatch, KvOp, Store, StoreOptions, Volume,
+    Direction, DiskBudget, DiskStore, FaultKind, KeyRange, KvBatch, KvOp, Purpose, Store, StoreOptions,
+    Volume,
 };
 
 use crate::lsm::read_all;
@@ -237,4 +238,46 @@ fn deletes_return_their_space_although_what_stays_does_not_fit_twice() {
     settle(&store);
     assert!(disk.used_bytes() < 750_000, "{}", disk.used_bytes());
     assert!(read_all(&store, 0).expect("intact").into_keys().eq((1..2_000).step_by(2).map(key)));
+}
+
+#[test]
+fn an_ingestion_writes_each_byte_once() {
+    let (store, disk) = open();
+    for first in (0..4_000).step_by(50) {
+        store.ingest(keyspace(0), &puts(first..first + 50, 500), Purpose::Background).expect("ingested");
+        settle(&store);
+    }
+    store.finish_ingestion(keyspace(0)).expect("adopted");
+    settle(&store);
+    let (statistics, written) = (store.statistics(), disk.system.written_bytes());
+    assert!(
+        statistics.compactions == 0 && written < statistics.table_bytes / 100 * 102,
+        "{written}, {statistics:?}"
+    );
+    assert!(read_all(&store, 0).expect("intact").into_keys().eq((0..4_000).map(key)));
+}
+
+#[test]
+fn an_ingestion_that_lacks_space_or_is_dropped_returns_its_space_and_is_never_adopted() {
+    let (store, disk) = open();
+    let ingest = |numbers| store.ingest(keyspace(0), &puts(numbers, 1_000), Purpose::Background);
+    disk.leave(150_000);
+    for is_dropped in [true, false] {
+        ingest(0..100).expect("it fits");
+        assert!(disk.used_bytes() > 90_000);
+        if is_dropped {
+            store
+                .drop_keyspace(keyspace(0))
+                .and_then(|()| store.create_keyspace(keyspace(0)))
+                .expect("replaced");
+        } else {
+            let outcomes = [ingest(100..200), ingest(200..201), store.finish_ingestion(keyspace(0))];
+            assert_eq!(
+                outcomes.map(|outcome| outcome.map_err(|fault| fault.kind)),
+                [Err(FaultKind::Full); 3]
+            );
+        }
+        settle(&store);
+        assert!(disk.used_bytes() < 1_000 && read_all(&store, 0).expect("intact").is_empty());
+    }
 }
