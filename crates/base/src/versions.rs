@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(21));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(22));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +146,8 @@ pub enum Feature {
     Confinement,
     /// Changes of definitions have their statements, and an undo follows collections through them.
     WholeUndos,
+    /// The keys in the store's blocks share their prefixes, and data directories have format 5 or 6.
+    SharedPrefixes,
 }
 
 impl Feature {
@@ -199,6 +201,7 @@ impl Feature {
             Feature::History => 19,
             Feature::FullQuorums | Feature::Confinement => 20,
             Feature::WholeUndos => 21,
+            Feature::SharedPrefixes => 22,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Migrates the data directory of a serving node from format 1 to format 2, and from there to format 3, which needs no copy.
+//! Migrates the data directory of a serving node from format 1 to format 2, and from there to formats 3 and 5, which need no copy.
 //!
 //! Invariant: each step begins only when the cluster's version has risen. Until then, the operator can go back to the earlier program.
 
@@ -37,22 +37,34 @@ impl Migration {
     /// Ends when the directory has the newest format.
     pub(crate) async fn run(self, host: Host, warnings: Arc<Warnings>) {
         let (migration, stop) = (Arc::new(self), StopOnDrop(Arc::default()));
+        let mut feature = if migration.engines.store.needs_migration() {
+            Feature::SelfRepair
+        } else {
+            Feature::RangeDeletes
+        };
         loop {
-            let copies = migration.engines.store.needs_migration();
-            let feature = if copies { Feature::SelfRepair } else { Feature::RangeDeletes };
             if host.catalog_state().is_none_or(|catalog| !catalog.has(feature)) {
                 tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
                 continue;
             }
             let (migration, stop) = (migration.clone(), stop.0.clone());
             let attempt = tokio::task::spawn_blocking(move || {
-                if copies { migration.copy_store(&stop) } else { migration.allow_edits() }
-                    .map_err(|fault| fault.message)
+                match feature {
+                    Feature::SelfRepair => migration.copy_store(&stop),
+                    Feature::RangeDeletes => migration.allow_edits(),
+                    _ => migration.allow_prefixes(),
+                }
+                .map_err(|fault| fault.message)
             });
             match attempt.await.unwrap_or_else(|error| Err(error.to_string())) {
-                Ok(()) if copies => {
+                Ok(()) if feature == Feature::SelfRepair => {
                     warnings.clear(WARNING);
                     info!("the data directory has format 2");
+                    feature = Feature::RangeDeletes;
+                }
+                Ok(()) if feature == Feature::RangeDeletes => {
+                    warnings.clear(WARNING);
+                    feature = Feature::SharedPrefixes;
                 }
                 Ok(()) => break,
                 Err(why) => {
@@ -71,6 +83,10 @@ impl Migration {
 
     fn allow_edits(&self) -> storage::Result<()> {
         self.directory.raise_format(Format::EDITS).map(|()| self.engines.store.allow_edits())
+    }
+
+    fn allow_prefixes(&self) -> storage::Result<()> {
+        self.directory.raise_format(Format::PREFIXES).map(|()| self.engines.store.allow_prefixes())
     }
 
     fn copy_store(&self, stop: &AtomicBool) -> storage::Result<()> {

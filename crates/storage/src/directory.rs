@@ -128,7 +128,9 @@ impl DataDirectory {
     /// Records durably that the directory has at least this format, so that programs without it refuse the directory.
     pub fn raise_format(&self, format: Format) -> Result<()> {
         match identity::read(&self.path)? {
-            Some((identity, present)) if present < format => identity::write(&self.path, &identity, format),
+            Some((identity, present)) if present.with(format) != present => {
+                identity::write(&self.path, &identity, present.with(format))
+            }
             _ => Ok(()),
         }
     }

@@ -81,6 +81,11 @@ impl DiskStore {
         self.either(LsmStore::allow_edits, |_| ());
     }
 
+    /// Lets the keys of new blocks share their prefixes. Call it once the data directory has `Format::PREFIXES`.
+    pub fn allow_prefixes(&self) {
+        self.either(LsmStore::allow_prefixes, |_| ());
+    }
+
     /// Does the next background work of a store without threads. Returns whether there was any.
     pub fn step(&self) -> Result<bool> {
         self.either(LsmStore::step, |_| Ok(false))

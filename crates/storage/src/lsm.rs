@@ -206,6 +206,10 @@ impl LsmStore {
         self.shared.manifest.lock().allows_edits = true;
     }
 
+    pub(crate) fn allow_prefixes(&self) {
+        self.shared.files.shares_prefixes.store(true, Ordering::Release);
+    }
+
     pub(crate) fn step(&self) -> Result<bool> {
         background::step(&self.shared)
     }

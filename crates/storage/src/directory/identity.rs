@@ -29,8 +29,24 @@ impl Format {
     pub const EDITS: Format = Format(3);
     /// Files are encrypted. Only a directory with a keyring has this format.
     pub const ENCRYPTED: Format = Format(4);
+    /// The keys of the store's blocks can share their prefixes. Files are not encrypted.
+    pub const PREFIXES: Format = Format(5);
+    /// The same with encrypted files.
+    const ENCRYPTED_PREFIXES: Format = Format(6);
     /// The newest format that this program reads.
-    pub const NEWEST: Format = Format::ENCRYPTED;
+    pub const NEWEST: Format = Format::ENCRYPTED_PREFIXES;
+
+    pub(super) fn is_encrypted(self) -> bool {
+        matches!(self, Format::ENCRYPTED | Format::ENCRYPTED_PREFIXES)
+    }
+
+    /// The lowest format that has everything of both.
+    pub(super) fn with(self, other: Format) -> Format {
+        match self.max(other) {
+            Format::PREFIXES if self.min(other).is_encrypted() => Format::ENCRYPTED_PREFIXES,
+            higher => higher,
+        }
+    }
 }
 
 /// The owner of a data directory.

@@ -41,7 +41,7 @@ impl SavedKeys {
     /// Changes nothing. `None` if the directory is not encrypted.
     pub(super) fn read(directory: &Path, masters: &[MasterKey]) -> Result<Option<SavedKeys>> {
         let (shown, mut is_encrypted) =
-            (directory.display(), format_of(directory)? >= Some(Format::ENCRYPTED));
+            (directory.display(), format_of(directory)?.is_some_and(Format::is_encrypted));
         for path in saved::copies(directory, FILE).iter().filter(|path| path.exists()) {
             // A file that this user may not read is not lost.
             is_encrypted |= read_if_present(path)?.is_some();
@@ -97,7 +97,7 @@ impl SavedKeys {
         let whole = directory.canonicalize().unwrap_or_default();
         match whole.parent().filter(|folder| folder.ends_with(set_aside::FOLDER)).and_then(Path::parent) {
             Some(around)
-                if format_of(directory)? >= Some(Format::ENCRYPTED)
+                if format_of(directory)?.is_some_and(Format::is_encrypted)
                     && saved::peek(directory, FILE).is_none() =>
             {
                 let keys = SavedKeys::read(around, masters)?;

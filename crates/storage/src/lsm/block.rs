@@ -6,6 +6,8 @@
 //! Invariant: the checksum of a stored block covers its place too. A block that was written to a wrong place, or that
 //! remains from another file, is damage like any other. An encrypted block has the tag of its envelope for that.
 
+mod prefixes;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -13,17 +15,19 @@ use bytes::{BufMut, Bytes};
 
 use super::file::FileNumber;
 use crate::encryption::{ENVELOPE_BYTES, Key, Location};
-use crate::{KeyRange, Keyring};
+use crate::{KeyRange, Keyring, codec};
 
 /// The bit of an offset that marks a tombstone.
 const TOMBSTONE: u32 = 1 << 31;
 pub(super) const PLAIN: u8 = 1;
 pub(super) const LZ4: u8 = 2;
-/// An envelope with the bytes and one of the other two. Its length follows in place of a checksum.
+/// An envelope with the bytes and one of the other kinds. Its length follows in place of a checksum.
 pub(super) const ENCRYPTED: u8 = 3;
+/// LZ4 of a block whose keys share `prefixes`, after its length. Only from data directory format 5 on.
+pub(super) const PREFIXED: u8 = 4;
 /// What encryption adds to a stored block.
 pub(super) const ENCRYPTION_BYTES: usize = 1 + ENVELOPE_BYTES;
-/// What follows the bytes of a stored block: one of these three, and the checksum.
+/// What follows the bytes of a stored block: one of these kinds, and the checksum.
 pub(super) const END_BYTES: usize = 5;
 const LZ4_RATIO_MAX: usize = 255;
 const SAMPLE_BYTES: usize = 64 << 10;
@@ -240,17 +244,45 @@ impl BlockBuilder {
     }
 }
 
-/// The stored form of some bytes: the bytes, and an end that tells how they are compressed and has the checksum.
+/// The bytes of a block after compression, and before they are bound to a place and a key.
+pub(super) struct Packed<'p> {
+    body: Cow<'p, [u8]>,
+    kind: u8,
+}
+
+impl<'p> Packed<'p> {
+    pub(super) fn plain(plain: &'p [u8]) -> Packed<'p> {
+        Packed { body: plain.into(), kind: PLAIN }
+    }
+
+    /// Plain if compression gains too little.
+    pub(super) fn compressed(plain: &'p [u8], shares_prefixes: bool) -> Packed<'p> {
+        #[cfg(test)]
+        COMPRESSED_BYTES.set(COMPRESSED_BYTES.get() + plain.len());
+        let (body, kind) = match shares_prefixes.then(|| prefixes::share(plain)).flatten() {
+            Some(shared) => {
+                let mut body = Vec::new();
+                codec::put_blob(&mut body, &lz4_flex::block::compress_prepend_size(&shared));
+                (Some(body).filter(|body| is_worth(body, plain)), PREFIXED)
+            }
+            None => (compressed(plain), LZ4),
+        };
+        body.map_or(Packed::plain(plain), |body| Packed { body: body.into(), kind })
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// What this thread has tried to compress.
+    pub(super) static COMPRESSED_BYTES: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+/// The stored form of a block: the bytes, and an end that tells how they are compressed and has the checksum.
 pub(super) fn store<'p>(
-    plain: &'p [u8],
+    Packed { body, kind }: Packed<'p>,
     place: Place,
-    compress: bool,
     key: Option<&Key>,
 ) -> (Cow<'p, [u8]>, [u8; END_BYTES]) {
-    let (body, kind) = match compress.then(|| compressed(plain)).flatten() {
-        Some(compressed) => (Cow::Owned(compressed), LZ4),
-        None => (Cow::Borrowed(plain), PLAIN),
-    };
     if let Some(key) = key {
         let mut envelope = Vec::new();
         key.encrypt_into(&mut envelope, &[&body, &[kind]], place.location());
@@ -266,8 +298,11 @@ fn compressed(plain: &[u8]) -> Option<Vec<u8>> {
     if plain.len() > 16 * SAMPLE_BYTES {
         compressed(&plain[plain.len() / 2..][..SAMPLE_BYTES])?;
     }
-    Some(lz4_flex::block::compress_prepend_size(plain))
-        .filter(|compressed| compressed.len() < plain.len() - plain.len() / 8)
+    Some(lz4_flex::block::compress_prepend_size(plain)).filter(|compressed| is_worth(compressed, plain))
+}
+
+fn is_worth(compressed: &[u8], plain: &[u8]) -> bool {
+    compressed.len() < plain.len() - plain.len() / 8
 }
 
 /// Whether stored bytes are what was written to this place.
@@ -275,8 +310,8 @@ pub(super) fn is_intact(stored: &[u8], place: Place) -> bool {
     stored.split_last_chunk().is_some_and(|(rest, sum)| u32::from_le_bytes(*sum) == checksum(place, &[rest]))
 }
 
-/// The bytes that [`store`] was given; `None` if they are damaged.
-pub(super) fn restore(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
+/// What [`store`] was given; `None` if it is damaged.
+pub(super) fn check(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Packed<'static>> {
     match last_envelope(&stored).map(<[u8]>::len) {
         Some(bytes) if bytes + END_BYTES == stored.len() => {
             stored.truncate(bytes);
@@ -285,14 +320,24 @@ pub(super) fn restore(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> O
         _ if keyring.accepts_plaintext() && is_intact(&stored, place) => stored.truncate(stored.len() - 4),
         _ => return None,
     }
-    match stored.pop()? {
-        PLAIN => Some(stored.into()),
-        // The library allocates the declared length before it reads anything.
-        LZ4 if u32::from_le_bytes(*stored.first_chunk()?) as usize / LZ4_RATIO_MAX <= stored.len() => {
-            lz4_flex::block::decompress_size_prepended(&stored).ok().map(Bytes::from)
-        }
-        _ => None,
-    }
+    Some(Packed { kind: stored.pop()?, body: stored.into() })
+}
+
+/// The plain bytes of a stored block; `None` if they are damaged.
+pub(super) fn restore(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
+    let Packed { body, kind } = check(stored, place, keyring)?;
+    Some(Bytes::from(match kind {
+        PLAIN => body.into_owned(),
+        LZ4 => decompressed(&body)?,
+        PREFIXED => prefixes::expand(&decompressed(body.get(4..)?)?)?,
+        _ => return None,
+    }))
+}
+
+fn decompressed(body: &[u8]) -> Option<Vec<u8>> {
+    // The library allocates the declared length before it reads anything.
+    let is_possible = u32::from_le_bytes(*body.first_chunk()?) as usize / LZ4_RATIO_MAX <= body.len();
+    is_possible.then(|| lz4_flex::block::decompress_size_prepended(body).ok())?
 }
 
 /// The envelope of the encrypted block with which these bytes seem to end.
@@ -322,7 +367,7 @@ mod tests {
     #[test]
     fn an_encrypted_block_is_compressed_first_and_no_checksum_passes_a_changed_one() {
         let keyring = Keyring::generate(false);
-        let (body, end) = store(&[7; 1_000], PLACE, true, keyring.current().as_ref());
+        let (body, end) = store(Packed::compressed(&[7; 1_000], false), PLACE, keyring.current().as_ref());
         let (intact, open) = ([&body[..], &end].concat(), |stored| super::restore(stored, PLACE, &keyring));
         assert!(intact.len() < 100 && open(intact.clone()) == Some(vec![7; 1_000].into()));
         for bit in 0..intact.len() * 8 {
@@ -341,7 +386,8 @@ mod tests {
         builder.push(b"b", None);
         builder.push(b"c", Some(b""));
         builder.finish(|plain| {
-            let (body, end) = store(plain, PLACE, compress, None);
+            let packed = if compress { Packed::compressed(plain, false) } else { Packed::plain(plain) };
+            let (body, end) = store(packed, PLACE, None);
             [&body[..], &end].concat()
         })
     }
@@ -352,9 +398,9 @@ mod tests {
             (0..count).flat_map(|number| crc32fast::hash(&number.pow(2).to_le_bytes()).to_le_bytes())
         };
         let mut plain = vec![0; 32 * SAMPLE_BYTES];
-        assert_eq!(store(&plain, PLACE, true, None).1[0], LZ4);
+        assert_eq!(store(Packed::compressed(&plain, false), PLACE, None).1[0], LZ4);
         plain.splice(16 * SAMPLE_BYTES..17 * SAMPLE_BYTES, noise(SAMPLE_BYTES as u32 / 4));
-        let (body, end) = store(&plain, PLACE, true, None);
+        let (body, end) = store(Packed::compressed(&plain, false), PLACE, None);
         assert_eq!(end[0], PLAIN);
         assert!(restore([&body[..], &end].concat(), PLACE).is_some_and(|restored| restored == plain));
     }

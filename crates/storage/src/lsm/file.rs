@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
-use super::block::{self, Place};
+use super::block::{self, Packed, Place};
 use crate::allocator::{allocated_bytes, purge};
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
@@ -45,6 +45,8 @@ pub(super) struct Files {
     pub(super) system: Arc<dyn FileSystem>,
     pub(super) folder: PathBuf,
     pub(super) keyring: Keyring,
+    /// Whether new blocks may share the prefixes of their keys.
+    pub(super) shares_prefixes: AtomicBool,
     /// All files, with those that are being written or that only views still read.
     all: Mutex<BTreeMap<FileNumber, Weak<TableFile>>>,
     next_number: AtomicU64,
@@ -100,6 +102,7 @@ impl Files {
             system: store.file_system.clone(),
             folder: folder.to_owned(),
             keyring: store.keyring.clone(),
+            shares_prefixes: false.into(),
             all: Mutex::default(),
             next_number: AtomicU64::new(next.0),
             blocks: Cache::with_options(
@@ -212,6 +215,13 @@ impl TableFile {
     pub(super) fn read_from(&self, file: &dyn OpenFile, extent: Extent) -> Result<Bytes> {
         let stored = self.read_stored(file, extent)?;
         block::restore(stored, self.place(extent.offset), &self.files.keyring)
+            .ok_or_else(|| self.damage(extent.offset))
+    }
+
+    /// A checked block that is still compressed.
+    pub(super) fn read_packed(&self, extent: Extent) -> Result<Packed<'static>> {
+        let stored = self.read_stored(&*self.descriptor()?, extent)?;
+        block::check(stored, self.place(extent.offset), &self.files.keyring)
             .ok_or_else(|| self.damage(extent.offset))
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::block::Entry;
+use super::block::{Block, Entry, Packed};
 use super::memtable::{Memtable, MemtableCursor, Sequence};
 use super::run::Run;
 use super::run_cursor::RunCursor;
@@ -147,13 +147,31 @@ impl Merge {
     pub(super) fn extend(&mut self, pairs_max: usize, chunk: &mut Chunk) {
         let (Some(current), Direction::Forward) = (self.current, self.direction) else { return };
         let Source::Run(cursor) = &self.sources[current] else { return };
-        let is_alone = self
-            .heads
-            .last()
-            .is_none_or(|other| cursor.last_key_in_block() < Some(self.sources[*other].key()));
+        let is_alone = self.is_alone(cursor);
         if let (true, Source::Run(cursor)) = (is_alone, &mut self.sources[current]) {
             cursor.extend(pairs_max, chunk);
         }
+    }
+
+    /// In a forward merge: steps over the block that begins with the current entry, if no other source has a key within it and it
+    /// `is_wanted`. See [`RunCursor::take_block`].
+    pub(super) fn take_block(
+        &mut self,
+        is_wanted: impl FnOnce(&Block) -> bool,
+    ) -> Result<Option<(Block, Packed<'static>)>> {
+        let Some(current) = self.current else { return Ok(None) };
+        let Source::Run(cursor) = &self.sources[current] else { return Ok(None) };
+        let is_taken = cursor.whole_block().is_some_and(|block| self.is_alone(cursor) && is_wanted(block));
+        match &mut self.sources[current] {
+            Source::Run(cursor) if is_taken => cursor.take_block(),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether the rest of the current source's block comes before all other sources.
+    #[inline]
+    fn is_alone(&self, current: &RunCursor) -> bool {
+        self.heads.last().is_none_or(|other| current.last_key_in_block() < Some(self.sources[*other].key()))
     }
 
     /// Pairs that will probably follow soon, each once: see [`RunCursor::look_ahead`].

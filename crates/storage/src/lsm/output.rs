@@ -78,7 +78,7 @@ impl Output<'_> {
         let memtables: Vec<_> = job.sealed.iter().map(|sealed| sealed.memtable.clone()).collect();
         let mut merge = Merge::new(&memtables, job.runs(), Sequence::ALL, false);
         merge.seek(range.clone(), Direction::Forward);
-        let mut next = || -> Result<Option<Entry>> {
+        let next = |merge: &mut Merge| -> Result<Option<Entry>> {
             loop {
                 match merge.next()? {
                     Some((_, None)) if job.is_oldest => {}
@@ -88,7 +88,7 @@ impl Output<'_> {
             }
         };
         let is_small = is_small(self.shared, job);
-        let mut pending = next()?;
+        let mut pending = next(&mut merge)?;
         while let Some(first) = pending.filter(|_| !self.is_given_up(job)) {
             let (place, bytes_max) = match is_small {
                 true => (&mut self.common, options.table_bytes),
@@ -100,11 +100,13 @@ impl Output<'_> {
             };
             let mut table = TableWriter::begin(file, options, first)?;
             pending = loop {
-                match next()? {
-                    Some(entry) if !table.ends_before(file, &entry, job.divides) => {
-                        table.push(file, entry)?
-                    }
+                let entry = match next(&mut merge)? {
+                    Some(entry) if !table.ends_before(file, &entry, job.divides) => entry,
                     other => break other,
+                };
+                match merge.take_block(|block| job.hiding.is_empty() && table.takes_whole(block))? {
+                    Some((block, packed)) => table.push_block(file, &block, packed)?,
+                    None => table.push(file, entry)?,
                 }
             };
             let table = table.finish(file)?;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::block::{Block, Entry};
+use super::block::{Block, Entry, Packed};
 use super::run::Run;
 use super::table::Table;
 use crate::cursor::{WARMED_VALUE_BYTES_MAX, warm};
@@ -92,6 +92,24 @@ impl RunCursor {
     /// The key of the last entry that is left of the block, in a forward scan.
     pub(super) fn last_key_in_block(&self) -> Option<&[u8]> {
         self.block.key(self.entries.clone().next_back()?)
+    }
+
+    /// The block of a forward scan, if the current entry is its first and all of it is in the range.
+    pub(super) fn whole_block(&self) -> Option<&Block> {
+        (self.entries == (1..self.block.len())).then_some(&self.block)
+    }
+
+    /// Steps over that block, and returns it with its form on disk. `None`, and no step, if that form is not compressed or may have
+    /// entries of holes.
+    pub(super) fn take_block(&mut self) -> Result<Option<(Block, Packed<'static>)>> {
+        let Some((table, position)) = self.table().zip(self.position) else { return Ok(None) };
+        let extent = table.extent(&self.index, position)?;
+        if !table.facts.holes.is_empty() || extent.bytes as usize >= self.block.bytes().len() {
+            return Ok(None);
+        }
+        let packed = table.file.read_packed(extent)?;
+        self.entries = 0..0;
+        Ok(Some((self.block.clone(), packed)))
     }
 
     /// Steps forward through the block up to a tombstone, and adds the entries to a chunk that ends with the current one.

@@ -110,3 +110,61 @@ fn short_processes_verify_everything_together_and_a_resumed_pass_does_alone() ->
     }
     Ok(())
 }
+
+#[test]
+fn a_compaction_compresses_only_the_blocks_that_it_changes_and_copies_no_damage() -> Result<()> {
+    for keyring in [crate::Keyring::default(), crate::Keyring::generate(false)] {
+        let options = StoreOptions { keyring, ..options(2_048, 1 << 20) };
+        let (store, keyspace) = open(&options)?;
+        let compact = || {
+            store.compact(NAME, Box::new(drop));
+            store.step().map(|_| block::COMPRESSED_BYTES.take())
+        };
+        // Four clients with ascending ids: the tables of all flushes overlap.
+        for round in 0..4 {
+            flush(&store, (0..4_000).filter(|number| number / 250 % 4 == round))?;
+        }
+        let (flushed, compacted) = (block::COMPRESSED_BYTES.take(), compact()?);
+        assert!(keyspace.layers_len() == 1 && compacted < flushed / 20, "{compacted} of {flushed}");
+        let view = store.view(NAME)?;
+        assert!((0..4_000).all(|number| view.get(key(number).as_bytes()).is_ok_and(|value| value.is_some())));
+        assert!(has_keys_below(&store, 4_000)? && store.damaged().is_empty());
+
+        // The cache hides the damage from the merge.
+        let path = keyspace.version().runs[0].table(0).expect("merged").file.path();
+        options
+            .file_system
+            .open_writable(&path)
+            .and_then(|file| file.write_at(b"damage", 5_000))
+            .expect("written");
+        flush(&store, [0]).and_then(|()| compact())?;
+        assert_eq!(store.damaged().len(), 1);
+    }
+    Ok(())
+}
+
+#[test]
+fn prefixes_are_shared_only_once_allowed_and_a_salvage_finds_such_blocks_without_their_index() -> Result<()> {
+    for (is_allowed, kind) in [(false, block::LZ4), (true, block::PREFIXED)] {
+        let (options, mut batch) = (options(1_024, 1 << 20), KvBatch::default());
+        let (store, keyspace) = open(&options)?;
+        if is_allowed {
+            store.allow_prefixes();
+        }
+        (0..2_000).for_each(|number| batch.put(key(number), ""));
+        store.apply(NAME, &batch, LogIndex(1)).and_then(|()| store.flush())?;
+        let table = keyspace.version().runs[0].tables().next().expect("flushed").clone();
+        let second = table.extent(&table.index(false)?, 1)?;
+        let (lost, file) = (
+            table.block(second, false)?.len(),
+            options.file_system.open_writable(&table.file.path()).expect("opened"),
+        );
+        assert_eq!(table.file.read_stored(&*file, second)?[second.bytes as usize - block::END_BYTES], kind);
+        for offset in [second.offset, table.facts.index.offset] {
+            file.write_at(b"damage", offset).expect("written");
+        }
+        let view = SalvagedStore::open(Path::new("/"), &options)?.view(NAME)?;
+        assert_eq!(view.scan(KeyRange::prefix(""), Direction::Forward).flatten().count(), 2_000 - lost);
+    }
+    Ok(())
+}

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::block::{self, BlockBuilder, Entry};
+use super::block::{self, Block, BlockBuilder, Entry, Packed};
 use super::file::{Extent, Files, TableFile};
 use super::filter::{self, KeyHash};
 use super::table::{Table, TableFacts, index_value};
@@ -34,6 +34,7 @@ pub(super) struct FileWriter {
     file: Box<dyn OpenFile>,
     /// That of the whole file, even if another one becomes current meanwhile.
     key: Option<Key>,
+    shares_prefixes: bool,
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
@@ -68,6 +69,7 @@ impl FileWriter {
             table_file,
             file: io("creating", &path, file)?,
             key,
+            shares_prefixes: files.shares_prefixes.load(Ordering::Acquire),
             buffer: Vec::new(),
             written: 0,
             space,
@@ -86,16 +88,20 @@ impl FileWriter {
 
     /// A label has no data of users, and a salvage must find it by its first bytes. So it is never encrypted.
     pub(super) fn append_label(&mut self, label: &[u8]) -> Result<()> {
-        self.append_stored(block::store(label, self.table_file.place(self.bytes()), false, None)).map(drop)
+        self.append_stored(block::store(Packed::plain(label), self.table_file.place(self.bytes()), None))
+            .map(drop)
     }
 
     fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
-        self.append_stored(block::store(
-            plain,
-            self.table_file.place(self.bytes()),
-            compress,
-            self.key.as_ref(),
-        ))
+        self.append_packed(if compress {
+            Packed::compressed(plain, self.shares_prefixes)
+        } else {
+            Packed::plain(plain)
+        })
+    }
+
+    fn append_packed(&mut self, packed: Packed<'_>) -> Result<Extent> {
+        self.append_stored(block::store(packed, self.table_file.place(self.bytes()), self.key.as_ref()))
     }
 
     fn append_stored(&mut self, (body, end): (Cow<'_, [u8]>, [u8; block::END_BYTES])) -> Result<Extent> {
@@ -149,7 +155,7 @@ impl TableWriter {
     /// Adds an entry whose key is above all earlier ones.
     pub(super) fn push(&mut self, out: &mut FileWriter, (key, value): Entry) -> Result<()> {
         if key <= self.last {
-            return Err(Fault::corruption("the keys of a table that is being merged do not ascend"));
+            return Err(not_ascending());
         }
         let added = if out.key.is_some() { block::ENCRYPTION_BYTES } else { 0 };
         // One byte more would take the allocator's next size class. A large value gets a block of its own.
@@ -166,6 +172,38 @@ impl TableWriter {
         if self.block.size_bytes() >= self.block_bytes {
             self.end_block(out)?;
         }
+        Ok(())
+    }
+
+    /// Whether a block of another table can be added as it is. Small blocks are joined instead, and others may have to be divided.
+    pub(super) fn takes_whole(&self, block: &Block) -> bool {
+        let kind = |position| block.key(position).and_then(<[u8]>::first);
+        block.bytes().len() >= self.block_bytes / 2
+            && kind(0) == kind(block.len().saturating_sub(1))
+            && (0..block.len()).all(|position| block.value(position).is_some())
+    }
+
+    /// Adds such a block in the form that it has on disk, which spares compressing it again.
+    pub(super) fn push_block(
+        &mut self,
+        out: &mut FileWriter,
+        block: &Block,
+        packed: Packed<'_>,
+    ) -> Result<()> {
+        self.end_block(out)?;
+        let mut last = &self.last[..];
+        for key in (0..block.len()).filter_map(|position| block.key(position)) {
+            if key <= last {
+                return Err(not_ascending());
+            }
+            if let Some(extent) = self.unindexed.take() {
+                self.index.push(separator(last, key), Some(&index_value(extent)));
+            }
+            self.hashes.push(KeyHash::of(key));
+            last = key;
+        }
+        self.last = Bytes::copy_from_slice(last);
+        self.unindexed = Some(out.append_packed(packed)?);
         Ok(())
     }
 
@@ -217,6 +255,10 @@ impl TableWriter {
         }
         Ok(())
     }
+}
+
+fn not_ascending() -> Fault {
+    Fault::corruption("the keys of a table that is being merged do not ascend")
 }
 
 /// A key from `last` on and below `next`. With long keys, whole ones would fill the index after a few blocks.

@@ -198,6 +198,9 @@ impl<'a> Node<'a> {
         if choose(4) > 0 {
             store.allow_edits();
         }
+        if choose(2) > 0 {
+            store.allow_prefixes();
+        }
         let files =
             LogFiles::new(system, &folder.join("raft")).map_err(|error| Fault::io(error.to_string()))?;
         let log = EngineRaftLog::open_with_file_system(&folder.join("raft"), &log_options, files)?;
