@@ -13,9 +13,12 @@ use bytes::Bytes;
 
 use super::table::{Table, TableFacts};
 use crate::KeyRange;
+use crate::kv::KeyHead;
 
 pub(super) struct Group {
     pub(super) tables: Box<[Arc<Table>]>,
+    /// Of the last key of each table but the last. A search among thousands of tables would miss the processor's cache at each.
+    heads: Box<[KeyHead]>,
     pub(super) first: Bytes,
     pub(super) last: Bytes,
     pub(super) kinds: RangeInclusive<u8>,
@@ -43,6 +46,7 @@ impl Group {
         let sum = |of: fn(&TableFacts) -> u64| tables.iter().map(|table| of(&table.facts)).sum();
         Some(Arc::new(Group {
             tables: tables.into(),
+            heads: tables.split_last()?.1.iter().map(|table| KeyHead::of(&table.facts.last)).collect(),
             first: first.facts.first.clone(),
             last: last.facts.last.clone(),
             kinds: *first.kinds().start()..=*last.kinds().end(),
@@ -54,6 +58,20 @@ impl Group {
             minor: OnceLock::new(),
             is_idle: false.into(),
         }))
+    }
+
+    /// The position of the first table that does not end below a key, which is not above the group.
+    #[inline]
+    pub(super) fn seek(&self, key: &[u8]) -> usize {
+        if self.heads.is_empty() {
+            return 0;
+        }
+        let head = KeyHead::of(key);
+        let (low, high) = (
+            self.heads.partition_point(|other| *other < head),
+            self.heads.partition_point(|other| *other <= head),
+        );
+        low + self.tables[low..high].partition_point(|table| *table.facts.last < *key)
     }
 
     pub(super) fn overlaps(&self, range: &KeyRange) -> bool {

@@ -61,7 +61,7 @@ impl Run {
     #[inline]
     pub(super) fn seek(&self, key: &[u8]) -> Option<(usize, &Table)> {
         let (start, group) = self.0.get(self.0.partition_point(|(_, group)| *group.last < *key))?;
-        let within = group.tables.split_last()?.1.partition_point(|table| *table.facts.last < *key);
+        let within = group.seek(key);
         Some((start + within, group.tables.get(within)?))
     }
 
