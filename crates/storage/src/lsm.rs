@@ -21,6 +21,7 @@
 
 mod background;
 mod block;
+mod cache;
 mod carve;
 mod commit;
 mod compaction;
@@ -187,7 +188,7 @@ impl LsmStore {
     pub(crate) fn statistics(&self) -> StoreStatistics {
         let shared = &self.shared;
         let ((own_bytes, capacity), cache_bytes_max) =
-            (shared.files.cache_bytes(), shared.options.cache_bytes);
+            (shared.files.cache.bytes(), shared.options.cache_bytes);
         let cache_bytes = own_bytes + cache_bytes_max.saturating_sub(capacity);
         StoreStatistics {
             cache_bytes,
@@ -401,12 +402,12 @@ impl Store for LsmStore {
 
     fn has_spare_cache(&self) -> bool {
         // The parts of the cache fill unevenly.
-        let (used, capacity) = self.shared.files.cache_bytes();
+        let (used, capacity) = self.shared.files.cache.bytes();
         used < capacity - capacity / 4
     }
 
     fn lend_cache(&self, bytes: u64) {
-        self.shared.files.resize_cache(self.shared.options.cache_bytes.saturating_sub(bytes));
+        self.shared.files.cache.resize(self.shared.options.cache_bytes.saturating_sub(bytes));
     }
 
     fn pinned_bytes(&self) -> u64 {

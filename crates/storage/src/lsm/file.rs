@@ -1,9 +1,9 @@
-//! The files of tables, and the caches of their blocks and descriptors.
+//! The files of tables, and the cache of their descriptors.
 //!
 //! A file is written once. It has one large table, or the small tables of several keyspaces. Invariant: a file is removed
 //! only after the manifest has durably stopped naming it, and when no view reads it any more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,23 +11,15 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{OptionsBuilder, Weighter};
+use quick_cache::sync::Cache;
 
 use super::block::{self, Packed, Place};
-use crate::allocator::{allocated_bytes, purge};
+use super::cache::{BlockCache, Content};
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
 use crate::{Fault, Keyring, KeyspaceName, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
-/// Memory of a cached block besides its bytes.
-const CACHED_BLOCK_BYTES: u64 = 128;
-/// Each part of the cache has a lock of its own, and must be much larger than the filter of a table.
-const CACHE_PART_BYTES_MIN: u64 = 16 << 20;
-const CACHE_PARTS_MAX: u64 = 64;
-/// The size of the allocator's pages of blocks.
-const REGION_BYTES: usize = 512 << 10;
 
 /// The number in the name of a file. Two files of a store never have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,7 +42,7 @@ pub(super) struct Files {
     /// All files, with those that are being written or that only views still read.
     all: Mutex<BTreeMap<FileNumber, Weak<TableFile>>>,
     next_number: AtomicU64,
-    blocks: Cache<Place, Bytes, BlockWeight, ahash::RandomState>,
+    pub(super) cache: BlockCache,
     descriptors: Cache<FileNumber, Arc<dyn OpenFile>>,
 }
 
@@ -68,17 +60,10 @@ pub(super) struct TableFile {
     pub(super) key: OnceLock<Option<KeyId>>,
     /// The keyspaces in its labels, once they were read. `None` if they cannot be read.
     pub(super) keyspaces: OnceLock<Option<Vec<KeyspaceName>>>,
+    /// The offsets of its filters and indexes that the cache may have.
+    cached_metadata: Mutex<BTreeSet<u64>>,
     /// Only in a salvage: plain blocks that are read instead of stored ones.
     pub(super) substitutes: OnceLock<Vec<(Extent, Bytes)>>,
-}
-
-#[derive(Clone)]
-struct BlockWeight;
-
-impl Weighter<Place, Bytes> for BlockWeight {
-    fn weight(&self, _: &Place, block: &Bytes) -> u64 {
-        allocated_bytes(block.len() + block::END_BYTES) as u64 + CACHED_BLOCK_BYTES
-    }
 }
 
 impl FileNumber {
@@ -91,13 +76,6 @@ impl FileNumber {
 
 impl Files {
     pub(super) fn new(folder: &Path, store: &StoreOptions, next: FileNumber) -> Arc<Files> {
-        let cache_bytes = store.cache_bytes;
-        let options = OptionsBuilder::new()
-            .weight_capacity(cache_bytes)
-            .estimated_items_capacity((cache_bytes >> 14).max(64) as usize)
-            .shards((cache_bytes / CACHE_PART_BYTES_MIN).clamp(1, CACHE_PARTS_MAX) as usize)
-            .build()
-            .expect("capacity and number of items are set");
         Arc::new(Files {
             system: store.file_system.clone(),
             folder: folder.to_owned(),
@@ -105,12 +83,7 @@ impl Files {
             shares_prefixes: false.into(),
             all: Mutex::default(),
             next_number: AtomicU64::new(next.0),
-            blocks: Cache::with_options(
-                options,
-                BlockWeight,
-                ahash::RandomState::new(),
-                DefaultLifecycle::default(),
-            ),
+            cache: BlockCache::new(store.cache_bytes),
             descriptors: Cache::new(store.open_tables_max.max(1)),
         })
     }
@@ -132,6 +105,7 @@ impl Files {
             is_obsolete,
             key: OnceLock::new(),
             keyspaces: OnceLock::new(),
+            cached_metadata: Mutex::default(),
             substitutes: OnceLock::new(),
         });
         self.all.lock().insert(number, Arc::downgrade(&file));
@@ -140,31 +114,6 @@ impl Files {
 
     pub(super) fn all(&self) -> Vec<Arc<TableFile>> {
         self.all.lock().values().filter_map(Weak::upgrade).collect()
-    }
-
-    /// If blocks must go, these are neighbours in memory. The least used ones would leave gaps that fit nothing but other blocks.
-    pub(super) fn resize_cache(&self, bytes: u64) {
-        let mut excess = self.blocks.weight().saturating_sub(bytes);
-        if excess > 0 {
-            let (region, mut regions) =
-                (|block: &Bytes| block.as_ptr().addr() / REGION_BYTES, BTreeMap::<usize, u64>::new());
-            for (place, block) in self.blocks.iter() {
-                *regions.entry(region(&block)).or_default() += BlockWeight.weight(&place, &block);
-            }
-            while excess > 0
-                && let Some((_, freed)) = regions.pop_last()
-            {
-                excess = excess.saturating_sub(freed);
-            }
-            self.blocks.retain(|_, block| regions.contains_key(&region(block)));
-            purge();
-        }
-        self.blocks.set_capacity(bytes);
-    }
-
-    /// The size of the cached blocks, and the capacity of the cache.
-    pub(super) fn cache_bytes(&self) -> (u64, u64) {
-        (self.blocks.weight(), self.blocks.capacity())
     }
 }
 
@@ -180,14 +129,13 @@ impl TableFile {
     /// The plain bytes of a block, if the cache has them.
     #[inline]
     pub(super) fn cached(&self, extent: Extent) -> Option<Bytes> {
-        self.files.blocks.get(&self.place(extent.offset))
+        self.files.cache.get(Content::Data, self.place(extent.offset), true)
     }
 
     /// The plain bytes of a block. `keep` says whether they go to the cache.
-    pub(super) fn read(&self, extent: Extent, keep: bool) -> Result<Bytes> {
+    pub(super) fn read(&self, content: Content, extent: Extent, keep: bool) -> Result<Bytes> {
         let place = self.place(extent.offset);
-        let cached = if keep { self.files.blocks.get(&place) } else { self.files.blocks.peek(&place) };
-        if let Some(plain) = cached {
+        if let Some(plain) = self.files.cache.get(content, place, keep) {
             return Ok(plain);
         }
         if let Some((_, plain)) =
@@ -197,7 +145,10 @@ impl TableFile {
         }
         let plain = self.read_from(&*self.descriptor()?, extent)?;
         if keep {
-            self.files.blocks.insert(place, plain.clone());
+            if content == Content::Metadata {
+                self.cached_metadata.lock().insert(extent.offset);
+            }
+            self.files.cache.insert(content, place, plain.clone());
         }
         Ok(plain)
     }
@@ -253,6 +204,9 @@ impl Drop for TableFile {
     fn drop(&mut self) {
         self.files.all.lock().remove(&self.number);
         self.files.descriptors.remove(&self.number);
+        self.files
+            .cache
+            .remove_metadata(self.cached_metadata.lock().iter().map(|offset| self.place(*offset)));
         if *self.is_obsolete.get_mut()
             && let Err(fault) = self.files.system.remove_if_present(&self.path())
         {

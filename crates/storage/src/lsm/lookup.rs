@@ -71,7 +71,7 @@ impl Kept {
         if let Some(hash) = hash {
             let filter = match &mut self.filter {
                 Some(filter) => filter,
-                none => none.insert(table.file.read(table.facts.filter, true)?),
+                none => none.insert(table.filter()?),
             };
             if !filter::may_contain(filter, hash) {
                 return Ok(None);

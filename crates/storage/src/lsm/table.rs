@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::{BufMut, Bytes};
 
 use super::block::Block;
+use super::cache::Content;
 use super::file::{Extent, FileNumber, TableFile};
 use super::filter::{self, KeyHash};
 use crate::{KeyRange, Result};
@@ -173,11 +174,17 @@ impl Table {
 
     /// A block as it is stored, with the entries of holes.
     pub(super) fn block(&self, extent: Extent, keep: bool) -> Result<Block> {
-        Block::new(self.file.read(extent, keep)?).ok_or_else(|| self.file.damage(extent.offset))
+        let content = if extent == self.facts.index { Content::Metadata } else { Content::Data };
+        Block::new(self.file.read(content, extent, keep)?).ok_or_else(|| self.file.damage(extent.offset))
+    }
+
+    #[inline]
+    pub(super) fn filter(&self) -> Result<Bytes> {
+        self.file.read(Content::Metadata, self.facts.filter, true)
     }
 
     pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>> {
-        if !filter::may_contain(&self.file.read(self.facts.filter, true)?, hash) {
+        if !filter::may_contain(&self.filter()?, hash) {
             return Ok(None);
         }
         let index = self.index(true)?;

@@ -168,3 +168,29 @@ fn prefixes_are_shared_only_once_allowed_and_a_salvage_finds_such_blocks_without
     }
     Ok(())
 }
+
+#[test]
+fn hot_data_evicts_no_filter_or_index_and_the_cache_keeps_its_size() -> Result<()> {
+    let (store, keyspace) = open(&StoreOptions { cache_bytes: 100_000, ..options(2_048, 4_096) })?;
+    flush(&store, 0..4_000)?;
+    let (view, cache) = (store.view(NAME)?, &store.shared.files.cache);
+    let places = |table: &Arc<Table>| {
+        [table.facts.index, table.facts.filter].map(|extent| table.file.place(extent.offset))
+    };
+    let places = Vec::from_iter(keyspace.version().runs[0].tables().flat_map(places));
+    let cached =
+        || places.iter().filter_map(|place| cache.get(cache::Content::Metadata, *place, false)).count();
+    for (lent, keeps_all) in [(0, true), (50_000, true), (90_000, false), (0, true)] {
+        store.lend_cache(lent);
+        (0..4_000)
+            .chain(0..1_000)
+            .chain(0..1_000)
+            .try_for_each(|number| view.get(key(number).as_bytes()).map(drop))?;
+        assert_eq!(cached() == places.len(), keeps_all);
+        assert!((90_000..=100_000).contains(&store.statistics().cache_bytes), "{:?}", store.statistics());
+    }
+    drop((view, keyspace));
+    store.drop_keyspace(NAME).and_then(|()| store.flush())?;
+    assert_eq!(cached(), 0);
+    Ok(())
+}

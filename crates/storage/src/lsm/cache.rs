@@ -1,0 +1,141 @@
+//! The block cache (`docs/decisions/118-filters-before-data.md`).
+//!
+//! Every lookup needs the filter and the index of a table, its *metadata*, and a miss of them reads ten times as much as one of data. So
+//! metadata has a cache of its own, from which no data evicts it. Data gets the capacity that metadata does not need, and at least a quarter.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{OptionsBuilder, Weighter};
+
+use super::block::{self, Place};
+use crate::allocator::{allocated_bytes, purge};
+
+/// Memory of a cached block besides its bytes.
+const CACHED_BLOCK_BYTES: u64 = 128;
+/// Each part of the cache has a lock of its own, and must be much larger than the filter of a table.
+const CACHE_PART_BYTES_MIN: u64 = 16 << 20;
+const CACHE_PARTS_MAX: u64 = 64;
+/// The size of the allocator's pages of blocks.
+const REGION_BYTES: usize = 512 << 10;
+/// Metadata takes capacity from data in so many steps.
+const STEPS: u64 = 128;
+
+type Blocks = Cache<Place, Bytes, BlockWeight, ahash::RandomState>;
+
+/// What a block has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Data,
+    Metadata,
+}
+
+pub(super) struct BlockCache {
+    data: Blocks,
+    metadata: Blocks,
+    division: Mutex<Division>,
+}
+
+struct Division {
+    capacity: u64,
+    /// The part of the capacity that data leaves to metadata.
+    reserved: u64,
+}
+
+#[derive(Clone)]
+struct BlockWeight;
+
+impl Weighter<Place, Bytes> for BlockWeight {
+    fn weight(&self, _: &Place, block: &Bytes) -> u64 {
+        allocated_bytes(block.len() + block::END_BYTES) as u64 + CACHED_BLOCK_BYTES
+    }
+}
+
+impl BlockCache {
+    pub(super) fn new(capacity: u64) -> BlockCache {
+        let blocks = |bytes: u64| {
+            let options = OptionsBuilder::new()
+                .weight_capacity(bytes)
+                .estimated_items_capacity((bytes >> 14).max(64) as usize)
+                .shards((bytes / CACHE_PART_BYTES_MIN).clamp(1, CACHE_PARTS_MAX) as usize)
+                .build()
+                .expect("capacity and number of items are set");
+            Cache::with_options(options, BlockWeight, ahash::RandomState::new(), DefaultLifecycle::default())
+        };
+        BlockCache {
+            data: blocks(capacity),
+            metadata: blocks(metadata_bytes_max(capacity)),
+            division: Mutex::new(Division { capacity, reserved: 0 }),
+        }
+    }
+
+    /// `is_use` says whether this makes the block stay longer.
+    #[inline]
+    pub(super) fn get(&self, content: Content, place: Place, is_use: bool) -> Option<Bytes> {
+        let blocks = if content == Content::Data { &self.data } else { &self.metadata };
+        if is_use { blocks.get(&place) } else { blocks.peek(&place) }
+    }
+
+    pub(super) fn insert(&self, content: Content, place: Place, block: Bytes) {
+        if content == Content::Data {
+            return self.data.insert(place, block);
+        }
+        self.metadata.insert(place, block);
+        self.divide();
+    }
+
+    /// Removes the metadata of a file that is gone. Data would never evict it.
+    pub(super) fn remove_metadata(&self, places: impl Iterator<Item = Place>) {
+        if places.filter_map(|place| self.metadata.remove(&place)).count() > 0 {
+            self.divide();
+        }
+    }
+
+    /// Gives capacity back only in large steps: at each change, the library rounds down how many evicted blocks it remembers.
+    fn divide(&self) {
+        let mut division = self.division.lock();
+        let (used, step) = (self.metadata.weight(), division.capacity / STEPS);
+        if used > division.reserved || used + step < division.reserved / 2 {
+            division.reserved = (used + step).min(metadata_bytes_max(division.capacity).max(used));
+            self.data.set_capacity(division.capacity.saturating_sub(division.reserved));
+        }
+    }
+
+    pub(super) fn resize(&self, capacity: u64) {
+        let mut division = self.division.lock();
+        *division = Division { capacity, reserved: division.reserved.min(metadata_bytes_max(capacity)) };
+        resize(&self.metadata, metadata_bytes_max(capacity));
+        resize(&self.data, capacity - division.reserved);
+    }
+
+    /// The size of the cached blocks, and the capacity.
+    pub(super) fn bytes(&self) -> (u64, u64) {
+        (self.data.weight() + self.metadata.weight(), self.division.lock().capacity)
+    }
+}
+
+fn metadata_bytes_max(capacity: u64) -> u64 {
+    capacity - capacity / 4
+}
+
+/// If blocks must go, these are neighbours in memory. The least used ones would leave gaps that fit nothing but other blocks.
+fn resize(blocks: &Blocks, bytes: u64) {
+    let mut excess = blocks.weight().saturating_sub(bytes);
+    if excess > 0 {
+        let (region, mut regions) =
+            (|block: &Bytes| block.as_ptr().addr() / REGION_BYTES, BTreeMap::<usize, u64>::new());
+        for (place, block) in blocks.iter() {
+            *regions.entry(region(&block)).or_default() += BlockWeight.weight(&place, &block);
+        }
+        while excess > 0
+            && let Some((_, freed)) = regions.pop_last()
+        {
+            excess = excess.saturating_sub(freed);
+        }
+        blocks.retain(|_, block| regions.contains_key(&region(block)));
+        purge();
+    }
+    blocks.set_capacity(bytes);
+}
