@@ -6,8 +6,8 @@ use base::{LogIndex, ReplicaId, SpillArea};
 use bytes::Bytes;
 use storage::derived::DerivedFolder;
 use storage::{
-    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogEntry, LogOptions, MasterKey, RaftLog,
-    ReplicaWrites, Store, StoreOptions, TemporaryFiles,
+    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Format, Identity, LogEntry, LogOptions, MasterKey,
+    RaftLog, ReplicaWrites, Store, StoreOptions, TemporaryFiles,
 };
 
 use crate::support::{
@@ -263,5 +263,27 @@ fn an_earlier_keyring_is_no_damage_even_if_the_certificate_is_lost() -> storage:
     let options = StoreOptions { keyring: directory.keyring(), ..small_store() };
     names(DiskStore::open(&directory.store_path(), options).err(), "manifest.1");
     assert!(contents_of(path) == before);
+    Ok(())
+}
+
+#[test]
+fn the_format_records_encryption_and_shared_prefixes_in_either_order() -> storage::Result<()> {
+    for (masters, format) in [(&[][..], 5), (&[1], 6)] {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = folder.path();
+        let has_format = |format: u32| {
+            std::fs::read_to_string(path.join("identity.json"))
+                .expect("written")
+                .contains(&format!("\"format_version\": {format}"))
+        };
+        open(path, masters)?.raise_format(Format::PREFIXES)?;
+        open(path, masters)?.raise_format(Format::EDITS)?;
+        assert!(has_format(format));
+        open(path, &[1])?.raise_format(Format::PREFIXES)?;
+        assert!(has_format(6));
+        (1..=2)
+            .for_each(|copy| std::fs::remove_file(path.join(format!("saved/keys.{copy}"))).expect("removed"));
+        assert!(open(path, &[]).is_err_and(|fault| fault.message.contains("is encrypted")));
+    }
     Ok(())
 }
