@@ -27,6 +27,7 @@ from tests.harness import (
 # The 8.0 and 8.3 servers of this channel are debug builds.
 INSTALL_MONGODB = "micromamba create --prefix DIRECTORY --channel conda-forge mongodb=7.0.34"
 PSDB_CACHE_BYTES = 64 << 20
+MONGODB_CACHE_OPTION_BYTES_MIN = 256 << 20
 DISK_RESERVE_BYTES = 16 << 20
 
 
@@ -83,7 +84,10 @@ def psdb(options: argparse.Namespace, directory: str, nodes: int, cache_bytes: i
 def mongodb(options: argparse.Namespace, directory: str, nodes: int, cache_bytes: int | None = None) -> Iterator[Deployment]:
     # Its log of slow operations would count as written bytes.
     words: list[Word] = ["--logpath", os.devnull, "--logappend"]
-    words += ["--wiredTigerCacheSizeGB", cache_bytes / 2**30] if cache_bytes else []
+    if cache_bytes and cache_bytes < MONGODB_CACHE_OPTION_BYTES_MIN:
+        words += ["--wiredTigerEngineConfigString", f"cache_size={cache_bytes}"]
+    elif cache_bytes:
+        words += ["--wiredTigerCacheSizeGB", cache_bytes / 2**30]
     with Processes(Path(directory), os.environ) as processes:
         members = replica_set(processes, options.mongod, "bench", nodes, words)
         with members[0].connect(w="majority", journal=True) as client:

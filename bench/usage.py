@@ -62,6 +62,11 @@ def written_bytes(pid: int) -> int:
     return counter(pid, "io", "write_bytes")
 
 
+def read_bytes(pid: int) -> int:
+    """What the process has read from a disk, and not from the page cache."""
+    return counter(pid, "io", "read_bytes")
+
+
 def open_files(pid: int) -> int:
     return len(os.listdir(f"/proc/{pid}/fd"))
 

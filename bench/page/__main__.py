@@ -1,6 +1,6 @@
 """Measures tables of docs/reference/PERFORMANCE.md, and writes each there with the commit and the machine. The README's figures follow.
 
-Needs Linux, root, idle cores, `micromamba`, valgrind and Debian's PostgreSQL. It builds PSDB and installs the other peers in `target`.
+Needs Linux, root, idle cores, `micromamba`, `cc`, valgrind and Debian's PostgreSQL. It builds PSDB and installs the other peers in `target`.
 A table that fails keeps its figures, the others are still measured, and the exit code is 1."""
 
 import argparse

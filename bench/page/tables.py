@@ -64,6 +64,23 @@ def load(output: Output) -> Table:
     return Table(["", "PSDB", "MongoDB", "PostgreSQL"], rows)
 
 
+def with_ratios(output: Output) -> Table:
+    def row(name: str, ours: str, theirs: str) -> list[str]:
+        return [name, figure(ours), figure(theirs), rounded(number(ours) / number(theirs)) if number(theirs) else ""]
+
+    return Table(["", *output.cells("PSDB", "MongoDB"), "ratio"], [row(*cells) for cells in output.rows[1:]])
+
+
+@measured_by(f"bench/disks {BOTH} slow-disk")
+def slow_disk(output: Output) -> Table:
+    return with_ratios(output)
+
+
+@measured_by(f"bench/disks {BOTH} beyond-memory")
+def beyond_memory(output: Output) -> Table:
+    return with_ratios(output)
+
+
 @measured_by(f"bench/queries {BOTH} --seconds 0.25", f"bench/queries {BOTH} --seconds 0.25 --shards 12")
 def queries(one_shard: Output, twelve: Output) -> Table:
     one, many = ({row[0]: row for row in output.rows_with("same")} for output in (one_shard, twelve))

@@ -7,7 +7,7 @@ writes      patterns that write
 patterns    bench/patterns: all of them beside MongoDB
 operations  accounts, and operations on them as prebuilt messages
 clients     clients that send these, with little CPU
-quotas      a control group with a CPU quota for each node
+quotas      a control group with a CPU quota or a limit of memory for each node
 clusters    sharded clusters of PSDB and MongoDB
 rounds      one measurement, and the tables
 capacity    bench/capacity: what clusters of several sizes serve under equal quotas

@@ -106,10 +106,13 @@ class Accounts:
 
     def __init__(self, collection: Collection[Document], count: int, is_zipf: bool, has_global_indexes: bool) -> None:
         self.collection, self.count, self.has_global_indexes = collection, count, has_global_indexes
-        self.users, self.keys = count // ACCOUNTS_OF_A_USER, itertools.cycle(draw_keys(count, is_zipf))
+        self.users, self.keys = count // ACCOUNTS_OF_A_USER, self.draw(is_zipf)
         self.increments = self.retries = self.unsafe_retries = 0
         # Ends the retries of transactions, which can go on for minutes on a hot key.
         self.is_ending = False
+
+    def draw(self, is_zipf: bool) -> Iterator[int]:
+        return itertools.cycle(draw_keys(self.count, is_zipf))
 
     def load(self) -> None:
         self.collection.create_indexes([IndexModel("email", unique=self.has_global_indexes), IndexModel([("user", 1), ("at", -1)])])

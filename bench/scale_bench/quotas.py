@@ -1,9 +1,10 @@
-"""Equal CPU quotas for nodes, in Linux's control groups of version 1 or 2.
+"""Equal CPU quotas for nodes, and a limit of memory, in Linux's control groups of version 1 or 2.
 
 Invariant: only groups that were created here are changed, and they are removed at the end. Their processes must have ended by then."""
 
 import contextlib
 import os
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -12,16 +13,18 @@ PERIOD_US = 20_000
 # Linux refuses a quota below a millisecond.
 PERCENT_MIN = 5
 QUOTA_V1, QUOTA_V2 = "cpu.cfs_quota_us", "cpu.max"
+MEMORY_V1, MEMORY_V2 = "memory.limit_in_bytes", "memory.max"
+LIMITS = {"cpu": (QUOTA_V1, QUOTA_V2), "memory": (MEMORY_V1, MEMORY_V2)}
 
 
-def own_group() -> Path:
+def own_group(controller: str) -> Path:
     """That of this process, at the usual mount point."""
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
         # Version 2 has no list of controllers, and is the last line.
-        if not controllers or "cpu" in controllers.split(","):
+        if not controllers or controller in controllers.split(","):
             return Path("/sys/fs/cgroup", controllers, path.lstrip("/"))
-    raise OSError("no hierarchy has the controller `cpu`")
+    raise OSError(f"no hierarchy has the controller `{controller}`")
 
 
 class Quotas:
@@ -52,20 +55,41 @@ class Quotas:
 
 
 @contextlib.contextmanager
-def quotas(parent: Path | None, nodes: int, percent: int) -> Iterator[Quotas]:
+def control_groups(parent: Path | None, nodes: int, controller: str) -> Iterator[list[Path]]:
     """Creates the groups in `parent`, or in the group of this process. Exits if that is impossible."""
     with contextlib.ExitStack() as created:
         try:
-            parent = parent or own_group()
-            groups = [parent / f"psdb-capacity-{os.getpid()}-{node}" for node in range(nodes)]
+            parent = parent or own_group(controller)
+            groups = [parent / f"psdb-{controller}-{os.getpid()}-{node}" for node in range(nodes)]
             for group in groups:
                 group.mkdir()
                 created.callback(group.rmdir)
-                if not (group / QUOTA_V1).exists() and not (group / QUOTA_V2).exists():
-                    raise OSError(f"groups in {parent} lack the controller `cpu`")
+                if not any((group / limit).exists() for limit in LIMITS[controller]):
+                    raise OSError(f"groups in {parent} lack the controller `{controller}`")
         except OSError as error:
             sys.exit(
-                f"Cannot give each node a CPU quota: {error}. This needs Linux and the right to create control groups. "
-                "Run as root, or name a group whose children have the controller `cpu` with --control-group."
+                f"Cannot give each node a control group: {error}. This needs Linux and the right to create control groups. "
+                f"Run as root, or name a group whose children have the controller `{controller}` with --control-group."
             )
+        yield groups
+
+
+@contextlib.contextmanager
+def quotas(parent: Path | None, nodes: int, percent: int) -> Iterator[Quotas]:
+    with control_groups(parent, nodes, "cpu") as groups:
         yield Quotas(groups, percent)
+
+
+@contextlib.contextmanager
+def memory_limit(parent: Path | None, limit_bytes: int) -> Iterator[Path]:
+    """A group without swap. The page cache counts, but not what a process has allocated before it enters."""
+    with control_groups(parent, 1, "memory") as (group,):
+        for name, value in {MEMORY_V1: limit_bytes, "memory.swappiness": 0, MEMORY_V2: limit_bytes, "memory.swap.max": 0}.items():
+            if (group / name).exists():
+                (group / name).write_text(str(value))
+        try:
+            yield group
+        finally:
+            for events in (group / "memory.oom_control", group / "memory.events"):
+                if events.exists() and re.search(r"^oom_kill [1-9]", events.read_text(), re.MULTILINE):
+                    sys.exit(f"Linux has killed the server, which needed more than {limit_bytes >> 20} MiB.")

@@ -1,0 +1,8 @@
+"""bench/disks: a node whose data is not in its memory. Each module uses only those above it.
+
+orders         documents that compress like real ones, and checked operations on them
+server         one node of either program, and clients on it
+delay          builds and controls delay.c, the library that delays reads
+slow_disk      rates and latencies while each read of a data file waits
+beyond_memory  CPU and bytes under a limit of memory
+"""

@@ -1,0 +1,52 @@
+"""Measures one node of PSDB, and then one of MongoDB, with orders of 1 KB that do not fit into its memory."""
+
+import argparse
+import tempfile
+from pathlib import Path
+
+from bench.page.documents import Table
+from bench.scale_bench.options import parser_of, positive, program
+from bench.write_bench.table import progress
+
+from . import beyond_memory, slow_disk
+
+
+def parse_options() -> argparse.Namespace:
+    parser, default = parser_of("bench/disks", __doc__), "(default: %(default)s)"
+    parser.add_argument("--mongod", type=program, help="the server of MongoDB (default: measure only PSDB)")
+    parts = parser.add_subparsers(required=True)
+    slow = parts.add_parser("slow-disk", help="each read of a data file waits; needs `cc`")
+    slow.add_argument("--delay-us", type=positive, default=2000, help=f"of each read {default}")
+    slow.add_argument("--warm-up", type=positive, default=10, metavar="SECONDS", help=f"of each operation, without the delay {default}")
+    large = parts.add_parser("beyond-memory", help="a control group limits the server's memory; usually needs root")
+    large.add_argument("--memory-mib", type=positive, default=1024, help=f"with the page cache {default}")
+    large.add_argument("--control-group", type=Path, help="the parent of the server's group (default: the group of this process)")
+    for part, measure, megabytes in ((slow, slow_disk.measure, 900), (large, beyond_memory.measure, 8000)):
+        part.set_defaults(measure=measure)
+        part.add_argument("--megabytes", type=positive, default=megabytes, help=f"of orders {default}")
+        part.add_argument("--cache-mib", type=positive, default=256, help=f"the server's own cache {default}")
+        part.add_argument("--clients", type=positive, default=64, help=default)
+        part.add_argument("--seconds", type=positive, default=20, help=f"of each operation {default}")
+        part.add_argument("--directory", type=Path, help="has the data during the run (default: that of temporary files)")
+    options = parser.parse_args()
+    if options.directory and not options.directory.is_dir():
+        parser.error(f"there is no directory {options.directory}")
+    if "memory_mib" in options and options.memory_mib <= options.cache_mib:
+        parser.error("--memory-mib must be above --cache-mib")
+    return options
+
+
+def main() -> None:
+    options, columns = parse_options(), {}
+    for name in ["PSDB", "MongoDB"] if options.mongod else ["PSDB"]:
+        progress(name)
+        with tempfile.TemporaryDirectory(dir=options.directory) as directory:
+            columns[name] = options.measure(options, name == "PSDB", Path(directory).resolve())
+        # A failure of the next server does not lose these.
+        progress("; ".join(f"{row}: {value:,.3f}" for row, value in columns[name].items()))
+    rows = [[row, *(f"{figures[row]:,.3f}" for figures in columns.values())] for row in columns["PSDB"]]
+    print(Table(["", *columns], rows).markdown(), end="")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,71 @@
+"""CPU and bytes of a server whose memory is limited, page cache included. Work that writes leave behind counts.
+
+Invariant: a measurement fails unless its scan had to read from the disk."""
+
+import argparse
+import shlex
+import sys
+from pathlib import Path
+
+from bench import usage
+from bench.scale_bench.quotas import memory_limit
+from bench.write_bench.table import progress
+
+from .server import OPERATIONS, UPDATES, Figures, Server, running
+
+
+def load(server: Server) -> Figures:
+    orders, cpu, written = server.orders, usage.cpu_seconds(server.pid), usage.written_bytes(server.pid)
+    server.load()
+    cpu = server.settle() - cpu
+    sizes = orders.collection.database.command("collStats", orders.collection.name)
+    return {
+        "data, MB": orders.loaded_bytes / 1e6,
+        "µs of CPU for a loaded document": cpu * 1e6 / orders.count,
+        "bytes written for a loaded byte": (usage.written_bytes(server.pid) - written) / orders.loaded_bytes,
+        "longest batch of the load, s": orders.longest_batch_s,
+        # PSDB's `storageSize` includes the indexes, and MongoDB's does not.
+        "documents and indexes on disk against data": sizes["totalSize"] / orders.loaded_bytes,
+        "indexes against data, as the server reports them": sizes["totalIndexSize"] / orders.loaded_bytes,
+    }
+
+
+def scan(server: Server) -> Figures:
+    cpu, read = usage.cpu_seconds(server.pid), usage.read_bytes(server.pid)
+    server.orders.check_scan()
+    if not (read := usage.read_bytes(server.pid) - read):
+        sys.exit("A scan has read nothing from a disk, so the data is in memory. Raise --megabytes, lower --memory-mib, or name a --directory on a disk.")
+    return {"s of CPU for a scan": usage.cpu_seconds(server.pid) - cpu, "MB that it reads from the disk": read / 1e6}
+
+
+def build(server: Server) -> Figures:
+    cpu = usage.cpu_seconds(server.pid)
+    name = server.orders.collection.create_index("total")
+    cpu = server.settle() - cpu
+    server.orders.check_index_of_totals(name)
+    return {"s of CPU for an index build": cpu}
+
+
+def operations(server: Server) -> Figures:
+    figures = {}
+    for operation in OPERATIONS:
+        before = usage.cpu_seconds(server.pid)
+        with server.serving(operation) as clients:
+            # Each client finishes one more.
+            done = clients.run(seconds=server.options.seconds) + len(clients)
+        after = server.settle() if operation is UPDATES else usage.cpu_seconds(server.pid)
+        figures[f"{operation.title}: µs of CPU for each"] = (after - before) * 1e6 / done
+    return figures
+
+
+def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figures:
+    figures: Figures = {}
+    with (
+        memory_limit(options.control_group, options.memory_mib * usage.MIB) as group,
+        running(options, is_psdb, directory, f"echo $$ >{shlex.quote(str(group / 'cgroup.procs'))}") as server,
+    ):
+        for step in (load, scan, build, operations):
+            progress(step.__name__)
+            figures |= step(server)
+        server.orders.check_totals()
+    return figures
