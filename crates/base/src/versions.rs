@@ -148,6 +148,16 @@ pub enum Feature {
     WholeUndos,
     /// The keys in the store's blocks share their prefixes, and data directories have format 5 or 6.
     SharedPrefixes,
+    /// A collection or the cluster can choose the compressor of its blocks.
+    Compressors,
+    /// The transfer of a snapshot continues after a broken link.
+    ResumedSnapshots,
+    /// All replicas keep the Raft log that an absent follower lacks.
+    KeptLogs,
+    /// One scan builds several indexes, and its position is replicated.
+    JointBuilds,
+    /// The catalog has the settings for the pace of background work, and nodes report their copies.
+    BackgroundPace,
 }
 
 impl Feature {
@@ -201,7 +211,12 @@ impl Feature {
             Feature::History => 19,
             Feature::FullQuorums | Feature::Confinement => 20,
             Feature::WholeUndos => 21,
-            Feature::SharedPrefixes => 22,
+            Feature::SharedPrefixes
+            | Feature::Compressors
+            | Feature::ResumedSnapshots
+            | Feature::KeptLogs
+            | Feature::JointBuilds
+            | Feature::BackgroundPace => 22,
         })
     }
 }
