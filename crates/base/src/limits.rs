@@ -64,8 +64,8 @@ pub const CURSOR_IDLE_MS_MAX: u64 = 10 * 60 * 1000;
 pub const READ_VIEW_AGE_MS_MAX: u64 = 60 * 1000;
 /// How long a node keeps the states of a snapshot that nobody reads, in milliseconds. Later reads of it fail.
 pub const READ_TIME_IDLE_MS_MAX: u64 = 60 * 1000;
-/// Most bytes that a node applies while it keeps the states of a snapshot. The store cannot free the versions that these
-/// changes replace.
+/// On a disk that is nearly full, a node gives up the snapshots since which it has applied so many bytes. The store cannot free the
+/// versions that these changes replace.
 pub const READ_TIME_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// Most snapshots whose states a node keeps at the same time. Further ones replace the oldest.
 pub const READ_TIMES_MAX: usize = 16_384;

@@ -441,6 +441,13 @@ impl ReadTimes {
         Ok(Arc::clone(known))
     }
 
+    /// Tells the nodes with data that a time is still used.
+    pub(crate) fn renew(&self, time: Timestamp) {
+        self.cluster.host.renew_read_time(time);
+        let nodes = self.nodes_with_data(&self.cluster.catalog_copy());
+        self.announce_time(time, nodes.into_iter().filter(|node| *node != self.cluster.node));
+    }
+
     /// Opens a time on these nodes, or tells them that it is still used. Does not wait for them.
     fn announce_time(&self, time: Timestamp, nodes: impl Iterator<Item = NodeId>) {
         for node in nodes {

@@ -392,6 +392,12 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.options.store.pinned_bytes()
     }
 
+    /// Moves what views pin beyond this to the disk. Blocks, and returns false if the disk does not take it.
+    pub fn spill_pinned(&self, pinned_bytes_max: u64) -> bool {
+        let spilled = self.inner.context.options.store.spill_pinned(pinned_bytes_max);
+        spilled.inspect_err(|fault| tracing::debug!(%fault, "old versions stay in memory")).is_ok()
+    }
+
     /// Closes old read times while views pin more than this.
     pub fn close_read_times_beyond(&self, pinned_bytes_max: u64) {
         self.inner.context.read_times.close_while(|| self.pinned_bytes() > pinned_bytes_max);

@@ -89,7 +89,7 @@ pub use machine::{EvaluateContext, ReadView, StateMachine};
 pub use membership::{MemberChange, Membership};
 pub use metrics::HostMetrics;
 pub use position::Position;
-pub use read_times::Lifetime;
+pub use read_times::{LASTING_AGE, Lifetime};
 pub use shared::{READ_LEASE_MAX, ReadLease};
 pub use spawn::{Spawner, ThreadSpawner};
 pub use transport::{NoPeers, Transport, Urgency};

@@ -23,6 +23,8 @@ const KEPT_BYTES_MIN: u64 = 32 << 20;
 /// Most brief read times, and how long one stays open after its last use.
 const BRIEF_TIMES_MAX: usize = 4_096;
 const BRIEF_IDLE: Duration = Duration::from_secs(10);
+/// A read time that is still used at this age is pushed out later than others. Most transactions have ended by then.
+pub const LASTING_AGE: Duration = Duration::from_millis(250);
 
 /// For how long a read time is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,10 +46,13 @@ pub(crate) struct ReadTimes {
     open: Mutex<BTreeMap<Timestamp, OpenTime>>,
     /// Those of them that are brief, and some that were closed. Locked after `open`.
     brief: Mutex<BTreeSet<Timestamp>>,
+    /// The times of clients that are not known to be lasting, and some that were closed. Locked after `brief`.
+    unproven: Mutex<BTreeSet<Timestamp>>,
 }
 
 /// What the node has for an open read time.
 struct OpenTime {
+    opened: MonoTime,
     /// When it was last used.
     used: MonoTime,
     /// The bytes that the node has applied since it was opened.
@@ -164,24 +169,26 @@ impl ReadTimes {
         }
     }
 
-    /// Closes read times that nobody has used for long, or that keep too much. `bytes_applied` were applied since the last
-    /// call.
-    pub(crate) fn expire(&self, now: MonoTime, bytes_applied: u64) {
+    /// Closes read times that nobody has used for long, or that keep too much for a disk that lacks space. `bytes_applied` were
+    /// applied since the last call.
+    pub(crate) fn expire(&self, now: MonoTime, bytes_applied: u64, lacks_space: bool) {
         let idle_max = Duration::from_millis(READ_TIME_IDLE_MS_MAX);
         let mut open = self.open.lock();
         let mut brief = self.brief.lock();
         let expired = open.extract_if(.., |time, open| {
             open.bytes_applied += bytes_applied;
             let idle_max = if brief.contains(time) { BRIEF_IDLE } else { idle_max };
-            open.bytes_applied > READ_TIME_BYTES_MAX || now.since(open.used) > idle_max
+            lacks_space && open.bytes_applied > READ_TIME_BYTES_MAX || now.since(open.used) > idle_max
         });
         let expired: Vec<_> = expired.collect();
         brief.retain(|time| open.contains_key(time));
+        self.unproven.lock().retain(|time| open.contains_key(time));
         drop((brief, open));
         drop(expired);
     }
 
-    /// Adds a read time. If there are too many with its lifetime, the oldest one ends that is not held.
+    /// Adds a read time. If there are too many with its lifetime, the oldest one ends that is not held. Lasting ones are spared, while
+    /// they are at most half of all.
     fn insert(
         &self,
         mut open: MutexGuard<'_, BTreeMap<Timestamp, OpenTime>>,
@@ -189,17 +196,26 @@ impl ReadTimes {
         lifetime: Lifetime,
         now: MonoTime,
     ) {
-        open.insert(time, OpenTime { used: now, bytes_applied: 0, is_held: false, kept: BTreeMap::new() });
-        let mut brief = self.brief.lock();
-        brief.extend((lifetime == Lifetime::Brief).then_some(time));
+        open.insert(
+            time,
+            OpenTime { opened: now, used: now, bytes_applied: 0, is_held: false, kept: BTreeMap::new() },
+        );
+        let (mut brief, mut unproven) = (self.brief.lock(), self.unproven.lock());
+        if lifetime == Lifetime::Brief { &mut brief } else { &mut unproven }.insert(time);
         let oldest = if brief.len() > BRIEF_TIMES_MAX {
             brief.pop_first().and_then(|oldest| open.remove_entry(&oldest))
         } else if open.len() > READ_TIMES_MAX + brief.len() {
-            open.extract_if(.., |time, open| !open.is_held && !brief.contains(time)).next()
+            let is_abandoned = |open: &OpenTime| !open.is_held && open.used.since(open.opened) < LASTING_AGE;
+            let candidates = unproven.len().saturating_sub(READ_TIMES_MAX / 2);
+            let mut candidates = std::iter::from_fn(|| unproven.pop_first()).take(candidates);
+            match candidates.find(|time| open.get(time).is_some_and(is_abandoned)) {
+                Some(time) => open.remove_entry(&time),
+                None => open.extract_if(.., |time, open| !open.is_held && !brief.contains(time)).next(),
+            }
         } else {
             None
         };
-        drop((brief, open));
+        drop((unproven, brief, open));
         // Dropping views may take a moment.
         drop(oldest);
     }
@@ -223,7 +239,7 @@ mod tests {
         let at = |seconds| MonoTime(Duration::from_secs(seconds));
         [(1, 3), (2, 2), (3, 1)].into_iter().for_each(|(number, used)| times.renew(time(number), at(used)));
         times.hold(time(3), at(1));
-        times.expire(at(4), KEPT_BYTES_MIN);
+        times.expire(at(4), KEPT_BYTES_MIN, false);
         times.renew(time(4), at(0));
         times.keep(name.shard, time(0), time(9), &(view, std::sync::Arc::new(())));
         let open = || [1, 2, 3, 4].map(|number| times.is_open(time(number)));
@@ -242,8 +258,30 @@ mod tests {
         (2..=last).for_each(|number| times.insert(times.open.lock(), time(number), Lifetime::Brief, now));
         let open = || [1, 2, last].map(|number| times.is_open(time(number)));
         assert_eq!(open(), [true, false, true]);
-        times.expire(now + 2 * BRIEF_IDLE, 0);
+        times.expire(now + 2 * BRIEF_IDLE, 0, false);
         assert_eq!(open(), [true, false, false]);
+    }
+
+    #[test]
+    fn changes_end_a_read_time_only_on_a_disk_that_lacks_space() {
+        let (times, now, time) = (ReadTimes::default(), MonoTime::default(), Timestamp::from_u64(1));
+        times.renew(time, now);
+        times.expire(now, 10 * READ_TIME_BYTES_MAX, false);
+        assert!(times.is_open(time));
+        times.expire(now, 0, true);
+        assert!(!times.is_open(time));
+    }
+
+    #[test]
+    fn only_lasting_read_times_push_out_a_lasting_one() {
+        let (times, now) = (ReadTimes::default(), MonoTime::default());
+        let time = |number: usize| Timestamp::from_u64(number as u64);
+        let last = |number| [now, now + LASTING_AGE].into_iter().for_each(|at| times.renew(time(number), at));
+        last(1);
+        (2..2 * READ_TIMES_MAX).for_each(|number| times.renew(time(number), now));
+        assert_eq!([1, 2].map(|number| times.is_open(time(number))), [true, false]);
+        (2 * READ_TIMES_MAX..4 * READ_TIMES_MAX).for_each(last);
+        assert_eq!((times.is_open(time(1)), times.open.lock().len()), (false, READ_TIMES_MAX));
     }
 
     #[test]

@@ -102,6 +102,10 @@ impl Store for WatchedStore {
         self.store.compact(name, done);
     }
 
+    fn spill_pinned(&self, pinned_bytes_max: u64) -> Result<()> {
+        self.store.spill_pinned(pinned_bytes_max)
+    }
+
     fn pinned_bytes(&self) -> u64 {
         self.store.pinned_bytes()
     }

@@ -272,6 +272,10 @@ impl Store for DiskStore {
         self.current.get().map_or(0, LsmStore::pinned_bytes)
     }
 
+    fn spill_pinned(&self, pinned_bytes_max: u64) -> Result<()> {
+        self.current.get().map_or(Ok(()), |store| store.spill_pinned(pinned_bytes_max))
+    }
+
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
         self.either(LsmStore::damaged, |earlier| {
             let mut damaged = earlier.damaged.lock().clone();

@@ -8,7 +8,7 @@
 //! 4. A `compaction` will `merge` the `runs` of tables that the `policy` chooses, or in which a `survey` finds much that is no
 //!    longer needed. Flushes and compactions are `job`s. The `throttle` slows writers that outrun them.
 //! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened. Its scans return the `live`
-//!    keys, and jump over the `gaps` that earlier ones have found.
+//!    keys, and jump over the `gaps` that earlier ones have found. Memtables that only views keep can `spill` to disk.
 //!
 //! An empty keyspace can `ingest` a snapshot, which goes to tables directly.
 //!
@@ -51,6 +51,7 @@ mod runs;
 mod salvage;
 mod sample;
 mod signal;
+mod spill;
 mod survey;
 mod table;
 #[cfg(test)]
@@ -113,6 +114,7 @@ struct Shared {
     needs_erasure: AtomicBool,
     /// The bytes of all memtables, sealed ones included.
     memtable_bytes: AtomicU64,
+    retired: spill::Retired,
     compactions_active: AtomicU64,
     compactions: AtomicU64,
     flush_wanted: Signal,
@@ -134,7 +136,7 @@ impl LsmStore {
         let (mut manifest, records) = Manifest::open(folder, &options)?;
         let mut present = BTreeMap::new();
         for path in system.list_folder(folder)? {
-            if let Some(number) = FileNumber::of(&path) {
+            if let Some(number) = FileNumber::of(&path).or_else(|| FileNumber::of_temporary(&path)) {
                 present.insert(number, (io("reading", &path, system.file_bytes(&path))?, path));
             }
         }
@@ -169,6 +171,7 @@ impl LsmStore {
             leftovers: Mutex::new(leftovers.map(|(_, (_, path))| path).collect()),
             needs_erasure: true.into(),
             memtable_bytes: 0.into(),
+            retired: spill::Retired::default(),
             compactions_active: 0.into(),
             compactions: 0.into(),
             flush_wanted: Signal::default(),
@@ -308,7 +311,7 @@ impl Store for LsmStore {
         shared.keyspaces.write().remove(&name);
         shared.needs_erasure.store(true, Ordering::Release);
         drop(writing);
-        let released = keyspace.release_memtables();
+        let released = shared.retired.add(name, keyspace.release_memtables());
         shared.memtable_bytes.fetch_sub(released, Ordering::AcqRel);
         // A keyspace without tables frees nothing on disk. Its drop can wait for the next flush.
         if keyspace.layers_len() > 0 || released >= shared.options.small_table_bytes() {
@@ -412,6 +415,10 @@ impl Store for LsmStore {
 
     fn pinned_bytes(&self) -> u64 {
         self.shared.activity.pinned_bytes.load(Ordering::Relaxed)
+    }
+
+    fn spill_pinned(&self, pinned_bytes_max: u64) -> Result<()> {
+        spill::spill(&self.shared, pinned_bytes_max)
     }
 
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {

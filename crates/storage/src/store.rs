@@ -119,6 +119,11 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 
+    /// Moves such changes to temporary files, until they take at most so much memory. A fault concerns only this call. Blocks on disk.
+    fn spill_pinned(&self, _pinned_bytes_max: u64) -> Result<()> {
+        Ok(())
+    }
+
     /// Whether it has a cache, and could keep more there without evicting anything.
     fn has_spare_cache(&self) -> bool {
         false

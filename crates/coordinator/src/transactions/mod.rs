@@ -135,6 +135,12 @@ impl Transactions {
         self.registry.expire(now);
     }
 
+    /// Tells the nodes once of each transaction that takes longer than most, so that newer snapshots do not push its own out.
+    pub fn announce_lasting(&self) {
+        let times = self.registry.take_lasting(self.cluster.clock.monotonic());
+        times.into_iter().for_each(|time| self.read_times.renew(time));
+    }
+
     /// The open transactions of this node's clients.
     pub fn list(&self) -> Vec<OpenTransaction> {
         self.registry.list(self.cluster.clock.monotonic())

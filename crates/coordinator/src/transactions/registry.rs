@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, ShardId, UserId};
+use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, ShardId, Timestamp, UserId};
 use catalog::AccessName;
 use cluster::OperationContext;
 use cluster::command::CursorId;
@@ -119,6 +119,8 @@ struct Transaction {
     is_repeated: bool,
     /// Whether its first statement has succeeded, so that its snapshot is final.
     has_started: bool,
+    /// Whether the nodes were told that its snapshot lasts.
+    is_lasting: bool,
     /// It is dropped to wake those who wait for the transaction's locks.
     watched: Option<watch::Sender<()>>,
     /// Held by the statement that runs.
@@ -287,6 +289,7 @@ impl TransactionRegistry {
             may_restart: false,
             is_repeated: false,
             has_started: false,
+            is_lasting: false,
             watched: None,
             statement_lock: Arc::default(),
         };
@@ -469,6 +472,19 @@ impl TransactionRegistry {
         });
         let open = sessions.values().filter(|known| !known.has_ended()).count();
         self.memory.set_allocated(sessions.len() * SESSION_BYTES + open * OPEN_BYTES);
+    }
+
+    /// The read times of the open transactions that have become lasting since the last call.
+    pub(super) fn take_lasting(&self, now: MonoTime) -> BTreeSet<Timestamp> {
+        let lasting = |known: &mut Transaction| match &known.phase {
+            // The nodes have opened the time a little after the transaction began.
+            Phase::Open(at) if !known.is_lasting && now.since(known.begun) >= 2 * replica::LASTING_AGE => {
+                known.is_lasting = true;
+                Some(at.time)
+            }
+            _ => None,
+        };
+        self.sessions.lock().values_mut().filter_map(lasting).collect()
     }
 
     /// The open transactions.

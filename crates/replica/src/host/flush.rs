@@ -128,7 +128,8 @@ async fn flush(
 ) -> storage::Result<()> {
     let bytes_applied = context.unflushed_bytes.swap(0, Ordering::SeqCst);
     context.discounted_bytes.store(0, Ordering::Relaxed);
-    context.read_times.expire(context.options.clock.monotonic(), bytes_applied);
+    let lacks_space = !context.disk.allows(Purpose::Background);
+    context.read_times.expire(context.options.clock.monotonic(), bytes_applied, lacks_space);
     report_damaged(context, replicas);
     let unflushed: Vec<_> = replicas().into_iter().filter(|replica| replica.take_unflushed()).collect();
     *idle_rounds = if unflushed.is_empty() { idle_rounds.saturating_add(1) } else { 0 };

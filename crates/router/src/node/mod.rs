@@ -109,6 +109,11 @@ impl Router {
         self.shards.executor.date_index_uses();
     }
 
+    /// Protects the snapshots of transactions that take longer than most. Call it several times a second.
+    pub fn announce_lasting_transactions(&self) {
+        self.coordinator.transactions.announce_lasting();
+    }
+
     /// The state of [`Router::limit_pinned`], before its first call.
     pub fn pinned_memory(&self) -> PinnedMemory {
         self.shards.reader.pinned_memory()

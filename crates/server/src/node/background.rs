@@ -90,6 +90,7 @@ async fn limit_pinned(router: Arc<Router>) {
     let mut state = Ok(router.pinned_memory());
     while let Ok(mut pinned) = state {
         tokio::time::sleep(PINNED_CHECK_INTERVAL).await;
+        router.announce_lasting_transactions();
         let router = router.clone();
         let check = move || {
             router.limit_pinned(&mut pinned);

@@ -1,7 +1,7 @@
 //! Keeps what read views pin within the memory budget (`docs/decisions/054-deletes-and-views.md`).
 //!
 //! A view keeps memtables and files that the store has replaced. Idle cursors give up their views first, because they can continue on
-//! newer ones. Snapshots cannot, so they end only if that is not enough.
+//! newer ones. Snapshots cannot, so their memtables go to the disk. They end only if it has no room.
 
 use std::time::Duration;
 
@@ -33,7 +33,9 @@ impl Reader {
         let budget = self.cluster.memory.bytes_max().unwrap_or(usize::MAX) as u64;
         if host.pinned_bytes() > budget / 4 {
             self.release_idle_views(Duration::ZERO);
-            host.close_read_times_beyond((budget / 2).max(SNAPSHOT_BYTES_MIN));
+            if !host.spill_pinned(budget / 4) {
+                host.close_read_times_beyond((budget / 2).max(SNAPSHOT_BYTES_MIN));
+            }
         } else if now.since(pinned.swept) >= SWEEP_INTERVAL {
             self.release_idle_views(Duration::from_millis(READ_VIEW_AGE_MS_MAX));
             pinned.swept = now;

@@ -137,7 +137,8 @@ pub(super) fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>])
     shared.is_durable.store(true, Ordering::Release);
     let mut released = 0;
     for (job, applied, before, runs) in &committed {
-        released += job.keyspace.set_runs(runs.clone(), job.sealed.is_some());
+        released +=
+            shared.retired.add(job.keyspace.name, job.keyspace.set_runs(runs.clone(), job.sealed.is_some()));
         job.keyspace.durable.store(applied.get(), Ordering::Release);
         // Waits for whoever chooses a job from the earlier runs, while the replaced ones are still busy.
         drop(job.keyspace.upkeep.lock());

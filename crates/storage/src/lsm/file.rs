@@ -20,6 +20,8 @@ use crate::file_system::{FileSystem, OpenFile};
 use crate::{Fault, Keyring, KeyspaceName, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
+/// A salvage must not take spilled memtables for data.
+const TEMPORARY_EXTENSION: &str = "spilled";
 
 /// The number in the name of a file. Two files of a store never have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,6 +51,7 @@ pub(super) struct Files {
 /// One file of tables.
 pub(super) struct TableFile {
     pub(super) number: FileNumber,
+    extension: &'static str,
     files: Arc<Files>,
     /// Its length.
     pub(super) bytes: AtomicU64,
@@ -69,7 +72,16 @@ pub(super) struct TableFile {
 impl FileNumber {
     /// The number of the file at this path, if that is a file of tables.
     pub(super) fn of(path: &Path) -> Option<FileNumber> {
-        path.extension().filter(|extension| *extension == EXTENSION)?;
+        FileNumber::before(EXTENSION, path)
+    }
+
+    /// The same for a file of spilled memtables.
+    pub(super) fn of_temporary(path: &Path) -> Option<FileNumber> {
+        FileNumber::before(TEMPORARY_EXTENSION, path)
+    }
+
+    fn before(extension: &str, path: &Path) -> Option<FileNumber> {
+        path.extension().filter(|own| *own == extension)?;
         path.file_stem()?.to_str()?.parse().ok().map(FileNumber)
     }
 }
@@ -90,15 +102,36 @@ impl Files {
 
     /// A file that is about to be written. It is obsolete until the manifest names it.
     pub(super) fn add(self: &Arc<Files>) -> Arc<TableFile> {
-        let file = self.existing(FileNumber(self.next_number.fetch_add(1, Ordering::Relaxed)), 0);
+        self.add_with(EXTENSION)
+    }
+
+    /// The same for the spilled memtables of some keyspaces. It stays obsolete, and has no labels.
+    pub(super) fn add_temporary(self: &Arc<Files>, keyspaces: Vec<KeyspaceName>) -> Arc<TableFile> {
+        let file = self.add_with(TEMPORARY_EXTENSION);
+        file.keyspaces.get_or_init(|| Some(keyspaces));
+        file
+    }
+
+    fn add_with(self: &Arc<Files>, extension: &'static str) -> Arc<TableFile> {
+        let file = self.register(FileNumber(self.next_number.fetch_add(1, Ordering::Relaxed)), extension, 0);
         file.is_obsolete.store(true, Ordering::Relaxed);
         file
     }
 
     pub(super) fn existing(self: &Arc<Files>, number: FileNumber, bytes: u64) -> Arc<TableFile> {
+        self.register(number, EXTENSION, bytes)
+    }
+
+    fn register(
+        self: &Arc<Files>,
+        number: FileNumber,
+        extension: &'static str,
+        bytes: u64,
+    ) -> Arc<TableFile> {
         let (bytes, live_bytes, is_obsolete) = (bytes.into(), 0.into(), false.into());
         let file = Arc::new(TableFile {
             number,
+            extension,
             files: self.clone(),
             bytes,
             live_bytes,
@@ -119,7 +152,7 @@ impl Files {
 
 impl TableFile {
     pub(super) fn path(&self) -> PathBuf {
-        self.files.folder.join(format!("{:08}.{EXTENSION}", self.number.0))
+        self.files.folder.join(format!("{:08}.{}", self.number.0, self.extension))
     }
 
     pub(super) fn place(&self, offset: u64) -> Place {

@@ -218,30 +218,30 @@ impl Keyspace {
         self.current.read().version.sealed.is_some()
     }
 
-    /// Shows the runs of a commit to new views. After a flush, they have the sealed memtable. Returns the memory that this releases.
-    pub(super) fn set_runs(&self, runs: Vec<Run>, is_flush: bool) -> u64 {
-        let (layers, mut released) = (runs::layers(&runs), 0);
+    /// Shows the runs of a commit to new views. After a flush, they have the sealed memtable. Returns that memtable.
+    pub(super) fn set_runs(&self, runs: Vec<Run>, is_flush: bool) -> Option<Arc<Memtable>> {
+        let (layers, mut released) = (runs::layers(&runs), None);
         self.change(|version| {
             if let Some(sealed) = version.sealed.take_if(|_| is_flush) {
                 version.memtables.truncate(1);
                 version.deleted.drain(..sealed.deleted.len());
                 sealed.memtable.retire(&self.activity);
-                released = sealed.memtable.bytes();
+                released = Some(sealed.memtable);
             }
             (version.runs, version.layers) = (runs, runs::without(&layers, &version.deleted));
         });
         released
     }
 
-    /// Lets go of the memtables of a dropped keyspace, and returns their memory.
-    pub(super) fn release_memtables(&self) -> u64 {
+    /// Lets go of the memtables of a dropped keyspace, and returns them.
+    pub(super) fn release_memtables(&self) -> Vec<Arc<Memtable>> {
         let mut released = Vec::new();
         self.change(|version| {
             version.sealed = None;
             released = std::mem::replace(&mut version.memtables, vec![Arc::default()]);
         });
         released.iter().for_each(|memtable| memtable.retire(&self.activity));
-        released.iter().map(|memtable| memtable.bytes()).sum()
+        released
     }
 
     pub(super) fn gap_around(&self, key: &[u8], sequence: Sequence) -> Option<Gap> {

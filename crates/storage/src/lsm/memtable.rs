@@ -2,7 +2,9 @@
 //!
 //! Each batch has a sequence number, and a view reads the changes up to its own number. So a view never contains a part of
 //! a batch, and a large batch can let readers in while it is inserted. Tables need no such numbers: a view keeps the
-//! memtables and tables that it began with.
+//! memtables and tables that it began with. A memtable that only views keep can be `spilled` to disk.
+
+mod spilled;
 
 use std::borrow::Borrow;
 use std::collections::btree_map::Entry as Slot;
@@ -14,10 +16,12 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
+use self::spilled::Spilled;
 use super::block::Entry;
+use super::run::Run;
 use super::signal::Activity;
-use crate::kv::KeyHead;
-use crate::{Direction, KeyRange, KvBatch};
+use crate::kv::{KeyHead, key_after};
+use crate::{Direction, KeyRange, KvBatch, Result};
 
 /// Memory of a change besides its key and its value.
 const CHANGE_BYTES: u64 = 128;
@@ -42,6 +46,8 @@ pub(super) struct Memtable {
     bytes: AtomicU64,
     /// Where it is counted, once only views keep it.
     pinned_in: OnceLock<Arc<Activity>>,
+    /// Set before `keys` is emptied.
+    spilled: OnceLock<Box<Spilled>>,
 }
 
 /// It has the order of its bytes. An insert compares it with dozens of others, mostly by the heads alone.
@@ -97,6 +103,43 @@ impl Memtable {
         }
     }
 
+    /// Writes all versions with a function that makes a run of sorted entries.
+    pub(super) fn copy(
+        &self,
+        mut write: impl FnMut(&mut dyn Iterator<Item = Entry>) -> Result<Run>,
+    ) -> Result<Spilled> {
+        let (keys, mut next) = (self.keys.read(), 0);
+        let mut lists = keys.iter().map(|(key, versions)| {
+            let list = spilled::version_list(next, versions.all().map(|(sequence, _)| *sequence));
+            next += versions.all().count() as u64;
+            (key.bytes.clone(), Some(list))
+        });
+        let values = keys.values().flat_map(Versions::all).map(|(_, value)| value.clone());
+        Ok(Spilled {
+            keys: write(&mut lists)?,
+            values: write(&mut (0..).map(spilled::value_key).zip(values))?,
+        })
+    }
+
+    /// Frees the memory of a retired memtable. Its views read the copy from now on.
+    pub(super) fn replace_by(&self, copy: Spilled) {
+        self.unpin();
+        self.spilled.get_or_init(|| Box::new(copy));
+        let keys = std::mem::take(&mut *self.keys.write());
+        drop(keys);
+    }
+
+    fn unpin(&self) {
+        if let Some(activity) = self.pinned_in.get().filter(|_| !self.is_spilled()) {
+            activity.pinned_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+        }
+    }
+
+    /// Only [`Memtable::get`] and cursors find the keys of a spilled memtable.
+    pub(super) fn is_spilled(&self) -> bool {
+        self.spilled.get().is_some()
+    }
+
     /// Adds a delete to a batch for each key of a range that has a value here.
     pub(super) fn add_deletes(&self, range: &KeyRange, batch: &mut KvBatch) {
         let keys = self.keys.read();
@@ -150,7 +193,15 @@ impl Memtable {
     }
 
     /// The value of a key, which is `None` for a tombstone. `None` if the memtable has no entry of the key.
-    pub(super) fn get(&self, key: &[u8], sequence: Sequence) -> Option<Option<Bytes>> {
+    #[inline]
+    pub(super) fn get(&self, key: &[u8], sequence: Sequence) -> Result<Option<Option<Bytes>>> {
+        match self.get_in_memory(key, sequence) {
+            None => self.spilled.get().map_or(Ok(None), |spilled| spilled.get(key, sequence)),
+            found => Ok(found),
+        }
+    }
+
+    fn get_in_memory(&self, key: &[u8], sequence: Sequence) -> Option<Option<Bytes>> {
         let (keys, head) = (self.keys.read(), KeyHead::of(key));
         // This search compares only heads, and mostly no other key has the same one.
         let first = keys.range(Key { head, bytes: Bytes::new() }..).next();
@@ -205,9 +256,7 @@ impl Memtable {
 
 impl Drop for Memtable {
     fn drop(&mut self) {
-        if let Some(activity) = self.pinned_in.get() {
-            activity.pinned_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
-        }
+        self.unpin();
     }
 }
 
@@ -221,6 +270,11 @@ fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
 }
 
 impl Versions {
+    /// Oldest first.
+    fn all(&self) -> impl Iterator<Item = &(Sequence, Option<Bytes>)> {
+        self.older.iter().chain([&self.newest])
+    }
+
     fn at(&self, sequence: Sequence) -> Option<&Option<Bytes>> {
         if self.newest.0 <= sequence {
             return Some(&self.newest.1);
@@ -238,11 +292,11 @@ impl MemtableCursor {
 
     /// Steps to the next entry. Returns false at the end.
     #[inline]
-    pub(super) fn advance(&mut self, range: &KeyRange, direction: Direction) -> bool {
+    pub(super) fn advance(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
         while self.ready.is_empty() && self.keys_per_read > 0 {
-            self.read(range, direction);
+            self.read(range, direction)?;
         }
-        self.ready.pop().map(|entry| self.current = entry).is_some()
+        Ok(self.ready.pop().map(|entry| self.current = entry).is_some())
     }
 
     #[inline]
@@ -250,7 +304,16 @@ impl MemtableCursor {
         &self.current
     }
 
-    fn read(&mut self, range: &KeyRange, direction: Direction) {
+    fn read(&mut self, range: &KeyRange, direction: Direction) -> Result<()> {
+        let keys = self.memtable.keys.read();
+        if let Some(spilled) = self.memtable.spilled.get() {
+            drop(keys);
+            let entry = spilled.first(&self.rest_of(range, direction), direction, self.sequence)?;
+            self.last = entry.as_ref().map(|(key, _)| key.clone());
+            self.keys_per_read = usize::from(entry.is_some());
+            self.ready.extend(entry);
+            return Ok(());
+        }
         // One search, mostly by heads. The other end of the range is compared with the keys that are read.
         let probe = |bytes: Bytes| Key { head: KeyHead::of(&bytes), bytes };
         let rest = match (self.last.take(), direction) {
@@ -262,7 +325,6 @@ impl MemtableCursor {
             ),
         };
         let (start, end) = (with_head(&range.start), range.end.as_deref().map(with_head));
-        let keys = self.memtable.keys.read();
         let mut found = keys.range(rest);
         let (mut looked_at, mut last) = (0, None);
         while looked_at < self.keys_per_read {
@@ -283,5 +345,14 @@ impl MemtableCursor {
         self.keys_per_read =
             if self.last.is_some() { (self.keys_per_read * 4).min(KEYS_PER_LOCK) } else { 0 };
         self.ready.reverse();
+        Ok(())
+    }
+
+    fn rest_of(&self, range: &KeyRange, direction: Direction) -> KeyRange {
+        match (&self.last, direction) {
+            (None, _) => range.clone(),
+            (Some(last), Direction::Forward) => KeyRange { start: key_after(last), end: range.end.clone() },
+            (Some(last), Direction::Reverse) => KeyRange::new(range.start.clone(), last.clone()),
+        }
     }
 }

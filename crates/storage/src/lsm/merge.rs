@@ -38,7 +38,7 @@ impl Source {
     #[inline]
     fn advance(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
         match self {
-            Source::Memtable(cursor) => Ok(cursor.advance(range, direction)),
+            Source::Memtable(cursor) => cursor.advance(range, direction),
             Source::Run(cursor) => cursor.advance(range, direction),
         }
     }

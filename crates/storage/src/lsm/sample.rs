@@ -134,8 +134,10 @@ impl Population<'_> {
 
     /// Whether no source before this one has an entry of the key.
     fn is_newest(&self, source: usize, key: &[u8]) -> Result<bool> {
-        if self.memtables.iter().take(source).any(|memtable| memtable.get(key, self.sequence).is_some()) {
-            return Ok(false);
+        for memtable in self.memtables.iter().take(source) {
+            if memtable.get(key, self.sequence)?.is_some() {
+                return Ok(false);
+            }
         }
         for run in self.runs.iter().take(source.saturating_sub(self.memtables.len())) {
             if run.get(key, KeyHash::of(key))?.is_some() {

@@ -47,14 +47,21 @@ impl LsmView {
 
     /// The value of a key, which is `None` for a tombstone. `None` if no memtable has an entry of the key.
     #[inline]
-    fn in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.current.version.memtables.iter().find_map(|memtable| memtable.get(key, self.current.sequence))
+    fn in_memory(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
+        for memtable in &self.current.version.memtables {
+            if let found @ Some(_) =
+                memtable.get(key, self.current.sequence).map_err(|fault| self.keyspace.note(fault))?
+            {
+                return Ok(found);
+            }
+        }
+        Ok(None)
     }
 }
 
 impl View for LsmView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        if let Some(value) = self.in_memory(key) {
+        if let Some(value) = self.in_memory(key)? {
             return Ok(value);
         }
         let hash = KeyHash::of(key);
@@ -114,7 +121,8 @@ impl View for LsmView {
         let Current { version, sequence, .. } = &self.current;
         let population =
             Population { memtables: &version.memtables, runs: &version.layers, sequence: *sequence, range };
-        population.sample(count, random).map_err(|fault| self.keyspace.note(fault))
+        let keys = population.sample(count, random).map_err(|fault| self.keyspace.note(fault))?;
+        Ok(keys.filter(|_| !version.memtables.iter().any(|memtable| memtable.is_spilled())))
     }
 }
 
@@ -150,7 +158,7 @@ impl Cursor for LsmCursor {
             self.plain_lookups += 1;
             return self.view.get(key);
         }
-        if let Some(value) = self.view.in_memory(key) {
+        if let Some(value) = self.view.in_memory(key)? {
             return Ok(value);
         }
         let (runs, hash) = (&self.view.current.version.layers, KeyHash::of(key));

@@ -61,7 +61,15 @@ pub(super) struct TableWriter {
 
 impl FileWriter {
     pub(super) fn create(files: &Arc<Files>, space: Arc<Mutex<DiskReservation>>) -> Result<FileWriter> {
-        let (table_file, key) = (files.add(), files.keyring.current());
+        FileWriter::of(files.add(), files, space)
+    }
+
+    pub(super) fn of(
+        table_file: Arc<TableFile>,
+        files: &Files,
+        space: Arc<Mutex<DiskReservation>>,
+    ) -> Result<FileWriter> {
+        let key = files.keyring.current();
         table_file.key.get_or_init(|| key.as_ref().map(|key| key.id));
         let path = table_file.path();
         let file = files.system.create(&path, PRIVATE_FILE);

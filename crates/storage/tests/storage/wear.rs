@@ -211,6 +211,48 @@ fn a_memtable_counts_as_pinned_from_its_flush_to_the_end_of_its_last_view() {
 }
 
 #[test]
+fn views_and_their_open_scans_read_the_same_after_a_spill() {
+    let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
+    println!("seed {seed}");
+    let ((store, disk), mut choose) = (open(), chooser(seed));
+    let (mut model, mut views) = (std::collections::BTreeMap::new(), Vec::new());
+    for round in 0..60 {
+        let numbers = Vec::from_iter((0..40).map(|_| choose(200))).into_iter();
+        let batch = if choose(4) == 0 { deletes(numbers) } else { puts(numbers, choose(400) as usize) };
+        batch.ops.iter().for_each(|op| drop(model.insert(op.key().clone(), op.value().cloned())));
+        apply(&store, batch);
+        let view = store.view(keyspace(0)).expect("a view");
+        let (start, end) = (key(choose(100)), key(100 + choose(100)));
+        let live = model.range(start.clone()..end.clone());
+        let mut pairs = Vec::from_iter(live.filter_map(|(key, value)| Some((key.clone(), value.clone()?))));
+        let direction = [Direction::Forward, Direction::Reverse][round % 2];
+        if direction == Direction::Reverse {
+            pairs.reverse();
+        }
+        let mut scan = view.scan(KeyRange::new(start, end), direction);
+        let begun = Vec::from_iter(scan.by_ref().take(choose(4) as usize));
+        views.push((view, model.clone(), begun.into_iter().chain(scan), pairs));
+        if round % 20 == 19 {
+            settle(&store);
+        }
+    }
+    let (pinned, used) = (store.pinned_bytes(), disk.used_bytes());
+    disk.leave(1_000);
+    assert_eq!(store.spill_pinned(0).map_err(|fault| fault.kind), Err(FaultKind::Full));
+    assert_eq!((store.pinned_bytes(), disk.used_bytes()), (pinned, used));
+    disk.leave(1 << 30);
+    store.spill_pinned(pinned - 1).expect("spilled");
+    assert!((1..pinned).contains(&store.pinned_bytes()));
+    store.spill_pinned(0).expect("spilled");
+    assert_eq!(store.pinned_bytes(), 0);
+    for (view, model, scan, pairs) in views {
+        assert_eq!(scan.collect::<Result<Vec<_>, _>>(), Ok(pairs));
+        (0..200).map(key).for_each(|key| assert_eq!(view.get(&key), Ok(model.get(&key).cloned().flatten())));
+    }
+    assert!(store.pinned_bytes() == 0 && disk.used_bytes() <= used);
+}
+
+#[test]
 fn a_flush_that_lacks_space_loses_nothing_and_a_drop_makes_room_for_it() {
     let (store, disk) = open();
     store.create_keyspace(keyspace(1)).expect("created");
