@@ -15,7 +15,7 @@ const FLUSH_FACTOR_MAX: u64 = 4;
 /// The default size of the cache.
 pub(crate) fn default_cache_bytes(machine_bytes: u64) -> u64 {
     // On the smallest machines, the fixed needs of a node come first.
-    (machine_bytes / 4).min(machine_bytes.saturating_sub(MACHINE_BYTES_MIN)).clamp(64 * MIB, 4096 * MIB)
+    (machine_bytes / 4).min(machine_bytes.saturating_sub(MACHINE_BYTES_MIN)).max(64 * MIB)
 }
 
 /// The default memory for clients.
@@ -91,6 +91,11 @@ mod tests {
             let warning = shortage(bytes, default_cache_bytes(bytes), default_request_memory(bytes));
             assert_eq!(warning.is_some(), mib < 512, "{mib} MiB: {warning:?}");
         }
+    }
+
+    #[test]
+    fn the_cache_grows_with_a_large_machine() {
+        assert_eq!(default_cache_bytes(256 << 30), 64 << 30);
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub struct Options {
     pub zone: Option<String>,
     /// See `zone`.
     pub region: Option<String>,
-    /// Size of the store's cache, in bytes. Default: a quarter of the machine's memory, at most 4 GiB.
+    /// Size of the store's cache, in bytes. Default: a quarter of the machine's memory.
     pub cache_bytes: Option<u64>,
     /// Memory for the requests, replies and operations of clients, in bytes. Default: a sixteenth of the machine's
     /// memory, between 128 MiB and 4 GiB.

@@ -141,7 +141,7 @@ pub(super) struct Arguments {
     #[arg(long, env = "PSDB_PASSWORD_MIN_LENGTH", value_name = "NUMBER")]
     password_min_length: Option<u16>,
     /// Size of the cache, in bytes or with a unit, as in 256MiB [default: a quarter of the machine's memory, but no more than
-    /// it has above 512 MiB; between 64 MiB and 4 GiB].
+    /// it has above 512 MiB; at least 64 MiB].
     #[arg(long, env = "PSDB_CACHE_BYTES", value_name = "SIZE", value_parser = crate::size::bytes)]
     cache_bytes: Option<u64>,
     /// Memory for the requests, replies and operations of clients [default: a sixteenth of the machine's memory,
