@@ -125,6 +125,16 @@ impl World {
     }
 }
 
+#[test]
+fn a_collection_that_the_chosen_renames_have_returned_has_not_come_back() {
+    let mut world = World::new();
+    [(0, 3), (3, 0), (0, 3)].into_iter().for_each(|(from, to)| world.run(Statement::Rename(from, to)));
+    world.undo(2..3, Rules::default());
+    assert!(traces(&world.entries)[&object(0)].is_back());
+    world.undo(0..2, Rules::default());
+    assert!(!traces(&world.entries)[&object(0)].is_back());
+}
+
 proptest! {
     #[test]
     fn an_undo_can_be_repeated_undone_and_redone(script in script()) {

@@ -52,6 +52,8 @@ pub(super) struct Trace {
     pub(super) interims: Vec<(Namespace, Range<Timestamp>)>,
     /// The time of the last chosen move.
     pub(super) arrival: Timestamp,
+    /// Its name after that move.
+    pub(super) destination: Option<Namespace>,
 }
 
 impl Trace {
@@ -74,7 +76,7 @@ impl Trace {
                 }
                 None => self.interims.clear(),
             }
-            self.arrival = entry.time;
+            (self.arrival, self.destination) = (entry.time, moved.to.clone());
             let is_own = self.is_created_by_chosen && !is_diverted;
             let first = || Origin { name: moved.from.clone(), time: entry.time, is_own, was_dropped: false };
             self.origin.get_or_insert_with(first).was_dropped |= moved.to.is_none();
@@ -104,7 +106,7 @@ impl Trace {
 
     /// Whether it has its former name again, and not through the chosen statements themselves.
     pub(super) fn is_back(&self) -> bool {
-        self.last.0.time != self.arrival
+        self.now != self.destination
             && self.origin.as_ref().is_some_and(|origin| origin.name.is_some() && origin.name == self.now)
     }
 
