@@ -114,7 +114,7 @@ async fn a_cluster_grows_to_three_nodes_under_load_and_survives_the_loss_of_each
     client.insert(300..400).await;
     assert_eq!(client.count().await, 400);
 
-    second.stop().await.expect("stops cleanly");
+    support::stop_and_release(second, &data("d2")).await;
     let mut client = Client::of(&third).await;
     let second = start(&second_options).await;
     assert_eq!(client.count().await, 400, "the third node served the whole time, and has a majority again");

@@ -21,7 +21,7 @@ async fn acknowledged_writes_survive_a_restart() {
         ask(&mut stream, "test", doc! { "insert": "c", "documents": [{ "_id": 1, "a": "x" }, { "_id": 2 }] })
             .await;
     assert_eq!(reply, doc! { "n": 2, "ok": 1.0 });
-    server.stop().await.expect("stops cleanly");
+    crate::support::stop_and_release(server, &directory.path().join("data")).await;
     assert_eq!(stream.read(&mut [0; 1]).await.ok(), Some(0), "an idle connection is closed at a stop");
 
     let server = start(&options).await.expect("starts again");

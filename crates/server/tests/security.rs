@@ -63,7 +63,7 @@ async fn a_node_joins_with_an_invitation_that_works_once() {
 
     let mode = std::fs::metadata(data("d2").join("node.pem")).expect("a certificate").permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "only the owner can read the private key");
-    second.stop().await.expect("stops");
+    crate::support::stop_and_release(second, &data("d2")).await;
     let second = start(&options(&data("d2"))).await.expect("starts again");
     tokio::time::timeout(TIMEOUT, async { while nodes_up(&client).await < 2 {} }).await.expect("reconnects");
 

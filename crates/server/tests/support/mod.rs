@@ -78,3 +78,16 @@ pub(crate) fn endless_read() -> Document {
         |inner, _| bson!({ "$reduce": { "input": { "$range": [0, "$n"] }, "initialValue": 0, "in": inner } });
     doc! { "find": "c", "filter": { "$expr": (0..3).fold(bson!("$$this"), repeat) } }
 }
+
+/// Stops a node so that another one can open its directory. Requests that it has spawned keep its files open until they notice the stop.
+/// Outside of tests, the end of the process closes them.
+pub(crate) async fn stop_and_release(server: Server, data: &Path) {
+    server.stop().await.expect("stops cleanly");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    for lock in ["lock", "raft/LOCK"] {
+        while std::fs::File::open(data.join(lock)).expect("a lock file").try_lock().is_err() {
+            assert!(Instant::now() < deadline, "a task of the stopped node never releases {lock}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
