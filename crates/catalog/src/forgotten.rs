@@ -80,6 +80,15 @@ impl Catalog {
         Some(Forgotten { until: until_of(stored)?, written: spans("written")?, shared: spans("shared")? })
     }
 
+    /// The time of the last removal of any history.
+    pub fn last_forgotten(&self) -> Timestamp {
+        self.settings()
+            .with_prefix(SETTING)
+            .filter_map(|(_, stored)| until_of(stored))
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Whether the events of a collection at this time were removed on request.
     pub fn has_forgotten(&self, collection: CollectionId, time: Timestamp) -> bool {
         self.forgotten_setting(collection.0).and_then(until_of) >= Some(time)

@@ -27,6 +27,8 @@ use crate::trace::Event;
 
 /// Up to this many bytes of entries take less time to apply than to wake another thread for them.
 const AT_ONCE_BYTES_MAX: usize = 16 * 1024;
+/// About the memory of a waiting entry besides its data.
+const ENTRY_OVERHEAD_BYTES: u64 = 160;
 
 /// A method of the store that applies a batch.
 type Apply = fn(&dyn Store, KeyspaceName, &KvBatch, LogIndex) -> storage::Result<()>;
@@ -97,9 +99,12 @@ impl<M: StateMachine> Applier<M> {
             return self.run(&entries, |store, name, batch, index| store.apply_at_once(name, batch, index));
         }
         self.queued.fetch_add(1, Ordering::SeqCst);
+        let bytes = entries.iter().map(|entry| entry.change.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
+        self.context.backlog_bytes.fetch_add(bytes, Ordering::Relaxed);
         let applier = self.clone();
         let work = Box::new(move || {
             applier.run(&entries, |store, name, batch, index| store.apply(name, batch, index));
+            applier.context.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
             applier.queued.fetch_sub(1, Ordering::SeqCst);
         });
         self.context.options.spawner.apply(self.shared.name.replica, work);

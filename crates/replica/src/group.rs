@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use base::{Entropy, LogIndex, MonoTime, NodeId, ReplicaId, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
-use raft::{RawNode, ReadState, StateRole};
+use raft::{Progress, RawNode, ReadState, StateRole};
 use storage::{Fault, LogEntry};
 
 use self::log_store::{LogStore, to_log};
@@ -24,6 +24,8 @@ use crate::membership::{MemberChange, conf_change, decode_conf_change};
 
 pub(crate) use self::check::term_max;
 
+/// The applied index of a replica's initial state. The entries of its log begin after it.
+pub(crate) const INITIAL_INDEX: LogIndex = LogIndex(1);
 /// Length of a tick in milliseconds. Ticks that were missed are never caught up.
 pub(crate) const TICK_MS: u64 = 50;
 /// Two heartbeats and the time for the second one's response fit into a lease.
@@ -198,8 +200,27 @@ impl Group {
     /// The index up to which a replica's log is known to match this one's. `None` on followers, and for replicas
     /// outside the group.
     pub(crate) fn matched(&self, replica: ReplicaId) -> Option<LogIndex> {
-        let progress = self.raw.raft.prs().get(replica.get()).filter(|_| self.leads())?;
-        Some(LogIndex(progress.matched))
+        self.progress(replica).map(|progress| LogIndex(progress.matched))
+    }
+
+    /// What a leader has sent to a member, and what that member has.
+    pub(crate) fn progress(&self, replica: ReplicaId) -> Option<&Progress> {
+        self.raw.raft.prs().get(replica.get()).filter(|_| self.leads())
+    }
+
+    /// Sends a follower its next entries, which were read from the disk, and then those that follow them in memory.
+    pub(crate) fn send_read(&mut self, to: ReplicaId, entries: Vec<Entry>) {
+        self.log_mut().set_read(Some(entries));
+        let (mut tried, last) = (0, self.last_index().get());
+        while let Some(next) = self
+            .progress(to)
+            .map(|progress| progress.next_idx)
+            .filter(|next| (tried + 1..=last).contains(next))
+        {
+            self.raw.raft.send_append(to.get());
+            tried = next;
+        }
+        self.log_mut().set_read(None);
     }
 
     /// The log.
@@ -353,6 +374,16 @@ impl Group {
         if let Some(progress) = self.raw.raft.mut_prs().get_mut(replica.get()) {
             progress.become_snapshot(last);
             progress.become_probe();
+        }
+    }
+
+    /// Offers the first entry of the group to a follower that has rejected it, after its next response to a heartbeat.
+    pub(crate) fn probe_first_entry(&mut self, replica: ReplicaId) {
+        if let Some(progress) =
+            self.raw.raft.mut_prs().get_mut(replica.get()).filter(|progress| progress.matched == 0)
+        {
+            progress.next_idx = INITIAL_INDEX.next().get();
+            progress.pause();
         }
     }
 

@@ -350,6 +350,17 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.flushed().iter().for_each(|replica| replica.want_compaction());
     }
 
+    /// The same, and also the entries that absent replicas lack. These replicas will get snapshots.
+    pub fn release_logs(&self, reason: &str) {
+        for replica in self.inner.flushed() {
+            if let Some(kept) = replica.kept() {
+                self.inner.context.note_released(replica.name().shard, kept.amount, reason);
+            }
+            replica.release(LogIndex(u64::MAX));
+            replica.want_compaction();
+        }
+    }
+
     /// Transfers the leadership of all replicas that lead to other nodes, where possible.
     pub fn transfer_leadership(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use base::versions::{AtomicClusterVersion, Feature};
 use base::{Code, Entropy, Error, HybridClock, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
-use storage::{DiskBudget, FaultKind, KeyspaceName, LogBatch, LogWriter, RaftLog, Store};
-use tokio::sync::{Notify, oneshot};
+use storage::{DiskBudget, FaultKind, KeyspaceName, LogBatch, LogWriter, Purpose, RaftLog, Store};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::activity::Activity;
@@ -18,9 +18,13 @@ use crate::damage::Damages;
 use crate::fault::FaultLatch;
 use crate::metrics::HostMetrics;
 use crate::read_times::ReadTimes;
+use crate::retention::LogAmount;
 use crate::spawn::Spawner;
 use crate::trace::{Event, TraceSink};
 use crate::transport::Transport;
+
+/// Kept entries get one of this many parts of the free disk space. Their files can have as much garbage, and a purge copies them.
+const KEPT_DISK_PARTS: u64 = 4;
 
 /// What a host is made of.
 pub struct HostOptions {
@@ -51,10 +55,16 @@ pub struct HostOptions {
 /// Limits of the entries that stay in a Raft log although the store durably has their changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionPolicy {
-    /// Entries kept at most.
+    /// A log is compacted when that removes this many entries.
     pub entries_max: u64,
-    /// Bytes of entries kept at most.
+    /// The same in bytes.
     pub bytes_max: usize,
+    /// The most entries that all logs of the node keep for absent or lagging replicas.
+    pub kept_entries_max: u64,
+    /// The same in bytes, if the disk has room.
+    pub kept_bytes_max: u64,
+    /// Replicas that catch up get no more entries while this many bytes wait to be applied on their node.
+    pub backlog_bytes_max: u64,
     /// How often the store is flushed if entries were applied, in milliseconds.
     pub flush_interval_ms: u64,
     /// The store is flushed earlier after this many applied bytes.
@@ -63,11 +73,22 @@ pub struct CompactionPolicy {
     pub upkeep_interval_ms: u64,
 }
 
+impl CompactionPolicy {
+    /// The length that a log reaches although no replica needs it.
+    pub(crate) fn usual_log(&self) -> LogAmount {
+        LogAmount { entries: self.entries_max, bytes: self.bytes_max as u64 }
+    }
+}
+
 impl Default for CompactionPolicy {
     fn default() -> CompactionPolicy {
         CompactionPolicy {
             entries_max: base::limits::RAFT_LOG_ENTRIES_MAX,
             bytes_max: base::limits::RAFT_LOG_BYTES_MAX,
+            kept_entries_max: 1 << 20,
+            // A start reads the whole log.
+            kept_bytes_max: 8 << 30,
+            backlog_bytes_max: 32 << 20,
             flush_interval_ms: 5_000,
             unflushed_bytes_max: base::limits::STORE_UNFLUSHED_BYTES_MAX,
             upkeep_interval_ms: 60_000,
@@ -94,6 +115,10 @@ pub(crate) struct HostContext {
     pub(crate) discounted_bytes: AtomicU64,
     /// Notified when the others exceed the limit.
     pub(crate) flush_wanted: Notify,
+    /// The memory of committed entries that wait to be applied.
+    pub(crate) backlog_bytes: AtomicU64,
+    /// Limits the old entries that are on their way to each node (`owner::catch_up`).
+    pub(crate) catch_up_windows: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     /// Snapshots that this node is receiving, with the bytes received so far.
     pub(crate) receiving: Mutex<BTreeMap<KeyspaceName, u64>>,
     /// See [`crate::HostOf::newly_led`].
@@ -117,6 +142,8 @@ impl HostContext {
             unflushed_bytes: AtomicU64::new(0),
             discounted_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
+            backlog_bytes: AtomicU64::new(0),
+            catch_up_windows: Mutex::default(),
             receiving: Mutex::default(),
             newly_led: Mutex::default(),
             leading_began: Notify::new(),
@@ -141,6 +168,34 @@ impl HostContext {
     pub(crate) fn compress(&self, data: &[u8]) -> Option<Vec<u8>> {
         let is_readable = self.cluster_version.get().has(Feature::SelfRepair);
         is_readable.then(|| crate::entry::compress(data)).flatten()
+    }
+
+    /// What the Raft logs have kept for other replicas at the last flush.
+    pub(crate) fn kept(&self) -> LogAmount {
+        let HostMetrics { kept_entries, kept_bytes, .. } = self.metrics.as_ref();
+        LogAmount { entries: kept_entries.load(Ordering::Relaxed), bytes: kept_bytes.load(Ordering::Relaxed) }
+    }
+
+    /// What they may keep.
+    pub(crate) fn kept_max(&self) -> LogAmount {
+        let policy = &self.options.compaction;
+        let room = match self.disk.allows(Purpose::Background) {
+            true => self.disk.room(Purpose::Background).saturating_add(self.kept().bytes),
+            false => return LogAmount::default(),
+        };
+        LogAmount {
+            entries: policy.kept_entries_max,
+            bytes: policy.kept_bytes_max.min(room / KEPT_DISK_PARTS),
+        }
+    }
+
+    /// Tells the operator that a long log is no longer kept. Followers are often a few entries behind, which is no news.
+    pub(crate) fn note_released(&self, shard: ShardId, amount: LogAmount, reason: &str) {
+        if amount.reaches(self.options.compaction.usual_log()) {
+            self.metrics.kept_logs_released.fetch_add(1, Ordering::Relaxed);
+            let LogAmount { entries, bytes } = amount;
+            tracing::info!(%shard, entries, bytes, reason, "the Raft log no longer keeps the entries that a replica lacks");
+        }
     }
 
     /// Whether the bug is injected. Always false in a release build.

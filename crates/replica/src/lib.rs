@@ -17,6 +17,7 @@
 //! 6. [`apply`]: the changes and the applied index go to the store in one atomic batch, without an fsync. After a
 //!    restart, the Raft log is replayed from the applied index that the store has durably ([`open`]).
 //! 7. [`host::flush`]: from time to time the store is flushed. Then the owner loop compacts the Raft log up to that point.
+//!    Within a budget, it keeps the entries that an absent replica lacks ([`retention`]).
 //!
 //! A read does not pass through the owner loop. The leader answers it from a view of the store while it holds a
 //! lease, and otherwise after a round of heartbeats.
@@ -61,6 +62,7 @@ pub mod damage;
 mod position;
 mod read_times;
 pub mod activity;
+mod retention;
 mod host_context;
 
 // One replica: its state, its Raft group, its owner loop, and the handle for its users.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters since the process started.
+/// Counters since the process started, and the present size of the kept logs.
 #[derive(Debug, Default)]
 pub struct HostMetrics {
     /// Raft entries proposed.
@@ -25,6 +25,16 @@ pub struct HostMetrics {
     pub throttled: AtomicU64,
     /// Times that a replica's Raft log was compacted.
     pub compactions: AtomicU64,
+    /// Entries that the Raft logs keep only for absent or lagging replicas.
+    pub kept_entries: AtomicU64,
+    /// Their bytes.
+    pub kept_bytes: AtomicU64,
+    /// The node's budget for these entries.
+    pub kept_entries_max: AtomicU64,
+    /// The node's budget for these bytes.
+    pub kept_bytes_max: AtomicU64,
+    /// Times that a replica has released a kept log that was longer than usual.
+    pub kept_logs_released: AtomicU64,
     /// Flushes of the store.
     pub flushes: AtomicU64,
     /// Snapshots from other nodes that were installed.

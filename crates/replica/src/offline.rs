@@ -16,8 +16,9 @@ use storage::{
 };
 
 use crate::entry::Entry;
+use crate::group::INITIAL_INDEX;
 use crate::membership::MEMBERSHIP_KEY;
-use crate::open::{FIRST_GENERATION, INITIAL_INDEX};
+use crate::open::FIRST_GENERATION;
 use crate::{Membership, clock_bound, entry};
 
 /// Bytes of entries that are read at a time.

@@ -17,20 +17,19 @@ use storage::{Fault, KeyspaceName, KvBatch, LogBatch, LogEntry, RaftLog, Replica
 
 use crate::bugs::Bug;
 use crate::entry::{self, EntryBuilder};
-use crate::group::Group;
 use crate::group::log_store::{LogStore, LogStoreOptions};
+use crate::group::{Group, INITIAL_INDEX};
 use crate::handle::ReplicaHandle;
 use crate::host_context::{HostContext, try_flush};
 use crate::inbox::Inbox;
 use crate::machine::StateMachine;
 use crate::membership::{Membership, stored_membership};
 use crate::owner::{Owner, OwnerOptions};
+use crate::retention::{KEPT_KEY, LogSizes};
 use crate::shared::{ReplicaFaults, Shared};
 use crate::snapshot::SnapshotHeader;
 use crate::trace::Event;
 
-/// The applied index of a replica's initial state. The entries of its log begin after it.
-pub(crate) const INITIAL_INDEX: LogIndex = LogIndex(1);
 /// The key among the node's values in the Raft log that names the keyspace of the last installed snapshot.
 const INSTALLING_KEY: &str = "installing";
 /// The key of the list of replicas that were removed, and whose keyspaces a crash may bring back.
@@ -216,7 +215,7 @@ fn open_named<M: StateMachine>(
     let stored = stored.unwrap_or_else(|| logged.clone());
     let membership = Membership { last_timestamp: logged.last_timestamp, ..stored };
     let faults = Arc::new(ReplicaFaults::new(context.clone(), name));
-    let log = open_log(context, &faults, state, &membership, &range, commit)?;
+    let log = open_log(context, name.replica, state, &membership, &range, commit)?;
     let newest_time = newest_timestamp(context.options.raft_log.as_ref(), name.replica, state, commit)?;
     let silent = restarted && membership.voters != [name.replica];
     let silent = silent && !context.has_bug(Bug::VoteAfterRestart);
@@ -230,11 +229,13 @@ fn open_named<M: StateMachine>(
     let Range { applied, last } = range;
     shared.appended.store(last.get(), std::sync::atomic::Ordering::SeqCst);
     context.trace(name.replica, || Event::Opened { term: state.term, commit, applied, last });
+    let kept = context.options.raft_log.node_value(KEPT_KEY)?.unwrap_or_default();
     let (sender, inbox) = Inbox::<M>::open();
     let owner = Owner::new(OwnerOptions {
         context: context.clone(),
         shared: shared.clone(),
         group,
+        log_sizes: LogSizes::open(name.replica, applied, &kept),
         newest_time,
         membership,
         durable_membership: logged,
@@ -297,7 +298,7 @@ fn check_no_gap(
 
 fn open_log(
     context: &Arc<HostContext>,
-    faults: &Arc<ReplicaFaults>,
+    replica: ReplicaId,
     state: &ReplicaLogState,
     membership: &Membership,
     range: &Range,
@@ -311,9 +312,8 @@ fn open_log(
     };
     let conf_state = membership.conf_state();
     LogStore::open(LogStoreOptions {
-        replica: faults.name.replica,
-        raft_log: context.options.raft_log.clone(),
-        faults: faults.clone(),
+        replica,
+        raft_log: context.options.raft_log.as_ref(),
         hard_state,
         conf_state,
         truncated: (state.truncated_index, state.truncated_term),

@@ -11,6 +11,7 @@
 //! evaluates only after it has applied the first entry of its own term. The proposed and unapplied bytes stay below a limit, plus one
 //! turn.
 
+mod catch_up;
 mod changes;
 mod check;
 mod compact;
@@ -42,7 +43,9 @@ use raft::eraftpb::{Entry, EntryType};
 use storage::Fault;
 use tokio::time::{MissedTickBehavior, interval_at};
 
+use self::catch_up::CatchUps;
 use self::changes::MembershipHistory;
+use self::compact::Keeping;
 use self::fault_injection::FaultInjection;
 use self::follower::Follower;
 use self::peers::Peers;
@@ -57,11 +60,13 @@ use crate::activity::{Applied, Slot};
 use crate::apply::{Applier, Change, Committed};
 use crate::batching::Batching;
 use crate::bugs::Bug;
+use crate::entry::rebuild_cost;
 use crate::group::{Group, GroupOutput};
 use crate::host_context::HostContext;
 use crate::inbox::{Answer, Inbox};
 use crate::machine::StateMachine;
 use crate::membership::Membership;
+use crate::retention::LogSizes;
 use crate::shared::Shared;
 use crate::trace::Event;
 
@@ -85,8 +90,10 @@ pub(crate) struct Owner<M: StateMachine> {
     entry_times: EntryTimes,
     /// The highest index that the store has applied, as of the beginning of this turn.
     applied: LogIndex,
-    /// Bytes written to the Raft log since the last compaction, with the cost of their deltas.
-    log_bytes: usize,
+    /// The sizes of the committed entries, with the cost of their deltas.
+    log_sizes: LogSizes,
+    keeping: Keeping,
+    catch_ups: CatchUps,
     fault_injection: FaultInjection,
 }
 
@@ -95,6 +102,7 @@ pub(crate) struct OwnerOptions<M: StateMachine> {
     pub(crate) context: Arc<HostContext>,
     pub(crate) shared: Arc<Shared<M::State>>,
     pub(crate) group: Group,
+    pub(crate) log_sizes: LogSizes,
     /// The time of the newest entry that is known to be committed.
     pub(crate) newest_time: Timestamp,
     /// The membership at the applied index of the store.
@@ -106,8 +114,16 @@ pub(crate) struct OwnerOptions<M: StateMachine> {
 
 impl<M: StateMachine> Owner<M> {
     pub(crate) fn new(options: OwnerOptions<M>) -> Owner<M> {
-        let OwnerOptions { context, shared, group, newest_time, membership, durable_membership, inbox } =
-            options;
+        let OwnerOptions {
+            context,
+            shared,
+            group,
+            log_sizes,
+            newest_time,
+            membership,
+            durable_membership,
+            inbox,
+        } = options;
         let applied = shared.applied.index();
         let slot = context.activity.add(
             shared.name.shard,
@@ -118,6 +134,7 @@ impl<M: StateMachine> Owner<M> {
         Owner {
             applier: Arc::new(Applier::new(context.clone(), shared.clone(), slot.clone())),
             slot,
+            keeping: Keeping::new(group.log().truncated().0, applied),
             context,
             shared,
             group,
@@ -132,7 +149,8 @@ impl<M: StateMachine> Owner<M> {
             quiescence: Quiescence::default(),
             entry_times: EntryTimes::new(newest_time),
             applied,
-            log_bytes: 0,
+            log_sizes,
+            catch_ups: CatchUps::default(),
             fault_injection: FaultInjection::default(),
         }
     }
@@ -225,6 +243,7 @@ impl<M: StateMachine> Owner<M> {
         self.note_logged()?;
         self.handle_controls()?;
         self.end_snapshots()?;
+        self.catch_up_followers()?;
         self.prove_if_wanted();
         self.drive()?;
         if self.role.has_pending_timeout_now() {
@@ -240,8 +259,8 @@ impl<M: StateMachine> Owner<M> {
             self.drive()?;
         }
         self.quiesce_if_idle();
-        self.compact()?;
-        // The consensus library may have met a damaged entry, and no other turn may follow.
+        self.compact();
+        // Applying an entry may have met damage, and no other turn may follow.
         self.check_faults()
     }
 
@@ -278,8 +297,7 @@ impl<M: StateMachine> Owner<M> {
             false => applied,
         };
         self.group.applied(applied);
-        // The library returns an entry as committed only if it is durable here, so it can be read from disk again.
-        self.group.log_mut().evict(applied);
+        self.evict_applied(applied);
     }
 
     fn note_logged(&mut self) -> storage::Result<()> {
@@ -329,6 +347,7 @@ impl<M: StateMachine> Owner<M> {
         let mut committed = Vec::with_capacity(entries.len());
         for entry in entries {
             let index = LogIndex(entry.index);
+            self.log_sizes.push(index, (entry.data.len() + rebuild_cost(&entry.data)) as u64);
             let change = match entry.entry_type {
                 EntryType::EntryNormal => {
                     self.entry_times.note_committed(&entry.data);

@@ -25,6 +25,7 @@ use self::read_lease::HeldLease;
 pub use self::read_lease::{READ_LEASE_MAX, ReadLease};
 use self::wanted_views::WantedViews;
 use crate::membership::Membership;
+use crate::retention::KeptLog;
 
 /// A number that only increases.
 #[derive(Debug, Default)]
@@ -111,6 +112,10 @@ pub(crate) struct Shared<S> {
     pub(crate) awaits_applied: AtomicBool,
     /// Whether the Raft log should be compacted whatever its size.
     pub(crate) compaction_wanted: AtomicBool,
+    /// What the Raft log keeps for other replicas, within the node's budget.
+    pub(crate) kept: Mutex<Option<KeptLog>>,
+    /// Nothing is kept for an absent replica that lacks the entry at this index.
+    pub(crate) released: Mark,
     /// The last purpose that the group has no disk space for, if this replica leads. See `space::encode_stopped`.
     pub(crate) refused_purpose: AtomicU8,
     /// A follower that lacks the disk space for what this leader has to send. 0 for none.
@@ -170,6 +175,8 @@ impl<S> Shared<S> {
             unflushed: AtomicBool::new(true),
             awaits_applied: AtomicBool::new(true),
             compaction_wanted: AtomicBool::new(false),
+            kept: Mutex::new(None),
+            released: Mark::default(),
             refused_purpose: AtomicU8::new(0),
             waits_for_space: AtomicU64::new(0),
             stopping: AtomicBool::new(false),

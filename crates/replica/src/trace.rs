@@ -59,6 +59,8 @@ pub enum Event {
     Transfers { to: ReplicaId },
     /// Offers a snapshot to a replica that needs compacted entries.
     Offers { to: ReplicaId, index: LogIndex },
+    /// Has read entries from the disk for a replica that is behind.
+    ReadFor { to: ReplicaId, first: LogIndex, last: LogIndex },
     /// Stopped.
     Stopped,
 }
@@ -142,6 +144,7 @@ impl fmt::Display for Event {
                 }
             }
             Event::Transfers { to } => write!(f, "transfers leadership to {to}"),
+            Event::ReadFor { to, first, last } => write!(f, "has read {first} to {last} for {to}"),
             Event::Offers { to, index } => write!(f, "offers {to} a snapshot at {index}"),
             Event::Stopped => write!(f, "stopped"),
         }

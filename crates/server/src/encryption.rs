@@ -130,7 +130,7 @@ impl Encryption {
         let (of_log, of_store, of_segments) =
             (raft_log.rewrite_outdated(), store.rewrite_outdated(), segments.rewrite_outdated());
         if of_log == Ok(false) {
-            host.compact_logs();
+            host.release_logs("the data key is being replaced");
         }
         if [of_log?, of_store?, of_segments?] == [true; 3] {
             self.directory.complete_rewrite()?;

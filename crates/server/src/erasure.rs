@@ -2,14 +2,16 @@
 //! (`docs/decisions/108-erasing-removed-replicas.md`).
 //!
 //! One pass covers all removals before it. Invariants: passes take a bounded share of the time, however many replicas are removed. An
-//! erasure that cannot end is a warning of the node.
+//! erasure that cannot end is a warning of the node. Entries that are kept for an absent replica delay an erasure, unless a placement
+//! excludes this node or a history was removed.
 
 mod set_aside;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::{NodeId, ReplicaId};
+use base::{NodeId, ReplicaId, Timestamp};
 use parking_lot::Mutex;
 use router::Host;
 use storage::{DataDirectory, DiskStore, EngineRaftLog, FaultKind, LogErasure, TemporaryFiles};
@@ -28,6 +30,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const PAUSE_AFTER_PASS: Duration = Duration::from_secs(4);
 /// Longer than an idle cursor keeps its read view.
 const WARN_AFTER: Duration = Duration::from_secs(120);
+/// An erasure that may wait copies at most so many bytes of kept entries, because writers wait meanwhile.
+const KEPT_BYTES_MAX: u64 = 4 << 20;
 const WARNING: &str = "erasure";
 const SET_ASIDE_WARNING: &str = "erasure of set-aside";
 
@@ -49,6 +53,8 @@ struct Work {
     /// Since when each step has left something.
     unfinished_since: Option<Instant>,
     former: FormerData,
+    /// The last removal of a history that the catalog has shown.
+    forgotten: Option<Timestamp>,
 }
 
 impl Erasure {
@@ -100,7 +106,17 @@ impl Erasure {
         if self.host.fault_latch().get().is_some() {
             return None;
         }
-        let (of_log, of_store) = (self.erase_log(&mut work.pass), self.store.erase_dropped());
+        let catalog = self.host.catalog_state();
+        if let Some(last) = catalog.as_ref().map(|catalog| catalog.last_forgotten())
+            && work.forgotten.replace(last).is_some_and(|before| before < last)
+        {
+            // The kept entries of any shard would keep the files with the removed values.
+            self.host.release_logs("a history was removed");
+        }
+        let is_urgent = catalog
+            .zip(self.directory.identity())
+            .is_some_and(|(catalog, own)| is_excluded(&catalog, own.node_id));
+        let (of_log, of_store) = (self.erase_log(&mut work.pass, is_urgent), self.store.erase_dropped());
         if let Some(damage) = of_log.as_ref().err().filter(|fault| fault.kind == FaultKind::Corruption) {
             self.host.fault_latch().set(damage.clone());
         }
@@ -127,7 +143,16 @@ impl Erasure {
         of_log.ok().flatten()
     }
 
-    fn erase_log(&self, pass: &mut Option<(ReplicaId, LogErasure)>) -> storage::Result<Option<ReplicaId>> {
+    fn erase_log(
+        &self,
+        pass: &mut Option<(ReplicaId, LogErasure)>,
+        is_urgent: bool,
+    ) -> storage::Result<Option<ReplicaId>> {
+        // Otherwise each split, move or drop would cost an absent node snapshots of all its shards.
+        if !is_urgent && self.host.metrics().kept_bytes.load(Ordering::Relaxed) > KEPT_BYTES_MAX {
+            *pass = None;
+            return Ok(None);
+        }
         if pass.is_none()
             && let Some(replica) = self.host.unerased_removal()?
         {
@@ -137,7 +162,10 @@ impl Erasure {
         }
         let Some((_, erasure)) = pass else { return Ok(None) };
         if !self.raft_log.finish_erasure(erasure)? {
-            self.host.compact_logs();
+            match is_urgent {
+                true => self.host.release_logs("a placement requires an erasure"),
+                false => self.host.compact_logs(),
+            }
             return Ok(None);
         }
         Ok(pass.take().map(|(replica, _)| replica))

@@ -12,6 +12,12 @@ use crate::Failure;
 
 /// Files of the Raft log, the journals, tables that are being written or compacted, listeners, and the runtime.
 const OWN_FILES: usize = 96;
+/// So many of them are for the Raft log, which keeps all its files open.
+const OWN_LOG_FILES: usize = 24;
+/// For absent replicas, the Raft log also gets a part of the files beyond a low limit.
+const LOW_LIMIT: usize = 1_024;
+const KEPT_LOG_SHARE: usize = 8;
+const KEPT_LOG_FILES_MAX: usize = 768;
 /// Tables of the store that stay open: a part of all files, within these limits.
 const OPEN_TABLES_SHARE: usize = 8;
 const OPEN_TABLES_MIN: usize = 32;
@@ -33,6 +39,8 @@ const CLIENTS_ENOUGH: usize = 1_000;
 pub(crate) struct FileLimits {
     /// Tables of the store.
     pub(crate) tables: usize,
+    /// Further files of the Raft log, while replicas are absent.
+    kept_log: usize,
     /// Connections of clients.
     pub(crate) clients: usize,
 }
@@ -70,8 +78,14 @@ impl FileLimits {
         let tables = (files / OPEN_TABLES_SHARE).clamp(OPEN_TABLES_MIN, OPEN_TABLES_MAX);
         let tables = tables.max((files / MANY_TABLES_SHARE).min(MANY_TABLES_MAX));
         let peers = (files / PEER_CONNECTIONS_SHARE).clamp(PEER_CONNECTIONS_MIN, PEER_CONNECTIONS_MAX);
-        let own = OWN_FILES + ADMIN_CONNECTIONS_MAX + tables + peers;
-        FileLimits { tables, clients: files.saturating_sub(own) }
+        let kept_log = (files.saturating_sub(LOW_LIMIT) / KEPT_LOG_SHARE).min(KEPT_LOG_FILES_MAX);
+        let own = OWN_FILES + ADMIN_CONNECTIONS_MAX + tables + peers + kept_log;
+        FileLimits { tables, kept_log, clients: files.saturating_sub(own) }
+    }
+
+    /// The most bytes that the Raft log may keep for absent replicas. Its files can also have as much garbage, and a copy.
+    pub(crate) fn kept_log_bytes(self) -> u64 {
+        (OWN_LOG_FILES + self.kept_log) as u64 * storage::LogOptions::default().file_bytes / 3
     }
 }
 
@@ -82,9 +96,9 @@ mod tests {
     #[test]
     fn clients_get_what_the_node_does_not_need_itself() {
         assert_eq!(FileLimits::of(100).clients, 0);
-        assert_eq!(FileLimits::of(256), FileLimits { tables: 32, clients: 32 });
-        assert_eq!(FileLimits::of(1_024), FileLimits { tables: 128, clients: 608 });
-        assert_eq!(FileLimits::of(65_536), FileLimits { tables: 4_096, clients: 60_768 });
+        assert_eq!(FileLimits::of(256), FileLimits { tables: 32, kept_log: 0, clients: 32 });
+        assert_eq!(FileLimits::of(1_024), FileLimits { tables: 128, kept_log: 0, clients: 608 });
+        assert_eq!(FileLimits::of(65_536), FileLimits { tables: 4_096, kept_log: 768, clients: 60_000 });
         assert_eq!([524_288, usize::MAX].map(|files| FileLimits::of(files).tables), [32_768, 65_536]);
     }
 }

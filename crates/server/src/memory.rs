@@ -35,6 +35,15 @@ pub(crate) fn flush_factor(machine_bytes: u64) -> u64 {
     (machine_bytes / MACHINE_BYTES_PER_FLUSH_FACTOR).clamp(1, FLUSH_FACTOR_MAX)
 }
 
+/// How many entries the Raft log may keep for absent replicas. Its index of them gets a sixteenth of the memory.
+pub(crate) fn kept_entries_max(machine_bytes: u64) -> u64 {
+    /// The size of `ThinEntryIndex` in `raft-engine`.
+    const INDEX_BYTES: u64 = 48;
+    /// A start reads each entry's record.
+    const ENTRIES_MAX: u64 = 16_000_000;
+    (machine_bytes / 16 / INDEX_BYTES).min(ENTRIES_MAX)
+}
+
 /// The warning for a node that may need more memory than it has, or that has next to none for clients.
 pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64) -> Option<String> {
     if request_memory < MIB {

@@ -55,6 +55,9 @@ const NODE_REGION: u64 = 0;
 /// A region with one entry, read to make `raft-engine` forget the block that a thread read last.
 const EVICTION_REGION: u64 = u64::MAX;
 
+/// After a read of this size, the thread forgets its block. Otherwise each thread of a pool would keep a large one.
+const CACHED_BYTES_MAX: usize = 512 << 10;
+
 /// Key of a replica's state.
 const STATE_KEY: &[u8] = b"state";
 /// Key of [`crate::ReplicaWrites::initial`].
@@ -357,6 +360,9 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
             caught("reading", || {
                 engine.fetch_entries_to::<EntryIndexed>(region, low, high, Some(bytes_max), &mut found)
             })?;
+            if found.iter().map(|entry| entry.data.len()).sum::<usize>() >= CACHED_BYTES_MAX {
+                caught("reading", || engine.get_entry::<EntryIndexed>(EVICTION_REGION, 1))?;
+            }
             found
                 .into_iter()
                 .zip(low..)
@@ -390,11 +396,14 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
 
     /// Also removes old files and may rewrite their live entries. Call it every few seconds, from a thread that may
     /// block.
-    fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
+    fn usage(&self, kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)> {
         let used = || self.files.engine.get_used_size() as u64;
         let is_scarce = !self.budget.allows(Purpose::Background);
         if is_scarce {
             self.shrink()?;
+        } else if used() < kept_bytes.saturating_mul(2) {
+            // A purge would copy more than it frees.
+            return Ok((used(), Vec::new()));
         }
         let has_room = self.has_room_to_purge(used())?;
         // In a burst, the entries that are still needed fill much of the log. A purge would copy them.

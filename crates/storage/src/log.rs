@@ -100,8 +100,9 @@ pub trait RaftLog: Send + Sync + 'static {
         DiskBudget::default()
     }
 
-    /// Bytes on disk, and the replicas whose old entries keep the log from shrinking.
-    fn usage(&self) -> Result<(u64, Vec<ReplicaId>)>;
+    /// Bytes on disk, and the replicas whose old entries keep the log from shrinking. `kept_bytes` of the entries will
+    /// not be compacted soon, because absent replicas need them.
+    fn usage(&self, kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)>;
 
     /// Reads about `bytes_max` more bytes of the log's files, and checks them. Returns whether that has completed a pass,
     /// which a log without files does at once. Blocks on disk.

@@ -1,12 +1,12 @@
 //! The Raft log of one replica as the consensus library reads it: recent entries in memory, older ones on disk.
 //!
 //! The library owns it, and [`crate::group::Group`] changes it. Always holds: the cache has all entries from some index
-//! to the end of the log, among them all that are not applied or not durable. So the library never waits for the disk
-//! to return a committed entry. If the disk has a fault, the replica or the node stops, and the library gets the
-//! error "temporarily unavailable".
+//! to the end of the log, among them all that are not applied or not durable. The terms of all entries are in memory too.
+//! So the library never waits for the disk. Older entries are "temporarily unavailable" until `owner::catch_up` has read them.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::{LogIndex, ReplicaId, Term};
 use parking_lot::Mutex;
@@ -16,22 +16,23 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 use storage::{Fault, LogEntry, RaftLog};
 
 use crate::bugs::{Bug, InjectedBug};
-use crate::shared::ReplicaFaults;
 
 /// Bytes of entries that are read at a time while a replica is opened.
 const OPEN_CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
 /// See the module's comment.
 pub(crate) struct LogStore {
-    replica: ReplicaId,
-    raft_log: Arc<dyn RaftLog>,
-    faults: Arc<ReplicaFaults>,
     initial: RaftState,
     truncated: (LogIndex, Term),
     cache: VecDeque<Entry>,
-    /// The last entry that was removed from the cache. The library may ask for its term, and would panic if it could
-    /// not be read.
-    evicted: (LogIndex, Term),
+    /// The last entry that is not in the cache.
+    evicted: LogIndex,
+    /// The first entry of each term that begins after `truncated`, up to `evicted`.
+    term_starts: Vec<(LogIndex, Term)>,
+    /// The entries from the disk that the library is about to ask for.
+    read: Mutex<Option<Vec<Entry>>>,
+    /// Whether the library has asked in vain for entries on the disk.
+    missed: AtomicBool,
     last: (LogIndex, Term),
     /// Replicas that need compacted entries.
     behind: Mutex<BTreeSet<ReplicaId>>,
@@ -40,10 +41,9 @@ pub(crate) struct LogStore {
 }
 
 /// What [`LogStore::open`] needs to know.
-pub(crate) struct LogStoreOptions {
+pub(crate) struct LogStoreOptions<'l> {
     pub(crate) replica: ReplicaId,
-    pub(crate) raft_log: Arc<dyn RaftLog>,
-    pub(crate) faults: Arc<ReplicaFaults>,
+    pub(crate) raft_log: &'l dyn RaftLog,
     pub(crate) hard_state: HardState,
     pub(crate) conf_state: ConfState,
     pub(crate) truncated: (LogIndex, Term),
@@ -53,28 +53,33 @@ pub(crate) struct LogStoreOptions {
 
 impl LogStore {
     /// Reads every entry after `applied` into memory. Faults if one is missing or damaged.
-    pub(crate) fn open(options: LogStoreOptions) -> storage::Result<LogStore> {
-        let LogStoreOptions { replica, raft_log, faults, hard_state, conf_state, truncated, last, applied } =
-            options;
+    pub(crate) fn open(options: LogStoreOptions<'_>) -> storage::Result<LogStore> {
+        let LogStoreOptions { replica, raft_log, hard_state, conf_state, truncated, last, applied } = options;
         let mut store = LogStore {
-            replica,
-            raft_log,
-            faults,
             initial: RaftState { hard_state, conf_state },
             truncated,
             cache: VecDeque::new(),
-            evicted: truncated,
+            evicted: applied,
+            term_starts: Vec::new(),
+            read: Mutex::default(),
+            missed: AtomicBool::new(false),
             last: truncated,
             behind: Mutex::default(),
             bug: InjectedBug::default(),
         };
-        if applied > truncated.0 && applied <= last {
-            store.evicted = (applied, store.read_one(applied)?.term);
-            store.last = store.evicted;
+        if applied > truncated.0 {
+            let term_at = |index: LogIndex| {
+                let found = read_entries(raft_log, replica, index..index.next(), usize::MAX)?;
+                found.first().map(|entry| Term(entry.term)).ok_or_else(|| {
+                    Fault::corruption(format!("entry {index} of the Raft log of {replica} is missing"))
+                })
+            };
+            store.last = (applied, term_at(applied)?);
+            store.find_term_starts(truncated, store.last, &term_at)?;
         }
         let mut next = applied.next();
         while next <= last {
-            for entry in store.raft_log.entries(replica, next, last.next(), OPEN_CHUNK_BYTES)? {
+            for entry in raft_log.entries(replica, next, last.next(), OPEN_CHUNK_BYTES)? {
                 if entry.index != next {
                     let message =
                         format!("the Raft log of {replica} has entry {} in place of {next}", entry.index);
@@ -85,10 +90,29 @@ impl LogStore {
                 next = next.next();
             }
         }
-        if store.last.0 < last {
-            store.last = (last, store.read_one(last)?.term);
-        }
         Ok(store)
+    }
+
+    /// Bisects the log between two entries. Terms ascend, so no term begins between two entries of the same term.
+    fn find_term_starts(
+        &mut self,
+        low: (LogIndex, Term),
+        high: (LogIndex, Term),
+        term_at: &dyn Fn(LogIndex) -> storage::Result<Term>,
+    ) -> storage::Result<()> {
+        if low.1 == high.1 {
+            return Ok(());
+        }
+        if low.0.next() == high.0 {
+            self.term_starts.push(high);
+            return Ok(());
+        }
+        // A log that was never compacted begins with a new term.
+        let index =
+            if low == self.truncated { low.0.next() } else { LogIndex(low.0.get().midpoint(high.0.get())) };
+        let middle = (index, term_at(index)?);
+        self.find_term_starts(low, middle, term_at)?;
+        self.find_term_starts(middle, high, term_at)
     }
 
     /// Injects a bug.
@@ -118,7 +142,10 @@ impl LogStore {
     /// from disk.
     pub(crate) fn evict(&mut self, index: LogIndex) {
         while let Some(entry) = self.cache.pop_front_if(|cached| cached.index <= index.get()) {
-            self.evicted = (LogIndex(entry.index), Term(entry.term));
+            self.evicted = LogIndex(entry.index);
+            if self.term_starts.last().unwrap_or(&self.truncated).1 != Term(entry.term) {
+                self.term_starts.push((self.evicted, Term(entry.term)));
+            }
         }
         if self.cache.is_empty() {
             self.cache.shrink_to(64);
@@ -128,8 +155,24 @@ impl LogStore {
     /// Records that entries up to `index` are compacted.
     pub(crate) fn compact(&mut self, index: LogIndex, term: Term) {
         assert!(index > self.truncated.0, "compaction goes forward");
-        self.truncated = (index, term);
         self.evict(index);
+        self.truncated = (index, term);
+        self.term_starts.retain(|(start, _)| *start > index);
+    }
+
+    /// The last entry that is not in memory.
+    pub(crate) fn evicted(&self) -> LogIndex {
+        self.evicted
+    }
+
+    /// Sets the answer to the library's next request for entries on the disk.
+    pub(super) fn set_read(&mut self, entries: Option<Vec<Entry>>) {
+        *self.read.get_mut() = entries;
+    }
+
+    /// Whether the library has missed entries on the disk since the last call.
+    pub(crate) fn take_missed(&mut self) -> bool {
+        std::mem::take(self.missed.get_mut())
     }
 
     /// Replicas that have needed compacted entries since the last call.
@@ -138,49 +181,22 @@ impl LogStore {
     }
 
     /// The term of an entry of the log, or of the last compacted one.
-    pub(crate) fn term_of(&self, index: LogIndex) -> storage::Result<Option<Term>> {
+    pub(crate) fn term_of(&self, index: LogIndex) -> Option<Term> {
         if index < self.truncated.0 || index > self.last.0 {
-            return Ok(None);
+            return None;
         }
-        if index == self.truncated.0 {
-            return Ok(Some(self.truncated.1));
+        if index == self.last.0 {
+            return Some(self.last.1);
         }
-        if let Some((_, term)) = [self.last, self.evicted].into_iter().find(|known| known.0 == index) {
-            return Ok(Some(term));
+        if index > self.evicted {
+            return self.cached(index.get()).map(|entry| Term(entry.term));
         }
-        match self.cached(index.get()) {
-            Some(entry) => Ok(Some(Term(entry.term))),
-            None => self.read_one(index).map(|entry| Some(entry.term)),
-        }
+        Some(self.term_starts.iter().rfind(|(start, _)| *start <= index).unwrap_or(&self.truncated).1)
     }
 
     fn cached(&self, index: u64) -> Option<&Entry> {
         let offset = index.checked_sub(self.cache.front()?.index)?;
         self.cache.get(usize::try_from(offset).ok()?)
-    }
-
-    fn read_one(&self, index: LogIndex) -> storage::Result<LogEntry> {
-        let found = self.raft_log.entries(self.replica, index, index.next(), usize::MAX)?;
-        found.into_iter().next().ok_or_else(|| {
-            Fault::corruption(format!("entry {index} of the Raft log of {} is missing", self.replica))
-        })
-    }
-
-    fn read_range(&self, low: u64, high: u64, bytes_max: usize) -> storage::Result<Vec<Entry>> {
-        let first_cached = self.cache.front().map_or(u64::MAX, |entry| entry.index);
-        let disk_high = high.min(first_cached);
-        let read = self.raft_log.entries(self.replica, LogIndex(low), LogIndex(disk_high), bytes_max)?;
-        let mut entries = read.into_iter().map(to_raft).collect::<storage::Result<Vec<_>>>()?;
-        if entries.len() as u64 == disk_high - low {
-            entries.extend((disk_high..high).map_while(|index| self.cached(index).cloned()));
-        }
-        Ok(entries)
-    }
-
-    /// Reports a fault. The library gets the error `answer`.
-    fn give_up(&self, fault: Fault, answer: StorageError) -> raft::Error {
-        self.faults.report(fault.context(format!("Raft log of {}", self.replica)));
-        raft::Error::Store(answer)
     }
 }
 
@@ -203,10 +219,15 @@ impl raft::Storage for LogStore {
         let max_size = max_size.into();
         let mut entries = if self.cached(low).is_some() {
             (low..high).map_while(|index| self.cached(index).cloned()).collect()
+        } else if let Some(read) = self.read.lock().take() {
+            assert!(
+                read.first().is_none_or(|entry| entry.index == low),
+                "these entries were read for this request"
+            );
+            read
         } else {
-            let bytes_max = max_size.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX));
-            self.read_range(low, high, bytes_max)
-                .map_err(|fault| self.give_up(fault, StorageError::LogTemporarilyUnavailable))?
+            self.missed.store(true, Ordering::Relaxed);
+            return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
         };
         raft::util::limit_size(&mut entries, max_size);
         Ok(entries)
@@ -214,8 +235,7 @@ impl raft::Storage for LogStore {
 
     fn term(&self, index: u64) -> raft::Result<u64> {
         let index = LogIndex(index);
-        // The library panics on every error but "unavailable" here, and on that one when it reads entries.
-        match self.term_of(index).map_err(|fault| self.give_up(fault, StorageError::Unavailable))? {
+        match self.term_of(index) {
             Some(term) => Ok(term.get()),
             None if index < self.truncated.0 => Err(raft::Error::Store(StorageError::Compacted)),
             None => Err(raft::Error::Store(StorageError::Unavailable)),
@@ -235,6 +255,16 @@ impl raft::Storage for LogStore {
         self.behind.lock().insert(ReplicaId(to));
         Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
+}
+
+/// Reads at least one entry of a range from the disk, and about `bytes_max` at most.
+pub(crate) fn read_entries(
+    raft_log: &dyn RaftLog,
+    replica: ReplicaId,
+    range: Range<LogIndex>,
+    bytes_max: usize,
+) -> storage::Result<Vec<Entry>> {
+    raft_log.entries(replica, range.start, range.end, bytes_max)?.into_iter().map(to_raft).collect()
 }
 
 /// An entry of the library in the form of the log writer. Shares the data.

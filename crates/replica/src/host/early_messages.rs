@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{MonoTime, NodeId, ReplicaId};
 use raft::eraftpb::{Message, MessageType};
 
-use crate::open::INITIAL_INDEX;
+use crate::group::INITIAL_INDEX;
 
 /// After this time, the replica counts as missing.
 const WAIT_MAX: Duration = Duration::from_millis(250);

@@ -1,6 +1,6 @@
 //! The background task of a node: it flushes the store regularly, and tells the owner loops up to which index it is
 //! durable. It also raises the bound of the node's clock, closes old read times, and stops the replicas in which the
-//! store has found damage.
+//! store has found damage. After each flush, it holds the kept Raft logs to their budget, and frees files of the Raft log.
 //!
 //! Always holds: an owner loop compacts its Raft log only up to an index that a flush has made durable.
 
@@ -10,14 +10,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use storage::fault::FaultKind;
-use storage::{Fault, KeyspaceName, Purpose};
+use storage::{Fault, KeyspaceName, LogBatch, Purpose};
+use tokio::sync::Notify;
 
 use crate::clock_bound;
 use crate::host_context::{HostContext, try_flush};
 use crate::metrics::count;
+use crate::retention::{self, KEPT_KEY, KeptLog};
 use crate::shared::Shared;
 
-/// For so many rounds after the last write, the Raft log removes files that the owner loops have freed meanwhile.
+/// For so many rounds after its last change, the Raft log removes files that the owner loops have freed meanwhile.
 const IDLE_PURGES: u32 = 3;
 /// The interval on a disk that is nearly full, where each flush lets the Raft log shrink.
 const SCARCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +36,10 @@ pub(crate) trait Flushed: Send + Sync {
     fn note_durable(&self, index: base::LogIndex);
     /// The node's Raft log cannot free disk space until this replica compacts its part.
     fn want_compaction(&self);
+    /// What its Raft log keeps for other replicas.
+    fn kept(&self) -> Option<KeptLog>;
+    /// Keeps nothing more for absent replicas that lack an applied entry up to `index`.
+    fn release(&self, index: base::LogIndex);
     /// Wakes the owner loop and all readers that wait.
     fn wake_all(&self);
     /// Stops the replica, or the node.
@@ -63,6 +69,15 @@ impl<S: Send + Sync> Flushed for Shared<S> {
         self.owner.notify_one();
     }
 
+    fn kept(&self) -> Option<KeptLog> {
+        *self.kept.lock()
+    }
+
+    fn release(&self, index: base::LogIndex) {
+        self.released.raise(index.min(self.applied.index()).get());
+        self.owner.notify_one();
+    }
+
     fn wake_all(&self) {
         self.owner.notify_one();
         self.readers.notify_waiters();
@@ -82,9 +97,9 @@ pub(crate) async fn run(
     replicas: Replicas,
     stop: tokio::sync::oneshot::Receiver<()>,
 ) {
+    let flushed = Notify::new();
     let serve = async {
         let interval = Duration::from_millis(context.options.compaction.flush_interval_ms);
-        let mut idle_rounds = 0;
         loop {
             let is_scarce = !context.disk.allows(Purpose::Background);
             let interval = if is_scarce { interval.min(SCARCE_INTERVAL) } else { interval };
@@ -93,9 +108,12 @@ pub(crate) async fn run(
                 () = context.flush_wanted.notified() => {}
                 () = tokio::time::sleep(interval) => {}
             }
-            if let Err(fault) = flush(&context, &replicas, &mut idle_rounds).await {
+            if let Err(fault) =
+                flush(&context, &replicas).await.and_then(|()| limit_kept(&context, &replicas()))
+            {
                 context.latch.set(fault.context("flushing the store"));
             }
+            flushed.notify_one();
         }
     };
     tokio::select! {
@@ -103,6 +121,7 @@ pub(crate) async fn run(
         _ = context.latch.wait() => {}
         _ = stop => {}
         () = serve => {}
+        Err(fault) = purge(&context, &replicas, &flushed) => context.latch.set(fault.context("purging the Raft log")),
         () = clock_bound::keep_raising(&context) => {}
     }
     replicas().iter().for_each(|replica| replica.wake_all());
@@ -121,30 +140,71 @@ pub(crate) fn report_damaged(context: &HostContext, replicas: impl FnOnce() -> V
     }
 }
 
-async fn flush(
-    context: &Arc<HostContext>,
-    replicas: &Replicas,
-    idle_rounds: &mut u32,
-) -> storage::Result<()> {
+async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Result<()> {
     let bytes_applied = context.unflushed_bytes.swap(0, Ordering::SeqCst);
     context.discounted_bytes.store(0, Ordering::Relaxed);
     let lacks_space = !context.disk.allows(Purpose::Background);
     context.read_times.expire(context.options.clock.monotonic(), bytes_applied, lacks_space);
     report_damaged(context, replicas);
     let unflushed: Vec<_> = replicas().into_iter().filter(|replica| replica.take_unflushed()).collect();
-    *idle_rounds = if unflushed.is_empty() { idle_rounds.saturating_add(1) } else { 0 };
     if !unflushed.is_empty() {
         make_durable(context, &unflushed).await?;
     }
-    if *idle_rounds <= IDLE_PURGES || !context.disk.allows(Purpose::Background) {
+    Ok(())
+}
+
+/// Releases the kept logs that exceed the node's budget. Publishes and records the sizes of the others.
+fn limit_kept(context: &HostContext, replicas: &[Arc<dyn Flushed>]) -> storage::Result<()> {
+    let (mut logs, budget) =
+        (Vec::from_iter(replicas.iter().filter_map(|replica| replica.kept())), context.kept_max());
+    let excess = BTreeMap::from_iter(
+        retention::take_excess(&mut logs, budget).into_iter().map(|log| (log.replica, log)),
+    );
+    for replica in replicas {
+        if let Some(log) = excess.get(&replica.name().replica) {
+            context.note_released(replica.name().shard, log.amount, "they take most of the node's budget");
+            replica.release(log.after.next());
+        }
+    }
+    let (metrics, total) = (&context.metrics, retention::total(&logs));
+    metrics.kept_entries.store(total.entries, Ordering::Relaxed);
+    metrics.kept_bytes.store(total.bytes, Ordering::Relaxed);
+    metrics.kept_entries_max.store(budget.entries, Ordering::Relaxed);
+    metrics.kept_bytes_max.store(budget.bytes, Ordering::Relaxed);
+    let record = retention::encode(&logs);
+    if record != context.options.raft_log.node_value(KEPT_KEY)?.unwrap_or_default() {
+        let (node, latch) = (vec![(KEPT_KEY.to_owned(), record)], context.latch.clone());
+        let done =
+            Box::new(move |written: storage::Result<()>| written.unwrap_or_else(|fault| latch.set(fault)));
+        context.options.log_writer.submit(LogBatch { replicas: Vec::new(), node }, done);
+    }
+    Ok(())
+}
+
+/// Frees files of the Raft log after each flush, until a fault. Flushes do not wait for that, because it may copy long kept logs.
+async fn purge(context: &HostContext, replicas: &Replicas, flushed: &Notify) -> storage::Result<()> {
+    let (mut seen, mut used_bytes, mut idle_rounds) = ([0; 4], 0, 0_u32);
+    loop {
+        flushed.notified().await;
+        let (metrics, kept_bytes) = (&context.metrics, context.kept().bytes);
+        let [flushes, compactions] =
+            [&metrics.flushes, &metrics.compactions].map(|counter| counter.load(Ordering::Relaxed));
+        let now = [flushes, compactions, kept_bytes, used_bytes];
+        idle_rounds =
+            if std::mem::replace(&mut seen, now) == now { idle_rounds.saturating_add(1) } else { 0 };
+        if idle_rounds > IDLE_PURGES && context.disk.allows(Purpose::Background) {
+            continue;
+        }
         let log = context.options.raft_log.clone();
-        let (_, pinning) = context.blocking(move |_| log.usage()).await?;
+        let (bytes, pinning) = context.blocking(move |_| log.usage(kept_bytes)).await?;
+        used_bytes = bytes;
         if !pinning.is_empty() {
+            // The engine asks ten times before it copies the entries that a replica keeps.
+            idle_rounds = 0;
             let is_pinning = |replica: &&Arc<dyn Flushed>| pinning.contains(&replica.name().replica);
             replicas().iter().filter(is_pinning).for_each(|replica| replica.want_compaction());
         }
     }
-    Ok(())
 }
 
 async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<dyn Flushed>]) -> storage::Result<()> {

@@ -3,10 +3,10 @@
 //! Created when the replica wins an election, and dropped when the term ends. Then every client that still waits gets
 //! an error: its command may or may not be committed by another leader.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
-use base::{Error, LogIndex, MonoTime, Term, Timestamp};
+use base::{Error, LogIndex, MonoTime, ReplicaId, Term, Timestamp};
 
 use super::receipts::Receipts;
 use super::send;
@@ -42,6 +42,8 @@ pub(super) struct Leader<M: StateMachine> {
     /// Ticks without anything to do.
     pub(super) idle_ticks: u64,
     pub(super) log_stall: LogStall,
+    /// The tick in which each voter was first found not to exist.
+    pub(super) missing_since: BTreeMap<ReplicaId, u64>,
 }
 
 /// Answers that are sent once the entry at `index` is committed.
@@ -119,6 +121,7 @@ impl<M: StateMachine> Leader<M> {
             has_transferred: false,
             idle_ticks: 0,
             log_stall: LogStall::default(),
+            missing_since: BTreeMap::new(),
         }
     }
 

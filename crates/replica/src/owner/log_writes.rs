@@ -11,7 +11,6 @@ use storage::{LogBatch, ReplicaLogState, ReplicaWrites};
 
 use super::Owner;
 use crate::bugs::Bug;
-use crate::entry::rebuild_cost;
 use crate::group::Logging;
 use crate::machine::StateMachine;
 use crate::metrics::count;
@@ -48,8 +47,6 @@ impl<M: StateMachine> Owner<M> {
         let last = runs.last().and_then(|run| run.last()).map(|entry| entry.index);
         let term = vote.then(|| self.group.term());
         self.trace(|| Event::Logging { number, entries: first.zip(last), vote: term });
-        self.log_bytes +=
-            runs.iter().flatten().map(|entry| entry.data.len() + rebuild_cost(&entry.data)).sum::<usize>();
         let replica = self.shared.name.replica;
         let mut writes = Vec::with_capacity(runs.len() + 1);
         writes.extend(

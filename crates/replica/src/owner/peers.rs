@@ -76,6 +76,7 @@ impl<M: StateMachine> Owner<M> {
         if self.memberships.current().nodes.contains_key(&sender) {
             self.peers.last_heard.insert(sender, self.ticks.now());
             self.note_space(&message);
+            self.note_backlog(&message);
         } else {
             // A replica that is behind must answer members that it does not know yet.
             if self.peers.unknown_senders.len() >= UNKNOWN_SENDERS_MAX {
@@ -84,6 +85,7 @@ impl<M: StateMachine> Owner<M> {
             self.peers.unknown_senders.insert(sender, from);
         }
         self.trace(|| Event::received(&message));
+        self.note_need(&message);
         if self.accept_quiesce(&message) {
             return;
         }
@@ -117,7 +119,11 @@ impl<M: StateMachine> Owner<M> {
                 is_superseded
             });
             messages.retain_mut(|message| self.make_sendable(message));
-            messages.iter_mut().for_each(|message| self.report_space(message));
+            for message in &mut messages {
+                self.report_space(message);
+                self.report_backlog(message);
+                self.announce_need(message);
+            }
             if let Some(leader) = self.role.leader() {
                 messages.iter_mut().for_each(|message| leader.receipts.request(message));
             }

@@ -98,6 +98,7 @@ impl<M: StateMachine> Owner<M> {
     /// evaluates again.
     fn end_term(&mut self, mut lost: Leader<M>) {
         self.shared.lease.revoke();
+        self.keeping.end_term();
         if self.context.has_bug(Bug::EvaluateAgainstDropped) {
             self.fault_injection.lost_overlay = std::mem::take(&mut lost.overlay);
         }

@@ -59,9 +59,12 @@ impl<M: StateMachine> Owner<M> {
             if !self.group.leads() || self.sending.index(to).is_some() || !self.has_room_for_snapshot(to) {
                 continue;
             }
+            if self.awaits_founder(to) {
+                continue;
+            }
             let view = self.context.options.store.view(self.shared.name)?;
             let index = view.applied_index()?;
-            let index_term = self.group.log().term_of(index)?;
+            let index_term = self.group.log().term_of(index);
             // A keyspace without a membership has applied no change of it, and none is durable.
             let stored = stored_membership(view.as_ref())?;
             let mut membership = stored.unwrap_or_else(|| self.memberships.durable().clone());

@@ -225,13 +225,13 @@ impl<M: StateMachine> Owner<M> {
         index.get().saturating_add(LAG_ENTRIES_MAX) >= self.group.commit().get()
     }
 
-    fn stored_bytes(&self) -> u64 {
+    pub(super) fn stored_bytes(&self) -> u64 {
         // The store reports its faults to the next flush.
         self.context.options.store.size_bytes(self.shared.name).unwrap_or(0)
     }
 }
 
-fn has_report(message: &Message) -> bool {
+pub(super) fn has_report(message: &Message) -> bool {
     !message.reject
         && matches!(
             message.get_msg_type(),

@@ -1,6 +1,7 @@
 //! Tests of replicas with storage engines in memory. They are one binary, because linking takes longer than running
 //! them.
 
+mod absence;
 mod crash;
 mod deltas;
 mod distance;

@@ -408,6 +408,37 @@ fn replication(out: &mut Exposition, metrics: &HostMetrics) {
     );
     add("psdb_raft_log_compactions_total", "Compactions of replicas' Raft logs.", &metrics.compactions);
     add("psdb_store_flushes_total", "Flushes that made the store durable.", &metrics.flushes);
+    kept_logs(out, metrics);
+}
+
+fn kept_logs(out: &mut Exposition, metrics: &HostMetrics) {
+    let mut add =
+        |name, help, gauge: &AtomicU64| out.gauge(name, help, number(gauge.load(Ordering::Relaxed)));
+    add(
+        "psdb_raft_log_kept_bytes",
+        "Bytes of entries that the Raft log keeps for absent or lagging replicas.",
+        &metrics.kept_bytes,
+    );
+    add(
+        "psdb_raft_log_kept_limit_bytes",
+        "The most bytes that the Raft log may keep for absent or lagging replicas.",
+        &metrics.kept_bytes_max,
+    );
+    add(
+        "psdb_raft_log_kept_entries",
+        "Entries that the Raft log keeps for absent or lagging replicas.",
+        &metrics.kept_entries,
+    );
+    add(
+        "psdb_raft_log_kept_limit_entries",
+        "The most entries that the Raft log may keep for absent or lagging replicas.",
+        &metrics.kept_entries_max,
+    );
+    out.counter(
+        "psdb_raft_log_releases_total",
+        "Times that a shard stopped keeping a long log for a replica, which then needs a snapshot.",
+        load(&metrics.kept_logs_released),
+    );
 }
 
 fn snapshots(out: &mut Exposition, running: &Running, metrics: &HostMetrics) {

@@ -113,6 +113,8 @@ impl Foundation {
         let witness = Arc::new(Witness::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
         let mut compaction = CompactionPolicy::default();
         compaction.unflushed_bytes_max *= memory::flush_factor(memory::machine_memory_bytes());
+        compaction.kept_entries_max = memory::kept_entries_max(memory::machine_memory_bytes());
+        compaction.kept_bytes_max = compaction.kept_bytes_max.min(self.files.kept_log_bytes());
         let options = HostOptions {
             node: place.identity.node_id,
             store: engines.segments.watch(engines.store.clone()),

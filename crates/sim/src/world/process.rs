@@ -142,8 +142,12 @@ impl Process {
         environment.start();
         let compaction = match world.options.kind() {
             Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
+                let entries_max = 3 + world.choose(40);
                 CompactionPolicy {
-                    entries_max: 3 + world.choose(40),
+                    entries_max,
+                    // Half of the processes keep nothing for absent replicas, so that snapshots stay frequent.
+                    kept_entries_max: entries_max * [0, 3, 0, 30][entries_max as usize % 4],
+                    backlog_bytes_max: 64 * entries_max,
                     flush_interval_ms: 5 + world.choose(400),
                     upkeep_interval_ms: 20 + world.choose(400),
                     ..CompactionPolicy::default()

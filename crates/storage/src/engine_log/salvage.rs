@@ -260,7 +260,7 @@ impl RaftLog for SalvagedLog {
         Err(read_only())
     }
 
-    fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
+    fn usage(&self, _kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)> {
         Err(read_only())
     }
 }

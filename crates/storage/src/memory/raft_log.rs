@@ -134,7 +134,7 @@ impl RaftLog for MemoryRaftLog {
         self.sync()
     }
 
-    fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
+    fn usage(&self, _kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)> {
         Ok((self.handle.lock()?.log.bytes(), Vec::new()))
     }
 }

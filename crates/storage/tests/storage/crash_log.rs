@@ -81,7 +81,7 @@ fn a_power_failure_after_files_were_recycled_loses_nothing_synced() {
                 purge(&log);
             }
         }
-        let (used, _) = log.usage().expect("a number");
+        let (used, _) = log.usage(0).expect("a number");
         files.fail_next_sync();
         log.write(batch(2001, 50)).expect_err("the fsync fails");
         assert!(used < 2 << 20, "old files are reused: {used} bytes");

@@ -78,7 +78,7 @@ fn below_the_reserve_the_log_keeps_only_its_live_entries() {
         }
         assert!(appended_files(folder.path()) > 1, "a start removes only the spare files");
         leave(RESERVE_BYTES / 2);
-        assert_eq!(log.usage().expect("shrinks").1.len(), 3, "all replicas are asked to compact");
+        assert_eq!(log.usage(0).expect("shrinks").1.len(), 3, "all replicas are asked to compact");
         assert_eq!((appended_files(folder.path()), check(&log)), (1, last));
         assert_eq!(log.verify(u64::MAX), Ok(true));
         if round == 2 {
@@ -91,6 +91,24 @@ fn below_the_reserve_the_log_keeps_only_its_live_entries() {
             last
         );
     }
+}
+
+#[test]
+fn kept_entries_are_not_copied_and_their_files_go_when_they_are_compacted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let log = EngineRaftLog::open(folder.path(), &small_log()).expect("opens");
+    (0..20).for_each(|round| log.write(batch(round * 200 + 1, 200)).expect("writes"));
+    let (files, (used, _)) = (appended_files(folder.path()), log.usage(u64::MAX).expect("a size"));
+    // The engine would copy them in the tenth purge.
+    (0..12).for_each(|_| assert_eq!(log.usage(used * 3 / 4), Ok((used, Vec::new()))));
+    assert_eq!(appended_files(folder.path()), files);
+    for replica in [5, 6, 9] {
+        let (state, compact_to) = (Some(state(4_000, 3_995)), Some(LogIndex(3_995)));
+        log.write(writes(replica, ReplicaWrites { state, compact_to, ..Default::default() }))
+            .expect("compacts");
+    }
+    purge(&log);
+    assert!(appended_files(folder.path()) < files / 2);
 }
 
 #[test]

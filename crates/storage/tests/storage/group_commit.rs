@@ -55,8 +55,8 @@ impl RaftLog for Gated {
         self.log.write(batch)
     }
 
-    fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
-        self.log.usage()
+    fn usage(&self, kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)> {
+        self.log.usage(kept_bytes)
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn small_log() -> LogOptions {
 
 /// Removes old files. The first call may take the writes before it for a burst.
 pub(crate) fn purge(log: &dyn RaftLog) {
-    log.usage().and_then(|_| log.usage()).expect("old files are removed");
+    log.usage(0).and_then(|_| log.usage(0)).expect("old files are removed");
 }
 
 /// A store that can be closed and opened again.

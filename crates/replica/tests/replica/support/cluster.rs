@@ -23,6 +23,7 @@ pub(crate) struct Cluster {
     nodes: BTreeMap<NodeId, TestNode>,
     disks: BTreeMap<NodeId, MemoryDisk>,
     options: NodeOptions,
+    kept_entries_max: u64,
 }
 
 /// The network between the nodes.
@@ -51,16 +52,28 @@ impl Cluster {
 
     /// A cluster without nodes. Raft logs are compacted after `log_entries_max` entries.
     pub(crate) fn new(log_entries_max: u64) -> Cluster {
+        Cluster::keeping(log_entries_max, 0)
+    }
+
+    /// The same, and each node keeps up to `kept_entries_max` entries for absent replicas.
+    pub(crate) fn keeping(log_entries_max: u64, kept_entries_max: u64) -> Cluster {
         let options = NodeOptions { manual: false, log_entries_max };
-        Cluster { network: Arc::default(), nodes: BTreeMap::new(), disks: BTreeMap::new(), options }
+        Cluster {
+            network: Arc::default(),
+            nodes: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            options,
+            kept_entries_max,
+        }
     }
 
     /// Starts the process of a node.
     pub(crate) async fn start(&mut self, node: NodeId) {
         let disk = self.disks.entry(node).or_default().clone();
         let link = Arc::new(Link { from: node, network: Arc::downgrade(&self.network) });
-        let started =
-            TestNode::start_with(&disk, self.options, node, link).await.expect("nothing is damaged");
+        let started = TestNode::start_with(&disk, self.options, self.kept_entries_max, node, link)
+            .await
+            .expect("nothing is damaged");
         self.network.hosts.lock().insert(node, started.host.clone());
         self.nodes.insert(node, started);
     }

@@ -44,6 +44,8 @@ struct World {
     manual: bool,
     /// Whether the disk of the Raft log completes no writes.
     stalled: AtomicBool,
+    /// Whether applying waits for [`TestNode::apply`].
+    holds_applying: AtomicBool,
     log: MemoryRaftLog,
     writes: Mutex<VecDeque<(LogBatch, WriteDone)>>,
     applying: Mutex<VecDeque<Work>>,
@@ -61,7 +63,7 @@ struct World {
 impl TestNode {
     /// Starts a node without peers.
     pub(crate) async fn start(disk: &MemoryDisk, options: NodeOptions) -> storage::Result<TestNode> {
-        TestNode::start_with(disk, options, NODE, Arc::new(NoPeers)).await
+        TestNode::start_with(disk, options, 0, NODE, Arc::new(NoPeers)).await
     }
 
     /// Creates the shard, and fsyncs the log writes that this needs.
@@ -85,6 +87,7 @@ impl TestNode {
     pub(crate) async fn start_with(
         disk: &MemoryDisk,
         options: NodeOptions,
+        kept_entries_max: u64,
         node: NodeId,
         transport: Arc<dyn Transport>,
     ) -> storage::Result<TestNode> {
@@ -92,6 +95,7 @@ impl TestNode {
         let world = Arc::new(World {
             manual: options.manual,
             stalled: AtomicBool::new(false),
+            holds_applying: AtomicBool::new(options.manual),
             log: log.clone(),
             writes: Mutex::default(),
             applying: Mutex::default(),
@@ -115,6 +119,9 @@ impl TestNode {
             trace: Some(world.clone()),
             compaction: CompactionPolicy {
                 entries_max: options.log_entries_max,
+                bytes_max: 4 << 20,
+                kept_entries_max,
+                backlog_bytes_max: 64 << 10,
                 ..CompactionPolicy::default()
             },
             bug: Default::default(),
@@ -180,6 +187,20 @@ impl TestNode {
         data.map(|entry| replica::entry::decode(&entry.data).expect("valid")).collect()
     }
 
+    /// The number of entries in a replica's Raft log.
+    pub(crate) fn log_length(&self, replica: ReplicaId) -> u64 {
+        self.world
+            .log
+            .bounds(replica)
+            .expect("readable")
+            .map_or(0, |(first, last)| last.get() + 1 - first.get())
+    }
+
+    /// Decides whether large entries wait for [`TestNode::apply`].
+    pub(crate) fn hold_applying(&self, holds: bool) {
+        self.world.holds_applying.store(holds, Ordering::SeqCst);
+    }
+
     /// Applies all entries that wait for it.
     pub(crate) fn apply(&self) {
         let work = std::mem::take(&mut *self.world.applying.lock());
@@ -224,7 +245,7 @@ impl Spawner for World {
     }
 
     fn apply(&self, _replica: ReplicaId, work: Work) {
-        match self.manual {
+        match self.holds_applying.load(Ordering::SeqCst) {
             true => self.applying.lock().push_back(work),
             false => work(),
         }

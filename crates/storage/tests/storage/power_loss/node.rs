@@ -279,7 +279,7 @@ impl<'a> Node<'a> {
             45..57 => self.flush()?,
             57..67 => self.truncate(id)?,
             67..75 if !self.has_threads => drop(self.store.step()?),
-            75..79 => drop(self.log.usage()?),
+            75..79 => drop(self.log.usage(0)?),
             79..84 => self.log.record()?,
             84..86 => self.views.push((self.store.view(name)?, contents.clone())),
             86..88 => self
