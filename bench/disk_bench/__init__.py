@@ -5,4 +5,5 @@ server         one node of either program, and clients on it
 delay          builds and controls delay.c, the library that delays reads
 slow_disk      rates and latencies while each read of a data file waits
 beyond_memory  CPU and bytes under a limit of memory
+absence        what a node costs that has missed writes
 """

@@ -8,7 +8,7 @@ from bench.page.documents import Table
 from bench.scale_bench.options import parser_of, positive, program
 from bench.write_bench.table import progress
 
-from . import beyond_memory, slow_disk
+from . import absence, beyond_memory, slow_disk
 
 
 def parse_options() -> argparse.Namespace:
@@ -28,7 +28,10 @@ def parse_options() -> argparse.Namespace:
         part.add_argument("--clients", type=positive, default=64, help=default)
         part.add_argument("--seconds", type=positive, default=20, help=f"of each operation {default}")
         part.add_argument("--directory", type=Path, help="has the data during the run (default: that of temporary files)")
+    absence.add_options(parts.add_parser("absence", help="one of three nodes of PSDB misses writes; usually needs root"))
     options = parser.parse_args()
+    if options.measure is absence.measure and (options.mongod or options.missed_megabytes > options.megabytes):
+        parser.error("absence takes no --mongod, and --missed-megabytes must not be above --megabytes")
     if options.directory and not options.directory.is_dir():
         parser.error(f"there is no directory {options.directory}")
     if "memory_mib" in options and options.memory_mib <= options.cache_mib:

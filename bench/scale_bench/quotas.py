@@ -55,12 +55,12 @@ class Quotas:
 
 
 @contextlib.contextmanager
-def control_groups(parent: Path | None, nodes: int, controller: str) -> Iterator[list[Path]]:
+def control_groups(parent: Path | None, nodes: int, controller: str, first: int = 0) -> Iterator[list[Path]]:
     """Creates the groups in `parent`, or in the group of this process. Exits if that is impossible."""
     with contextlib.ExitStack() as created:
         try:
             parent = parent or own_group(controller)
-            groups = [parent / f"psdb-{controller}-{os.getpid()}-{node}" for node in range(nodes)]
+            groups = [parent / f"psdb-{controller}-{os.getpid()}-{node}" for node in range(first, first + nodes)]
             for group in groups:
                 group.mkdir()
                 created.callback(group.rmdir)
@@ -81,9 +81,9 @@ def quotas(parent: Path | None, nodes: int, percent: int) -> Iterator[Quotas]:
 
 
 @contextlib.contextmanager
-def memory_limit(parent: Path | None, limit_bytes: int) -> Iterator[Path]:
+def memory_limit(parent: Path | None, limit_bytes: int, node: int = 0) -> Iterator[Path]:
     """A group without swap. The page cache counts, but not what a process has allocated before it enters."""
-    with control_groups(parent, 1, "memory") as (group,):
+    with control_groups(parent, 1, "memory", node) as (group,):
         for name, value in {MEMORY_V1: limit_bytes, "memory.swappiness": 0, MEMORY_V2: limit_bytes, "memory.swap.max": 0}.items():
             if (group / name).exists():
                 (group / name).write_text(str(value))
