@@ -115,8 +115,6 @@ pub const PEER_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const PEER_NESTING_MAX: usize = 2 * NESTING_MAX;
 /// Most snapshots that a node sends at the same time, and most that it receives at the same time.
 pub const SNAPSHOTS_AT_A_TIME: usize = 2;
-/// Most bytes of snapshots that a node sends in a second while it serves clients. An idle node sends more.
-pub const SNAPSHOT_BYTES_PER_SECOND_DEFAULT: u64 = 24 * 1024 * 1024;
 /// Free disk space below which client writes are refused, in bytes. The reserve is for compaction, which still runs
 /// then: after a fast load it has used 500 MiB before it freed any space.
 pub const DISK_RESERVE_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;

@@ -96,9 +96,18 @@ pub const COLUMNS_MIN_DOCUMENTS: Number =
 pub const COLUMNS_UNUSED_SECONDS: Number =
     Number { name: "columnsUnusedSeconds", default: 25 * 60 * 60, min: 1, max: i32::MAX };
 
+/// The percentage of a node's CPU time that background work gets even if clients want all of it.
+pub const BACKGROUND_SHARE_PERCENT: Number =
+    Number { name: "backgroundSharePercent", default: 20, min: 1, max: 100 };
+/// Most MiB that the background work of a node copies or reads in a second. With 0, there is no ceiling.
+pub const BACKGROUND_MIB_PER_SECOND: Number =
+    Number { name: "backgroundMaxMiBPerSecond", default: 0, min: 0, max: i32::MAX };
+
 /// All server parameters that `setParameter` changes.
 pub const PARAMETERS: &[Parameter] = &[
     Parameter::Flag(APPROXIMATE_VECTOR_SEARCH),
+    Parameter::Number(BACKGROUND_MIB_PER_SECOND),
+    Parameter::Number(BACKGROUND_SHARE_PERCENT),
     Parameter::Flag(CHANGE_LOG_ENABLED),
     Parameter::Number(CHANGE_LOG_NODE_MIB),
     Parameter::Number(CHANGE_LOG_SECONDS),

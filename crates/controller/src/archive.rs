@@ -22,6 +22,7 @@ use query::change_log::{ArchiveBatch, LogHead, LogId};
 use query::staged::Area;
 use query::{Failure, change_log};
 use replica::bugs::Bug;
+use replica::pace::Kind;
 use shard::ShardService;
 use shard::client::ShardClient;
 use storage::View;
@@ -186,6 +187,7 @@ impl Archiver {
         let (archive, holder, mut after) =
             (self.archive_of(collection, last_database).await?, replica.shard(), None);
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
+        let task = self.cluster.host.scheduler().begin(Kind::Archive, Some(shard));
         loop {
             let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));
             let bytes_wanted = self.transfers.archive_bytes(self.ended_logs(collection));
@@ -200,14 +202,12 @@ impl Archiver {
                 offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), read).await;
             let batch =
                 batch.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "reading the log panicked")))?;
-            let started = self.cluster.clock.monotonic();
-            self.send_to_archive(replica, &batch, archive.id).await?;
+            task.wait_for(self.send_to_archive(replica, &batch, archive.id)).await?;
             if batch.is_last {
                 return Ok(archive.archive_key().map(str::to_owned));
             }
             after = batch.end();
-            self.transfers.rest(started, 1).await;
-            self.transfers.admit(batch.size_bytes() as u64).await;
+            task.pace(batch.size_bytes() as u64).await;
         }
     }
 

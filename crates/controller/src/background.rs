@@ -38,10 +38,6 @@ impl<K: Ord + Clone> Running<K> {
         running.extend(keys.iter().cloned());
         Some(Guard { list: Arc::clone(&self.keys), keys })
     }
-
-    pub(crate) fn count(&self) -> usize {
-        self.keys.lock().len()
-    }
 }
 
 impl<K: Ord> Drop for Guard<K> {

@@ -34,6 +34,7 @@ use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use query::staged::Area;
 use query::state::{Driver, Reached, ShardState};
 use replica::bugs::Bug;
+use replica::pace::{Kind, Task};
 use shard::client::ShardClient;
 use storage::{DiskReservation, Purpose};
 
@@ -286,24 +287,20 @@ impl<'a> Copier<'a> {
 
     async fn run(mut self) -> Result<()> {
         let mut space = self.reserve_space().await?;
-        let scanning = self.copies.transfers.scanning.begin(vec![self.source.shard()]);
+        let task = self.copies.cluster.host.scheduler().begin(Kind::Reshard, Some(self.source.shard()));
         while !self.reached.all_scanned {
             if !self.should_continue() {
                 return Ok(());
             }
             if !self.reached.scanned.is_empty() && self.may_overlap() {
-                let reached = self.scan_overlapping(&mut space).await?;
+                let reached = self.scan_overlapping(&task, &mut space).await?;
                 self.send(vec![Pairs::new(); self.targets.len()], reached).await?;
                 continue;
             }
-            let piece = self.scan_at_pace(&self.reached, &mut space).await?;
-            let started = self.copies.cluster.clock.monotonic();
-            self.send(piece.pairs, piece.reached).await?;
-            if !self.reached.all_scanned {
-                self.copies.transfers.rest(started, self.copies.transfers.scanning.count()).await;
-            }
+            let piece = self.scan_at_pace(&task, &self.reached, &mut space).await?;
+            task.wait_for(self.send(piece.pairs, piece.reached)).await?;
         }
-        drop((space, scanning));
+        drop((space, task));
         // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
         let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
@@ -423,19 +420,24 @@ impl<'a> Copier<'a> {
     }
 
     /// The piece after `reached`, as soon as it may be sent.
-    async fn scan_at_pace(&self, reached: &Reached, space: &mut DiskReservation) -> Result<Piece> {
+    async fn scan_at_pace(
+        &self,
+        task: &Task,
+        reached: &Reached,
+        space: &mut DiskReservation,
+    ) -> Result<Piece> {
         let (cluster, view) = (&self.copies.cluster, self.source.read_internal().await?.0);
         let size = match self.copies.has_tiny_pieces() {
             true => PieceSize { keys_max: TINY_PIECE_KEYS, ..PIECE },
             false => self.copies.transfers.piece(self.reshard.sources.len(), self.targets.len()),
         };
-        let piece = self.copy.scan(view.as_ref(), reached, size);
+        let piece = task.run(|| self.copy.scan(view.as_ref(), reached, size));
         drop(view);
         let piece = cluster.step(self.source.shard(), piece)?;
         let bytes = bytes_of(&piece.pairs);
         // It goes to the Raft log and to the store.
         space.give_back(2 * bytes);
-        self.copies.transfers.admit(bytes).await;
+        task.pace(bytes).await;
         Ok(piece)
     }
 
@@ -454,7 +456,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Scans while pieces may overlap. Returns how far, when the targets have committed all of them.
-    async fn scan_overlapping(&self, space: &mut DiskReservation) -> Result<Reached> {
+    async fn scan_overlapping(&self, task: &Task, space: &mut DiskReservation) -> Result<Reached> {
         let (mut scanned, mut committed) = (self.reached.clone(), self.reached.clone());
         let mut under_way = FuturesOrdered::new();
         loop {
@@ -466,7 +468,7 @@ impl<'a> Copier<'a> {
                 && self.may_overlap()
                 && self.should_continue()
             {
-                let Piece { pairs, reached, .. } = self.scan_at_pace(&scanned, space).await?;
+                let Piece { pairs, reached, .. } = self.scan_at_pace(task, &scanned, space).await?;
                 scanned = reached.clone();
                 under_way.push_back(self.send_unordered(pairs, committed.clone()).map_ok(|()| reached));
                 continue;

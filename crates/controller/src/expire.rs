@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::MonoTime;
 use catalog::Catalog;
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
 use cluster::resolve::{ShardRef, live_indexes, mapped_shards};
 use cluster::{Cluster, OperationContext};
 use query::series::Span;
-use replica::pace::Pace;
+use replica::pace::Kind;
 use shard::ShardService;
 use shard::writes::expire::{ExpiryRule, index_by_time, is_by_time};
 
@@ -31,9 +30,6 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_ROUND_MS_MAX: u64 = 60_000;
 /// How long a round may take. What is left then waits for the next one.
 const ROUND_MAX: Duration = Duration::from_secs(60);
-/// The number of documents that a node deletes in a second while it serves clients. Otherwise, it deletes several times as
-/// many.
-const DOCUMENTS_PER_S: u64 = 5_000;
 
 /// `serverStatus.metrics.ttl`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +56,6 @@ pub struct Expiry {
     definitions: Arc<Definitions>,
     indexes: Arc<Indexes>,
     failures: Arc<ExpiryFailures>,
-    pace: Pace,
     /// What the rounds have done since the process started.
     deleted: AtomicU64,
     passes: AtomicU64,
@@ -80,7 +75,6 @@ impl Expiry {
             definitions: Arc::clone(definitions),
             indexes: Arc::clone(indexes),
             failures: Arc::clone(failures),
-            pace: Pace::new(DOCUMENTS_PER_S),
             deleted: AtomicU64::new(0),
             passes: AtomicU64::new(0),
         }
@@ -121,26 +115,24 @@ impl Expiry {
         self.add_missing_indexes(catalog).await;
         let mut targets = self.targets(catalog);
         self.failures.retain(&targets.iter().map(|target| (target.shard_ref.shard, target.rule)).collect());
+        let task = self.cluster.host.scheduler().begin(Kind::Expiry, None);
         while let Some(target) = targets.pop_front() {
-            let started = self.cluster.clock.monotonic();
-            if started.since(begun) >= ROUND_MAX
+            if self.cluster.clock.monotonic().since(begun) >= ROUND_MAX
                 || !self.cluster.catalog_copy().settings().flag(TTL_MONITOR_ENABLED)
             {
                 break;
             }
             let until_ms = self.cluster.clock.state().expiry_ms().saturating_sub(target.expire_after_ms);
             let times = (until_ms, target.expire_after_ms);
-            let outcome = self
-                .shards
-                .writer
-                .expire_here(&target.shard_ref, target.rule, times, target.rest.clone())
-                .await;
+            let expire =
+                self.shards.writer.expire_here(&target.shard_ref, target.rule, times, target.rest.clone());
+            let outcome = task.wait_for(expire).await;
             self.failures.note(&target.shard_ref, target.rule, outcome.as_ref().err());
             let Ok(batch) = outcome else { continue };
             self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
             if let Some(rest) = batch.rest {
                 targets.push_back(Target { rest, ..target });
-                self.rest_after(batch.cost, started).await;
+                task.pace(0).await;
             }
         }
         self.passes.fetch_add(1, Ordering::Relaxed);
@@ -181,12 +173,5 @@ impl Expiry {
                 }
             }
         }
-    }
-
-    /// Pauses after a batch that started at `started`.
-    async fn rest_after(&self, deleted: u64, started: MonoTime) {
-        let now = self.cluster.clock.monotonic();
-        let wait = self.pace.wait(deleted, self.cluster.host.operations(), now);
-        tokio::time::sleep(wait.max(self.pace.rest(now.since(started)))).await;
     }
 }

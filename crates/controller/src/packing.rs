@@ -14,7 +14,7 @@ use cluster::{Cluster, ShardHandle};
 use query::evaluate::{SeriesCommand, ShardCommand};
 use query::execute::collection_count;
 use query::series::{BucketSize, Packer, source_index};
-use replica::pace::Pace;
+use replica::pace::Kind;
 use shard::ShardService;
 use storage::Purpose;
 
@@ -29,8 +29,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The documents that one entry converts, and the entries after which other shards have their turn.
 const CONVERTED_MAX: usize = 1_000;
 const CONVERSIONS_MAX: usize = 100;
-/// The documents that a node converts in a second while it serves clients.
-const CONVERTED_PER_S: u64 = 100_000;
 
 /// What is known of a shard.
 #[derive(Default)]
@@ -47,18 +45,13 @@ struct Seen {
 struct Packing {
     cluster: Arc<Cluster>,
     service: Arc<ShardService>,
-    pace: Pace,
     shards: BTreeMap<ShardId, Seen>,
 }
 
 /// Runs until it is dropped, or the node stops.
 pub(crate) async fn keep_packed(cluster: &Arc<Cluster>, service: &Arc<ShardService>) {
-    let mut packing = Packing {
-        cluster: Arc::clone(cluster),
-        service: Arc::clone(service),
-        pace: Pace::new(CONVERTED_PER_S),
-        shards: BTreeMap::new(),
-    };
+    let mut packing =
+        Packing { cluster: Arc::clone(cluster), service: Arc::clone(service), shards: BTreeMap::new() };
     let (mut known, mut series, mut is_converting) = (None::<Arc<Catalog>>, Vec::new(), false);
     loop {
         if !std::mem::take(&mut is_converting) {
@@ -129,17 +122,15 @@ impl Packing {
     }
 
     async fn convert(&self, record: &CollectionRecord, shard: &ShardHandle) -> Result<()> {
+        let task = self.cluster.host.scheduler().begin(Kind::Conversion, Some(shard.shard()));
         for _ in 0..CONVERSIONS_MAX {
             shard.check_space(|| Purpose::Background)?;
-            let started = self.cluster.clock.monotonic();
-            send(shard, SeriesCommand::Convert(CONVERTED_MAX)).await?;
+            task.wait_for(send(shard, SeriesCommand::Convert(CONVERTED_MAX))).await?;
             if shard.read_internal().await?.1.has_buckets() {
                 tracing::info!(namespace = %record.namespace, shard = %shard.shard(), "a time series was converted to buckets");
                 break;
             }
-            let now = self.cluster.clock.monotonic();
-            let wait = self.pace.wait(CONVERTED_MAX as u64, self.cluster.host.operations(), now);
-            tokio::time::sleep(wait.max(self.pace.rest(now.since(started)))).await;
+            task.pace(0).await;
         }
         Ok(())
     }

@@ -28,6 +28,7 @@ use cluster::{Cluster, ShardHandle};
 use document::ShardKey;
 use query::state::{Driver, Layout, Reached, ShardIndex, ShardState, Source};
 use replica::Membership;
+use replica::pace::Limits;
 use shard::ShardService;
 use tokio::time::Instant;
 
@@ -102,6 +103,7 @@ impl Reconciler {
         loop {
             let replica = self.cluster.catalog_replica();
             let (applied, leader) = (replica.applied_index(), replica.leader());
+            self.cluster.host.scheduler().set_limits(Limits::of(replica.state().settings()));
             let pending = match self.reconcile(&mut backlog).await {
                 Ok(pending) => pending,
                 Err(error) => {

@@ -18,10 +18,10 @@ use catalog::NodeRecord;
 use cluster::peer::{CopyReply, CopyRequest};
 use cluster::{Cluster, OperationContext, survey};
 use futures::future::{BoxFuture, join_all};
-use replica::pace::Pace;
+use replica::pace::{Kind, Task};
 use replica::scrub::Files;
 use shard::client::ShardClient;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use self::compare::Comparison;
 use crate::copies::Copies;
@@ -34,12 +34,8 @@ const FIRST_DELAY: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The time until replicas are tried again that could not be compared.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The rate while clients are served.
-const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Bytes of files that are read at a time.
 const FILE_STEP_BYTES: u64 = 1024 * 1024;
-/// A step counts as this many bytes at least, which limits the requests for many small shards.
-const STEP_BYTES_MIN: u64 = 32 * 1024;
 
 /// Runs the passes of this node.
 pub struct Scrubber {
@@ -47,7 +43,6 @@ pub struct Scrubber {
     client: Arc<ShardClient>,
     copies: Arc<Copies>,
     state: Arc<ScrubState>,
-    pace: Pace,
 }
 
 impl Scrubber {
@@ -62,7 +57,6 @@ impl Scrubber {
             client: Arc::clone(client),
             copies: Arc::clone(copies),
             state: Arc::clone(state),
-            pace: Pace::new(BYTES_PER_S),
         }
     }
 
@@ -78,7 +72,8 @@ impl Scrubber {
                 if waiting.is_empty() && Instant::now() < due {
                     let uncompared = self.state.passes.lock().uncompared.clone();
                     for shard in uncompared {
-                        self.scrub_replica(shard, true).await;
+                        let task = self.cluster.host.scheduler().begin(Kind::Scrub, Some(shard));
+                        self.scrub_replica(&task, shard, true).await;
                     }
                     continue;
                 }
@@ -128,16 +123,17 @@ impl Scrubber {
             let mut state = self.state.passes.lock();
             (state.progress, state.bytes_read) = (Some((0, listed().len())), 0);
         }
+        let task = host.scheduler().begin(Kind::Scrub, None);
         for files in [Files::Store, Files::RaftLog] {
-            while !host.verify(files, FILE_STEP_BYTES).await? {
-                self.pace_scrub(FILE_STEP_BYTES).await;
+            while !task.wait_for(host.verify(files, FILE_STEP_BYTES)).await? {
+                self.pace_scrub(&task, FILE_STEP_BYTES).await;
             }
         }
         let (shards, mut uncompared) = (listed(), BTreeSet::new());
         self.state.passes.lock().differing.retain(|shard| shards.binary_search(shard).is_ok());
         for (done, shard) in shards.iter().enumerate() {
             self.state.passes.lock().progress = Some((done, shards.len()));
-            if self.scrub_replica(*shard, false).await == Comparison::Incomplete {
+            if self.scrub_replica(&task, *shard, false).await == Comparison::Incomplete {
                 uncompared.insert(*shard);
             }
         }
@@ -159,10 +155,12 @@ impl Scrubber {
     }
 
     /// `is_retry`: the replica's values were checked before, so it is read only while another copy can be compared.
-    async fn scrub_replica(&self, shard: ShardId, is_retry: bool) -> Comparison {
+    async fn scrub_replica(&self, task: &Task, shard: ShardId, is_retry: bool) -> Comparison {
         let comparison = match self.cluster.host.shard(shard) {
-            Some(replica) => self.compare(&replica, is_retry).await,
-            None if shard == CATALOG_SHARD => self.compare(&self.cluster.catalog_replica(), is_retry).await,
+            Some(replica) => self.compare(task, &replica, is_retry).await,
+            None if shard == CATALOG_SHARD => {
+                self.compare(task, &self.cluster.catalog_replica(), is_retry).await
+            }
             None => Comparison::Ended,
         };
         let mut state = self.state.passes.lock();
@@ -176,9 +174,8 @@ impl Scrubber {
         comparison
     }
 
-    async fn pace_scrub(&self, bytes: u64) {
+    async fn pace_scrub(&self, task: &Task, bytes: u64) {
         self.state.passes.lock().bytes_read += bytes;
-        let (operations, now) = (self.cluster.host.operations(), self.cluster.clock.monotonic());
-        sleep(self.pace.wait(bytes.max(STEP_BYTES_MIN), operations, now)).await;
+        task.pace(bytes).await;
     }
 }

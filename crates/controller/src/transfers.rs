@@ -1,21 +1,16 @@
-//! The pace of what this node sends of its shards: to the targets of a reshard, or to the archive
-//! (`docs/decisions/012-background-copy-throttling.md`).
+//! The sizes of the pieces in which this node sends its shards: to the targets of a reshard, or to the archive.
 //!
-//! Always holds: a shard has one transfer at a time, and all share one rate. Beside clients, more sources send smaller pieces.
+//! Always holds: a shard has one transfer at a time. Beside clients, more sources send smaller pieces.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use base::{MonoTime, ShardId};
+use base::ShardId;
 use cluster::Cluster;
 use query::change_log::ARCHIVE_BATCH_BYTES;
 use query::copy::PieceSize;
-use replica::pace::Pace;
 
 use crate::background::Running;
 
-/// Maximum bytes that a node copies per second while it serves clients.
-const BYTES_PER_S: u64 = 48 * 1024 * 1024;
 /// The size of a piece, which is normally sent as one batch.
 pub(crate) const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1024 * 1024 };
 /// Each target needs an entry for a piece. So the pieces of an idle node grow with their number, and no piece has too few keys for each.
@@ -24,54 +19,21 @@ const PIECE_KEYS_MIN: usize = 400;
 const KEYS_OF_A_TARGET_MIN: usize = 16;
 /// The smallest batch for the archive, however many logs share it.
 const ARCHIVE_BYTES_MIN: usize = 32 * 1024;
-/// A piece that has waited for an election must not stop its copy for minutes.
-const REST_MAX: Duration = Duration::from_secs(10);
 
 /// See the module's comment.
 pub(crate) struct Transfers {
     pub running: Running<ShardId>,
-    /// Those of them that a reshard is scanning.
-    pub scanning: Running<ShardId>,
     cluster: Arc<Cluster>,
-    pace: Pace,
 }
 
 impl Transfers {
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Transfers {
-        Transfers {
-            running: Running::default(),
-            scanning: Running::default(),
-            cluster: Arc::clone(cluster),
-            pace: Pace::new(BYTES_PER_S),
-        }
-    }
-
-    fn wait(&self, bytes: u64) -> Duration {
-        self.pace.wait(bytes, self.cluster.host.operations(), self.cluster.clock.monotonic())
+        Transfers { running: Running::default(), cluster: Arc::clone(cluster) }
     }
 
     /// Whether this node serves no clients.
     pub(crate) fn is_alone(&self) -> bool {
-        self.wait(0);
-        self.pace.is_alone()
-    }
-
-    /// Waits until the rate allows these bytes.
-    pub(crate) async fn admit(&self, bytes: u64) {
-        let wait = self.wait(bytes);
-        // The timer would round a shorter wait up. The pace adds it to the next one.
-        if wait >= Duration::from_millis(1) {
-            tokio::time::sleep(wait).await;
-        }
-    }
-
-    /// Leaves clients their time after a piece that was sent at `started`, by one of so many `senders` on this node.
-    pub(crate) async fn rest(&self, started: MonoTime, senders: usize) {
-        if self.is_alone() {
-            return;
-        }
-        let rest = self.pace.rest(self.cluster.clock.monotonic().since(started));
-        tokio::time::sleep(rest.saturating_mul(senders.try_into().unwrap_or(u32::MAX)).min(REST_MAX)).await;
+        !self.cluster.host.scheduler().has_clients()
     }
 
     /// The size of the next piece of a scan, in a reshard with these numbers of shards.

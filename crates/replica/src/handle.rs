@@ -252,6 +252,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.operations.load(Ordering::Relaxed)
     }
 
+    fn count_operation(&self) {
+        self.shared.operations.fetch_add(1, Ordering::Relaxed);
+        self.context.scheduler.count_operation();
+    }
+
     /// The keys that commands have changed while this replica led, since its node started.
     pub fn changed_keys(&self) -> u64 {
         self.shared.changed_keys.load(Ordering::Relaxed)
@@ -268,7 +273,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// `ShutdownInProgress`, `NotWritablePrimary` and `StaleConfig` mean that the command was not evaluated.
     /// `InterruptedAtShutdown` and `InterruptedDueToReplStateChange` mean that its outcome is unknown.
     pub async fn write(&self, command: M::Command) -> base::Result<M::Reply> {
-        self.shared.operations.fetch_add(1, Ordering::Relaxed);
+        self.count_operation();
         self.write_internal(command).await
     }
 
@@ -291,7 +296,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// committed entries are applied. Fails with `NotWritablePrimary` if this replica does not lead, or if there is no
     /// leader for a while.
     pub async fn read(&self) -> base::Result<ReadView<M::State>> {
-        self.shared.operations.fetch_add(1, Ordering::Relaxed);
+        self.count_operation();
         self.read_internal().await
     }
 

@@ -36,6 +36,7 @@ use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::metrics::HostMetrics;
 use crate::open::{self, Opened};
+use crate::pace::Scheduler;
 use crate::read_times::Lifetime;
 use crate::shared::Shared;
 
@@ -309,6 +310,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// dropped do not count.
     pub fn operations(&self) -> u64 {
         self.inner.shards.load().values().map(|running| running.handle.operations()).sum()
+    }
+
+    /// The scheduler of this node's background work.
+    pub fn scheduler(&self) -> &Arc<Scheduler> {
+        &self.inner.context.scheduler
     }
 
     /// How long the fsyncs of the Raft log have taken since the node started.

@@ -17,6 +17,7 @@ use crate::bugs::{Bug, InjectedBug};
 use crate::damage::Damages;
 use crate::fault::FaultLatch;
 use crate::metrics::HostMetrics;
+use crate::pace::Scheduler;
 use crate::read_times::ReadTimes;
 use crate::retention::LogAmount;
 use crate::spawn::Spawner;
@@ -101,6 +102,7 @@ pub(crate) struct HostContext {
     pub(crate) options: HostOptions,
     pub(crate) disk: DiskBudget,
     pub(crate) metrics: Arc<HostMetrics>,
+    pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) latch: Arc<FaultLatch>,
     pub(crate) damages: Damages,
     /// When the node started. The ticks of all groups count from here.
@@ -134,6 +136,7 @@ impl HostContext {
             disk: options.raft_log.budget(),
             options,
             metrics: Arc::default(),
+            scheduler: Arc::default(),
             latch: Arc::default(),
             damages: Damages::default(),
             origin: Instant::now(),

@@ -35,11 +35,12 @@
 //! Always holds: no write is answered with success before a majority has it durably. After any other
 //! [`storage::Fault`] the node answers nothing with success.
 
-// Faults, counters, and the bugs that a simulation injects.
+// Faults, counters, the pace of background work, and the bugs that a simulation injects.
 pub mod batching;
 pub mod bugs;
 mod fault;
 mod metrics;
+pub mod pace;
 
 // What a group replicates, and the state machines that give it a meaning.
 pub mod entry;
@@ -51,7 +52,6 @@ mod catalog_machine;
 
 // A node's surroundings: threads, other nodes, the trace, and the history of its directory.
 pub mod spawn;
-pub mod pace;
 pub mod transport;
 mod space;
 pub mod trace;

@@ -16,6 +16,7 @@ use raft::eraftpb::{Message, MessageType};
 use storage::{Direction, Fault, KeyRange, KvBatch, Scan, View};
 
 use crate::membership::MEMBERSHIP_KEY;
+use crate::pace::{Priority, Task};
 
 /// The approximate size of keys and values in one chunk.
 pub const CHUNK_BYTES: usize = 256 * 1024;
@@ -62,10 +63,9 @@ pub struct SnapshotOffer {
 }
 
 /// What an offer and the owner loop that made it tell each other.
-#[derive(Default)]
 pub(crate) struct Attempt {
-    /// Set by the owner loop: see [`SnapshotOffer::is_urgent`].
-    pub(crate) is_urgent: AtomicBool,
+    /// The owner loop sets its priority.
+    pub(crate) task: Task,
     /// Set when the offer is dropped.
     pub(crate) has_ended: AtomicBool,
 }
@@ -102,7 +102,12 @@ impl SnapshotOffer {
     /// Whether the rest should be sent without pauses, because the Raft log cannot keep the entries that follow the
     /// snapshot for much longer.
     pub fn is_urgent(&self) -> bool {
-        self.attempt.is_urgent.load(Ordering::SeqCst)
+        self.task().priority() == Priority::Urgent
+    }
+
+    /// The sender paces this task after each chunk.
+    pub fn task(&self) -> &Task {
+        &self.attempt.task
     }
 
     /// Stops the sender's replica if a fault of its chunks concerns it alone. If not, it returns false, and the caller
@@ -115,13 +120,18 @@ impl SnapshotOffer {
     pub fn chunks(&self, after: Option<&Bytes>) -> Chunks {
         // Keys that begin with a zero byte belong to the store.
         let start = after.map_or(Bytes::from_static(&[1]), |key| [key, &[0][..]].concat().into());
-        Chunks { scan: self.view.scan(KeyRange { start, end: None }, Direction::Forward), check: self.check }
+        Chunks {
+            scan: self.view.scan(KeyRange { start, end: None }, Direction::Forward),
+            check: self.check,
+            task: self.task().clone(),
+        }
     }
 }
 
 /// Iterates over the chunks of a snapshot.
 pub struct Chunks {
     scan: Scan,
+    task: Task,
     check: Check,
 }
 
@@ -129,6 +139,12 @@ impl Iterator for Chunks {
     type Item = storage::Result<Chunk>;
 
     fn next(&mut self) -> Option<storage::Result<Chunk>> {
+        self.task.clone().run(|| self.read())
+    }
+}
+
+impl Chunks {
+    fn read(&mut self) -> Option<storage::Result<Chunk>> {
         let (mut pairs, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES
             && let Some(pair) = self.scan.next()

@@ -82,10 +82,6 @@ impl Service for Echo {
         Box::pin(async move { Err(NotInstalled::Damaged) })
     }
 
-    fn operations(&self) -> u64 {
-        0
-    }
-
     fn fault(&self, fault: Fault) {
         panic!("there is no store here: {fault}");
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use base::limits::SNAPSHOT_BYTES_PER_SECOND_DEFAULT;
 use base::versions::AtomicClusterVersion;
 use base::{Entropy, HybridClock, NodeId};
 use tokio::sync::Notify;
@@ -17,7 +16,7 @@ use crate::presence::Presence;
 use crate::relay::{OPENING_ROUND_TRIPS, Relay};
 use crate::security::Security;
 
-/// The timing and the limits of a network.
+/// The timing of a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkOptions {
     /// The interval between pings to a peer that sends nothing else.
@@ -25,17 +24,11 @@ pub struct NetworkOptions {
     /// How long a peer may be silent before its connection ends. A single connection may be silent for twice as long
     /// while the peer is heard on others. This is also the timeout for each step of connecting. The round trip is added.
     pub dead_after: Duration,
-    /// The maximum rate at which snapshots are sent, for all of them together.
-    pub snapshot_bytes_per_second: u64,
 }
 
 impl Default for NetworkOptions {
     fn default() -> NetworkOptions {
-        NetworkOptions {
-            ping_every: Duration::from_millis(200),
-            dead_after: Duration::from_secs(1),
-            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND_DEFAULT,
-        }
+        NetworkOptions { ping_every: Duration::from_millis(200), dead_after: Duration::from_secs(1) }
     }
 }
 

@@ -14,7 +14,6 @@ use base::{Entropy, HybridClock, NodeId, ShardId};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use raft::eraftpb::Message;
-use replica::pace::Pace;
 use replica::snapshot::SnapshotOffer;
 use replica::{Transport, Urgency};
 use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest, Peers};
@@ -46,7 +45,6 @@ struct Inner {
     handle: Handle,
     links: RwLock<Links>,
     local: Arc<RwLock<Option<Arc<dyn Service>>>>,
-    pace: Arc<Pace>,
     sending: Arc<Semaphore>,
 }
 
@@ -66,7 +64,6 @@ impl Network {
         security: Arc<Security>,
         options: NetworkOptions,
     ) -> Network {
-        let pace = Pace::new(options.snapshot_bytes_per_second);
         let inner = Inner {
             context: Arc::new(Context {
                 identity,
@@ -85,7 +82,6 @@ impl Network {
             handle: Handle::current(),
             links: RwLock::default(),
             local: Arc::default(),
-            pace: Arc::new(pace),
             sending: Arc::new(Semaphore::new(SNAPSHOTS_AT_A_TIME)),
         };
         Network { inner: Arc::new(inner) }
@@ -201,8 +197,6 @@ impl Transport for Network {
             address: link.address.clone(),
             relay: link.health().relay,
             context: inner.context.clone(),
-            pace: inner.pace.clone(),
-            paced_since: inner.context.started,
             local,
         };
         let sending = inner.sending.clone();

@@ -36,10 +36,6 @@ pub trait Service: Send + Sync + 'static {
     /// Installs a snapshot that has arrived completely. The returned message is for the replica that sent it.
     fn install_snapshot(&self, receiver: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>>;
 
-    /// The number of operations that clients have executed on this node's replicas since it started. Snapshots are
-    /// sent faster while there are none.
-    fn operations(&self) -> u64;
-
     /// Reports that this node's store failed while a snapshot was read. The node must stop.
     fn fault(&self, fault: Fault);
 

@@ -1,21 +1,20 @@
 //! Sends snapshots to other nodes, and receives them.
 //!
 //! [`crate::Network`] sends the snapshots that leaders offer, and `server` receives them. Each attempt has a
-//! connection of its own, so that it delays nothing else. All attempts of a node share one rate limit, except
-//! urgent ones. Always holds: a snapshot is installed only if its end has arrived, after as many chunks as were sent. A
+//! connection of its own, so that it delays nothing else. The node's scheduler sets its pace.
+//! Always holds: a snapshot is installed only if its end has arrived, after as many chunks as were sent. A
 //! failed attempt is dropped, and the leader offers another snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{HybridClock, MonoTime, NodeId};
+use base::{HybridClock, NodeId};
 use replica::SnapshotReceiver;
-use replica::pace::Pace;
 use replica::snapshot::{Chunk, NotInstalled, SnapshotOffer};
 use storage::Fault;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use crate::clock::{hear, tell};
@@ -41,9 +40,6 @@ pub(crate) struct Sender {
     /// The node through which the link to it goes.
     pub(crate) relay: Option<NodeId>,
     pub(crate) context: Arc<Context>,
-    pub(crate) pace: Arc<Pace>,
-    /// The time from which the pace counts.
-    pub(crate) paced_since: Instant,
     pub(crate) local: Arc<dyn Service>,
 }
 
@@ -113,10 +109,7 @@ impl Sender {
                 reason
             })?;
             let bytes = bytes(&chunk);
-            if !offer.is_urgent() {
-                let now = MonoTime(self.paced_since.elapsed());
-                sleep(self.pace.wait(bytes as u64, self.local.operations(), now)).await;
-            }
+            offer.task().pace(bytes as u64).await;
             send_part(&parts, SnapshotPart::Chunk(chunk)).await?;
             self.context.snapshots.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             sent += 1;

@@ -13,6 +13,7 @@ use base::{LogIndex, NodeId};
 use bytes::Bytes;
 use cluster::peer::{CopyReply, CopyRequest, DigestReport};
 use futures::future::join_all;
+use replica::pace::Task;
 use replica::scrub::Digest;
 use replica::{ReplicaHandle, StateMachine};
 use storage::Fault;
@@ -56,6 +57,7 @@ impl Scrubber {
     /// Checks all values of a replica, and compares them. `stops_early`: ends when there is nobody left to compare with.
     pub(super) async fn compare<M: StateMachine>(
         &self,
+        task: &Task,
         replica: &ReplicaHandle<M>,
         stops_early: bool,
     ) -> Comparison {
@@ -64,7 +66,8 @@ impl Scrubber {
         let (mut start, mut lead, mut result) = (Some(Bytes::new()), 0, Comparison::Same);
         while let Some(from) = start.clone() {
             let own = if let Some((partner, rest)) = partners.split_first() {
-                let Some(digests) = self.digests(replica, &[*partner], &from, &mut lead).await else {
+                let Some(digests) = task.wait_for(self.digests(replica, &[*partner], &from, &mut lead)).await
+                else {
                     partners = rest;
                     continue;
                 };
@@ -79,10 +82,10 @@ impl Scrubber {
                 if stops_early {
                     break;
                 }
-                let Ok(Some(own)) = replica.digest(None, from).await else { break };
+                let Ok(Some(own)) = task.wait_for(replica.digest(None, from)).await else { break };
                 own
             };
-            self.pace_scrub(own.bytes).await;
+            self.pace_scrub(task, own.bytes).await;
             start = own.next;
         }
         match replica.is_stopped() {

@@ -1,7 +1,5 @@
 //! Linearizable reads of a follower, under a lease of its leader (`owner::read_leases`).
 
-use std::sync::atomic::Ordering;
-
 use base::{MonoTime, NodeId};
 use tokio::sync::oneshot;
 
@@ -35,7 +33,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         if self.context.latch.is_set() || self.shared.is_over() {
             return Ok(None);
         }
-        self.shared.operations.fetch_add(1, Ordering::Relaxed);
+        self.count_operation();
         // The time is checked last: a later view could be ahead of the leader's reads.
         Ok(self.view_with_state()?.filter(|_| self.context.options.clock.monotonic() < until))
     }

@@ -23,6 +23,7 @@ use crate::machine::StateMachine;
 use crate::membership::{MEMBERSHIP_KEY, Membership, stored_membership};
 use crate::metrics::count;
 use crate::open;
+use crate::pace::{Kind, Task};
 use crate::snapshot::{Chunk, NotInstalled, SnapshotHeader};
 use crate::space::encode_room;
 use crate::transport::Urgency;
@@ -40,6 +41,7 @@ pub struct SnapshotReceiver {
     check: fn(&KvBatch) -> storage::Result<()>,
     /// When this is stopped, the snapshot is given up. That of the catalog never is.
     purpose: Option<Purpose>,
+    task: Task,
     installed: bool,
 }
 
@@ -55,8 +57,12 @@ impl SnapshotReceiver {
         self.check_chunk(&batch).map_err(|fault| self.header.refuse(&fault.message))?;
         *self.context.receiving.lock().entry(name).or_default() += bytes as u64;
         let purpose = self.purpose.unwrap_or(Purpose::Compaction);
-        let added = self.context.blocking(move |store| store.ingest(name, &batch, purpose)).await;
-        added.map_err(|fault| self.give_up(fault))
+        let task = self.task.clone();
+        let added =
+            self.context.blocking(move |store| task.run(|| store.ingest(name, &batch, purpose))).await;
+        added.map_err(|fault| self.give_up(fault))?;
+        self.task.pace(bytes as u64).await;
+        Ok(())
     }
 
     fn give_up(&self, fault: Fault) -> NotInstalled {
@@ -186,8 +192,17 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         let name = KeyspaceName { shard: header.shard, replica: header.to, generation };
         let context = self.inner.context.clone();
         let check = if header.shard == CATALOG_SHARD { C::check } else { S::check };
-        let receiver =
-            SnapshotReceiver { context: context.clone(), header, name, check, purpose, installed: false };
+        let task = context.scheduler.begin(Kind::SnapshotReceived, Some(header.shard));
+        task.set_peer(from);
+        let receiver = SnapshotReceiver {
+            context: context.clone(),
+            header,
+            name,
+            check,
+            purpose,
+            task,
+            installed: false,
+        };
         context.receiving.lock().insert(name, 0);
         context
             .blocking(move |store| store.create_keyspace(name))

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::{LogIndex, ReplicaId};
+use base::id::CATALOG_SHARD;
+use base::{LogIndex, NodeId, ReplicaId};
 
 use super::Owner;
 use crate::group::GroupOutput;
 use crate::machine::StateMachine;
 use crate::membership::stored_membership;
+use crate::pace::{Kind, Priority, Task};
 use crate::snapshot::{Attempt, SnapshotHeader, SnapshotOffer};
 use crate::trace::Event;
 
@@ -28,7 +30,7 @@ impl Sending {
 
     /// Asks for the rest of each snapshot to be sent without pauses.
     pub(super) fn hurry(&self) {
-        self.0.values().for_each(|(_, attempt)| attempt.is_urgent.store(true, Ordering::SeqCst));
+        self.0.values().for_each(|(_, attempt)| attempt.task.set_priority(Priority::Urgent));
     }
 
     fn ended(&self) -> Vec<ReplicaId> {
@@ -50,6 +52,20 @@ impl<M: StateMachine> Owner<M> {
             self.sending.0.retain(|to, _| !ended.contains(to));
         }
         Ok(())
+    }
+
+    fn snapshot_task(&self, to: ReplicaId, node: NodeId) -> Task {
+        let task = self.context.scheduler.begin(Kind::SnapshotSent, Some(self.shard()));
+        task.set_peer(node);
+        let is_lost = |voter: &ReplicaId| {
+            *voter == to || *voter != self.shared.name.replica && !self.is_responding(*voter)
+        };
+        if self.shard() == CATALOG_SHARD {
+            task.set_priority(Priority::Urgent);
+        } else if self.memberships.current().voters.iter().any(is_lost) {
+            task.set_priority(Priority::Repair);
+        }
+        task
     }
 
     /// Offers snapshots, at most one at a time to each replica.
@@ -80,7 +96,7 @@ impl<M: StateMachine> Owner<M> {
             };
             self.trace(|| Event::Offers { to, index });
             let view = self.snapshot_view(view);
-            let attempt = Arc::new(Attempt::default());
+            let attempt = Arc::new(Attempt { task: self.snapshot_task(to, node), has_ended: false.into() });
             self.sending.0.insert(to, (index, attempt.clone()));
             let shared = self.shared.clone();
             let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));

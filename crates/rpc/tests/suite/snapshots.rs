@@ -55,10 +55,6 @@ impl Service for Replicas {
         Box::pin(self.host().install_snapshot(receiver))
     }
 
-    fn operations(&self) -> u64 {
-        0
-    }
-
     fn fault(&self, fault: Fault) {
         panic!("no store fails here: {fault}");
     }
@@ -163,8 +159,7 @@ async fn a_new_replica_on_another_node_gets_a_snapshot_and_votes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_does_not_arrive_is_offered_again() {
-    let slow = NetworkOptions { snapshot_bytes_per_second: 32 * 1024, ..patient() };
-    let (one, two) = leader_and_other(slow).await;
+    let (one, two) = leader_and_other(patient()).await;
     // No node serves this address, so the first attempts fail.
     one.knows([(two.id, "127.0.0.1:1")]);
     learn(&one, &two).await;

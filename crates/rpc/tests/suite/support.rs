@@ -171,10 +171,6 @@ impl Service for Recorder {
         Box::pin(async move { Err(NotInstalled::Damaged) })
     }
 
-    fn operations(&self) -> u64 {
-        0
-    }
-
     fn fault(&self, fault: Fault) {
         panic!("no store fails here: {fault}");
     }

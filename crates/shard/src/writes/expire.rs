@@ -19,15 +19,10 @@ use storage::Purpose;
 use super::Writer;
 use super::statements::WriteContext;
 
-/// The measurements of a dropped bucket that cost as much as one delete. They only need their events.
-const DROPPED_PER_DELETE: u64 = 20;
-
 /// A batch of expired documents.
 pub struct ExpiredBatch {
     /// The number of deleted documents.
     pub deleted: u64,
-    /// How many single deletes take as much work.
-    pub cost: u64,
     /// `None` if there are no more. Otherwise the places at which a time series continues.
     pub rest: Option<Span>,
 }
@@ -99,7 +94,7 @@ impl Writer {
         let (view, state) =
             self.views.with_committed(self.cluster.shard_of(shard_ref)?.read_internal().await?);
         let Some(index) = &rule.index(&state)? else {
-            return Ok(ExpiredBatch { deleted: 0, cost: 0, rest: None });
+            return Ok(ExpiredBatch { deleted: 0, rest: None });
         };
         if state.has_buckets() {
             let (spec, state) = (index.spec.clone(), Arc::clone(&state));
@@ -109,15 +104,14 @@ impl Writer {
             let found = self.cluster.step(shard_ref.shard, self.cluster.on_query_threads(search).await?)?;
             let dropped = self.drop_buckets(shard_ref, found.buckets).await?;
             let single = self.delete_expired(shard_ref, found.addresses, index, until_ms).await?;
-            let cost = single + dropped / DROPPED_PER_DELETE;
-            return Ok(ExpiredBatch { deleted: single + dropped, cost, rest: found.rest });
+            return Ok(ExpiredBatch { deleted: single + dropped, rest: found.rest });
         }
         let keys =
             self.cluster.step(shard_ref.shard, expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
         // The view would keep deleted documents on the disk.
         drop(view);
         let deleted = self.delete_expired(shard_ref, keys, index, until_ms).await?;
-        Ok(ExpiredBatch { deleted, cost: deleted, rest: (deleted > 0).then_some(span) })
+        Ok(ExpiredBatch { deleted, rest: (deleted > 0).then_some(span) })
     }
 
     /// Returns the number of their measurements.

@@ -1,0 +1,95 @@
+//! What background work calls. A step is any number of [`Task::run`] and [`Task::wait_for`], and ends with [`Task::pace`].
+//!
+//! Always holds: a task is in the status until its last clone is dropped.
+
+use std::sync::Arc;
+
+use base::{NodeId, ShardId};
+use tokio::time::Instant;
+
+use super::clients::uncounted;
+use super::kind::{Kind, Priority};
+use super::progress::Counter;
+use super::scheduler::{Record, Scheduler, TaskId};
+
+/// One copy, build or other piece of background work.
+#[derive(Clone)]
+pub struct Task(pub(super) Arc<Listing>);
+
+pub(super) struct Listing {
+    pub(super) scheduler: Arc<Scheduler>,
+    pub(super) id: TaskId,
+}
+
+impl Drop for Listing {
+    fn drop(&mut self) {
+        self.scheduler.remove(self.id);
+    }
+}
+
+impl Scheduler {
+    /// Begins a task with the usual priority of its kind.
+    pub fn begin(self: &Arc<Self>, kind: Kind, shard: Option<ShardId>) -> Task {
+        Task(Arc::new(Listing { scheduler: Arc::clone(self), id: self.add(kind, shard) }))
+    }
+}
+
+impl Task {
+    /// Does work on this thread, and counts its CPU time.
+    pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        let began = self.0.scheduler.thread_time();
+        let result = work();
+        let taken = self.0.scheduler.thread_time().saturating_sub(began);
+        self.with(|task| task.computed += taken);
+        result
+    }
+
+    /// Waits for work that owner loops or other threads do for this task, and counts its duration. Its reads and writes do not count as clients'.
+    /// The work must not wait for another task, or each would pay for the other's pauses.
+    pub fn wait_for<F: Future>(&self, work: F) -> impl Future<Output = F::Output> {
+        // The future of an `async fn` would have room for `work` twice.
+        let work = Box::pin(uncounted(work));
+        async move {
+            let began = Instant::now();
+            let result = work.await;
+            self.with(|task| task.awaited += began.elapsed());
+            result
+        }
+    }
+
+    /// Ends a step that has read or sent so many bytes, and waits until the next one may begin.
+    pub async fn pace(&self, bytes: u64) {
+        let Listing { scheduler, id } = &*self.0;
+        scheduler.end_step(*id, bytes);
+        while let Some(pause) = scheduler.next_pause(*id) {
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Says how far the task is, in any unit. The total may be an estimate.
+    pub fn set_progress(&self, done: u64, total: u64) {
+        let now = Instant::now();
+        self.with(|task| {
+            let progress = task.progress.get_or_insert_with(|| (Counter::new(done, now), total));
+            progress.0.set(done, now);
+            progress.1 = total;
+        });
+    }
+
+    /// Changes the priority from the next step on. [`Priority::Urgent`] also ends the current pause.
+    pub fn set_priority(&self, priority: Priority) {
+        self.with(|task| task.priority = priority);
+    }
+
+    pub(crate) fn priority(&self) -> Priority {
+        self.with(|task| task.priority)
+    }
+
+    pub(crate) fn set_peer(&self, peer: NodeId) {
+        self.with(|task| task.peer = Some(peer));
+    }
+
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut Record) -> T) -> T {
+        self.0.scheduler.with_task(self.0.id, change)
+    }
+}
