@@ -103,8 +103,8 @@ pub(super) struct Scratch<'r> {
     removed_oldest: (Option<Bytes>, usize),
     measurements: RefCell<Lookup>,
     pub(super) places: RefCell<place::Places>,
-    /// Whether no step reads a measurement that an earlier one has written.
-    pub(super) forgets_places: bool,
+    /// The tag of the keys that no step reads after an earlier one has written them.
+    pub(super) unread_tag: Option<u8>,
     pub(super) events: Events,
 }
 
@@ -125,7 +125,7 @@ impl<'r> Scratch<'r> {
             removed_oldest: (None, 0),
             measurements: RefCell::default(),
             places: RefCell::default(),
-            forgets_places: false,
+            unread_tag: None,
             events: Events::default(),
         }
     }
@@ -241,7 +241,7 @@ impl<'r> Scratch<'r> {
         self.changed_bytes += bytes;
         if self.remember {
             self.size += bytes + staged.ops.len() * KEY_COST_BYTES;
-            let is_read = |op: &&KvOp| !self.forgets_places || op.key().first() != Some(&encoding::TAG_LOOSE);
+            let is_read = |op: &&KvOp| op.key().first() != self.unread_tag.as_ref();
             let pairs = staged.ops.iter().filter(is_read).map(|op| (op.key().clone(), op.value().cloned()));
             self.written.extend(pairs);
         }

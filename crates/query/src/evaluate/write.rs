@@ -58,8 +58,7 @@ pub(super) fn evaluate(
     let remember =
         is_capped || request.statements.len() > 1 || request.statements.iter().any(Statement::is_multi);
     let mut scratch = Scratch::new(reader, remember);
-    scratch.forgets_places = state.has_buckets()
-        && request.statements.iter().all(|statement| matches!(statement.op, WriteOp::Insert { .. }));
+    scratch.unread_tag = remember.then(|| unread_tag(state, request)).flatten();
     scratch.events.begin(state);
     scratch.events.stamp(state, request.stamp.as_ref(), !request.lacks_space);
     // The timestamp differs between the commands of a shard, and the hash range between the shards of a collection.
@@ -111,6 +110,19 @@ pub(super) fn evaluate(
         _ => None,
     };
     Ok(Evaluation { record: written, ..scratch.finish(state, ShardReply::Write(results)) })
+}
+
+/// See [`Scratch::unread_tag`]. An insert reads index entries only to refuse duplicates, or to remove the oldest document.
+fn unread_tag(state: &ShardState, request: &WriteRequest) -> Option<u8> {
+    if !request.statements.iter().all(|statement| matches!(statement.op, WriteOp::Insert { .. })) {
+        return None;
+    }
+    if state.has_buckets() {
+        return Some(encoding::TAG_LOOSE);
+    }
+    let reads_entries = state.options.capped.is_some()
+        || state.indexes.iter().any(|index| index.spec.options.refuses_duplicates());
+    (!reads_entries).then_some(encoding::TAG_INDEX)
 }
 
 /// Fails as stale if the shard does not serve clients.
