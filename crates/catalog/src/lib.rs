@@ -9,6 +9,7 @@
 //! give equal batches.
 
 // What the catalog stores.
+mod compressor;
 pub mod options;
 pub mod search_index;
 pub mod record;
@@ -42,6 +43,7 @@ mod evaluate;
 
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
 pub use command::{Command, Rearrangement, Reply, ReshardStep, Restore, Sharding};
+pub use compressor::CompressorName;
 pub use evaluate::NewIds;
 pub use forgotten::{Forgotten, TimeSpans};
 pub use history::RunningUndo;

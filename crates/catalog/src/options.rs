@@ -9,6 +9,8 @@ use document::{Collation, DocBuf};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::CompressorName;
+
 /// The options of a collection. The default is that of a collection that was created without any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -45,6 +47,9 @@ pub struct CollectionOptions {
     /// Whether writes have no events (`psdbChangeLog: false`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_change_log: bool,
+    /// The compressor of its blocks, instead of the cluster's (`storageEngine`). Since the cluster's version 22.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compressor: Option<CompressorName>,
 }
 
 /// The limits of a capped collection. When an insert exceeds one, the oldest documents are removed.
@@ -218,6 +223,9 @@ impl CollectionOptions {
             shown.insert("capped", true);
             shown.insert("size", number(size_bytes));
             shown.extend(documents_max.map(|max| ("max".to_owned(), number(max))));
+        }
+        if let Some(compressor) = self.compressor {
+            shown.insert("storageEngine", compressor.to_document());
         }
         let Validation { validator, level, action } = &self.validation;
         shown.extend(validator.as_ref().map(|filter| ("validator".to_owned(), filter.to_document().into())));

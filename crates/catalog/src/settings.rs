@@ -16,6 +16,8 @@ use document::DocBuf;
 use serde::{Deserialize, Serialize};
 use storage::Fault;
 
+use crate::CompressorName;
+
 /// The first byte of a setting's key. Its name follows.
 pub(crate) const SETTING_TAG: u8 = b'g';
 
@@ -51,6 +53,8 @@ pub enum Parameter {
     Flag(Flag),
     /// A whole number.
     Number(Number),
+    /// The name of the compressor of the collections that have chosen none.
+    BlockCompressor,
 }
 
 /// How much nodes log: 0 for information, 1 to 5 for debugging.
@@ -108,6 +112,7 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::Flag(APPROXIMATE_VECTOR_SEARCH),
     Parameter::Number(BACKGROUND_MIB_PER_SECOND),
     Parameter::Number(BACKGROUND_SHARE_PERCENT),
+    Parameter::BlockCompressor,
     Parameter::Flag(CHANGE_LOG_ENABLED),
     Parameter::Number(CHANGE_LOG_NODE_MIB),
     Parameter::Number(CHANGE_LOG_SECONDS),
@@ -130,6 +135,7 @@ impl Parameter {
         match self {
             Parameter::Flag(flag) => flag.name,
             Parameter::Number(number) => number.name,
+            Parameter::BlockCompressor => "blockCompressor",
         }
     }
 
@@ -184,11 +190,18 @@ impl Settings {
         self.get(number.name).and_then(Bson::as_i32).unwrap_or(number.default)
     }
 
+    /// The value of [`Parameter::BlockCompressor`].
+    pub fn compressor(&self) -> CompressorName {
+        let name = self.get(Parameter::BlockCompressor.name()).and_then(Bson::as_str);
+        name.and_then(|name| CompressorName::parse(name).ok()).unwrap_or_default()
+    }
+
     /// The value of a server parameter, as `getParameter` shows it.
     pub fn parameter(&self, parameter: &Parameter) -> Bson {
         match parameter {
             Parameter::Flag(flag) => Bson::Boolean(self.flag(*flag)),
             Parameter::Number(number) => Bson::Int32(self.number(*number)),
+            Parameter::BlockCompressor => self.compressor().as_str().into(),
         }
     }
 

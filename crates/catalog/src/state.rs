@@ -146,6 +146,14 @@ impl Catalog {
         &self.settings
     }
 
+    /// The compressor of a shard's new blocks: that of its collection, or else that of the cluster.
+    pub fn compressor(&self, shard: ShardId) -> storage::Compressor {
+        let placed = self.placement(shard).filter(|_| self.has(Feature::Compressors));
+        let name = placed
+            .map(|(record, _)| record.options.compressor.unwrap_or_else(|| self.settings().compressor()));
+        name.unwrap_or_default().compressor()
+    }
+
     /// The state of its change log. `None` until all nodes support one.
     pub fn log_head(&self) -> Option<LogHead> {
         self.log_head

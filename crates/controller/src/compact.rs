@@ -1,6 +1,6 @@
-//! `compact`: frees the space of a collection's deleted and replaced data at once, on all nodes.
+//! `compact`: frees the space of a collection's deleted and replaced data at once, on all nodes. Also converts its tables to its compressor.
 //!
-//! The store does the same by itself within about a minute, where it is worth the work. Reads and writes go on meanwhile. A node
+//! The store frees that space by itself within about a minute, where it is worth the work. Reads and writes go on meanwhile. A node
 //! that does not answer is left out, and a compaction that has begun is finished even if its client has left.
 
 use std::collections::BTreeSet;
@@ -100,6 +100,9 @@ impl Compactor {
             shards.filter_map(|placement| self.cluster.host.shard(placement.shard)).collect();
         let work = async {
             join_all(replicas.iter().map(|replica| timeout(CATCH_UP_TIMEOUT, self.catch_up(replica)))).await;
+            // The compressor may just have been changed through another node. Without an answer, this node's copy must do.
+            let _ = timeout(CATCH_UP_TIMEOUT, self.cluster.catalog_now()).await;
+            self.cluster.follow_compressors();
             let (mut unused, mut freed) = (0, 0);
             for replica in replicas.iter().filter(|_| command.is_dry_run || command.unused_bytes_min > 0) {
                 unused += replica.unused_bytes().await?;

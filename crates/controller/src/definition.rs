@@ -13,6 +13,7 @@ mod views;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use catalog::{
     Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, IndexSpec, KeyKind, Reply,
@@ -129,7 +130,9 @@ impl Definitions {
                 let message = "psdbSortedSources needs a time series, and all nodes to run this release";
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
             }
-            let (namespace, options, drops_seen) = (namespace.clone(), options.clone(), catalog.drops());
+            let (namespace, mut options, drops_seen) = (namespace.clone(), options.clone(), catalog.drops());
+            // Older releases accept this option and ignore it, so it must not begin to fail during their upgrade.
+            options.compressor.take_if(|_| !catalog.has(Feature::Compressors));
             let sharding = sharding.clone().map(Box::new);
             Ok(Command::CreateCollection { namespace, uuid, options, sharding, drops_seen }
                 .stamped(cx.stamp.as_ref()))
@@ -344,7 +347,9 @@ fn check_system_name(namespace: &Namespace) -> Result<()> {
 /// Fails with `NamespaceExists` if the existing collection has other options.
 fn check_same_options(existing: &CollectionRecord, command: &CreateCommand) -> Result<()> {
     let sorts_sources = command.options.sorts_sources.or(existing.options.sorts_sources);
-    if existing.options == (CollectionOptions { sorts_sources, ..command.options.clone() }) {
+    // An application may repeat a `create` whose compressor an older release has ignored, or `collMod` has changed.
+    let compressor = existing.options.compressor;
+    if existing.options == (CollectionOptions { sorts_sources, compressor, ..command.options.clone() }) {
         return Ok(());
     }
     let message = format!(

@@ -104,6 +104,7 @@ impl Reconciler {
             let replica = self.cluster.catalog_replica();
             let (applied, leader) = (replica.applied_index(), replica.leader());
             self.cluster.host.scheduler().set_limits(Limits::of(replica.state().settings()));
+            self.cluster.follow_compressors();
             let pending = match self.reconcile(&mut backlog).await {
                 Ok(pending) => pending,
                 Err(error) => {

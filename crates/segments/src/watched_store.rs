@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use base::LogIndex;
-use storage::{CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, View};
+use storage::{CompactionDone, Compressors, Fault, KeyspaceName, KvBatch, Result, Store, View};
 
 use crate::Segments;
 
@@ -112,6 +112,10 @@ impl Store for WatchedStore {
 
     fn has_spare_cache(&self) -> bool {
         self.store.has_spare_cache()
+    }
+
+    fn set_compressors(&self, compressors: Compressors) {
+        self.store.set_compressors(compressors);
     }
 
     fn lend_cache(&self, bytes: u64) {

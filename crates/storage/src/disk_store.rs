@@ -16,7 +16,8 @@ use parking_lot::{Mutex, RwLock};
 use crate::legacy::fjall_store::{self, FjallStore};
 use crate::lsm::{LsmStore, SalvagedStore};
 use crate::{
-    CompactionDone, Fault, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions, StoreStatistics, View,
+    CompactionDone, Compressors, Fault, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions,
+    StoreStatistics, View,
 };
 
 pub use self::legacy::MigrationLimits;
@@ -81,7 +82,7 @@ impl DiskStore {
         self.either(LsmStore::allow_edits, |_| ());
     }
 
-    /// Lets the keys of new blocks share their prefixes. Call it once the data directory has `Format::PREFIXES`.
+    /// Lets new blocks share the prefixes of their keys, and use zstd. Call it once the data directory has `Format::PREFIXES`.
     pub fn allow_prefixes(&self) {
         self.either(LsmStore::allow_prefixes, |_| ());
     }
@@ -262,6 +263,12 @@ impl Store for DiskStore {
 
     fn has_spare_cache(&self) -> bool {
         self.current.get().is_some_and(LsmStore::has_spare_cache)
+    }
+
+    fn set_compressors(&self, compressors: Compressors) {
+        if let Some(store) = self.current.get() {
+            store.set_compressors(compressors);
+        }
     }
 
     fn lend_cache(&self, bytes: u64) {

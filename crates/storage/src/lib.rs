@@ -58,6 +58,6 @@ pub use lost_range::LostRange;
 pub use lsm::{SalvagedStore, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use progress::Progress;
-pub use store::{CompactionDone, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
+pub use store::{CompactionDone, Compressor, Compressors, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
 pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;

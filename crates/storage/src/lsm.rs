@@ -44,6 +44,7 @@ mod output;
 mod policy;
 mod prefetch;
 mod reclaim;
+mod recompress;
 mod rewrite;
 mod run;
 mod run_cursor;
@@ -84,8 +85,8 @@ use self::view::LsmView;
 use crate::files::io;
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{
-    CompactionDone, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions,
-    StoreStatistics, View,
+    CompactionDone, Compressors, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store,
+    StoreOptions, StoreStatistics, View,
 };
 
 /// The [`Store`] of data directory format 2. Dropping it flushes it. Views may outlive it.
@@ -407,6 +408,10 @@ impl Store for LsmStore {
         // The parts of the cache fill unevenly.
         let (used, capacity) = self.shared.files.cache.bytes();
         used < capacity - capacity / 4
+    }
+
+    fn set_compressors(&self, compressors: Compressors) {
+        *self.shared.files.compressors.lock() = compressors;
     }
 
     fn lend_cache(&self, bytes: u64) {

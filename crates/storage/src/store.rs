@@ -32,6 +32,21 @@ pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + Send>;
 /// Gets the outcome of [`Store::compact`].
 pub type CompactionDone = Box<dyn FnOnce(Result<()>) + Send>;
 
+/// How the blocks of a keyspace are compressed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Compressor {
+    /// Not at all.
+    None,
+    /// With LZ4, which takes little CPU.
+    #[default]
+    Lz4,
+    /// With Zstandard, which takes less space.
+    Zstd,
+}
+
+/// Tells the compressor of each shard's keyspaces.
+pub type Compressors = Box<dyn Fn(ShardId) -> Compressor + Send + Sync>;
+
 /// Documents and index entries of all replicas of a node.
 ///
 /// The contract:
@@ -113,6 +128,9 @@ pub trait Store: Send + Sync + 'static {
     fn compact(&self, _name: KeyspaceName, done: CompactionDone) {
         done(Ok(()));
     }
+
+    /// Chooses how new tables are compressed, until the store is closed. [`Store::compact`] also converts the existing tables.
+    fn set_compressors(&self, _compressors: Compressors) {}
 
     /// The memory of changes that the store has written to disk or dropped, and keeps only for open views.
     fn pinned_bytes(&self) -> u64 {

@@ -76,6 +76,12 @@ impl StoreOptions {
         self.table_bytes / 32
     }
 
+    /// A table of this size is never rewritten only to join its neighbours. The tables of a load's flushes must reach it, or all of the load
+    /// would be written again. A flush has half of the memtables, documents are less than half of that, and they shrink.
+    pub(crate) fn large_table_bytes(&self) -> u64 {
+        (self.table_bytes / 4).min(self.memtable_bytes_max / 32)
+    }
+
     /// Whether a keyspace of this size keeps its kinds of keys in separate tables.
     pub(crate) fn divides(&self, keyspace_bytes: u64) -> bool {
         keyspace_bytes >= self.table_bytes / 4

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use base::{Error, Result};
 use bson::Bson;
-use catalog::SettingChange;
 use catalog::settings::{
     LOG_LEVEL, PARAMETERS, Parameter, QUIET, TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS,
 };
+use catalog::{CompressorName, SettingChange};
 
 use crate::command::constant_parameters;
 use crate::profiler::Config;
@@ -24,6 +24,7 @@ const PER_PROCESS: [&str; 4] =
 pub struct StartupParameters {
     flags: BTreeMap<&'static str, bool>,
     numbers: BTreeMap<&'static str, i32>,
+    compressor: Option<CompressorName>,
     /// From how many milliseconds on an operation is slow.
     pub slow_ms: Option<i32>,
     /// The profiling level of databases without one of their own.
@@ -54,6 +55,7 @@ impl StartupParameters {
                 self.numbers
                     .insert(known.name, known.check(text.parse().map_err(|_| wrong("a whole number"))?)?);
             }
+            Some(Parameter::BlockCompressor) => self.compressor = Some(CompressorName::parse(text)?),
             None => {
                 let known = Vec::from_iter(PARAMETERS.iter().map(Parameter::name)).join(", ");
                 return Err(Error::bad_value(format!(
@@ -70,6 +72,9 @@ impl StartupParameters {
         let mut wanted = BTreeMap::from(PER_PROCESS.map(|name| (name, None)));
         wanted.extend(self.flags.iter().map(|(name, flag)| (*name, Some(Bson::Boolean(*flag)))));
         wanted.extend(self.numbers.iter().map(|(name, number)| (*name, Some(Bson::Int32(*number)))));
+        wanted.extend(
+            self.compressor.map(|name| (Parameter::BlockCompressor.name(), Some(name.as_str().into()))),
+        );
         wanted.retain(|name, value| settings.get(name) != value.as_ref());
         let mut changes = Vec::new();
         for (name, value) in wanted {

@@ -78,7 +78,7 @@ pub struct CollectionStats {
     /// Bytes on disk, of documents and indexes.
     #[n(2)]
     pub storage_bytes: u64,
-    /// The name of each index and its estimated bytes.
+    /// The name of each index and its part of these bytes. Before the cluster's version 22, an estimate without compression.
     #[n(3)]
     pub indexes: Vec<(String, u64)>,
     /// The number of shards.
@@ -99,9 +99,22 @@ pub struct CollectionStats {
     /// Its derived columns, if it has any. They are not in `storage_bytes`.
     #[n(9)]
     pub columns: Option<columns::derived::ColumnStats>,
+    /// The compressor of its new blocks. Since the cluster's version 22.
+    #[n(13)]
+    pub compressor: Option<String>,
 }
 
 impl CollectionStats {
+    /// `totalIndexSize`: the bytes of its indexes on disk.
+    pub fn index_bytes(&self) -> u64 {
+        self.indexes.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// `storageSize`: the bytes on disk without those of the indexes.
+    pub fn document_bytes(&self) -> u64 {
+        self.storage_bytes.saturating_sub(self.index_bytes())
+    }
+
     /// The field `psdbColumns`, with sizes in units of `scale` bytes.
     pub fn columns_document(&self, scale: u64) -> Option<Document> {
         let columns = self.columns.as_ref()?;
@@ -127,6 +140,7 @@ impl CollectionStats {
         self.log_bytes = self.log_bytes.into_iter().chain(part.log_bytes).reduce(u64::saturating_add);
         self.shards += part.shards;
         self.columns = self.columns.take().into_iter().chain(part.columns).reduce(ColumnStats::with);
+        self.compressor = self.compressor.take().or(part.compressor);
         self.capped = self.capped.or(part.capped);
         self.series = self.series.into_iter().chain(part.series).reduce(query::series::Statistics::plus);
         for (name, bytes) in part.indexes {

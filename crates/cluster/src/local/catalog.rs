@@ -97,6 +97,12 @@ impl Cluster {
         self.catalog_now().await.map(drop)
     }
 
+    /// Makes the store compress as this node's copy of the catalog says.
+    pub fn follow_compressors(&self) {
+        let catalog = self.catalog_copy();
+        self.host.store().set_compressors(Box::new(move |shard| catalog.compressor(shard)));
+    }
+
     /// The current catalog: a linearizable read.
     pub fn catalog_now(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
         let attempt = move || async move {

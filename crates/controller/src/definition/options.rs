@@ -3,7 +3,8 @@
 //! The catalog changes the options, and then each shard adopts them (`shard::definitions`). Always holds: on
 //! return, every write is subject to the new options.
 
-use base::{Code, Namespace, Result};
+use base::versions::Feature;
+use base::{Code, Error, Namespace, Result};
 use catalog::{Catalog, Command};
 use cluster::OperationContext;
 use cluster::command::OptionsChange;
@@ -28,6 +29,11 @@ impl Definitions {
             let options = change(&now.options)?;
             if options.concern_change_log() {
                 catalog.check_change_logs()?;
+            }
+            if options.compressor.is_some() && !catalog.has(Feature::Compressors) {
+                let message =
+                    "choosing a compressor needs all nodes to run this release: upgrade the others first";
+                return Err(Error::new(Code::ILLEGAL_OPERATION, message));
             }
             Ok(Command::ChangeOptions {
                 collection: record.id,

@@ -236,6 +236,7 @@ fn changed_options(old: &CollectionOptions, new: &CollectionOptions) -> Document
     let mut changed: Document = differences(&before, &after).into_iter().map(rename).collect();
     let cleared = [
         ("validator", Bson::from(Document::new())),
+        ("storageEngine", Document::new().into()),
         ("expireAfterSeconds", "off".into()),
         ("changeStreamPreAndPostImages", doc! { "enabled": false }.into()),
     ];

@@ -115,23 +115,25 @@ fn histogram_of(usages: &[Document], name: &str) -> Vec<Bson> {
 fn storage_stats(stats: &CollectionStats, scale: u64) -> Document {
     let sizes: Document =
         stats.indexes.iter().map(|(name, bytes)| (name.clone(), number(bytes / scale))).collect();
-    let index_bytes: u64 = stats.indexes.iter().map(|(_, bytes)| bytes).sum();
     let mut document = doc! { "size": number(stats.data_bytes / scale), "count": number(stats.documents) };
     document.extend(stats.series.map(|series| ("timeseries".to_owned(), series.to_document().into())));
     if let Some(average) = stats.data_bytes.checked_div(stats.documents) {
         document.insert("avgObjSize", number(average));
     }
     document.extend(doc! {
-        "storageSize": number(stats.storage_bytes / scale),
+        "storageSize": number(stats.document_bytes() / scale),
         "capped": stats.capped.is_some(),
         "nindexes": number(stats.indexes.len() as u64),
         "indexBuilds": [],
-        "totalIndexSize": number(index_bytes / scale),
+        "totalIndexSize": number(stats.index_bytes() / scale),
         "totalSize": number(stats.storage_bytes / scale),
         "psdbChangeLogSize": number(stats.log_bytes.unwrap_or(0) / scale),
         "indexSizes": sizes,
         "scaleFactor": number(scale),
     });
+    if let Some(compressor) = &stats.compressor {
+        document.insert("psdbCompressor", compressor);
+    }
     if let Some(columns) = stats.columns_document(scale) {
         document.insert("psdbColumns", columns);
     }

@@ -149,7 +149,7 @@ fn convert(state: &ShardState, reader: &dyn Reader, limit: usize) -> Result<Eval
     }
     let namespace = Namespace::new("a", "b").expect("the names are valid");
     let mut scratch = Scratch::new(reader, true);
-    scratch.unread_tag = Some(crate::encoding::TAG_LOOSE);
+    scratch.unread_tag = Some(TAG_LOOSE);
     for (copied, pair) in reader.scan(rest, Direction::Forward).enumerate() {
         let (key, value) = pair?;
         if copied >= limit || scratch.is_full() {

@@ -600,6 +600,7 @@ fn operation_replies() -> Vec<OperationReply> {
         data_bytes: 2,
         storage_bytes: 3,
         log_bytes: Some(8),
+        compressor: None,
         columns: None,
         indexes: vec![("_id_".to_owned(), 4)],
         shards: 5,

@@ -1,13 +1,15 @@
 //! One shard's part of `collStats` and `validate`.
 
+use base::versions::Feature;
 use base::{Code, Error, IndexId, Namespace, Result, StepCounter};
 use bson::{Document, doc};
-use catalog::{CollectionRecord, IndexSpec};
+use catalog::{CollectionRecord, CompressorName};
 use cluster::OperationContext;
 use cluster::command::{CollectionStats, number};
 use cluster::resolve::{ShardRef, live_indexes};
 use document::Variables;
 use query::change_log::stored_bytes;
+use query::encoding::{Count, document_range, index_range};
 use query::execute::{ValidationReport, collection_count, count_non_compliant};
 use query::series::{Statistics, source_index};
 use storage::{Direction, View};
@@ -15,8 +17,8 @@ use storage::{Direction, View};
 use super::Reader;
 use crate::views::undecided::Footprint;
 
-/// Number of entries that are sampled to estimate the size of an index.
-const SAMPLED_ENTRIES: usize = 200;
+/// Number of documents that are sampled for the length of their keys.
+const SAMPLED_DOCUMENTS: usize = 16;
 
 impl Reader {
     /// `collStats` of this node's replica of a shard.
@@ -32,9 +34,9 @@ impl Reader {
             return Ok(CollectionStats::default());
         };
         let count = self.cluster.step(shard_ref.shard, collection_count(view.as_ref()))?;
+        self.cluster.offload(cx).await;
         let mut series = None;
         if state.options.time_series.is_some() {
-            self.cluster.offload(cx).await;
             series = Some(
                 self.cluster
                     .step(shard_ref.shard, Statistics::of(&state, view.as_ref()).map_err(Into::into))?,
@@ -43,12 +45,14 @@ impl Reader {
         let indexes = live_indexes(&shard_ref.record).map(|spec| {
             let bytes = match state.has_buckets() {
                 true => view.size_bytes(&source_index::range(spec.id)),
-                false => sampled_index_bytes(view.as_ref(), spec, count.documents),
+                false if spec.id == IndexId(0) => id_index_bytes(view.as_ref(), count),
+                false => view.size_bytes(&index_range(spec.id)),
             };
             Ok((spec.name.clone(), self.cluster.step(shard_ref.shard, bytes.map_err(Into::into))?))
         });
         let log_bytes =
             self.cluster.step(shard_ref.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
+        let compressor = CompressorName::from(self.cluster.catalog_copy().compressor(shard_ref.shard));
         Ok(CollectionStats {
             documents: count.documents,
             data_bytes: count.bytes,
@@ -57,6 +61,7 @@ impl Reader {
             indexes: indexes.collect::<Result<_>>()?,
             shards: 1,
             columns: self.cluster.columns.stats(self.cluster.shard_of(shard_ref)?.keyspace()),
+            compressor: self.cluster.has(Feature::Compressors).then(|| compressor.as_str().to_owned()),
             series,
             index_uses: self.executor.index_uses.of(shard_ref.shard, live_indexes(&shard_ref.record)),
             capped: shard_ref.record.options.capped,
@@ -126,19 +131,16 @@ fn validation_reply(record: &CollectionRecord, report: &ValidationReport, non_co
     }
 }
 
-/// Estimates the size of an index: the mean size of its first entries, times the number of documents.
-fn sampled_index_bytes(view: &dyn View, spec: &IndexSpec, documents: u64) -> storage::Result<u64> {
-    let range = match spec.id {
-        IndexId(0) => query::encoding::document_range(),
-        id => query::encoding::index_range(id),
-    };
-    let (mut entries, mut bytes) = (0_u64, 0_u64);
-    for pair in view.scan(range, Direction::Forward).take(SAMPLED_ENTRIES) {
-        let (key, value) = pair?;
-        entries += 1;
-        // The index on `_id` consists of the document keys. Their values are the documents, which are counted as
-        // data.
-        bytes += key.len() as u64 + if spec.id == IndexId(0) { 0 } else { value.len() as u64 };
+/// The index on `_id` consists of the keys of the documents. So it gets their share of the documents' bytes on disk.
+fn id_index_bytes(view: &dyn View, count: Count) -> storage::Result<u64> {
+    let Some(mean_document_bytes) = count.bytes.checked_div(count.documents) else { return Ok(0) };
+    let (mut key_bytes, mut document_bytes) = (0, 0);
+    for pair in view.scan(document_range(), Direction::Forward).take(SAMPLED_DOCUMENTS) {
+        key_bytes += pair?.0.len() as u64;
+        document_bytes += mean_document_bytes;
     }
-    Ok(if entries < SAMPLED_ENTRIES as u64 { bytes } else { bytes / entries * documents.max(entries) })
+    Ok(view
+        .size_bytes(&document_range())?
+        .saturating_mul(key_bytes)
+        .div_ceil((key_bytes + document_bytes).max(1)))
 }

@@ -7,6 +7,7 @@
 //! remains from another file, is damage like any other. An encrypted block has the tag of its envelope for that.
 
 mod prefixes;
+mod zstandard;
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use bytes::{BufMut, Bytes};
 
 use super::file::FileNumber;
 use crate::encryption::{ENVELOPE_BYTES, Key, Location};
-use crate::{KeyRange, Keyring, codec};
+use crate::{Compressor, KeyRange, Keyring, codec};
 
 /// The bit of an offset that marks a tombstone.
 const TOMBSTONE: u32 = 1 << 31;
@@ -25,6 +26,10 @@ pub(super) const LZ4: u8 = 2;
 pub(super) const ENCRYPTED: u8 = 3;
 /// LZ4 of a block whose keys share `prefixes`, after its length. Only from data directory format 5 on.
 pub(super) const PREFIXED: u8 = 4;
+/// A Zstandard frame, after its length. From format 5 on, as the next kind.
+pub(super) const ZSTD: u8 = 5;
+/// The same of a block whose keys share `prefixes`.
+pub(super) const PREFIXED_ZSTD: u8 = 6;
 /// What encryption adds to a stored block.
 pub(super) const ENCRYPTION_BYTES: usize = 1 + ENVELOPE_BYTES;
 /// What follows the bytes of a stored block: one of these kinds, and the checksum.
@@ -255,19 +260,39 @@ impl<'p> Packed<'p> {
         Packed { body: plain.into(), kind: PLAIN }
     }
 
-    /// Plain if compression gains too little.
-    pub(super) fn compressed(plain: &'p [u8], shares_prefixes: bool) -> Packed<'p> {
+    /// Plain if compression gains too little. Without a compressor, it has the form of the formats before 5.
+    pub(super) fn compressed(plain: &'p [u8], compressor: Option<Compressor>) -> Packed<'p> {
         #[cfg(test)]
         COMPRESSED_BYTES.set(COMPRESSED_BYTES.get() + plain.len());
-        let (body, kind) = match shares_prefixes.then(|| prefixes::share(plain)).flatten() {
-            Some(shared) => {
-                let mut body = Vec::new();
-                codec::put_blob(&mut body, &lz4_flex::block::compress_prepend_size(&shared));
-                (Some(body).filter(|body| is_worth(body, plain)), PREFIXED)
+        if compressor == Some(Compressor::None) {
+            return Packed::plain(plain);
+        }
+        let with_length = |compressed: Vec<u8>| {
+            let mut body = Vec::with_capacity(4 + compressed.len());
+            codec::put_blob(&mut body, &compressed);
+            Some(body).filter(|body| is_worth(body, plain))
+        };
+        let (body, kind) = match (compressor.and_then(|_| prefixes::share(plain)), compressor) {
+            (Some(shared), Some(Compressor::Zstd)) => {
+                (zstandard::compress(&shared).and_then(with_length), PREFIXED_ZSTD)
             }
-            None => (compressed(plain), LZ4),
+            (None, Some(Compressor::Zstd)) => (zstandard::compress(plain).and_then(with_length), ZSTD),
+            (Some(shared), _) => (with_length(lz4_flex::block::compress_prepend_size(&shared)), PREFIXED),
+            (None, _) => (compressed(plain), LZ4),
         };
         body.map_or(Packed::plain(plain), |body| Packed { body: body.into(), kind })
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.body.len()
+    }
+
+    pub(super) fn compressor(&self) -> Compressor {
+        match self.kind {
+            PLAIN => Compressor::None,
+            ZSTD | PREFIXED_ZSTD => Compressor::Zstd,
+            _ => Compressor::Lz4,
+        }
     }
 }
 
@@ -330,6 +355,8 @@ pub(super) fn restore(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Optio
         PLAIN => body.into_owned(),
         LZ4 => decompressed(&body)?,
         PREFIXED => prefixes::expand(&decompressed(body.get(4..)?)?)?,
+        ZSTD => zstandard::decompress(body.get(4..)?)?,
+        PREFIXED_ZSTD => prefixes::expand(&zstandard::decompress(body.get(4..)?)?)?,
         _ => return None,
     }))
 }
@@ -367,7 +394,7 @@ mod tests {
     #[test]
     fn an_encrypted_block_is_compressed_first_and_no_checksum_passes_a_changed_one() {
         let keyring = Keyring::generate(false);
-        let (body, end) = store(Packed::compressed(&[7; 1_000], false), PLACE, keyring.current().as_ref());
+        let (body, end) = store(Packed::compressed(&[7; 1_000], None), PLACE, keyring.current().as_ref());
         let (intact, open) = ([&body[..], &end].concat(), |stored| super::restore(stored, PLACE, &keyring));
         assert!(intact.len() < 100 && open(intact.clone()) == Some(vec![7; 1_000].into()));
         for bit in 0..intact.len() * 8 {
@@ -386,7 +413,7 @@ mod tests {
         builder.push(b"b", None);
         builder.push(b"c", Some(b""));
         builder.finish(|plain| {
-            let packed = if compress { Packed::compressed(plain, false) } else { Packed::plain(plain) };
+            let packed = if compress { Packed::compressed(plain, None) } else { Packed::plain(plain) };
             let (body, end) = store(packed, PLACE, None);
             [&body[..], &end].concat()
         })
@@ -398,9 +425,9 @@ mod tests {
             (0..count).flat_map(|number| crc32fast::hash(&number.pow(2).to_le_bytes()).to_le_bytes())
         };
         let mut plain = vec![0; 32 * SAMPLE_BYTES];
-        assert_eq!(store(Packed::compressed(&plain, false), PLACE, None).1[0], LZ4);
+        assert_eq!(store(Packed::compressed(&plain, None), PLACE, None).1[0], LZ4);
         plain.splice(16 * SAMPLE_BYTES..17 * SAMPLE_BYTES, noise(SAMPLE_BYTES as u32 / 4));
-        let (body, end) = store(Packed::compressed(&plain, false), PLACE, None);
+        let (body, end) = store(Packed::compressed(&plain, None), PLACE, None);
         assert_eq!(end[0], PLAIN);
         assert!(restore([&body[..], &end].concat(), PLACE).is_some_and(|restored| restored == plain));
     }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the work is linear in the size of the table.
 
-use super::block::{self, Block, END_BYTES, LZ4, PLAIN, PREFIXED, Place};
+use super::block::{self, Block, END_BYTES, LZ4, PLAIN, PREFIXED, PREFIXED_ZSTD, Place, ZSTD};
 use super::file::Extent;
 use super::table::TableFacts;
 use crate::Keyring;
@@ -50,11 +50,11 @@ fn plain_blocks<'a>(facts: &'a TableFacts, bytes: &'a [u8]) -> impl Iterator<Ite
     std::iter::from_fn(move || {
         loop {
             let (before, rest) = bytes.split_at_checked(start)?;
-            let follows_end = matches!(before.last_chunk::<END_BYTES>(), Some([PLAIN | LZ4 | PREFIXED, ..]));
+            let follows_end = before.last_chunk::<END_BYTES>().is_some_and(|[kind, ..]| is_block_kind(*kind));
             let length_max = if is_certain {
                 Some(rest.len())
             } else {
-                follows_end.then(|| guess_length_max(facts, rest).max(prefixed_length(rest))).flatten()
+                follows_end.then(|| guess_length_max(facts, rest).max(declared_length(rest))).flatten()
             };
             if let Some(searched) = length_max.and_then(|length| rest.get(..length.min(rest.len()))) {
                 let place = Place { file: facts.file, offset: facts.start + start as u64 };
@@ -86,19 +86,26 @@ fn guess_length_max(facts: &TableFacts, bytes: &[u8]) -> Option<usize> {
         .then_some(plain_bytes + END_BYTES)
 }
 
-/// The length of a block with shared prefixes that seems to begin here. Only this kind begins with its length.
-fn prefixed_length(bytes: &[u8]) -> Option<usize> {
+fn is_block_kind(byte: u8) -> bool {
+    matches!(byte, PLAIN | LZ4) || has_length(byte)
+}
+
+/// Whether the blocks of a kind begin with their length.
+fn has_length(kind: u8) -> bool {
+    matches!(kind, PREFIXED | ZSTD | PREFIXED_ZSTD)
+}
+
+/// The length of such a block, if one seems to begin here.
+fn declared_length(bytes: &[u8]) -> Option<usize> {
     let body_bytes = 4 + u32::from_le_bytes(*bytes.first_chunk()?) as usize;
-    (bytes.get(body_bytes) == Some(&PREFIXED)).then_some(body_bytes + END_BYTES)
+    has_length(*bytes.get(body_bytes)?).then_some(body_bytes + END_BYTES)
 }
 
 /// The block at the start of some bytes, and its stored length.
 fn first_block(bytes: &[u8], place: Place) -> Option<(usize, Block)> {
     let (mut hasher, mut hashed) = (crc32fast::Hasher::new_with_initial(block::checksum(place, &[])), 0);
     loop {
-        let end = hashed
-            + bytes.get(hashed..)?.iter().position(|byte| matches!(*byte, PLAIN | LZ4 | PREFIXED))?
-            + 1;
+        let end = hashed + bytes.get(hashed..)?.iter().position(|byte| is_block_kind(*byte))? + 1;
         hasher.update(bytes.get(hashed..end)?);
         hashed = end;
         let stored = bytes.get(..end - 1 + END_BYTES)?;

@@ -11,7 +11,7 @@ use super::job::Job;
 use super::keyspace::{Keyspace, SKIPPED_NOTABLE};
 use super::policy::{self, Policy, RunSize};
 use super::run::Run;
-use super::{runs, survey};
+use super::{recompress, runs, survey};
 use crate::budget::Purpose;
 use crate::{FaultKind, Result, StoreOptions};
 
@@ -82,7 +82,9 @@ fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Re
         job.refuse_for_space();
         return Ok(None);
     }
-    job.expected_bytes = Some(needed);
+    let converted = recompress::add_to(&mut job, room.disk_bytes - needed)
+        .inspect_err(|fault| job.answer(Err(fault.clone())))?;
+    job.expected_bytes = Some(needed + converted);
     Ok(Some(job))
 }
 

@@ -17,7 +17,7 @@ use super::block::{self, Packed, Place};
 use super::cache::{BlockCache, Content};
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
-use crate::{Fault, Keyring, KeyspaceName, Result, StoreOptions};
+use crate::{Compressor, Compressors, Fault, Keyring, KeyspaceName, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
 /// A salvage must not take spilled memtables for data.
@@ -39,8 +39,9 @@ pub(super) struct Files {
     pub(super) system: Arc<dyn FileSystem>,
     pub(super) folder: PathBuf,
     pub(super) keyring: Keyring,
-    /// Whether new blocks may share the prefixes of their keys.
+    /// Whether new blocks may share the prefixes of their keys, and have another compressor than LZ4.
     pub(super) shares_prefixes: AtomicBool,
+    pub(super) compressors: Mutex<Compressors>,
     /// All files, with those that are being written or that only views still read.
     all: Mutex<BTreeMap<FileNumber, Weak<TableFile>>>,
     next_number: AtomicU64,
@@ -93,6 +94,7 @@ impl Files {
             folder: folder.to_owned(),
             keyring: store.keyring.clone(),
             shares_prefixes: false.into(),
+            compressors: Mutex::new(Box::new(|_| Compressor::default())),
             all: Mutex::default(),
             next_number: AtomicU64::new(next.0),
             cache: BlockCache::new(store.cache_bytes),
@@ -151,6 +153,11 @@ impl Files {
 }
 
 impl TableFile {
+    /// The compressor of a keyspace's new blocks. `None` while they must have the form of the formats before 5.
+    pub(super) fn compressor_of(&self, name: KeyspaceName) -> Option<Compressor> {
+        self.files.shares_prefixes.load(Ordering::Acquire).then(|| self.files.compressors.lock()(name.shard))
+    }
+
     pub(super) fn path(&self) -> PathBuf {
         self.files.folder.join(format!("{:08}.{}", self.number.0, self.extension))
     }

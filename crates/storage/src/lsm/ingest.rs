@@ -145,6 +145,7 @@ impl Ingestion {
             Some(file) => file,
             none => none.insert(FileWriter::create(&shared.files, self.space.clone())?),
         };
+        file.compress_for(self.name);
         self.table = Some(TableWriter::begin(file, &shared.options, entry)?);
         Ok(())
     }

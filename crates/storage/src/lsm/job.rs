@@ -3,11 +3,13 @@
 //!
 //! Invariants: a table belongs to at most one job. Only one flush runs at a time, so its result is the newest run.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::Shared;
+use super::block::Place;
 use super::keyspace::{Keyspace, Sealed, Upkeep};
 use super::run::Run;
 use super::table::Table;
@@ -31,6 +33,8 @@ pub(super) struct Job {
     pub(super) divides: bool,
     /// The size from which a table can stay as it is.
     kept_bytes_min: u64,
+    /// The starts of the tables that are rewritten only to `recompress` them.
+    pub(super) converted: BTreeSet<Place>,
     /// What it writes, if a survey has estimated that.
     pub(super) expected_bytes: Option<u64>,
     /// Who waits for it.
@@ -74,7 +78,10 @@ impl Job {
             runs,
             is_oldest,
             divides: options.divides(bytes),
-            kept_bytes_min: (bytes / KEPT_SHARE).clamp(options.small_table_bytes(), options.table_bytes / 4),
+            kept_bytes_min: (bytes / KEPT_SHARE)
+                .min(options.large_table_bytes())
+                .max(options.small_table_bytes()),
+            converted: BTreeSet::new(),
             hiding: Vec::new(),
             expected_bytes: None,
             waiting: Vec::new(),
@@ -156,6 +163,7 @@ impl Job {
         for run in self.runs.iter().filter(|_| self.sealed.is_none()) {
             let is_unchanged = |table: &&Arc<Table>| {
                 table.facts.bytes() >= self.kept_bytes_min
+                    && !self.converted.contains(&table.file.place(table.facts.start))
                     && !table.needs_rewrite(self.divides)
                     && !(self.is_oldest && table.facts.tombstones > 0)
                     && self.runs.iter().all(|other| other.is(run) || !other.overlaps(table))

@@ -98,6 +98,7 @@ impl Output<'_> {
                 Some(file) => file,
                 None => place.insert(FileWriter::create(files, self.space.clone())?),
             };
+            file.compress_for(job.keyspace.name);
             let mut table = TableWriter::begin(file, options, first)?;
             pending = loop {
                 let entry = match next(&mut merge)? {
@@ -105,7 +106,10 @@ impl Output<'_> {
                     other => break other,
                 };
                 match merge.take_block(|block| job.hiding.is_empty() && table.takes_whole(block))? {
-                    Some((block, packed)) => table.push_block(file, &block, packed)?,
+                    Some((block, packed)) => {
+                        let packed = file.converted(&block, packed);
+                        table.push_block(file, &block, packed)?;
+                    }
                     None => table.push(file, entry)?,
                 }
             };

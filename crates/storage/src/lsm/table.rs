@@ -6,7 +6,7 @@
 //! Deleting a range of keys writes no table. Tables within the range are dropped, and those that reach into it get a hole: their
 //! entries there are left out of every block that is read, until a compaction rewrites them.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -123,13 +123,33 @@ impl Table {
         self.facts.last >= range.start && range.end.as_ref().is_none_or(|end| self.facts.first < *end)
     }
 
-    /// The bytes of the blocks that end within a range, or of the table if it lies there.
+    /// The share of its bytes that the entries of a range have. Reads up to two blocks.
     pub(super) fn bytes_in(&self, range: &KeyRange) -> Result<u64> {
         if self.is_within(range) && self.facts.holes.is_empty() {
             return Ok(self.facts.bytes());
         }
         let index = self.index(true)?;
-        index.within(range).map(|position| Ok(u64::from(self.extent(&index, position)?.bytes))).sum()
+        let (inside, mut sum) = (index.within(range), 0);
+        // The index has last keys, so the first block that ends after the range may begin in it.
+        for position in inside.start..(inside.end + 1).min(index.len()) {
+            let mut bytes = u64::from(self.extent(&index, position)?.bytes);
+            if position == inside.start || position == inside.end {
+                let block = self.data(&index, position, false)?;
+                let plain_bytes = |entries: Range<usize>| -> u64 {
+                    let entries = entries.filter_map(|entry| block.ranges(entry));
+                    entries
+                        .map(|(key, value)| (key.len() + value.map_or(0, |value| value.len())) as u64)
+                        .sum()
+                };
+                bytes = bytes
+                    .saturating_mul(plain_bytes(block.within(range)))
+                    .div_ceil(plain_bytes(0..block.len()).max(1));
+            }
+            sum += bytes;
+        }
+        // With their share of the index and the filter.
+        Ok(sum.saturating_mul(self.facts.bytes())
+            / self.facts.index.offset.saturating_sub(self.facts.start).max(1))
     }
 
     /// The index of its blocks. `keep` says whether it goes to the cache.

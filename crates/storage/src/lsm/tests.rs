@@ -4,7 +4,7 @@ use base::{Generation, ReplicaId, ShardId};
 
 use super::*;
 use crate::memory_file_system::MemoryFileSystem;
-use crate::{Direction, KeyRange};
+use crate::{Compressor, Direction, KeyRange};
 
 const NAME: KeyspaceName =
     KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
@@ -144,14 +144,22 @@ fn a_compaction_compresses_only_the_blocks_that_it_changes_and_copies_no_damage(
 }
 
 #[test]
-fn prefixes_are_shared_only_once_allowed_and_a_salvage_finds_such_blocks_without_their_index() -> Result<()> {
-    for (is_allowed, kind) in [(false, block::LZ4), (true, block::PREFIXED)] {
+fn prefixes_and_zstd_are_used_only_once_allowed_and_a_salvage_finds_such_blocks_without_their_index()
+-> Result<()> {
+    for (is_allowed, compressor, value_bytes, kind) in [
+        (false, Compressor::Zstd, 0, block::LZ4),
+        (true, Compressor::Lz4, 0, block::PREFIXED),
+        (true, Compressor::Zstd, 0, block::PREFIXED_ZSTD),
+        (true, Compressor::Zstd, 100, block::ZSTD),
+        (true, Compressor::None, 0, block::PLAIN),
+    ] {
         let (options, mut batch) = (options(1_024, 1 << 20), KvBatch::default());
         let (store, keyspace) = open(&options)?;
         if is_allowed {
             store.allow_prefixes();
         }
-        (0..2_000).for_each(|number| batch.put(key(number), ""));
+        store.set_compressors(Box::new(move |_| compressor));
+        (0..2_000).for_each(|number| batch.put(key(number), vec![7; value_bytes]));
         store.apply(NAME, &batch, LogIndex(1)).and_then(|()| store.flush())?;
         let table = keyspace.version().runs[0].tables().next().expect("flushed").clone();
         let second = table.extent(&table.index(false)?, 1)?;
@@ -166,6 +174,60 @@ fn prefixes_are_shared_only_once_allowed_and_a_salvage_finds_such_blocks_without
         let view = SalvagedStore::open(Path::new("/"), &options)?.view(NAME)?;
         assert_eq!(view.scan(KeyRange::prefix(""), Direction::Forward).flatten().count(), 2_000 - lost);
     }
+    Ok(())
+}
+
+#[test]
+fn a_requested_compaction_converts_each_table_to_the_compressor_once() -> Result<()> {
+    for keyring in [crate::Keyring::default(), crate::Keyring::generate(false)] {
+        let options = StoreOptions { keyring, ..options(2_048, 4_096) };
+        flush(&open(&options)?.0, 0..1_000)?;
+        for compressor in [Compressor::Zstd, Compressor::None, Compressor::Zstd, Compressor::Lz4] {
+            let (store, keyspace) = open(&options)?;
+            store.allow_prefixes();
+            store.set_compressors(Box::new(move |_| compressor));
+            let compact = || {
+                store.compact(NAME, Box::new(|outcome| assert_eq!(outcome, Ok(()))));
+                store.step().map(|_| Vec::from_iter(keyspace.version().runs[0].tables().cloned()))
+            };
+            let tables = compact()?;
+            for table in &tables {
+                let index = table.index(false)?;
+                for position in 0..index.len() {
+                    assert_eq!(
+                        table.file.read_packed(table.extent(&index, position)?)?.compressor(),
+                        compressor
+                    );
+                }
+            }
+            assert!(Arc::ptr_eq(&tables[0], &compact()?[0]) && has_keys_below(&store, 1_000)?);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn ranges_smaller_than_a_block_have_their_share_of_the_bytes_on_disk() -> Result<()> {
+    let (store, _) = open(&options(16 << 10, 1 << 20))?;
+    flush(&store, 0..1_000)?;
+    let (view, whole) = (store.view(NAME)?, store.size_bytes(NAME)?);
+    for (first, count) in [(0, 20), (65, 20), (100, 500), (980, 20)] {
+        let share = view.size_bytes(&KeyRange::new(key(first), key(first + count)))? * 1_000 / whole;
+        assert!(share.abs_diff(count as u64) <= count as u64 / 5, "{share} for {count}");
+    }
+    assert_eq!(view.size_bytes(&KeyRange::prefix("d000500x"))?, 0);
+    Ok(())
+}
+
+#[test]
+fn a_large_keyspace_keeps_the_tables_of_an_ascending_load_with_small_memtables() -> Result<()> {
+    let (store, keyspace) = open(&StoreOptions { memtable_bytes_max: 8 << 10, ..options(2_048, 4_096) })?;
+    flush(&store, 0..12_000)?;
+    (0..8).try_for_each(|round| flush(&store, (12_000 + 12 * round..).take(12)))?;
+    let flushed = keyspace.version().runs[1].tables().next().expect("flushed").clone();
+    while store.step()? {}
+    assert!(keyspace.version().runs.len() < 4);
+    assert!(keyspace.version().runs.iter().flat_map(Run::tables).any(|table| Arc::ptr_eq(table, &flushed)));
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use crate::budget::DiskReservation;
 use crate::encryption::Key;
 use crate::file_system::OpenFile;
 use crate::files::{PRIVATE_FILE, io, synced};
-use crate::{Fault, Result, StoreOptions};
+use crate::{Compressor, Fault, KeyspaceName, Result, StoreOptions};
 
 /// Index and filter are read as a whole when they are not cached. These limits keep them small.
 const TABLE_ENTRIES_MAX: usize = 1 << 17;
@@ -34,7 +34,8 @@ pub(super) struct FileWriter {
     file: Box<dyn OpenFile>,
     /// That of the whole file, even if another one becomes current meanwhile.
     key: Option<Key>,
-    shares_prefixes: bool,
+    /// That of the current table. See [`Packed::compressed`].
+    compressor: Option<Compressor>,
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
@@ -77,11 +78,24 @@ impl FileWriter {
             table_file,
             file: io("creating", &path, file)?,
             key,
-            shares_prefixes: files.shares_prefixes.load(Ordering::Acquire),
+            compressor: None,
             buffer: Vec::new(),
             written: 0,
             space,
         })
+    }
+
+    /// Compresses the next table as a keyspace wants it.
+    pub(super) fn compress_for(&mut self, name: KeyspaceName) {
+        self.compressor = self.table_file.compressor_of(name);
+    }
+
+    /// A block of another table, which is compressed again only if that table has another compressor.
+    pub(super) fn converted<'p>(&self, block: &'p Block, packed: Packed<'p>) -> Packed<'p> {
+        match packed.compressor() == self.compressor.unwrap_or_default() {
+            true => packed,
+            false => Packed::compressed(block.bytes(), self.compressor),
+        }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -102,7 +116,7 @@ impl FileWriter {
 
     fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
         self.append_packed(if compress {
-            Packed::compressed(plain, self.shares_prefixes)
+            Packed::compressed(plain, self.compressor)
         } else {
             Packed::plain(plain)
         })

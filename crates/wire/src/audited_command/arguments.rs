@@ -19,10 +19,10 @@ const ARGUMENTS_MAX: usize = 32;
 /// The arguments that have only names and settings, at any depth.
 #[rustfmt::skip]
 const SHOWN: &[&str] = &[
-    "authenticationRestrictions", "cancelDrain", "changeStreamPreAndPostImages", "defaultReadConcern", "defaultWriteConcern", "drain",
-    "expireAfterSeconds", "home", "id", "index", "key", "killAllSessions", "location", "logComponentVerbosity", "mechanisms", "name", "only",
-    "op", "placementKey", "privileges", "remove", "roles", "setClusterParameter", "survive", "timeseries", "to", "toCollection", "usersInfo",
-    "validationAction", "validationLevel", "viewOn",
+    "authenticationRestrictions", "blockCompressor", "cancelDrain", "changeStreamPreAndPostImages", "defaultReadConcern",
+    "defaultWriteConcern", "drain", "expireAfterSeconds", "home", "id", "index", "key", "killAllSessions", "location",
+    "logComponentVerbosity", "mechanisms", "name", "only", "op", "placementKey", "privileges", "remove", "roles", "setClusterParameter",
+    "storageEngine", "survive", "timeseries", "to", "toCollection", "usersInfo", "validationAction", "validationLevel", "viewOn",
 ];
 
 /// The commands whose `id` is that of a backup or an index. Elsewhere it is the `_id` of a document, which is hidden even if it is a number.

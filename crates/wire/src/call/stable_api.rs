@@ -9,7 +9,7 @@ use super::Call;
 
 /// The fields that are not in version 1, although their commands are.
 const UNSTABLE_FIELDS: &[(&str, &[&str])] = &[
-    ("collMod", &["changeStreamPreAndPostImages", "dryRun"]),
+    ("collMod", &["changeStreamPreAndPostImages", "dryRun", "storageEngine"]),
     (
         "create",
         &[

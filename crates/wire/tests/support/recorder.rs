@@ -680,6 +680,7 @@ impl MonitoringBackend for Recorder {
                 shards: 1,
                 index_uses: Vec::new(),
                 columns: None,
+                compressor: None,
                 capped: None,
                 series: None,
             })
@@ -705,6 +706,7 @@ impl MonitoringBackend for Recorder {
                 shards: 2,
                 index_uses: Vec::new(),
                 columns: None,
+                compressor: None,
                 capped: None,
                 series: None,
             };

@@ -44,7 +44,6 @@ const OFF: &[&str] = &["false"];
 const ON: &[&str] = &["true"];
 const DURABLE: &str = "every write is durable before it is acknowledged";
 const LAYOUT: &str = "PSDB has its own layout of files";
-const COMPRESSION: &str = "PSDB chooses how it compresses";
 const ROLES: &str = "every node routes and stores: form a cluster with 'psdb start --join'";
 const SOCKET: &str = "PSDB has no Unix socket";
 
@@ -68,6 +67,7 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     value("tlsCAFile", "FILE", "net.tls.CAFile", Honoured("The authorities that sign the certificates of clients")),
     switch("tlsAllowConnectionsWithoutCertificates", "net.tls.allowConnectionsWithoutCertificates", Honoured("Needed with --tlsCAFile")),
     value("wiredTigerCacheSizeGB", "SIZE", "storage.wiredTiger.engineConfig.cacheSizeGB", Honoured("The size of the cache, in GiB or with a unit")),
+    value("wiredTigerCollectionBlockCompressor", "NAME", "storage.wiredTiger.collectionConfig.blockCompressor", Honoured("lz4 or snappy, zstd or zlib, or none. It stays until it is changed")),
     value("setParameter", "NAME=VALUE", "", Honoured("Set a server parameter")),
     value("slowms", "MS", "operationProfiling.slowOpThresholdMs", Honoured("An operation that takes longer is slow [default: 100]")),
     value("profile", "LEVEL", "operationProfiling.mode", Honoured("What system.profile records: 0 or off, 1 or slowOp, 2 or all")),
@@ -95,8 +95,7 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     value("slowOpSampleRate", "RATE", "operationProfiling.slowOpSampleRate", Only(&["1", "1.0"], "use db.setProfilingLevel() with sampleRate")),
     value("clusterAuthMode", "MODE", "security.clusterAuthMode", Only(&["keyFile"], "there is no other member")),
     value("timeStampFormat", "FORMAT", "systemLog.timeStampFormat", Only(&["iso8601-utc"], "the log has times in UTC")),
-    value("wiredTigerCollectionBlockCompressor", "NAME", "storage.wiredTiger.collectionConfig.blockCompressor", Only(&[], COMPRESSION)),
-    value("wiredTigerJournalCompressor", "NAME", "storage.wiredTiger.engineConfig.journalCompressor", Only(&[], COMPRESSION)),
+    value("wiredTigerJournalCompressor", "NAME", "storage.wiredTiger.engineConfig.journalCompressor", Only(&[], "PSDB chooses how it compresses its log")),
     value("unixSocketPrefix", "DIR", "net.unixDomainSocket.pathPrefix", Only(&[], SOCKET)),
     value("oplogMinRetentionHours", "HOURS", "storage.oplogMinRetentionHours", Only(&["0"], "use --setParameter changeLogRetentionSeconds=SECONDS")),
     value("tlsCertificateKeyFilePassword", "TEXT", "net.tls.certificateKeyFilePassword", Only(&[], "decrypt the key first")),
@@ -122,8 +121,12 @@ pub(super) const FILE_ONLY: &[(&str, Support)] = &[
 ];
 
 /// The flags that set a server parameter, each with its name.
-pub(super) const PARAMETER_FLAGS: [(&str, &str); 3] =
-    [("quiet", "quiet"), ("verbose", "logLevel"), ("oplogSize", "changeLogNodeMiB")];
+pub(super) const PARAMETER_FLAGS: [(&str, &str); 4] = [
+    ("quiet", "quiet"),
+    ("verbose", "logLevel"),
+    ("oplogSize", "changeLogNodeMiB"),
+    ("wiredTigerCollectionBlockCompressor", "blockCompressor"),
+];
 
 /// Parameters for parts of MongoDB that PSDB does not have.
 pub(super) const PARAMETERS_WITHOUT_EFFECT: [&str; 4] = [

@@ -202,7 +202,7 @@ pub(super) const METHODS: &[Method] = &[
         let options = call.number_or_options("scale")?;
         run(doc! { "collStats": call.collection() }, call.check(options, &["scale"])?)
     }),
-    method("storageSize", "()", "the bytes on disk", |call| statistic(call, "storageSize")),
+    method("storageSize", "()", "the bytes of the documents on disk", |call| statistic(call, "storageSize")),
     method("totalIndexSize", "()", "the bytes of the indexes", |call| statistic(call, "totalIndexSize")),
     method("totalSize", "()", "the bytes on disk, with the indexes", |call| statistic(call, "totalSize")),
     method("unhideIndex", "(\"age_1\")", "let queries use a hidden index", |call| indexes::hide(call, false)),

@@ -3,8 +3,8 @@
 use access::action;
 use base::{Code, Error, Result};
 use bson::Bson;
-use catalog::SettingChange;
 use catalog::settings::{LOG_LEVEL, Parameter};
+use catalog::{CompressorName, SettingChange};
 use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -91,6 +91,15 @@ fn verbosity<'v>(components: &Value<'v>) -> Result<Value<'v>> {
 fn parse(parameter: &Parameter, value: &Value<'_>) -> Result<Bson> {
     match parameter {
         Parameter::Flag(_) => Ok(Bson::Boolean(is_truthy(value))),
+        Parameter::BlockCompressor => match value {
+            Value::String(name) => Ok(CompressorName::parse(name)?.as_str().into()),
+            other => {
+                let (name, kind) = (parameter.name(), other.kind().name());
+                Err(Error::bad_value(format!(
+                    "Invalid value for parameter {name}: expected a string, not {kind}"
+                )))
+            }
+        },
         Parameter::Number(number) => {
             let given = match value {
                 Value::Boolean(flag) => i64::from(*flag),

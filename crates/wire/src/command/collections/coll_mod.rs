@@ -10,7 +10,9 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::collection_options::change_log::LogFields;
-use super::collection_options::{ExpiryField, SpacingFields, ValidationFields, documents_max, size_bytes};
+use super::collection_options::{
+    CompressorField, ExpiryField, SpacingFields, ValidationFields, documents_max, size_bytes,
+};
 use super::{coll_mod_index, view};
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
@@ -27,6 +29,7 @@ const FIELDS: &[Field] = &[
     TIME_SERIES,
     field("pipeline", Accepts::Array),
     field("psdbChangeLog", Accepts::Bool),
+    field("storageEngine", Accepts::Object),
     field("timeseries", Accepts::Object),
     field("validationAction", Accepts::String),
     field("validationLevel", Accepts::String),
@@ -112,6 +115,7 @@ struct OptionsChange {
     spacing: Option<SpacingFields>,
     expiry: Option<ExpiryField>,
     log: LogFields,
+    compressor: Option<CompressorField>,
 }
 
 impl OptionsChange {
@@ -126,6 +130,7 @@ impl OptionsChange {
             spacing: series.map(|series| SpacingFields::read(RawDoc::new(series.value))).transpose()?,
             expiry: ExpiryField::read(call)?,
             log: LogFields::read(call)?,
+            compressor: CompressorField::read(call)?,
         })
     }
 
@@ -137,12 +142,14 @@ impl OptionsChange {
             && self.spacing.is_none()
             && self.expiry.is_none()
             && self.log.is_empty()
+            && self.compressor.is_none()
     }
 
     /// The options after the command. Fails with `InvalidOptions` (72) if the collection cannot have one of them.
     fn apply(&self, current: &CollectionOptions) -> Result<CollectionOptions> {
         let refuse = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
         let mut options = self.log.apply(current.clone())?;
+        options.compressor = self.compressor.as_ref().map_or(current.compressor, |field| field.0);
         match (&mut options.time_series, &self.spacing) {
             (Some(TimeSeries { spacing, .. }), Some(fields)) => *spacing = fields.change(*spacing)?,
             (None, Some(_)) => return refuse("'timeseries' is only allowed for a time series collection"),

@@ -10,7 +10,7 @@ use router::command::CreateCommand;
 
 use super::collection_options::change_log::LogFields;
 use super::collection_options::{
-    ValidationFields, capped, check_storage_engine, clustered_index, expiry, time_series,
+    ValidationFields, capped, check_storage_engine, clustered_index, compressor, expiry, time_series,
 };
 use super::view;
 use crate::call::{Audit, Call, Needs, Spec};
@@ -18,8 +18,6 @@ use crate::command::indexes::create_indexes;
 use crate::command::rules;
 use crate::encrypted_fields;
 use crate::fields::{Accepts, COLLATION, Field, Unless, field, ignored, refused};
-
-const ONE_ENGINE: &str = "there is one storage engine";
 
 const FIELDS: &[Field] = &[
     refused("autoIndexId", Accepts::BoolOrNumber, Unless::True, "every collection has an index on _id"),
@@ -36,13 +34,13 @@ const FIELDS: &[Field] = &[
     field("expireAfterSeconds", Accepts::Integer),
     ignored("flags", Accepts::Any, "deprecated, and ignored by MongoDB too"),
     field("idIndex", Accepts::Object),
-    ignored("indexOptionDefaults", Accepts::Object, ONE_ENGINE),
+    ignored("indexOptionDefaults", Accepts::Object, "there is one storage engine"),
     field("max", Accepts::Integer),
     field("pipeline", Accepts::Array),
     field("psdbChangeLog", Accepts::Bool),
     field("psdbSortedSources", Accepts::Bool),
     field("size", Accepts::Integer),
-    ignored("storageEngine", Accepts::Object, ONE_ENGINE),
+    field("storageEngine", Accepts::Object),
     refused("temp", Accepts::BoolOrNumber, Unless::False, "there are no temporary collections"),
     field("timeseries", Accepts::Object),
     field("validationAction", Accepts::String),
@@ -130,6 +128,7 @@ fn options(call: &Call<'_>) -> Result<CollectionOptions> {
         time_series,
         sorts_sources: call.fields.bool("psdbSortedSources"),
         collation: collation(call)?,
+        compressor: compressor(call),
         ..CollectionOptions::default()
     })
 }

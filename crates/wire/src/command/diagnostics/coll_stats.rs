@@ -70,7 +70,6 @@ fn reply(namespace: &str, stats: &CollectionStats, scale: u64, nodes: Option<&By
 }
 
 fn sizes(reply: &mut Reply, namespace: &str, stats: &CollectionStats, scale: u64) {
-    let index_bytes: u64 = stats.indexes.iter().map(|(_, bytes)| *bytes).sum();
     reply.str("ns", namespace);
     reply.bool("capped", stats.capped.is_some());
     if let Some(limits) = stats.capped {
@@ -86,7 +85,7 @@ fn sizes(reply: &mut Reply, namespace: &str, stats: &CollectionStats, scale: u64
     if let Some(average) = stats.data_bytes.checked_div(stats.documents) {
         reply.count("avgObjSize", average);
     }
-    reply.count("storageSize", stats.storage_bytes / scale);
+    reply.count("storageSize", stats.document_bytes() / scale);
     reply.count("nindexes", stats.indexes.len() as u64);
     let sizes: Document = stats
         .indexes
@@ -94,9 +93,12 @@ fn sizes(reply: &mut Reply, namespace: &str, stats: &CollectionStats, scale: u64
         .map(|(name, bytes)| (name.clone(), Bson::Int64(i64::try_from(bytes / scale).unwrap_or(i64::MAX))))
         .collect();
     reply.value("indexSizes", &Bson::Document(sizes));
-    reply.count("totalIndexSize", index_bytes / scale);
+    reply.count("totalIndexSize", stats.index_bytes() / scale);
     reply.count("totalSize", stats.storage_bytes / scale);
     reply.count("psdbChangeLogSize", stats.log_bytes.unwrap_or(0) / scale);
+    if let Some(compressor) = &stats.compressor {
+        reply.str("psdbCompressor", compressor);
+    }
     if let Some(columns) = stats.columns_document(scale) {
         reply.value("psdbColumns", &Bson::Document(columns));
     }

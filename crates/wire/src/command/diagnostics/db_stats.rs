@@ -47,7 +47,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         reply.count("objects", totals.documents);
         reply.f64("avgObjSize", totals.data_bytes as f64 / totals.documents.max(1) as f64);
         reply.f64("dataSize", (totals.data_bytes / scale) as f64);
-        reply.f64("storageSize", (totals.storage_bytes / scale) as f64);
+        reply.f64("storageSize", (totals.storage_bytes.saturating_sub(totals.index_bytes) / scale) as f64);
         reply.count("indexes", totals.indexes);
         reply.f64("indexSize", (totals.index_bytes / scale) as f64);
         reply.f64("totalSize", (totals.storage_bytes / scale) as f64);
@@ -80,7 +80,7 @@ async fn totals(call: &Call<'_>) -> Result<Totals> {
         totals.storage_bytes += stats.storage_bytes;
         totals.log_bytes += stats.log_bytes.unwrap_or(0);
         totals.indexes += stats.indexes.len() as u64;
-        totals.index_bytes += stats.indexes.iter().map(|(_, bytes)| *bytes).sum::<u64>();
+        totals.index_bytes += stats.index_bytes();
     }
     Ok(totals)
 }

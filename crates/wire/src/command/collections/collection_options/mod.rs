@@ -16,7 +16,7 @@ use document::{DocBuf, Value, Variables};
 
 pub(crate) use self::clustered_index::{CLUSTERED_INDEX, clustered_index};
 pub(crate) use self::expiry::{ExpiryField, expiry};
-pub(crate) use self::storage_engine::check_storage_engine;
+pub(crate) use self::storage_engine::{CompressorField, check_storage_engine, compressor};
 pub(crate) use self::time_series::{SPACING, SpacingFields, TIME_SERIES, time_series};
 use crate::call::Call;
 pub(crate) use crate::fields::saturating;

@@ -1,0 +1,46 @@
+//! Finds the tables that a requested compaction converts to the compressor of their keyspace.
+//!
+//! Only blocks name their compressor. A table is written with one compressor, so a few of its blocks tell which.
+//!
+//! Invariant: a conversion takes only the space that is left, so it never makes a compaction fail that would free space.
+
+use super::block::Packed;
+use super::job::Job;
+use super::table::Table;
+use crate::{KeyspaceName, Result};
+
+/// Several, because blocks that do not shrink are plain under every compressor.
+const SAMPLES: usize = 8;
+
+/// Makes a job rewrite such tables too, within half of the spare bytes of the disk. Returns about what that writes.
+pub(super) fn add_to(job: &mut Job, spare_bytes: u64) -> Result<u64> {
+    let mut added = 0;
+    for table in job.unchanged_tables() {
+        if let Some(bytes) = converted_bytes(&table, job.keyspace.name)?
+            && added + bytes <= spare_bytes / 2
+        {
+            job.converted.insert(table.file.place(table.facts.start));
+            added += bytes;
+        }
+    }
+    Ok(added)
+}
+
+/// About the size of a table after its conversion. `None` if it needs none.
+fn converted_bytes(table: &Table, name: KeyspaceName) -> Result<Option<u64>> {
+    let Some(wanted) = table.file.compressor_of(name) else { return Ok(None) };
+    let (index, mut before, mut after) = (table.index(false)?, 0, 0);
+    for position in (0..index.len()).step_by(index.len() / SAMPLES + 1) {
+        let extent = table.extent(&index, position)?;
+        let found = table.file.read_packed(extent)?.compressor();
+        if found != wanted {
+            let block = table.block(extent, false)?;
+            let converted = Packed::compressed(block.bytes(), Some(wanted));
+            if converted.compressor() != found {
+                before += u64::from(extent.bytes);
+                after += converted.size_bytes() as u64;
+            }
+        }
+    }
+    Ok(table.facts.bytes().saturating_mul(after).checked_div(before))
+}
