@@ -3,6 +3,7 @@
 Invariant: a measurement fails unless its scan had to read from the disk."""
 
 import argparse
+import math
 import shlex
 import sys
 from pathlib import Path
@@ -12,6 +13,8 @@ from bench.scale_bench.quotas import memory_limit
 from bench.write_bench.table import progress
 
 from .server import OPERATIONS, UPDATES, Figures, Server, running
+
+DOCUMENTS = "documents on disk against data"
 
 
 def load(server: Server) -> Figures:
@@ -24,9 +27,8 @@ def load(server: Server) -> Figures:
         "µs of CPU for a loaded document": cpu * 1e6 / orders.count,
         "bytes written for a loaded byte": (usage.written_bytes(server.pid) - written) / orders.loaded_bytes,
         "longest batch of the load, s": orders.longest_batch_s,
-        # PSDB's `storageSize` includes the indexes, and MongoDB's does not.
-        "documents and indexes on disk against data": sizes["totalSize"] / orders.loaded_bytes,
-        "indexes against data, as the server reports them": sizes["totalIndexSize"] / orders.loaded_bytes,
+        DOCUMENTS: sizes["storageSize"] / orders.loaded_bytes,
+        "indexes on disk against data": sizes["totalIndexSize"] / orders.loaded_bytes,
     }
 
 
@@ -58,6 +60,16 @@ def operations(server: Server) -> Figures:
     return figures
 
 
+def size_with_zstd(server: Server) -> float:
+    """Not a number for a release without compressors."""
+    collection = server.orders.collection
+    if "blockCompressor" not in server.client.admin.command("getParameter", "*"):
+        return math.nan
+    collection.database.command("collMod", collection.name, storageEngine={"wiredTiger": {"configString": "block_compressor=zstd"}})
+    collection.database.command("compact", collection.name)
+    return float(collection.database.command("collStats", collection.name)["storageSize"] / server.orders.loaded_bytes)
+
+
 def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figures:
     figures: Figures = {}
     with (
@@ -67,5 +79,6 @@ def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figu
         for step in (load, scan, build, operations):
             progress(step.__name__)
             figures |= step(server)
+        figures[f"{DOCUMENTS}, PSDB with zstd"] = size_with_zstd(server) if is_psdb else figures[DOCUMENTS]
         server.orders.check_totals()
     return figures

@@ -46,7 +46,7 @@ def fill(client, name):
     db.orders.insert_many({"_id": n, "customer": n % 7, "number": n, "items": [n]} for n in range(300))
     db.orders.create_index("number", unique=True)
     db["system.js"].insert_one({"_id": "add", "value": Code("function (a, b) { return a + b; }")})
-    db.create_collection("empty")
+    db.create_collection("empty", storageEngine={"wiredTiger": {"configString": "block_compressor=zstd"}})
 
 
 def change(client, name):
@@ -56,6 +56,7 @@ def change(client, name):
     db.plain.delete_one({"_id": "a"})
     db.capped.insert_many({"_id": 500 - n} for n in range(20))
     db.command("collMod", "capped", cappedMax=10)
+    db.command("collMod", "orders", storageEngine={"wiredTiger": {"configString": "block_compressor=zlib"}})
     db.series.delete_many({"m": 2})
     db.series.update_many({"m": 5}, {"$set": {"m": 50}})
     # An ordered insert into several shards is a transaction, which names its events by the keys of the measurements.

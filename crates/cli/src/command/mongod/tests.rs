@@ -88,6 +88,14 @@ fn sizes_take_units() {
 }
 
 #[test]
+fn the_block_compressor_is_a_parameter() {
+    let options = translated("--setParameter blockCompressor=zstd", "");
+    assert!(options.is_ok() && options != translated("", ""));
+    assert_eq!(translated("--wiredTigerCollectionBlockCompressor zstd", ""), options);
+    assert_eq!(translated("", "storage: {wiredTiger: {collectionConfig: {blockCompressor: zstd}}}"), options);
+}
+
+#[test]
 fn the_profiling_mode_is_a_level() {
     let options = translated("", "operationProfiling: {mode: slowOp}").expect("valid");
     assert_eq!(options.mongod.as_ref().map(|parameters| parameters.profiling_level), Some(1));
@@ -112,6 +120,7 @@ fn what_cannot_be_honoured_is_refused_with_its_place() {
     for (flags, file, expected) in [
         ("--shardsvr", "", "--shardsvr: this is not supported"),
         ("--storageEngine inMemory", "", "--storageEngine: this is not supported"),
+        ("--wiredTigerCollectionBlockCompressor lzma", "", "is not a block compressor"),
         ("--tlsCRLFile x", "", "PSDB does not have the option '--tlsCRLFile'"),
         ("--port 65536", "", "--port: '65536' is no number"),
         ("--wiredTigerCacheSizeGB NaN", "", "is no size"),
