@@ -2,8 +2,10 @@
 //!
 //! Each batch has a sequence number, and a view reads the changes up to its own number. So a view never contains a part of
 //! a batch, and a large batch can let readers in while it is inserted. Tables need no such numbers: a view keeps the
-//! memtables and tables that it began with. A memtable that only views keep can be `spilled` to disk.
+//! memtables and tables that it began with. A memtable that only views keep can be `spilled` to disk. Sorted batches stay
+//! `packed`: lookups and cursors read them so, and rarer operations first move them to the tree.
 
+mod packed;
 mod spilled;
 
 use std::borrow::Borrow;
@@ -16,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
+use self::packed::{Packed, Piece, Place};
 use self::spilled::Spilled;
 use super::block::Entry;
 use super::run::Run;
@@ -23,10 +26,12 @@ use super::signal::Activity;
 use crate::kv::{KeyHead, key_after};
 use crate::{Direction, KeyRange, KvBatch, Result};
 
-/// Memory of a change besides its key and its value.
+/// Memory of a change besides its key and its value. A packed change counts as much, because it may be unpacked.
 const CHANGE_BYTES: u64 = 128;
 /// The most keys that are inserted or read while the lock is held.
 const KEYS_PER_LOCK: usize = 64;
+/// The same for packed keys, which are faster to read, and slower to seek.
+const PACKED_KEYS_PER_LOCK: usize = 256;
 /// A replaced value of this size is worth freeing before the flush (`reclaim`).
 const RECLAIMED_BYTES_MIN: usize = 4096;
 /// Most cursors end after a few keys.
@@ -42,12 +47,18 @@ impl Sequence {
 
 #[derive(Default)]
 pub(super) struct Memtable {
-    keys: RwLock<BTreeMap<Key, Versions>>,
+    keys: RwLock<Keys>,
     bytes: AtomicU64,
     /// Where it is counted, once only views keep it.
     pinned_in: OnceLock<Arc<Activity>>,
     /// Set before `keys` is emptied.
     spilled: OnceLock<Box<Spilled>>,
+}
+
+#[derive(Default)]
+struct Keys {
+    tree: BTreeMap<Key, Versions>,
+    packed: Packed,
 }
 
 /// It has the order of its bytes. An insert compares it with dozens of others, mostly by the heads alone.
@@ -108,13 +119,14 @@ impl Memtable {
         &self,
         mut write: impl FnMut(&mut dyn Iterator<Item = Entry>) -> Result<Run>,
     ) -> Result<Spilled> {
+        self.unpack(&KeyRange { start: Bytes::new(), end: None });
         let (keys, mut next) = (self.keys.read(), 0);
-        let mut lists = keys.iter().map(|(key, versions)| {
+        let mut lists = keys.tree.iter().map(|(key, versions)| {
             let list = spilled::version_list(next, versions.all().map(|(sequence, _)| *sequence));
             next += versions.all().count() as u64;
             (key.bytes.clone(), Some(list))
         });
-        let values = keys.values().flat_map(Versions::all).map(|(_, value)| value.clone());
+        let values = keys.tree.values().flat_map(Versions::all).map(|(_, value)| value.clone());
         Ok(Spilled {
             keys: write(&mut lists)?,
             values: write(&mut (0..).map(spilled::value_key).zip(values))?,
@@ -140,25 +152,46 @@ impl Memtable {
         self.spilled.get().is_some()
     }
 
+    /// Moves the packed keys of a range to the tree.
+    fn unpack(&self, range: &KeyRange) {
+        while self.keys.read().packed.within(range).next().is_some() {
+            let mut keys = self.keys.write();
+            let Some(piece) = keys.packed.take(range) else { return };
+            for position in 0..piece.len() {
+                let (bytes, version) =
+                    (piece.shared_key(position), (piece.sequence, Some(piece.value(position))));
+                match keys.tree.entry(Key { head: KeyHead::of(&bytes), bytes }) {
+                    Slot::Vacant(slot) => drop(slot.insert(Versions { newest: version, older: Vec::new() })),
+                    Slot::Occupied(slot) => slot.into_mut().insert(version),
+                }
+            }
+        }
+    }
+
     /// Adds a delete to a batch for each key of a range that has a value here.
     pub(super) fn add_deletes(&self, range: &KeyRange, batch: &mut KvBatch) {
+        self.unpack(range);
         let keys = self.keys.read();
-        let live = keys.range::<[u8], _>(bounds(range)).filter(|(_, versions)| versions.newest.1.is_some());
+        let live =
+            keys.tree.range::<[u8], _>(bounds(range)).filter(|(_, versions)| versions.newest.1.is_some());
         live.for_each(|(key, _)| batch.delete(Bytes::copy_from_slice(&key.bytes)));
     }
 
     /// Whether a batch after `sequence` has changed a key of a range.
     pub(super) fn has_changed(&self, range: &KeyRange, sequence: Sequence) -> bool {
-        self.keys.read().range::<[u8], _>(bounds(range)).any(|(_, versions)| versions.newest.0 > sequence)
+        let keys = self.keys.read();
+        keys.tree.range::<[u8], _>(bounds(range)).any(|(_, versions)| versions.newest.0 > sequence)
+            || keys.packed.within(range).any(|piece| piece.sequence > sequence)
     }
 
     /// Inserts the changes of single keys in a batch whose number is the highest so far. Returns the memory that they take.
     pub(super) fn insert(&self, batch: &KvBatch, sequence: Sequence, replaced: &mut Vec<Replaced>) -> u64 {
-        for ops in batch.ops.chunks(KEYS_PER_LOCK) {
+        let packed = Piece::of(&batch.ops, sequence).map_or(0, |piece| self.keys.write().packed.add(piece));
+        for ops in batch.ops[packed..].chunks(KEYS_PER_LOCK) {
             let mut keys = self.keys.write();
             for op in ops {
                 let newest = (sequence, op.value().cloned());
-                match keys.entry(Key { head: KeyHead::of(op.key()), bytes: op.key().clone() }) {
+                match keys.tree.entry(Key { head: KeyHead::of(op.key()), bytes: op.key().clone() }) {
                     Slot::Vacant(slot) => drop(slot.insert(Versions { newest, older: Vec::new() })),
                     Slot::Occupied(slot) => {
                         let versions = slot.into_mut();
@@ -182,7 +215,7 @@ impl Memtable {
     /// nothing: a slice of a Raft entry stays in memory with the entry's other keys and values.
     pub(super) fn free(&self, Replaced { key, visible }: &Replaced) -> Option<u64> {
         let mut keys = self.keys.write();
-        let older = &mut keys.get_mut(&key[..])?.older;
+        let older = &mut keys.tree.get_mut(&key[..])?.older;
         let at = older.partition_point(|(written, _)| *written <= visible.start).checked_sub(1)?;
         let (written, value) = older.get(at)?;
         let bytes =
@@ -203,10 +236,15 @@ impl Memtable {
 
     fn get_in_memory(&self, key: &[u8], sequence: Sequence) -> Option<Option<Bytes>> {
         let (keys, head) = (self.keys.read(), KeyHead::of(key));
+        if !keys.packed.is_empty()
+            && let Some(place) = keys.packed.get(key, sequence)
+        {
+            return Some(newer(&place, keys.tree.get(key), sequence));
+        }
         // This search compares only heads, and mostly no other key has the same one.
-        let first = keys.range(Key { head, bytes: Bytes::new() }..).next();
+        let first = keys.tree.range(Key { head, bytes: Bytes::new() }..).next();
         let (first, versions) = first.filter(|(first, _)| first.head == head)?;
-        if first.bytes == key { versions } else { keys.get(key)? }.at(sequence).cloned()
+        if first.bytes == key { versions } else { keys.tree.get(key)? }.at(sequence).cloned()
     }
 
     /// `None` if the memtable is empty.
@@ -223,7 +261,8 @@ impl Memtable {
 
     /// The number of keys in a range, whatever their sequence numbers are.
     pub(super) fn count(&self, range: &KeyRange) -> usize {
-        if range.is_empty() { 0 } else { self.keys.read().range::<[u8], _>(bounds(range)).count() }
+        self.unpack(range);
+        if range.is_empty() { 0 } else { self.keys.read().tree.range::<[u8], _>(bounds(range)).count() }
     }
 
     /// The memory of the newest versions of the keys in a range.
@@ -231,7 +270,18 @@ impl Memtable {
         let bytes = |(key, versions): (&Key, &Versions)| {
             CHANGE_BYTES + (key.bytes.len() + versions.newest.1.as_ref().map_or(0, Bytes::len)) as u64
         };
-        if range.is_empty() { 0 } else { self.keys.read().range::<[u8], _>(bounds(range)).map(bytes).sum() }
+        if range.is_empty() {
+            return 0;
+        }
+        let packed = |piece: &Piece| {
+            piece.count(range) as u64 * (CHANGE_BYTES + (piece.size_bytes() / piece.len()) as u64)
+        };
+        let keys = self.keys.read();
+        keys.tree
+            .range::<[u8], _>(bounds(range))
+            .map(bytes)
+            .chain(keys.packed.within(range).map(packed))
+            .sum()
     }
 
     /// The entries at some positions among the keys that [`Memtable::count`] counts.
@@ -245,7 +295,7 @@ impl Memtable {
             return BTreeMap::new();
         }
         let keys = self.keys.read();
-        let (mut rest, mut next) = (keys.range::<[u8], _>(bounds(range)), 0);
+        let (mut rest, mut next) = (keys.tree.range::<[u8], _>(bounds(range)), 0);
         let entry = |position: &usize| {
             let (key, versions) = rest.nth(position - std::mem::replace(&mut next, position + 1))?;
             Some((*position, (key.bytes.clone(), versions.at(sequence)?.clone())))
@@ -269,18 +319,82 @@ fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(&range.start), range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
 }
 
+/// The value of a packed entry, unless the tree has a newer version of its key up to a sequence number.
+#[inline]
+fn newer(place: &Place<'_>, versions: Option<&Versions>, sequence: Sequence) -> Option<Bytes> {
+    match versions.and_then(|versions| versions.visible(sequence)) {
+        Some((written, value)) if *written >= place.sequence() => value.clone(),
+        _ => Some(place.value()),
+    }
+}
+
+impl Keys {
+    /// Adds the entries of at most `count` first keys of a range that is not empty. Returns the last of these keys if more may follow.
+    #[inline(never)]
+    fn read_merged(
+        &self,
+        (range, direction): (&KeyRange, Direction),
+        sequence: Sequence,
+        count: usize,
+        entries: &mut Vec<Entry>,
+    ) -> Option<Bytes> {
+        let (mut packed, mut tree) =
+            (self.packed.entries(range, direction, sequence), self.tree.range::<[u8], _>(bounds(range)));
+        let mut tree =
+            std::iter::from_fn(
+                || if direction == Direction::Forward { tree.next() } else { tree.next_back() },
+            )
+            .peekable();
+        let (start, end, mut last) = (with_head(&range.start), range.end.as_deref().map(with_head), &[][..]);
+        for _ in 0..count {
+            let place = packed.peek().filter(|place| match direction {
+                Direction::Forward => end.is_none_or(|end| place.key < end),
+                Direction::Reverse => place.key >= start,
+            });
+            let is_first = |key: &Key| {
+                place.is_none_or(|place| packed::order((key.head, &key.bytes), place.key, direction).is_lt())
+            };
+            if let Some((key, versions)) = tree.next_if(|(key, _)| is_first(key)) {
+                entries.extend(versions.at(sequence).map(|value| (key.bytes.clone(), value.clone())));
+                last = &key.bytes;
+            } else {
+                let place = place?;
+                let same = tree.next_if(|(key, _)| (key.head, &key.bytes[..]) == place.key);
+                entries
+                    .push((place.shared_key(), newer(place, same.map(|(_, versions)| versions), sequence)));
+                last = place.key.1;
+                packed.advance();
+            }
+        }
+        Some(Bytes::copy_from_slice(last))
+    }
+}
+
 impl Versions {
+    /// Adds a version before those of its own and of later batches.
+    fn insert(&mut self, version: (Sequence, Option<Bytes>)) {
+        if self.newest.0 < version.0 {
+            self.older.push(std::mem::replace(&mut self.newest, version));
+        } else {
+            self.older.insert(self.older.partition_point(|(written, _)| *written < version.0), version);
+        }
+    }
+
     /// Oldest first.
     fn all(&self) -> impl Iterator<Item = &(Sequence, Option<Bytes>)> {
         self.older.iter().chain([&self.newest])
     }
 
     fn at(&self, sequence: Sequence) -> Option<&Option<Bytes>> {
+        self.visible(sequence).map(|(_, value)| value)
+    }
+
+    fn visible(&self, sequence: Sequence) -> Option<&(Sequence, Option<Bytes>)> {
         if self.newest.0 <= sequence {
-            return Some(&self.newest.1);
+            return Some(&self.newest);
         }
         let visible = self.older.partition_point(|(written, _)| *written <= sequence);
-        self.older.get(visible.checked_sub(1)?).map(|(_, value)| value)
+        self.older.get(visible.checked_sub(1)?)
     }
 }
 
@@ -314,6 +428,16 @@ impl MemtableCursor {
             self.ready.extend(entry);
             return Ok(());
         }
+        if !keys.packed.is_empty() {
+            let rest = Some(self.rest_of(range, direction)).filter(|rest| !rest.is_empty());
+            self.last = rest.and_then(|rest| {
+                keys.read_merged((&rest, direction), self.sequence, self.keys_per_read, &mut self.ready)
+            });
+            self.keys_per_read =
+                if self.last.is_some() { (self.keys_per_read * 4).min(PACKED_KEYS_PER_LOCK) } else { 0 };
+            self.ready.reverse();
+            return Ok(());
+        }
         // One search, mostly by heads. The other end of the range is compared with the keys that are read.
         let probe = |bytes: Bytes| Key { head: KeyHead::of(&bytes), bytes };
         let rest = match (self.last.take(), direction) {
@@ -325,7 +449,7 @@ impl MemtableCursor {
             ),
         };
         let (start, end) = (with_head(&range.start), range.end.as_deref().map(with_head));
-        let mut found = keys.range(rest);
+        let mut found = keys.tree.range(rest);
         let (mut looked_at, mut last) = (0, None);
         while looked_at < self.keys_per_read {
             let next = match direction {
