@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use base::LogIndex;
 use bytes::Bytes;
-use storage::{Direction, KeyRange, KvBatch, View};
+use storage::{Direction, KeyRange, KvBatch, KvOp, View};
 
 use crate::entry::delta::{Bases, VALUE_BYTES_MIN};
 
@@ -24,9 +24,9 @@ pub struct Overlay {
     changes: BTreeMap<Bytes, KeyChange>,
     /// Which keys each entry changed, in log order, so that applying an entry finds what it may remove.
     entries: VecDeque<(LogIndex, Vec<Bytes>)>,
-    /// Large batches, as those of a load or an index build, in log order. Each is made and dropped as a whole. If `changes`
+    /// Large batches, as those of a load or an index build, in log order. Each has ascending keys, and is dropped as a whole. If `changes`
     /// has one of their keys, it has the newer value.
-    sorted: VecDeque<(LogIndex, BTreeMap<Bytes, KeyChange>)>,
+    sorted: VecDeque<(LogIndex, Vec<KvOp>)>,
     /// Deleted ranges, in log order. They hide keys of the store. The changes that are kept within them are newer.
     deleted: VecDeque<(LogIndex, KeyRange)>,
 }
@@ -40,7 +40,7 @@ struct KeyChange {
 
 impl Overlay {
     /// Adds changes of the entry at `index`. Indexes never decrease.
-    pub fn add(&mut self, index: LogIndex, batch: &KvBatch) {
+    pub fn add(&mut self, index: LogIndex, batch: KvBatch) {
         if self.entries.back().is_none_or(|(last, _)| *last != index) {
             assert!(
                 self.entries.back().is_none_or(|(last, _)| *last < index),
@@ -49,30 +49,33 @@ impl Overlay {
             // Usually the counters of the shard follow.
             self.entries.push_back((index, Vec::with_capacity(batch.ops.len() + 1)));
         }
-        for range in &batch.deleted_ranges {
-            let layers = self.sorted.iter_mut().map(|(_, changes)| changes).chain([&mut self.changes]);
-            layers.for_each(|changes| changes.retain(|key, _| !range.contains(key)));
-            self.deleted.push_back((index, range.clone()));
+        let KvBatch { deleted_ranges, mut ops } = batch;
+        for range in deleted_ranges {
+            self.sorted.iter_mut().for_each(|(_, ops)| ops.retain(|op| !range.contains(op.key())));
+            self.changes.retain(|key, _| !range.contains(key));
+            self.deleted.push_back((index, range));
         }
         // Sorting costs less than to insert and to remove each key, but each layer costs each read a search.
-        if batch.ops.len() >= SORTED_MIN
-            && (self.sorted.len() < FEW_LAYERS || batch.ops.is_sorted_by(|a, b| a.key() < b.key()))
-        {
-            // The sort is stable, so the last change of a key comes first, and stays.
-            let mut ops = Vec::from_iter(batch.ops.iter().rev());
-            ops.sort_by_key(|op| op.key());
-            ops.dedup_by_key(|op| op.key());
-            let changes =
-                ops.into_iter().map(|op| (op.key().clone(), KeyChange { index, value: op.value().cloned() }));
-            let changes: BTreeMap<_, _> = changes.collect();
-            self.changes.retain(|key, _| !changes.contains_key(key));
-            return self.sorted.push_back((index, changes));
-        }
-        for op in &batch.ops {
-            self.changes.insert(op.key().clone(), KeyChange { index, value: op.value().cloned() });
-            if let Some((_, keys)) = self.entries.back_mut() {
-                keys.push(op.key().clone());
+        let is_sorted = ops.len() >= SORTED_MIN && ops.is_sorted_by(|a, b| a.key() < b.key());
+        if is_sorted || ops.len() >= SORTED_MIN && self.sorted.len() < FEW_LAYERS {
+            if !is_sorted {
+                // The sort is stable, so the last change of a key comes first, and stays.
+                ops.reverse();
+                ops.sort_by(|a, b| a.key().cmp(b.key()));
+                ops.dedup_by(|a, b| a.key() == b.key());
             }
+            self.changes.retain(|key, _| find(&ops, key).is_none());
+            return self.sorted.push_back((index, ops));
+        }
+        for op in ops {
+            let (key, value) = match op {
+                KvOp::Put { key, value } => (key, Some(value)),
+                KvOp::Delete { key } => (key, None),
+            };
+            if let Some((_, keys)) = self.entries.back_mut() {
+                keys.push(key.clone());
+            }
+            self.changes.insert(key, KeyChange { index, value });
         }
     }
 
@@ -108,10 +111,18 @@ impl Overlay {
         !self.deleted.is_empty() && self.deleted.iter().any(|(_, range)| range.contains(key))
     }
 
-    /// All changes, the oldest first.
-    fn layers(&self) -> impl DoubleEndedIterator<Item = &BTreeMap<Bytes, KeyChange>> {
-        self.sorted.iter().map(|(_, changes)| changes).chain([&self.changes])
+    /// The last entry that changes a key, and the value that it leaves.
+    #[inline]
+    fn change_of(&self, key: &[u8]) -> Option<(LogIndex, Option<&Bytes>)> {
+        match self.changes.get(key) {
+            Some(change) => Some((change.index, change.value.as_ref())),
+            None => self.sorted.iter().rev().find_map(|(index, ops)| Some((*index, find(ops, key)?.value()))),
+        }
     }
+}
+
+fn find<'a>(sorted: &'a [KvOp], key: &[u8]) -> Option<&'a KvOp> {
+    sorted.get(sorted.binary_search_by(|op| op.key()[..].cmp(key)).ok()?)
 }
 
 fn within<'a>(
@@ -149,16 +160,16 @@ impl<'a> OverlayReader<'a> {
 
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>> {
-        let change = self.overlay.layers().rev().find_map(|changes| changes.get(key));
+        let change = self.overlay.change_of(key);
         let found = match change {
-            Some(change) => Ok(change.value.clone()),
+            Some((_, value)) => Ok(value.cloned()),
             None if self.overlay.hides(key) => Ok(None),
             None => self.view.get(key),
         };
         if let Ok(Some(value)) = &found
             && value.len() >= VALUE_BYTES_MIN
             && let Some((index, bases)) = self.entry
-            && change.is_none_or(|change| change.index < index)
+            && change.is_none_or(|(changed, _)| changed < index)
         {
             bases.add(key, value);
         }
@@ -167,35 +178,48 @@ impl<'a> OverlayReader<'a> {
 
     /// The keys of `range` with their values.
     pub fn scan(&self, range: KeyRange, direction: Direction) -> Pairs<'a> {
-        let layers = self.overlay.layers().map(|changes| within(changes, &range));
         let (overlay, mut view): (_, Pairs<'a>) = (self.overlay, self.view.scan(range.clone(), direction));
         if !overlay.deleted.is_empty() {
             view = Box::new(view.filter(|pair| !pair.as_ref().is_ok_and(|(key, _)| overlay.hides(key))));
         }
-        layers.filter(|changes| changes.clone().next().is_some()).fold(view, |view, changes| {
-            Box::new(Merge {
-                view,
-                view_next: None,
-                view_started: false,
-                changes,
-                change_next: None,
-                direction,
-            })
-        })
+        for (_, ops) in &overlay.sorted {
+            let ops = &ops[ops.partition_point(|op| *op.key() < range.start)..];
+            let ops = &ops[..ops.partition_point(|op| range.contains(op.key()))];
+            view = merge(view, ops.iter().map(|op| (op.key(), op.value())), direction);
+        }
+        merge(
+            view,
+            within(&overlay.changes, &range).map(|(key, change)| (key, change.value.as_ref())),
+            direction,
+        )
     }
 }
 
+/// A key and its new value, which is `None` if it is deleted.
+type Change<'a> = (&'a Bytes, Option<&'a Bytes>);
+
+fn merge<'a>(
+    view: Pairs<'a>,
+    changes: impl DoubleEndedIterator<Item = Change<'a>> + Clone + 'a,
+    direction: Direction,
+) -> Pairs<'a> {
+    if changes.clone().next().is_none() {
+        return view;
+    }
+    Box::new(Merge { view, view_next: None, view_started: false, changes, change_next: None, direction })
+}
+
 /// Merges the keys of view and overlay. If both have a key, the overlay's value is valid.
-struct Merge<'a> {
+struct Merge<'a, Changes> {
     view: Pairs<'a>,
     view_next: Option<(Bytes, Bytes)>,
     view_started: bool,
-    changes: btree_map::Range<'a, Bytes, KeyChange>,
-    change_next: Option<(&'a Bytes, &'a KeyChange)>,
+    changes: Changes,
+    change_next: Option<Change<'a>>,
     direction: Direction,
 }
 
-impl Iterator for Merge<'_> {
+impl<'a, Changes: DoubleEndedIterator<Item = Change<'a>>> Iterator for Merge<'a, Changes> {
     type Item = storage::Result<(Bytes, Bytes)>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -221,14 +245,14 @@ impl Iterator for Merge<'_> {
             {
                 return Some(Err(fault));
             }
-            if let Some(value) = &change.value {
+            if let Some(value) = change {
                 return Some(Ok((key.clone(), value.clone())));
             }
         }
     }
 }
 
-impl<'a> Merge<'a> {
+impl<'a, Changes: DoubleEndedIterator<Item = Change<'a>>> Merge<'a, Changes> {
     fn view_comes_first(&self, change_key: &Bytes) -> bool {
         self.view_next.as_ref().is_some_and(|(key, _)| match self.direction {
             Direction::Forward => key < change_key,
@@ -241,7 +265,7 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    fn step_changes(&mut self) -> Option<(&'a Bytes, &'a KeyChange)> {
+    fn step_changes(&mut self) -> Option<Change<'a>> {
         match self.direction {
             Direction::Forward => self.changes.next(),
             Direction::Reverse => self.changes.next_back(),
@@ -252,7 +276,7 @@ impl<'a> Merge<'a> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use storage::{KvOp, Scan};
+    use storage::Scan;
 
     use super::*;
 
@@ -323,7 +347,7 @@ mod tests {
             let mut store = start;
             let mut overlay = Overlay::default();
             for (at, batch) in batches.iter().enumerate() {
-                overlay.add(LogIndex(at as u64 + 1), batch);
+                overlay.add(LogIndex(at as u64 + 1), batch.clone());
                 apply(&mut model, batch);
                 if at < applied + more_in_view {
                     apply(&mut store, batch);

@@ -99,8 +99,8 @@ impl<M: StateMachine> Owner<M> {
                 continue;
             }
             count(&self.shared.changed_keys, batch.ops.len());
-            self.add_to_overlay(&batch);
             draft.entry.push(&batch);
+            self.add_to_overlay(batch);
             draft.commands += 1;
             draft.answers.push((request.answer, reply));
             if draft.entry.len_bytes() >= ENTRY_BYTES_WANTED || self.ends_entry() {
@@ -192,7 +192,7 @@ impl<M: StateMachine> Owner<M> {
     }
 
     /// Makes changes of the next entry visible to the commands after them.
-    fn add_to_overlay(&mut self, batch: &KvBatch) {
+    fn add_to_overlay(&mut self, batch: KvBatch) {
         let index = self.group.last_index().next();
         if let Some(leader) = self.role.leader_mut() {
             leader.overlay.add(index, batch);
@@ -208,8 +208,8 @@ impl<M: StateMachine> Owner<M> {
             machine.complete(&mut shared_changes);
         }
         if !shared_changes.is_empty() {
-            self.add_to_overlay(&shared_changes);
             entry.push(&shared_changes);
+            self.add_to_overlay(shared_changes);
         }
         if entry.is_empty() {
             self.answer_after(
