@@ -2,8 +2,6 @@
 //!
 //! Always holds: nothing in a file is believed before its checksum was checked, so damage is never taken for a wrong key.
 
-use std::io::Read;
-
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -120,10 +118,8 @@ impl Codec {
             .flatten()
             .filter(|size| *size <= CONTENT_BYTES_MAX);
         let size = size.ok_or_else(|| Error::damaged(name, "its size is not valid"))?;
-        let mut content = Vec::with_capacity(size as usize);
-        let read =
-            zstd::Decoder::with_buffer(body).and_then(|decoder| decoder.take(size).read_to_end(&mut content));
-        read.map_err(|error| Error::damaged(name, error))?;
+        let content =
+            zstd::bulk::decompress(body, size as usize).map_err(|error| Error::damaged(name, error))?;
         Ok((content.into(), digest))
     }
 }

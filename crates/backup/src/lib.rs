@@ -20,6 +20,7 @@ pub mod storage;
 mod key;
 mod file;
 mod dates;
+mod layouts;
 mod placements;
 mod record;
 mod manifest;

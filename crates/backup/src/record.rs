@@ -10,6 +10,7 @@ use document::validate::into_document;
 use document::{DocBuf, RawDoc, Value};
 
 use crate::dates::Reading;
+use crate::layouts::Layouts;
 use crate::placements::Placements;
 use crate::{Error, Result};
 
@@ -30,9 +31,9 @@ pub(crate) enum Record {
         name: String,
         options: Option<DocBuf>,
     },
-    /// The users, roles and search indexes that follow replace all earlier ones, from this position on. So do its placements,
+    /// The users, roles and search indexes that follow replace all earlier ones, from this position on. So do its placements and layouts,
     /// unless an earlier release has sent or written it.
-    Unlogged(EventPosition, Option<Placements>),
+    Unlogged(EventPosition, Option<Placements>, Layouts),
     User(Bytes),
     Role(Bytes),
     SearchIndex(CollectionId, SearchIndex),
@@ -53,10 +54,12 @@ pub(crate) struct ClusterFacts {
     pub(crate) reading: Option<Reading>,
     /// The snapshot in which the documents were counted.
     pub(crate) counted: Option<Timestamp>,
-    /// Changes with the users, roles, search indexes and placements.
+    /// Changes with the users, roles, search indexes, placements and layouts.
     pub(crate) version: i64,
     /// `None` from an earlier release.
     pub(crate) placements: Option<Placements>,
+    /// Empty from an earlier release.
+    pub(crate) layouts: Layouts,
     /// The ids of the backups that it knows.
     pub(crate) backups: Vec<String>,
     /// Those that it takes for restorable. Earlier releases do not say.
@@ -145,10 +148,13 @@ impl Record {
     }
 
     /// See [`Record::Unlogged`].
-    pub(crate) fn encode_unlogged(at: EventPosition, placements: Option<&Placements>) -> DocBuf {
+    pub(crate) fn encode_unlogged(
+        at: EventPosition,
+        ClusterFacts { placements, layouts, .. }: &ClusterFacts,
+    ) -> DocBuf {
         let at = bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: at.to_bytes().to_vec() };
-        let mut record = doc! { "kind": "unlogged", "at": at };
-        record.extend(placements.map(|placements| ("placements".to_owned(), placements.encode())));
+        let mut record = doc! { "kind": "unlogged", "at": at, "layouts": layouts.encode() };
+        record.extend(placements.as_ref().map(|placements| ("placements".to_owned(), placements.encode())));
         DocBuf::encode(&record).expect("the names are constants")
     }
 }
@@ -196,7 +202,7 @@ impl<'r> Fields<'r> {
                 Some(Record::View { at: self.at(), name: self.text("name")?.to_owned(), options })
             }
             "cluster" => self.cluster().map(Record::Cluster),
-            "unlogged" => Some(Record::Unlogged(self.at()?, self.placements())),
+            "unlogged" => Some(Record::Unlogged(self.at()?, self.placements(), self.layouts())),
             "user" => self.binary("bytes").map(Record::User),
             "role" => self.binary("bytes").map(Record::Role),
             "searchIndex" => {
@@ -235,12 +241,17 @@ impl<'r> Fields<'r> {
             counted: time("counted"),
             version: self.long("version")?,
             placements: self.placements(),
+            layouts: self.layouts(),
             backups,
         })
     }
 
     fn placements(self) -> Option<Placements> {
         Placements::parse(self.0.to_document().get("placements")?)
+    }
+
+    fn layouts(self) -> Layouts {
+        self.0.as_raw().get("layouts").and_then(|list| Layouts::parse(&list.to_bson())).unwrap_or_default()
     }
 
     fn collection(self) -> Option<Record> {

@@ -148,7 +148,7 @@ impl<'v> Verifier<'v> {
         contents.check_views()?;
         let mut replay = Replay::begin(self.repository, &contents, self.folder, self.progress).await?;
         let mut counts = vec![0; contents.collections.len()];
-        self.progress.begin(COMPUTING, replay.expected, "documents");
+        self.progress.begin(COMPUTING, replay.expected_documents(), "documents");
         while let Some((collection, documents)) = replay.next().await? {
             counts[collection] += documents.len() as u64;
             let bytes = documents.iter().map(|document| document.bytes().len() as u64).sum();

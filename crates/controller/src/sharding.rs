@@ -59,6 +59,43 @@ pub struct ShardRequest {
     pub unique_ids: Option<bool>,
 }
 
+/// A number of even shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardCount {
+    /// The number.
+    pub shards: u32,
+    /// The size of documents that are about to be loaded. With it, the collection loses no shard, and gets more if the balancer would split them.
+    pub expected_bytes: Option<u64>,
+    /// The balancer leaves the collection at least so many. The default is `shards`.
+    pub shards_min: Option<u32>,
+}
+
+impl From<u32> for ShardCount {
+    fn from(shards: u32) -> ShardCount {
+        ShardCount { shards, expected_bytes: None, shards_min: None }
+    }
+}
+
+impl ShardCount {
+    /// The number of shards for a collection, and their least number.
+    fn resolve(self, catalog: &Catalog, record: &CollectionRecord) -> (usize, u32) {
+        let Some(bytes) = self.expected_bytes else {
+            return (self.shards as usize, self.shards_min.unwrap_or(self.shards));
+        };
+        let (balancer, nodes) = (catalog.cluster().balancer, data_nodes(catalog) as usize);
+        // Hashes do not divide documents exactly.
+        let bytes = bytes.saturating_add(bytes / 16);
+        let mut count = record.shard_map.shards.len().max(self.shards as usize);
+        while balancer.enabled
+            && 2 * count <= SHARDS_MAX as usize
+            && bytes / count as u64 > balancer.split_bytes_of(count, nodes)
+        {
+            count *= 2;
+        }
+        (count, self.shards_min.unwrap_or(self.shards.max(record.shards_min)))
+    }
+}
+
 /// Plans reshards for clients, and waits for them. The primaries of the sources do the work (`copy_shard`).
 pub struct Resharding {
     cluster: Arc<Cluster>,
@@ -203,12 +240,19 @@ impl Resharding {
         &self,
         cx: &OperationContext,
         namespace: &Namespace,
-        count: u32,
+        wanted: ShardCount,
     ) -> Result<()> {
-        check_count(Some(count))?;
+        check_count(Some(wanted.shards))?;
+        if wanted.shards_min.is_some_and(|least| !(1..=wanted.shards).contains(&least)) {
+            return Err(Error::new(
+                Code::INVALID_OPTIONS,
+                format!("shardsMin must be from 1 to {}, the number of shards", wanted.shards),
+            ));
+        }
         self.definitions.collection_or_create(cx, namespace).await?;
-        self.reshard(cx, namespace, &|_, record| {
-            let (shards, targets) = (&record.shard_map.shards, HashRange::WHOLE.split(count as usize));
+        self.reshard(cx, namespace, &|catalog, record| {
+            let (count, least) = wanted.resolve(catalog, record);
+            let (shards, targets) = (&record.shard_map.shards, HashRange::WHOLE.split(count));
             let plan = match shards.iter().map(|shard| shard.hashes).eq(targets.iter().copied()) {
                 // This changes only their least number.
                 true => ReshardPlan::of_key(
@@ -220,7 +264,7 @@ impl Resharding {
                     ReshardPlan::of_key(record, shards.iter().map(|shard| shard.shard).collect(), targets)
                 }
             };
-            Ok(ReshardPlan { shards_min: Some(count), ..plan })
+            Ok(ReshardPlan { shards_min: Some(least), ..plan })
         })
         .await
     }

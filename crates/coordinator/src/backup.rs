@@ -9,7 +9,7 @@ use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
 use bson::{Bson, Document, doc};
 use catalog::log::Definition;
 use catalog::settings::APPROXIMATE_VECTOR_SEARCH;
-use catalog::{Catalog, CollectionRecord, CollectionState, Hold};
+use catalog::{Catalog, CollectionRecord, CollectionState, Hold, KeyChoice};
 use cluster::command::{CountCommand, CursorReply, FindCommand, Hint, ReadPreference, ReadSpec};
 use cluster::context::read_time::ReadAt;
 use cluster::{Cluster, OperationContext};
@@ -56,6 +56,7 @@ impl Backups {
             "backups": Vec::from_iter(catalog.holds().map(|hold| hold.id)),
             "restorable": Vec::from_iter(catalog.holds().filter_map(describe_restorable)),
             "placements": Vec::from_iter(placements(&catalog)),
+            "layouts": Vec::from_iter(layouts(&catalog)),
         }];
         self.cluster.offload(cx).await;
         if let Some(counted) = &counted {
@@ -186,12 +187,31 @@ fn placements(catalog: &Catalog) -> impl Iterator<Item = Document> {
     catalog.policies().map(|(database, policy)| doc! { "database": database, "placement": policy.describe(), "region": policy.region })
 }
 
-/// A number that changes with [`unlogged`] and with [`placements`].
+/// The shards and the placement key of each collection that has ever had more than one shard, or a choice of its key.
+fn layouts(catalog: &Catalog) -> impl Iterator<Item = Document> {
+    catalog.active().filter_map(|record| {
+        let (shards, choice) = (record.shard_map.shards.len(), record.key_choice.as_ref());
+        let resharded = record.last_reshard.as_ref().map_or(Some(0), |last| last.ended_ms);
+        (shards > 1 || choice.is_some() || record.last_reshard.is_some()).then(|| {
+            doc! {
+                "id": record.id.get().cast_signed(),
+                "shards": i64::try_from(shards).unwrap_or(i64::MAX),
+                "shardsMin": i64::from(record.shards_min.max(1)),
+                "placementKey": choice.and_then(KeyChoice::path),
+                "pinned": choice.is_some_and(|choice| choice.is_pinned),
+                "since": resharded.map(|ms| ms.max(choice.map_or(0, |choice| choice.at_ms))),
+            }
+        })
+    })
+}
+
+/// A number that changes with [`unlogged`], [`placements`] and [`layouts`].
 fn unlogged_version(catalog: &Catalog) -> i64 {
     let changed = catalog.active().filter(|record| record.search_index_changes > 0);
     let numbers = changed.flat_map(|record| [record.id.get(), record.search_index_changes]);
     let mut bytes: Vec<u8> = numbers.chain([catalog.access().version]).flat_map(u64::to_le_bytes).collect();
     bytes.extend(catalog.settings().flag(APPROXIMATE_VECTOR_SEARCH).then_some(1));
     bytes.extend(placements(catalog).flat_map(|placement| placement.to_string().into_bytes()));
+    bytes.extend(layouts(catalog).flat_map(|layout| layout.to_string().into_bytes()));
     document::key::hash(&bytes).cast_signed()
 }

@@ -79,7 +79,8 @@ fn end_reshard(record: &mut CollectionRecord, copies: &Copies<'_>, losses: &mut 
     };
     let aborted = Error::new(Code::OPERATION_FAILED, "the cluster has lost its majority, and was recovered");
     let failure = (!completes).then(|| Failure::new(&aborted));
-    record.last_reshard = Some(ReshardOutcome { id: reshard.id, failure, token: reshard.token });
+    record.last_reshard =
+        Some(ReshardOutcome { id: reshard.id, failure, token: reshard.token, ended_ms: None });
     if !completes {
         return losses.push(Loss::ReshardAborted(record.namespace.clone()));
     }

@@ -36,7 +36,7 @@ pub use controller::nodes::remove::NodeProgress;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::policies::PlacementRequest;
 pub use controller::replication::ReplicationProgress;
-pub use controller::sharding::{self, KeyCandidates, KeyRequest, ShardRequest, ShardSelector};
+pub use controller::sharding::{self, KeyCandidates, KeyRequest, ShardCount, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
 pub use coordinator::transactions::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
 pub use node::Router;

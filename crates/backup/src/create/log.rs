@@ -285,16 +285,14 @@ impl Follower<'_> {
         }
     }
 
-    /// Adds the users, roles, search indexes and placements to the log, if they have changed.
+    /// Adds the users, roles, search indexes, placements and layouts to the log, if they have changed.
     fn add_unlogged(&mut self, Definitions { facts, unlogged, .. }: &Definitions) {
         self.end.reading = self.end.reading.max(facts.reading);
         let changed = facts.placements.as_ref().filter(|now| **now != self.placements);
         if std::mem::replace(&mut self.end.version, facts.version) != self.end.version || changed.is_some() {
             let at = EventPosition::first_after(facts.time);
-            self.records.extend(
-                Record::encode_unlogged(at, facts.placements.as_ref()).bytes().iter().chain(unlogged),
-            );
-            self.definitions.push(Record::Unlogged(at, facts.placements.clone()));
+            self.records.extend(Record::encode_unlogged(at, facts).bytes().iter().chain(unlogged));
+            self.definitions.push(Record::Unlogged(at, facts.placements.clone(), facts.layouts.clone()));
         }
         if let Some(now) = changed {
             self.placements.clone_from(now);

@@ -8,6 +8,7 @@ use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
 use job::Selection;
 
+use crate::layouts::{Layout, Layouts};
 use crate::manifest::{Base, Generation};
 use crate::placements::{Placements, Recorded};
 use crate::record::{self, Collection, Record, SearchIndex};
@@ -36,6 +37,8 @@ pub struct Stored<'r> {
     /// Its id in the cluster that it is from.
     pub id: CollectionId,
     pub(crate) definition: Collection,
+    /// `None` if it has always had one shard, or if an earlier release has made the backup.
+    pub(crate) layout: Option<Layout>,
     pub(crate) search_indexes: Vec<SearchIndex>,
     /// The fields that its shard keys have had.
     pub(crate) key_fields: BTreeSet<String>,
@@ -51,11 +54,17 @@ struct Definitions {
     roles: Vec<Bytes>,
     search_indexes: Vec<(CollectionId, SearchIndex)>,
     placements: Placements,
+    layouts: Layouts,
     /// Whether the users, roles and search indexes that follow are from after the moment.
     is_later: bool,
 }
 
 impl Stored<'_> {
+    /// The number of its shards, if the backup knows it.
+    pub(crate) fn shards(&self) -> Option<i64> {
+        self.layout.as_ref().map(|layout| layout.shards).or(self.definition.shards)
+    }
+
     /// Its full name.
     pub fn name(&self) -> &str {
         &self.definition.name
@@ -91,7 +100,8 @@ impl Contents<'_> {
                 break;
             }
         }
-        let Definitions { collections, mut views, users, roles, search_indexes, placements, .. } = all;
+        let Definitions { collections, mut views, users, roles, search_indexes, placements, layouts, .. } =
+            all;
         let all_names = collections.values().map(|(now, _)| &now.name).chain(views.keys()).cloned().collect();
         views.retain(|name, _| selection.has(name));
         let mut contents = Contents {
@@ -125,12 +135,23 @@ impl Contents<'_> {
             contents.collections.push(Stored {
                 id,
                 definition,
+                layout: layouts.of(id).cloned(),
                 search_indexes: own.collect(),
                 key_fields,
                 base,
             });
         }
         Ok(contents)
+    }
+
+    /// Adopts the layouts that held at the moment, but were recorded after it.
+    pub(crate) async fn add_later_layouts(&mut self, repository: &Repository) -> Result<()> {
+        let Some((_, later)) = self.next_record(repository).await? else { return Ok(()) };
+        let later = later.begun_by(self.moment.time.millis());
+        for stored in &mut self.collections {
+            stored.layout = later.of(stored.id).cloned().or(stored.layout.take());
+        }
+        Ok(())
     }
 
     /// The placements around the moment, and the newest ones.
@@ -147,20 +168,20 @@ impl Contents<'_> {
         if newest.is_none() {
             newest = first_placements(repository, generation).await?;
         }
-        let after = self.next_placements(repository).await?.unwrap_or_default();
-        Ok(Recorded { before: self.placements.clone(), after, newest: newest.unwrap_or_default() })
+        let (after, _) = self.next_record(repository).await?.unwrap_or_default();
+        Ok(Recorded { before: self.placements.clone(), after, newest: newest.unwrap_or_default().0 })
     }
 
-    /// The first placements with a date after the moment. A run that catches up stores them among earlier events.
-    async fn next_placements(&self, repository: &Repository) -> Result<Option<Placements>> {
+    /// The first placements and layouts with a date after the moment. A run that catches up stores them among earlier events.
+    async fn next_record(&self, repository: &Repository) -> Result<Option<(Placements, Layouts)>> {
         let numbers = futures::stream::iter(self.generation.definition_segments.clone());
         let mut segments = numbers.map(|number| repository.files.read_segment(number)).buffered(AT_A_TIME);
         while let Some(segment) = segments.next().await {
             for record in unless_damaged(segment.and_then(|segment| segment.definitions()))? {
-                if let Record::Unlogged(at, Some(placements)) = record
+                if let Record::Unlogged(at, Some(placements), layouts) = record
                     && at > self.moment
                 {
-                    return Ok(Some(placements));
+                    return Ok(Some((placements, layouts)));
                 }
             }
         }
@@ -215,13 +236,16 @@ impl Definitions {
             }
             Record::View { name, options: None, .. } => drop(self.views.remove(&name)),
             Record::View { name, options: Some(options), .. } => drop(self.views.insert(name, options)),
-            Record::Cluster(facts) => self.placements = facts.placements.unwrap_or_default(),
-            Record::Unlogged(at, placements) => {
+            Record::Cluster(facts) => {
+                (self.placements, self.layouts) = (facts.placements.unwrap_or_default(), facts.layouts)
+            }
+            Record::Unlogged(at, placements, layouts) => {
                 self.is_later = at > moment;
                 if let Some(placements) = placements.filter(|_| !self.is_later) {
                     self.placements = placements;
                 }
                 if !self.is_later {
+                    self.layouts.update(layouts);
                     (self.users, self.roles, self.search_indexes) = Default::default();
                 }
             }
@@ -233,16 +257,19 @@ impl Definitions {
     }
 }
 
-fn placements_in(record: Record) -> Option<Placements> {
+fn placements_in(record: Record) -> Option<(Placements, Layouts)> {
     match record {
-        Record::Cluster(facts) => facts.placements,
-        Record::Unlogged(_, placements) => placements,
+        Record::Cluster(facts) => Some((facts.placements?, facts.layouts)),
+        Record::Unlogged(_, placements, layouts) => Some((placements?, layouts)),
         _ => None,
     }
 }
 
-/// The placements that a generation began with.
-async fn first_placements(repository: &Repository, generation: &Generation) -> Result<Option<Placements>> {
+/// The placements and layouts that a generation began with.
+async fn first_placements(
+    repository: &Repository,
+    generation: &Generation,
+) -> Result<Option<(Placements, Layouts)>> {
     let file = &generation.definitions;
     let first =
         record::documents(&file.name, unless_damaged(repository.files.read_stored(file).await)?).next();

@@ -54,8 +54,25 @@ pub struct Replay<'c> {
     changed: Sorting,
     /// Keys are the position of a collection and that of an insert.
     capped: Sorting,
-    /// The documents of the ranges, and those that the log adds.
-    pub(crate) expected: u64,
+    /// By the positions of the collections.
+    sizes: Vec<Size>,
+}
+
+/// What the bases and the log have of a collection.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    /// Those of ranges and of inserts.
+    documents: u64,
+    bytes: u64,
+    deletes: u64,
+    has_events: bool,
+}
+
+impl Size {
+    fn add(&mut self, documents: u64, bytes: u64) {
+        (self.documents, self.bytes) =
+            (self.documents.saturating_add(documents), self.bytes.saturating_add(bytes));
+    }
 }
 
 /// A sort that takes pairs until the first one is read.
@@ -86,7 +103,8 @@ impl<'c> Replay<'c> {
             contents.collections.iter().enumerate().filter_map(|(at, stored)| Some((at, stored.base?)));
         let ranges =
             Vec::from_iter(bases.flat_map(|(at, base)| base.ranges.iter().map(move |range| (at, range))));
-        let expected = ranges.iter().map(|(_, range)| range.documents).fold(0, u64::saturating_add);
+        let mut sizes = vec![Size::default(); contents.collections.len()];
+        ranges.iter().for_each(|(at, range)| sizes[*at].add(range.documents, range.bytes));
         let reads = Vec::from_iter(ranges.into_iter().map(|(at, range)| async move {
             Ok((at, range, repository.files.read_stored(&range.file).await?))
         }));
@@ -99,9 +117,21 @@ impl<'c> Replay<'c> {
             sequence: 0,
             changed: sorting(),
             capped: sorting(),
-            expected,
+            sizes,
         };
         replay.read_log(repository, progress).await.map(|()| replay)
+    }
+
+    /// The documents of the ranges, and those that the log adds.
+    pub(crate) fn expected_documents(&self) -> u64 {
+        self.sizes.iter().map(|size| size.documents).fold(0, u64::saturating_add)
+    }
+
+    /// About the size of a collection's documents.
+    pub(crate) fn expected_bytes(&self, collection: base::CollectionId) -> u64 {
+        let position = self.contents.collections.binary_search_by_key(&collection, |stored| stored.id);
+        let Size { documents, bytes, deletes, .. } = position.map(|at| self.sizes[at]).unwrap_or_default();
+        bytes / documents.max(1) * documents.saturating_sub(deletes)
     }
 
     async fn read_log(&mut self, repository: &Repository, progress: &Progress) -> Result<()> {
@@ -128,9 +158,16 @@ impl<'c> Replay<'c> {
                 if base.is_none_or(|base| at >= base.from)
                     && let Record::Event(event) = Record::parse(&segment.name, &record)?
                 {
-                    let is_new = matches!(event, record::Event::Insert { .. })
-                        && base.is_none_or(|base| Some(at) >= base.until);
-                    self.expected = self.expected.saturating_add(is_new.into());
+                    let (size, is_later) =
+                        (&mut self.sizes[collection], base.is_none_or(|base| Some(at) >= base.until));
+                    size.has_events = true;
+                    match &event {
+                        record::Event::Insert { document } if is_later => {
+                            size.add(1, document.bytes().len() as u64)
+                        }
+                        record::Event::Delete { .. } if is_later => size.deletes += 1,
+                        _ => {}
+                    }
                     let (word, bits) = begin_key(collection, event.identity(), &mut key);
                     self.filter[word] |= bits;
                     key.extend(at.to_bytes());
@@ -159,6 +196,9 @@ impl<'c> Replay<'c> {
     fn unchanged(&mut self, collection: usize, range: &Range, content: Bytes) -> Result<Vec<DocBuf>> {
         let (mut documents, mut key) = (Vec::new(), Vec::new());
         let is_capped = self.contents.collections[collection].definition.is_capped();
+        if !is_capped && !self.sizes[collection].has_events {
+            return record::documents(&range.file.name, content).collect();
+        }
         for document in record::documents(&range.file.name, content) {
             let document = document?;
             let (word, bits) = begin_key(collection, &document, &mut key);

@@ -23,7 +23,7 @@ use crate::{Error, Result};
 const LOADING: &str = "loading";
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_DOCUMENTS: usize = 5_000;
-const BATCHES_AT_A_TIME: usize = 4;
+const BATCHES_AT_A_TIME: usize = 6;
 const JOURNAL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A batch that was sent.
@@ -48,7 +48,7 @@ pub(super) async fn load(
     journal: &Journal<'_>,
     progress: &Progress,
 ) -> Result<Vec<Tally>> {
-    progress.begin(LOADING, replay.expected.saturating_sub(loaded.iter().sum()), "documents");
+    progress.begin(LOADING, replay.expected_documents().saturating_sub(loaded.iter().sum()), "documents");
     let (skipped, mut tallies) = (loaded.clone(), vec![Tally::default(); targets.len()]);
     let (mut sent, mut noted) = (VecDeque::<Sent>::new(), (Instant::now(), loaded.clone()));
     let mut settle = async |sent: &mut VecDeque<Sent>, kept: usize| -> Result<()> {
@@ -77,22 +77,28 @@ pub(super) async fn load(
         }
         Ok(())
     };
-    while let Some((collection, documents)) = replay.next().await? {
+    let mut next = replay.next().await?;
+    while let Some((collection, documents)) = next {
         let (target, tally) = (&targets[collection], &mut tallies[collection]);
         let known =
             usize::try_from(skipped[collection].saturating_sub(tally.documents)).unwrap_or(usize::MAX);
         tally.add(&documents, target.is_ordered());
         let mut left = documents.get(known..).unwrap_or_default();
-        while !left.is_empty() {
-            let (batch, bytes) = take_batch(&mut left);
-            settle(&mut sent, if target.is_ordered() { 0 } else { BATCHES_AT_A_TIME - 1 }).await?;
-            sent.push_back(Sent {
-                collection,
-                documents: batch.len() as u64,
-                bytes,
-                task: tokio::spawn(insert(target, batch.to_vec())),
-            });
-        }
+        let sending = async {
+            while !left.is_empty() {
+                let (batch, bytes) = take_batch(&mut left);
+                settle(&mut sent, if target.is_ordered() { 0 } else { BATCHES_AT_A_TIME - 1 }).await?;
+                sent.push_back(Sent {
+                    collection,
+                    documents: batch.len() as u64,
+                    bytes,
+                    task: tokio::spawn(insert(target, batch.to_vec())),
+                });
+            }
+            Ok(())
+        };
+        // The cluster would otherwise be idle while the next file is read and decompressed.
+        ((), next) = futures::future::try_join(sending, replay.next()).await?;
     }
     settle(&mut sent, 0).await.map(|()| tallies)
 }

@@ -1,7 +1,8 @@
 //! `psdb backup restore`: writes the state at a moment into a cluster of any size.
 //!
 //! 1. The databases get their `placement`. Each collection is created under a temporary name, without a log and without expiry (`target`).
-//! 2. Its documents are inserted (`load`), its indexes are built, and it is read back.
+//!    It gets its `shards` while it is empty.
+//! 2. Its documents are inserted (`load`), and it is read back while its indexes are built.
 //! 3. When all are equal to the backup, they get their names. Then come views, expiry and users.
 //!
 //! A `journal` in the cluster lets the same command continue after an interruption. Always holds: no data of the cluster is changed
@@ -13,10 +14,13 @@ mod journal;
 mod load;
 mod names;
 mod placement;
+mod shards;
 mod tally;
 mod target;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::{Bson, doc};
 use client::Client;
@@ -32,6 +36,7 @@ use crate::periods::date;
 use crate::replay::{Contents, Replay};
 use crate::{Error, Repository, Result, Wanted};
 
+const BUILDING_INDEXES: &str = "building indexes";
 const COLLECTIONS_AT_A_TIME: usize = 4;
 
 /// What the operator wants.
@@ -130,7 +135,8 @@ async fn run(
         }
         None => choice::moment(repository, options, progress).await?,
     };
-    let contents = choice::contents(repository, moment, &options.selection, progress).await?;
+    let mut contents = choice::contents(repository, moment, &options.selection, progress).await?;
+    contents.add_later_layouts(repository).await?;
     let targets =
         contents.collections.iter().map(|stored| Target::new(client, stored, renaming, &journal.key));
     let targets = targets.collect::<Result<Vec<_>>>()?;
@@ -205,19 +211,22 @@ async fn fill(
     journal: &Journal<'_>,
     progress: &Progress,
 ) -> Result<Vec<(Tally, Tally)>> {
+    let sizes =
+        BTreeMap::from_iter(targets.iter().map(|target| (target.id(), replay.expected_bytes(target.id()))));
     let loaded = each("creating", targets, progress, |target| async {
         // So that `--restart` finds the collection.
         let loaded = target.resumable(existing, journal.loaded(target.id()));
         journal.note_loaded(target, loaded).await?;
-        if loaded == 0 { target.create(existing).await.map(|()| 0) } else { Ok(loaded) }
+        if loaded == 0 {
+            target.create(existing).await?;
+            shards::prepare(target, sizes[&target.id()], progress).await?;
+        }
+        Ok(loaded)
     })
     .await?;
     let stored = load::load(replay, targets, loaded, journal, progress).await?;
-    each("building indexes", targets, progress, Target::build_indexes).await?;
     progress.begin(target::READING_BACK, stored.iter().map(|tally| tally.documents).sum(), "documents");
-    let reads = Vec::from_iter(targets.iter().map(|target| target.read_back(progress)));
-    let read_back: Vec<Tally> =
-        futures::stream::iter(reads).buffered(COLLECTIONS_AT_A_TIME).try_collect().await?;
+    let read_back = index_and_read_back(targets, progress).await?;
     match targets.iter().zip(stored.iter().zip(&read_back)).find(|(_, (stored, read))| stored != read) {
         None => Ok(stored.into_iter().zip(read_back).collect()),
         Some((target, (stored, read))) => Err(Error::Mismatch(format!(
@@ -225,6 +234,27 @@ async fn fill(
             target.name
         ))),
     }
+}
+
+/// Does both at the same time, because neither keeps two cores busy. The progress shows the builds once the reads are done.
+async fn index_and_read_back(targets: &[Target<'_>], progress: &Progress) -> Result<Vec<Tally>> {
+    let built = AtomicU64::new(0);
+    let builds = Vec::from_iter(targets.iter().map(|target| async {
+        target.build_indexes().await?;
+        shards::unpin(target).await?;
+        built.fetch_add(1, Ordering::Relaxed);
+        progress.add(BUILDING_INDEXES, 1, 0);
+        Ok::<_, Error>(())
+    }));
+    let builds = futures::stream::iter(builds).buffer_unordered(COLLECTIONS_AT_A_TIME).try_collect::<()>();
+    let reads = Vec::from_iter(targets.iter().map(|target| target.read_back(progress)));
+    let reads = async {
+        let tallies = futures::stream::iter(reads).buffered(COLLECTIONS_AT_A_TIME).try_collect().await?;
+        progress.begin(BUILDING_INDEXES, targets.len() as u64, "collections");
+        progress.add(BUILDING_INDEXES, built.load(Ordering::Relaxed), 0);
+        Ok(tallies)
+    };
+    futures::future::try_join(builds, reads).await.map(|((), tallies)| tallies)
 }
 
 /// One step for all collections.

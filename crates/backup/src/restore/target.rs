@@ -25,7 +25,7 @@ const UNLIMITED_BYTES: i64 = 1 << 50;
 /// See the module's comment.
 pub(super) struct Target<'t> {
     pub(super) client: &'t Client,
-    stored: &'t Stored<'t>,
+    pub(super) stored: &'t Stored<'t>,
     pub(super) name: Namespace,
     /// Its name in the same database until it is complete.
     pub(super) temporary: String,
@@ -133,7 +133,7 @@ impl<'t> Target<'t> {
             // It has got an index, which the original may no longer have had in that form.
             self.run(&self.name.database, doc! { "dropIndexes": &self.temporary, "index": "*" }).await?;
         }
-        let shards = if definition.is_capped() { Some(1) } else { definition.shards };
+        let shards = if definition.is_capped() { Some(1) } else { self.stored.shards() };
         self.shard(doc! { "numInitialChunks": shards }).await
     }
 

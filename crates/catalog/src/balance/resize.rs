@@ -91,8 +91,11 @@ fn split(model: &Model<'_>, shards: Range<usize>) -> Option<Proposal> {
 
 fn merge(model: &Model<'_>, record: &CollectionRecord, shards: Range<usize>) -> Option<Proposal> {
     let kept = usize::try_from(record.shards_min).unwrap_or(usize::MAX).max(1);
-    // Under a placement key, a merge would copy all shards.
-    if shards.len() <= kept || record.placement_key().is_some() {
+    // Under a placement key, a merge would copy all shards. The shards of a restore are about to be filled.
+    if shards.len() <= kept
+        || record.placement_key().is_some()
+        || record.namespace.collection.starts_with(base::namespace::RESTORE_PREFIX)
+    {
         return None;
     }
     let together = |first: &usize| {

@@ -178,7 +178,7 @@ impl Catalog {
         let Some(mut record) = self.resharding(collection, id) else { return Reply::Done };
         match step {
             ReshardStep::CaughtUp { source } => caught_up(&mut record, *source),
-            ReshardStep::Complete { source } => complete(&mut record, *source),
+            ReshardStep::Complete { source } => complete(&mut record, *source, time),
             ReshardStep::Abort { failure } => abort(&mut record, failure),
             ReshardStep::Pause { paused } => pause(&mut record, *paused),
         }
@@ -265,14 +265,14 @@ fn caught_up(record: &mut CollectionRecord, source: ShardId) {
     }
 }
 
-fn complete(record: &mut CollectionRecord, source: ShardId) {
+fn complete(record: &mut CollectionRecord, source: ShardId, time: Timestamp) {
     let reshard = reshard_of(record);
     if reshard.phase != ReshardPhase::Sealing {
         return;
     }
     note(&mut reshard.complete, source, &reshard.sources);
     if reshard.complete.len() == reshard.sources.len() {
-        swap(record);
+        swap(record, time);
     }
 }
 
@@ -282,8 +282,12 @@ pub(super) fn abort(record: &mut CollectionRecord, failure: &Failure) {
     key_choice::end_reshard(record, &record.shard_key.clone(), &reshard, Some(&failure.error().message));
     record.retired.extend(reshard.targets);
     record.note_archived(unused);
-    record.last_reshard =
-        Some(ReshardOutcome { id: reshard.id, failure: Some(failure.clone()), token: reshard.token });
+    record.last_reshard = Some(ReshardOutcome {
+        id: reshard.id,
+        failure: Some(failure.clone()),
+        token: reshard.token,
+        ended_ms: None,
+    });
 }
 
 fn pause(record: &mut CollectionRecord, paused: bool) {
@@ -295,7 +299,7 @@ fn pause(record: &mut CollectionRecord, paused: bool) {
 }
 
 /// Replaces the sources by the targets in the shard map.
-fn swap(record: &mut CollectionRecord) {
+fn swap(record: &mut CollectionRecord, time: Timestamp) {
     let reshard = record.reshard.take().expect("a reshard that is complete is there");
     let before = std::mem::replace(&mut record.shard_key, reshard.shard_key.clone());
     key_choice::end_reshard(record, &before, &reshard, None);
@@ -313,7 +317,12 @@ fn swap(record: &mut CollectionRecord) {
     record.key_pattern = reshard.key_pattern;
     record.options = reshard.options.unwrap_or_else(|| std::mem::take(&mut record.options));
     key_choice::forget_if_excluded(record);
-    record.last_reshard = Some(ReshardOutcome { id: reshard.id, failure: None, token: reshard.token });
+    record.last_reshard = Some(ReshardOutcome {
+        id: reshard.id,
+        failure: None,
+        token: reshard.token,
+        ended_ms: Some(time.millis()),
+    });
 }
 
 fn note(list: &mut Vec<ShardId>, source: ShardId, sources: &[ShardId]) {

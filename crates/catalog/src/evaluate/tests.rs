@@ -436,7 +436,10 @@ fn an_aborted_reshard_keeps_the_old_shards() {
     step(&mut catalog, ReshardStep::Abort { failure: failure.clone() });
     let now = record(&catalog);
     assert_eq!((shards(&catalog), now.retired.len()), (vec![100], 2));
-    assert_eq!(now.last_reshard, Some(ReshardOutcome { id: ReshardId(1), failure: Some(failure), token: 0 }));
+    assert_eq!(
+        now.last_reshard,
+        Some(ReshardOutcome { id: ReshardId(1), failure: Some(failure), token: 0, ended_ms: None })
+    );
     step(&mut catalog, ReshardStep::Complete { source: ShardId(100) });
     assert_eq!(shards(&catalog), [100], "a delayed step has no effect");
 }

@@ -65,6 +65,9 @@ pub struct ReshardOutcome {
     /// The token of its plan.
     #[serde(default)]
     pub token: u64,
+    /// The millisecond of the cluster's time in which it has succeeded. Earlier releases do not note it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<i64>,
 }
 
 /// The shards to replace, and their replacements.

@@ -4,7 +4,7 @@ use base::{Namespace, Result};
 use cluster::command::OperationContext;
 use futures::future::BoxFuture;
 
-use crate::{KeyCandidates, KeyRequest, Router, ShardRequest, ShardSelector};
+use crate::{KeyCandidates, KeyRequest, Router, ShardCount, ShardRequest, ShardSelector};
 
 /// The part of [`Backend`](super::Backend) for sharding.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -49,7 +49,7 @@ pub trait ShardingBackend: Send + Sync + 'static {
         &'a self,
         cx: &'a OperationContext,
         namespace: &'a Namespace,
-        count: u32,
+        count: ShardCount,
     ) -> BoxFuture<'a, Result<()>>;
     /// Chooses a placement key.
     fn choose_key<'a>(&'a self, cx: &'a OperationContext, request: KeyRequest) -> BoxFuture<'a, Result<()>>;
@@ -78,7 +78,7 @@ impl ShardingBackend for Router {
         &'a self,
         cx: &'a OperationContext,
         namespace: &'a Namespace,
-        count: u32,
+        count: ShardCount,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.controller.resharding.set_shard_count(cx, namespace, count))
     }

@@ -189,7 +189,7 @@ async fn run_command(
                         )
                         .await
                 }
-                ReshardCommand::Count(count) => router.set_shard_count(&cx, &namespace, count).await,
+                ReshardCommand::Count(count) => router.set_shard_count(&cx, &namespace, count.into()).await,
                 ReshardCommand::Split(hash, into) => {
                     router.split_shard(&cx, &namespace, &ShardSelector::Hash(hash), into).await
                 }

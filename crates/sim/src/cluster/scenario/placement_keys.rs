@@ -31,7 +31,9 @@ async fn place(fixture: &Fixture, path: &str) -> Outcome {
 
 async fn divide(fixture: &Fixture, count: u32) -> Outcome {
     fixture
-        .command(|router, cx| async move { router.set_shard_count(&cx, &namespace(NOTES), count).await })
+        .command(
+            |router, cx| async move { router.set_shard_count(&cx, &namespace(NOTES), count.into()).await },
+        )
         .await
 }
 

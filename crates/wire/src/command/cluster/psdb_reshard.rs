@@ -5,7 +5,7 @@ use base::{Code, Error, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
-use router::KeyRequest;
+use router::{KeyRequest, ShardCount};
 
 use super::full_namespace::full_namespace;
 use crate::call::{Audit, Call, Needs, Spec};
@@ -13,10 +13,12 @@ use crate::fields::{Accepts, Field, field};
 
 const FIELDS: &[Field] = &[
     field("automaticKey", Accepts::Bool),
+    field("expectedBytes", Accepts::Integer),
     field("pause", Accepts::Bool),
     field("placementKey", Accepts::String),
     field("resume", Accepts::Bool),
     field("shards", Accepts::Integer),
+    field("shardsMin", Accepts::Integer),
 ];
 
 pub(crate) const SPEC: Spec = Spec {
@@ -43,9 +45,19 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
                 "psdbReshard requires exactly one of: pause, resume, shards, placementKey, automaticKey";
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
+        let (expected_bytes, least) =
+            (call.fields.non_negative("expectedBytes")?, call.fields.non_negative("shardsMin")?);
+        if shards.is_none() && expected_bytes.or(least).is_some() {
+            return Err(Error::new(
+                Code::INVALID_OPTIONS,
+                "expectedBytes and shardsMin of psdbReshard require shards",
+            ));
+        }
         let namespace = full_namespace(call)?;
         if let Some(shards) = shards {
-            backend.set_shard_count(cx, &namespace, u32::try_from(shards).unwrap_or(u32::MAX)).await?;
+            let narrow = |count| u32::try_from(count).unwrap_or(u32::MAX);
+            let count = ShardCount { shards: narrow(shards), expected_bytes, shards_min: least.map(narrow) };
+            backend.set_shard_count(cx, &namespace, count).await?;
         } else if let Some(path) = path {
             let (path, reason) = (Some(path.to_owned()), "an administrator has chosen that".to_owned());
             backend

@@ -213,9 +213,9 @@ impl ShardingBackend for Recorder {
         &'a self,
         cx: &'a OperationContext,
         namespace: &'a Namespace,
-        count: u32,
+        count: router::ShardCount,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.record(cx, format!("{count} shards of {namespace}")) })
+        Box::pin(async move { self.record(cx, format!("{} shards of {namespace}", count.shards)) })
     }
 
     fn choose_key<'a>(
