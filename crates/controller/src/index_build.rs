@@ -1,42 +1,41 @@
-//! Builds an index while writes continue, and removes the entries of a dropped index.
+//! Builds indexes while writes continue, and removes the entries of dropped indexes.
 //!
-//! `reconcile` starts a build on the node of the shard's primary, and a new primary starts it again. Each of these
-//! steps can be repeated:
-//! 1. The shard commits that writes maintain the index. If it has no documents, it needs no further entry.
-//! 2. The entries of the older documents are made of read views and sorted, one run after the other (`query::index::Run`).
+//! `reconcile` starts one build for all indexes that a shard lacks, on the node of the shard's primary. A new primary continues it. Each of
+//! these steps can be repeated:
+//! 1. The shard commits that writes maintain the indexes. If it has no documents, it needs no further entry.
+//! 2. One `scan` makes sorted runs of the entries of the older documents.
 //! 3. They go through the owner loop in pieces. Documents that have changed meanwhile get a backfill, which uses their current version.
-//! 4. The shard commits that the index is ready, and then the catalog does.
+//! 4. The shard commits that the indexes are ready, and then the catalog does.
 //!
 //! If an index cannot be built, the catalog marks it as failed, with the reason for the client.
 
+mod scan;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Code, CollectionId, IndexId, Namespace, Result};
-use bytes::Bytes;
+use base::{Code, CollectionId, Error, IndexId, Namespace, Result};
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
 use cluster::build_progress::{BuildKey, ShardBuild};
 use cluster::peer::FailedWork;
 use cluster::retry::ends_command;
 use cluster::{Cluster, OperationContext, ShardHandle};
+use futures::future::join_all;
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
-use query::index::{ChangedDocuments, Run, RunBuilder};
-use query::series::{Span, source_index};
-use query::state::ShardState;
+use query::index::Checkpoint;
+use query::state::{ShardIndex, ShardState};
 use shard::ShardService;
 use shard::definitions::dropped_indexes;
 use storage::Purpose;
 use tokio::sync::Semaphore;
 
-use crate::background::{PENDING_INTERVAL, Running};
+use self::scan::Scan;
+use crate::background::{Guard, PENDING_INTERVAL, Running};
 use crate::loads::replica_size;
 
-/// Most documents in one backfill entry. Client writes are executed in between.
-const BACKFILL_BATCH: usize = 500;
-/// The runs that a node has in memory at a time.
+/// The builds of a node that have runs in memory at a time.
 const RUNS_MAX: usize = 2;
-/// The documents that are added to a run before other queries have their turn.
-const RUN_SLICE: usize = 500;
 /// Number of index entries that one purge entry removes.
 const PURGE_BATCH: usize = 2_000;
 
@@ -49,7 +48,8 @@ pub(crate) struct IndexBuilds {
     shards: Arc<ShardService>,
     running: Running<BuildKey>,
     /// Limits the memory of the builds.
-    runs: Arc<Semaphore>,
+    runs: Semaphore,
+    has_tiny_runs: AtomicBool,
 }
 
 impl IndexBuilds {
@@ -58,98 +58,49 @@ impl IndexBuilds {
             cluster: Arc::clone(cluster),
             shards: Arc::clone(shards),
             running: Running::default(),
-            runs: Arc::new(Semaphore::new(RUNS_MAX)),
+            runs: Semaphore::new(RUNS_MAX),
+            has_tiny_runs: AtomicBool::new(false),
         }
     }
 
-    /// Builds an index in the background, unless this is already in progress.
-    fn build_index(self: &Arc<Self>, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
-        // No client would repeat the build of an implicit index, so it waits for space instead of failing.
-        if spec.options.is_implicit && shard.check_space(|| Purpose::Background).is_err() {
-            return;
-        }
-        let Some(running) = self.running.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
-        let builder = self.builder(record, spec, shard);
-        let (builds, collection) = (Arc::clone(self), record.id);
-        self.cluster.spawner.spawn(Box::pin(async move {
-            if !builds.still_building(collection, builder.spec.id, &builder.shard).await {
-                return;
-            }
-            let built = builder.run().await;
-            let index = builder.spec.id;
-            let command = match built {
-                Ok(()) => Command::IndexReady { collection, index, shard: builder.shard.shard() },
-                Err(error) if error.code == Code::OUT_OF_DISK_SPACE && !builder.spec.options.is_implicit => {
-                    tracing::warn!(%error, index = %builder.spec.name, "an index build is given up");
-                    Command::IndexFailed { collection, failure: IndexFailure::new(index, &error) }
-                }
-                Err(error) if ends_command(&error) => {
-                    tracing::debug!(%error, index = %builder.spec.name, "an index build was interrupted");
-                    // Without a pause, a shard that is being removed would fail again and again.
-                    tokio::time::sleep(PENDING_INTERVAL).await;
-                    drop(running);
-                    builds.cluster.unreconciled.notify_one();
-                    return;
-                }
-                Err(error) => {
-                    // The message can have values of documents. Clients see it in the reply to their command.
-                    tracing::warn!(code = %error.code, index = %builder.spec.name, "an index could not be built");
-                    let failure = builds.cluster.withhold(FailedWork::Index(collection, index), &error);
-                    Command::IndexFailed { collection, failure: IndexFailure { index, failure } }
-                }
+    /// Lets even a small shard have several runs. For tests.
+    pub(crate) fn use_tiny_runs(&self) {
+        self.has_tiny_runs.store(true, Ordering::Relaxed);
+    }
+
+    fn has_tiny_runs(&self) -> bool {
+        self.has_tiny_runs.load(Ordering::Relaxed)
+    }
+
+    /// Builds the indexes that a shard lacks in the background, except those that are already in progress.
+    fn build_indexes(self: &Arc<Self>, record: &CollectionRecord, shard: &ShardHandle) {
+        // The keys of the index on `_id` are those of the documents, which have no sort keys.
+        let has = |spec: &IndexSpec| spec.id == IndexId(0) || is_ready(&shard.state(), spec.id);
+        let member = |(spec, state): &(IndexSpec, IndexState)| {
+            let is_rebuilt = match state {
+                IndexState::Building if !is_built(record, spec.id, shard) => false,
+                IndexState::Ready if !spec.options.collation().is_simple() && !has(spec) => true,
+                _ => return None,
             };
-            // The next leader, or the next reconciliation, builds the index again.
-            if let Err(error) = builds.cluster.change_catalog(command).await {
-                tracing::debug!(%error, "could not report the result of an index build to the catalog");
+            // No client would repeat these builds, so they wait for space instead of failing.
+            if (is_rebuilt || spec.options.is_implicit) && shard.check_space(|| Purpose::Background).is_err()
+            {
+                return None;
             }
-            drop(running);
-        }));
-    }
-
-    /// Builds an index again in one shard, because this program has other sort keys for its collation than the one that has
-    /// written the entries. The shard has already stopped using it. Runs in the background.
-    fn rebuild_index(&self, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
-        if shard.check_space(|| Purpose::Background).is_err() {
-            return;
-        }
-        let Some(running) = self.running.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
-        let builder = self.builder(record, spec, shard);
-        self.cluster.spawner.spawn(Box::pin(async move {
-            let _running = running;
-            let rebuild = async {
-                purge_index(&builder.shard, builder.spec.id).await?;
-                builder.run().await
-            };
-            if let Err(error) = rebuild.await {
-                // The next reconciliation tries again.
-                tracing::warn!(code = %error.code, index = %builder.spec.name, "an index could not be built again");
-            }
-        }));
-    }
-
-    fn builder(&self, record: &CollectionRecord, spec: &IndexSpec, shard: &ShardHandle) -> Builder {
-        let (shards, namespace) = (Arc::clone(&self.shards), record.namespace.clone());
-        let (cluster, runs) = (Arc::clone(&self.cluster), Arc::clone(&self.runs));
-        Builder {
-            cluster,
-            runs,
-            shards,
-            shard: shard.clone(),
-            collection: record.id,
-            namespace,
-            spec: spec.clone(),
-        }
-    }
-
-    /// Whether the index must still be built, according to the current catalog. This node's copy may be behind.
-    async fn still_building(&self, collection: CollectionId, index: IndexId, shard: &ShardHandle) -> bool {
-        let Ok(catalog) = self.cluster.catalog_now().await else { return false };
-        let record = catalog.collection(collection);
-        let building = |record: &Arc<CollectionRecord>| {
-            record.indexes.iter().any(|(spec, state)| spec.id == index && *state == IndexState::Building)
-                && !is_built(record, index, shard)
+            Some(Member {
+                _running: self.running.begin(vec![(shard.shard(), record.id, spec.id)])?,
+                spec: spec.clone(),
+                is_rebuilt,
+                checkpoint: Checkpoint::default(),
+                progress: Arc::default(),
+            })
         };
-        record.is_some_and(building)
+        let members = Vec::from_iter(record.indexes.iter().filter_map(member));
+        if !members.is_empty() {
+            let (builds, namespace) = (Arc::clone(self), record.namespace.clone());
+            let builder = Builder { builds, shard: shard.clone(), collection: record.id, namespace };
+            self.cluster.spawner.spawn(Box::pin(builder.run(members)));
+        }
     }
 
     /// Removes the entries of dropped indexes in the background, and then the indexes from the catalog.
@@ -189,19 +140,7 @@ impl IndexBuilds {
         record: &Arc<CollectionRecord>,
         replica: &ShardHandle,
     ) -> Result<()> {
-        // The keys of the index on `_id` are those of the documents, which have no sort keys.
-        let has = |spec: &IndexSpec| spec.id == IndexId(0) || is_ready(&replica.state(), spec.id);
-        for (spec, state) in &record.indexes {
-            match state {
-                IndexState::Building if !is_built(record, spec.id, replica) => {
-                    self.build_index(record, spec, replica)
-                }
-                IndexState::Ready if !spec.options.collation().is_simple() && !has(spec) => {
-                    self.rebuild_index(record, spec, replica);
-                }
-                _ => {}
-            }
-        }
+        self.build_indexes(record, replica);
         self.shards.definitions.adopt_index_options(record, replica).await?;
         let dropped = dropped_indexes(record, &replica.state());
         if !dropped.is_empty() {
@@ -221,110 +160,159 @@ fn is_ready(state: &ShardState, index: IndexId) -> bool {
     state.index(index).is_some_and(|index| index.state == IndexState::Ready && index.has_known_keys())
 }
 
-/// What a build needs.
+/// An index that takes part in a build.
+struct Member {
+    spec: IndexSpec,
+    /// Whether it is ready in the catalog, but this program has other sort keys for its collation than the one that has written the entries.
+    /// The shard has already stopped using it.
+    is_rebuilt: bool,
+    checkpoint: Checkpoint,
+    progress: Arc<ShardBuild>,
+    _running: Guard<BuildKey>,
+}
+
+/// The build of some indexes in one shard.
 struct Builder {
-    cluster: Arc<Cluster>,
-    runs: Arc<Semaphore>,
-    shards: Arc<ShardService>,
+    builds: Arc<IndexBuilds>,
     shard: ShardHandle,
     collection: CollectionId,
     namespace: Namespace,
-    spec: IndexSpec,
 }
 
 impl Builder {
-    async fn run(&self) -> Result<()> {
-        let shard = &self.shard;
-        self.write_unlocked(ShardCommand::Configure(ConfigChange::BeginIndex(self.spec.clone()))).await?;
-        let (_, state) = shard.read_internal().await?;
-        let (documents, _) = replica_size(&self.cluster, shard).await.unwrap_or_default();
-        let key = (shard.shard(), self.collection, self.spec.id);
-        let progress = self.cluster.builds.begin(&self.cluster.catalog_copy(), key, documents);
-        if !is_ready(&state, self.spec.id) {
-            match state.has_buckets() {
-                true => self.add_measurements().await?,
-                false => self.add_documents(&progress).await?,
-            }
-            shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
-        }
-        progress.finish();
-        Ok(())
-    }
-
-    /// Only few measurements of a time series need a backfill (`query::series::source_index`).
-    async fn add_measurements(&self) -> Result<()> {
-        let mut rest = Some(Span::ALL);
-        while let Some(span) = rest {
-            let ((view, state), id) = (self.shard.read_internal().await?, self.spec.id);
-            let search = move || match state.options.time_series.as_ref().zip(state.index(id)) {
-                Some((series, index)) => source_index::to_backfill(series, index, view.as_ref(), span),
-                None => Ok((Vec::new(), None)),
-            };
-            let found = self.cluster.on_query_threads(async move { search() }).await?;
-            let (addresses, later) = found.map_err(|fault| self.shard.report(fault))?;
-            self.backfill(&addresses).await?;
-            rest = later;
-        }
-        Ok(())
-    }
-
-    async fn add_documents(&self, progress: &ShardBuild) -> Result<()> {
-        let shard = &self.shard;
-        let mut rest = Some(query::encoding::document_range());
-        while let Some(documents) = rest {
-            let _permit = self.runs.acquire().await;
-            let changed = Arc::new(ChangedDocuments::default());
-            shard.write(ShardCommand::Watch(Arc::clone(&changed))).await?;
-            let (view, state) = shard.read().await?;
-            let mut run = self
-                .sorted(RunBuilder::new(self.spec.clone(), state.has_rich_entries, view, documents))
-                .await?;
-            let mut left_out = std::mem::take(&mut run.left_out);
-            // The entries are not in the order of their documents, so a piece counts as its share of them.
-            let (mut entries_left, mut documents_left) = (run.entry_count() as u64, run.documents);
-            for piece in run.pieces(&changed) {
-                let entries = piece.entry_count() as u64;
-                let documents = documents_left * entries / entries_left;
-                match self.write_unlocked(ShardCommand::AddEntries(Box::new(piece))).await? {
-                    ShardReply::LeftOut(keys) => left_out.extend(keys),
-                    other => unreachable!("a shard replied to entries with {other:?}"),
-                }
-                progress.add(documents);
-                (entries_left, documents_left) = (entries_left - entries, documents_left - documents);
-            }
-            progress.add(documents_left);
-            left_out.sort_unstable();
-            left_out.dedup();
-            for keys in left_out.chunks(BACKFILL_BATCH) {
-                self.backfill(keys).await?;
-                progress.add(keys.len() as u64);
-            }
-            rest = run.rest;
-        }
-        Ok(())
-    }
-
-    /// Makes a run on the query threads.
-    async fn sorted(&self, mut run: RunBuilder) -> Result<Run> {
-        let sorted = self.cluster.on_query_threads(async move {
-            while run.add(RUN_SLICE)? {
-                tokio::task::yield_now().await;
-            }
-            Ok(run.finish())
+    async fn run(self, mut members: Vec<Member>) {
+        // This node's copy of the catalog may be behind.
+        let Ok(catalog) = self.builds.cluster.catalog_now().await else { return };
+        let Some(record) = catalog.collection(self.collection) else { return };
+        members.retain(|Member { spec, is_rebuilt, .. }| {
+            let wanted = if *is_rebuilt { IndexState::Ready } else { IndexState::Building };
+            record.indexes.iter().any(|(own, state)| own.id == spec.id && *state == wanted)
+                && !is_built(record, spec.id, &self.shard)
         });
-        sorted.await?.map_err(|fault| self.shard.report(fault))
+        drop(catalog);
+        if !members.is_empty() {
+            let filled = self.fill(&mut members).await;
+            self.conclude(members, filled).await;
+        }
     }
 
-    async fn backfill(&self, mut keys: &[Bytes]) -> Result<()> {
-        while !keys.is_empty() {
-            let (namespace, index) = (self.namespace.clone(), self.spec.id);
-            match self
-                .write_unlocked(ShardCommand::Backfill { namespace, index, document_keys: keys.to_vec() })
-                .await?
-            {
-                ShardReply::Backfilled { documents, .. } => keys = &keys[documents..],
-                other => unreachable!("a shard replied to a backfill with {other:?}"),
+    /// Steps 1 to 3. The result holds for the members that remain.
+    async fn fill(&self, members: &mut Vec<Member>) -> Result<()> {
+        let (cluster, shard) = (&self.builds.cluster, &self.shard);
+        join_all(members.iter().map(|member| self.begin(member)))
+            .await
+            .into_iter()
+            .collect::<Result<()>>()?;
+        let (view, state) = shard.read_internal().await?;
+        let (documents, _) = replica_size(cluster, shard).await.unwrap_or_default();
+        for member in members.iter_mut() {
+            let key = (shard.shard(), self.collection, member.spec.id);
+            member.checkpoint =
+                Checkpoint::load(member.spec.id, |key| view.get(key)).map_err(|fault| shard.report(fault))?;
+            member.progress = cluster.builds.begin(&cluster.catalog_copy(), key, documents);
+            member.progress.add(member.checkpoint.documents);
+        }
+        drop(view);
+        let ready = Vec::from_iter(members.extract_if(.., |member| is_ready(&state, member.spec.id)));
+        self.conclude(ready, Ok(())).await;
+        if members.is_empty() {
+            return Ok(());
+        }
+        let scan = Scan::new(self, documents);
+        if !state.has_buckets() {
+            return scan.add_documents(members).await;
+        }
+        while let Some(member) = members.pop() {
+            let filled = scan.add_measurements(member.spec.id).await;
+            self.conclude(vec![member], filled).await;
+        }
+        Ok(())
+    }
+
+    async fn begin(&self, member: &Member) -> Result<()> {
+        if member.is_rebuilt {
+            match purge_index(&self.shard, member.spec.id).await {
+                // An earlier attempt has removed the old entries, and begun the new ones.
+                Err(error) if error.code == Code::ILLEGAL_OPERATION => {}
+                purged => purged?,
             }
+        }
+        self.write_unlocked(ShardCommand::Configure(ConfigChange::BeginIndex(member.spec.clone())))
+            .await
+            .map(drop)
+    }
+
+    /// Ends the build of the indexes that the shard has dropped, so that they can be purged.
+    fn release_dropped(&self, members: &mut Vec<Member>, state: &ShardState) {
+        let is_dropped =
+            |member: &mut Member| !state.index(member.spec.id).is_some_and(ShardIndex::is_maintained);
+        // Outdated sort keys drop an index from the shard alone. Its next entry fails, which tells the catalog.
+        let catalog = self.builds.cluster.catalog_copy();
+        let indexes = catalog.collection(self.collection).map_or(&[][..], |record| &record.indexes[..]);
+        let is_live = |member: &Member| {
+            indexes.iter().any(|(spec, state)| spec.id == member.spec.id && state.is_live())
+        };
+        if members.extract_if(.., |member| is_dropped(member) && !is_live(member)).count() > 0 {
+            self.builds.cluster.unreconciled.notify_one();
+        }
+    }
+
+    /// Ends the build of one index with an error. Returns the error instead if it concerns all indexes.
+    async fn fail(&self, members: &mut Vec<Member>, index: IndexId, error: Error) -> Result<()> {
+        if ends_command(&error) {
+            return Err(error);
+        }
+        let failed = Vec::from_iter(members.extract_if(.., |member| member.spec.id == index));
+        self.conclude(failed, Err(error)).await;
+        Ok(())
+    }
+
+    /// Ends the build of some indexes with the result of their scan.
+    async fn conclude(&self, members: Vec<Member>, filled: Result<()>) {
+        let outcomes = join_all(members.iter().map(|member| self.report(member, filled.clone()))).await;
+        if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+            tracing::debug!(%error, "an index build was interrupted");
+            // Without a pause, a shard that is being removed would fail again and again.
+            tokio::time::sleep(PENDING_INTERVAL).await;
+            drop(members);
+            self.builds.cluster.unreconciled.notify_one();
+        }
+    }
+
+    /// Step 4, or the report of a failure. Fails if the build was only interrupted.
+    async fn report(&self, member: &Member, mut built: Result<()>) -> Result<()> {
+        let (cluster, collection, IndexSpec { id: index, name, options, .. }) =
+            (&self.builds.cluster, self.collection, &member.spec);
+        let index = *index;
+        if built.is_ok() && !is_ready(&self.shard.state(), index) {
+            built = self.shard.write(ShardCommand::Configure(ConfigChange::MarkReady(index))).await.map(drop);
+        }
+        let command = match built {
+            Ok(()) if member.is_rebuilt => return Ok(()),
+            Ok(()) => {
+                member.progress.finish();
+                Command::IndexReady { collection, index, shard: self.shard.shard() }
+            }
+            Err(error) if member.is_rebuilt => {
+                // The next reconciliation tries again.
+                tracing::warn!(code = %error.code, index = %name, "an index could not be built again");
+                return Ok(());
+            }
+            Err(error) if error.code == Code::OUT_OF_DISK_SPACE && !options.is_implicit => {
+                tracing::warn!(%error, index = %name, "an index build is given up");
+                Command::IndexFailed { collection, failure: IndexFailure::new(index, &error) }
+            }
+            Err(error) if ends_command(&error) => return Err(error),
+            Err(error) => {
+                // The message can have values of documents. Clients see it in the reply to their command.
+                tracing::warn!(code = %error.code, index = %name, "an index could not be built");
+                let failure = cluster.withhold(FailedWork::Index(collection, index), &error);
+                Command::IndexFailed { collection, failure: IndexFailure { index, failure } }
+            }
+        };
+        // The next leader, or the next reconciliation, continues the build.
+        if let Err(error) = cluster.change_catalog(command).await {
+            tracing::debug!(%error, "could not report the result of an index build to the catalog");
         }
         Ok(())
     }
@@ -334,6 +322,7 @@ impl Builder {
         loop {
             self.shard.check_space(|| Purpose::Background)?;
             match self
+                .builds
                 .shards
                 .participant
                 .write_unique(&OperationContext::default(), &self.shard, command.clone())

@@ -140,6 +140,11 @@ pub struct Controller {
 }
 
 impl Controller {
+    /// Lets index builds scan small shards as they do large ones. For tests.
+    pub fn use_tiny_runs(&self) {
+        self.reconciler.index_builds.use_tiny_runs();
+    }
+
     /// A controller without tasks. [`Controller::keep_reconciled`] must run in the background.
     pub fn new(
         cluster: &Arc<Cluster>,

@@ -67,7 +67,7 @@ pub(crate) struct Reconciler {
     archiver: Arc<Archiver>,
     reshard_copies: Arc<ReshardCopies>,
     change_logs: Arc<ChangeLogs>,
-    index_builds: Arc<IndexBuilds>,
+    pub(crate) index_builds: Arc<IndexBuilds>,
     reconciling: tokio::sync::Mutex<()>,
     /// The tokens of the fences whose time is running.
     fences: Running<u64>,

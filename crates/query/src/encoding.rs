@@ -58,6 +58,8 @@ pub const TRANSACTIONS_KEY: &[u8] = b"mtransactions";
 pub const COUNT_KEY: &[u8] = b"mcount";
 /// Key of the number of commands that have changed the buckets of a time series.
 pub(crate) const GENERATION_KEY: &[u8] = b"mgeneration";
+/// The key of an index build's checkpoint. The id of the index follows.
+pub(crate) const CHECKPOINT_PREFIX: &[u8] = b"mbuild";
 /// Prefix of the notes of a reshard's target about documents with the same `_id` in several sources.
 pub(crate) const DISPLACED_PREFIX: &[u8] = b"mdisplaced";
 
@@ -218,24 +220,38 @@ pub(crate) fn write_index_entry(
     out: &mut Vec<u8>,
 ) -> usize {
     let start = out.len();
-    for part in
-        [&[TAG_INDEX], &index.get().to_be_bytes()[..], fields, document_key.get(1..).unwrap_or_default()]
-    {
-        out.extend_from_slice(part);
-    }
+    let (length, id) = (length_of_fields(fields.len()), document_key.get(1..).unwrap_or_default());
+    out.push(TAG_INDEX);
+    out.extend_from_slice(&index.get().to_be_bytes());
+    out.extend_from_slice(fields);
+    out.extend_from_slice(id);
     let value = out.len();
-    write_entry_value(crc_of_key(&out[start..]), fields.len(), payload, out);
+    out.extend_from_slice(&length);
+    out.extend_from_slice(payload);
+    // One checksum of adjacent bytes costs much less than one of three parts.
+    let crc = crc32fast::hash(&out[start..]);
+    out.truncate(value);
+    write_checked_value(crc, length, payload, out);
     value
 }
 
+fn length_of_fields(bytes: usize) -> [u8; 4] {
+    u32::try_from(bytes).expect("a document's fields are shorter than 4 GiB").to_le_bytes()
+}
+
 fn write_entry_value(mut crc: crc32fast::Hasher, fields_bytes: usize, payload: &[u8], out: &mut Vec<u8>) {
-    let length =
-        u32::try_from(fields_bytes).expect("a document's fields are shorter than 4 GiB").to_le_bytes();
+    let length = length_of_fields(fields_bytes);
     crc.update(&length);
     crc.update(payload);
-    for part in [&[FORMAT_VERSION], &crc.finalize().to_le_bytes()[..], &length, payload] {
-        out.extend_from_slice(part);
-    }
+    write_checked_value(crc.finalize(), length, payload, out);
+}
+
+#[inline]
+fn write_checked_value(crc: u32, length: [u8; 4], payload: &[u8], out: &mut Vec<u8>) {
+    out.push(FORMAT_VERSION);
+    out.extend_from_slice(&crc.to_le_bytes());
+    out.extend_from_slice(&length);
+    out.extend_from_slice(payload);
 }
 
 /// A decoded index entry.

@@ -6,7 +6,9 @@
 //! A key that is too long for the store is cut: it has its first bytes and the hash of all. An entry also has a payload: the types of
 //! the values in a plain index (`payload`), and otherwise what its kind stores.
 
+mod checkpoint;
 pub(crate) mod legacy;
+mod ordered;
 mod payload;
 mod run;
 
@@ -22,8 +24,9 @@ use document::{Collation, DocRef, Value, key};
 use indexing::{Entry, VisitEntry};
 use smallvec::SmallVec;
 
+pub use checkpoint::Checkpoint;
 pub(crate) use payload::Cover;
-pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece};
+pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece, Scanned};
 
 /// Longer fields are cut. No release has stored such an entry whole.
 const FIELDS_BYTES_MAX: usize = KEY_BYTES_MAX - crate::encoding::INDEX_PREFIX_BYTES - 1;
@@ -149,19 +152,29 @@ fn visit_entries(spec: &IndexSpec, source: (DocRef<'_>, Others), visit: &mut Vis
 /// The encoded fields of a key.
 fn encode(entry: &Entry<'_>, collation: &Collation) -> Vec<u8> {
     let mut fields = Vec::with_capacity(16 * entry.values.len());
+    encode_to(entry, collation, &mut fields);
+    fields
+}
+
+#[inline]
+fn encode_to(entry: &Entry<'_>, collation: &Collation, fields: &mut Vec<u8>) {
     for (kind, value) in entry.kinds.iter().zip(entry.values) {
         let value = value.as_ref().unwrap_or(&Value::Null);
-        kind.properties().kind.encode(value, kind.direction(), collation, &mut fields);
+        kind.properties().kind.encode(value, kind.direction(), collation, fields);
     }
-    fields
+}
+
+/// The most bytes of the encoded fields of a key, and how many stay of longer ones.
+fn cut_limits(spec: &IndexSpec) -> (usize, usize) {
+    match spec.is_placed_ids_index() {
+        true => (CUT_ID_BYTES, CUT_ID_BYTES),
+        false => (FIELDS_BYTES_MAX, CUT_FIELDS_BYTES),
+    }
 }
 
 /// Cuts the encoded fields of a key if they are too long. Returns whether they were.
 pub(crate) fn cut(spec: &IndexSpec, fields: &mut Vec<u8>) -> bool {
-    let (bytes_max, kept) = match spec.is_placed_ids_index() {
-        true => (CUT_ID_BYTES, CUT_ID_BYTES),
-        false => (FIELDS_BYTES_MAX, CUT_FIELDS_BYTES),
-    };
+    let (bytes_max, kept) = cut_limits(spec);
     let is_long = fields.len() > bytes_max;
     if is_long {
         *fields = [&fields[..kept], &key::wide_hash(fields)].concat();

@@ -73,6 +73,7 @@ impl Collection {
             }
             shard.write(request(vec![insert_op(&tree(&generator.document(number)))]));
         }
+        shard.check_runs();
         let encode = |document: &Document| DocBuf::encode(document).expect("encodes");
         Collection { documents: shard.documents().iter().map(encode).collect(), shard, indexes }
     }

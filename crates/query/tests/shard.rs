@@ -19,6 +19,7 @@ use query::evaluate::{
     StatementResult, WriteContext, WriteOp, WriteRequest,
 };
 use query::execute::{Counters, HashScope, Output, Progress, ShardRead, Slice, ValidationReport, validate};
+use query::index::{ChangedDocuments, RunBuilder};
 use query::plan::{Access, Plan, plan};
 use query::position::Position;
 use query::read::{Hint, IndexRange, ReadRequest, ReadSpec};
@@ -176,6 +177,40 @@ impl Shard {
         }
         self.run(&ShardCommand::Configure(ConfigChange::MarkReady(id)));
         Ok(())
+    }
+
+    /// Builds all indexes again from one scan, and checks that they get the entries that writes have given them.
+    pub(crate) fn check_runs(&mut self) {
+        let (indexes, before, changed) =
+            (self.state().indexes.clone(), self.view(), Arc::<ChangedDocuments>::default());
+        let specs = indexes.iter().map(|index| index.spec.clone()).collect();
+        let mut builder = RunBuilder::new(specs, true, self.view(), encoding::document_range(), u64::MAX);
+        while builder.add_slice().expect("reads").is_some() {}
+        self.run(&ShardCommand::Watch(changed.clone()));
+        for (index, run) in indexes.iter().zip(builder.finish().runs) {
+            self.drop_index(run.index);
+            self.run(&ShardCommand::Configure(ConfigChange::AddIndex(index.spec.clone())));
+            for piece in run.pieces(&changed) {
+                assert_eq!(
+                    self.run(&ShardCommand::AddEntries(piece.into())).reply,
+                    Ok(ShardReply::LeftOut(Vec::new()))
+                );
+            }
+            self.run(&ShardCommand::Backfill {
+                namespace: namespace(),
+                index: run.index,
+                document_keys: run.left_out,
+            });
+            self.run(&ShardCommand::Configure(ConfigChange::MarkReady(run.index)));
+            let entries = |view: &dyn View| {
+                Vec::from_iter(
+                    view.scan(encoding::index_range(run.index), Direction::Forward)
+                        .map(|pair| pair.expect("reads")),
+                )
+            };
+            assert_eq!(entries(self.view().as_ref()), entries(before.as_ref()), "{index:?}");
+            assert_eq!(self.state().index(run.index), Some(index));
+        }
     }
 
     fn drop_index(&mut self, id: IndexId) {

@@ -223,6 +223,8 @@ pub enum Bug {
     RunNotFenced,
     /// Packing removes measurements and tombstones of a time series that were written after its view.
     PackedPairsNotCompared,
+    /// An index build commits the checkpoint of a run before the entries of that run.
+    CheckpointBeforeEntries,
     /// A run does not check the documents that its statements have left as they were.
     RunReadsNotChecked,
     /// A transaction that began before the log has no events.
@@ -255,7 +257,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 116] = [
+    pub const ALL: [(&'static str, Bug); 117] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -358,6 +360,7 @@ impl Bug {
         ("prepared-run-ignored", Bug::PreparedRunIgnored),
         ("run-not-fenced", Bug::RunNotFenced),
         ("packed-pairs-not-compared", Bug::PackedPairsNotCompared),
+        ("checkpoint-before-entries", Bug::CheckpointBeforeEntries),
         ("run-reads-not-checked", Bug::RunReadsNotChecked),
         ("earlier-transaction-skipped", Bug::EarlierTransactionSkipped),
         ("write-after-drop-shown", Bug::WriteAfterDropShown),

@@ -140,6 +140,7 @@ pub(crate) fn router(
     // Calls are counted with the settings of a server.
     if !world.options.seed.is_multiple_of(3) && !matches!(world.options.kind(), Kind::Calls(_)) {
         router.use_directory_eagerly();
+        router.build_in_tiny_runs();
     }
     if world.options.seed % 7 < 2 {
         router.copy_in_tiny_pieces();

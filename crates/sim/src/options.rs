@@ -89,7 +89,8 @@ pub(crate) const STREAM_BUGS: [Bug; 20] = [
 ];
 
 /// The bugs that only the scenarios of prepared, staged and refused writes find.
-pub(crate) const AREA_BUGS: [Bug; 7] = [
+pub(crate) const AREA_BUGS: [Bug; 8] = [
+    Bug::CheckpointBeforeEntries,
     Bug::RefusalNotRecorded,
     Bug::RefusalOnLeaderAlone,
     Bug::OldVersionNotMet,

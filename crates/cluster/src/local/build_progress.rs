@@ -19,6 +19,7 @@ pub const INDEX_BUILDS: &str = "indexBuilds";
 pub type BuildKey = (ShardId, CollectionId, IndexId);
 
 /// The progress of one build, in documents.
+#[derive(Default)]
 pub struct ShardBuild {
     done: AtomicU64,
     total: u64,

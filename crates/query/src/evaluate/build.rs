@@ -1,4 +1,4 @@
-//! Writes the sorted runs of an index that is being built.
+//! Writes the sorted runs of an index that is being built, and its checkpoints.
 //!
 //! Always holds: an entry is written only if its document has not changed since the run's view, and if no other document has its key
 //! in a unique index. The keys of all other documents are returned, for a backfill. Other shards are asked for the keys of a whole piece
@@ -6,6 +6,8 @@
 
 use std::sync::{Arc, Weak};
 
+use base::IndexId;
+use catalog::IndexState;
 use storage::{Fault, KvBatch};
 
 use super::ascending::AscendingLookup;
@@ -14,7 +16,7 @@ use super::locks::busy;
 use super::scratch::{Scratch, Staged};
 use super::{Derived, Evaluation, Reader, ShardReply};
 use crate::encoding::{self, INDEX_PREFIX_BYTES};
-use crate::index::{ChangedDocuments, RunPiece};
+use crate::index::{ChangedDocuments, Checkpoint, RunPiece};
 use crate::state::ShardState;
 
 /// The filters of the runs that are being made. A new leader has none.
@@ -58,10 +60,11 @@ pub(super) fn add_entries(
     let (is_watched, is_global, locks) =
         (watches.has(&piece.changed), state.is_global(&index.spec), derived.locks);
     let (mut scratch, mut staged, mut left_out) =
-        (Scratch::new(reader, false), Staged::default(), Vec::new());
+        (Scratch::new(reader, false), Staged::with_capacity(piece.places.len()), Vec::new());
     let mut stored = AscendingLookup::new(reader, &encoding::index_prefix(piece.index));
     let mut previous: Option<&[u8]> = None;
-    for (key, value) in piece.entries.iter() {
+    for &[start, middle, end] in &piece.places {
+        let (key, value) = (&piece.bytes[start..middle], &piece.bytes[middle..end]);
         let entry = encoding::split_index_entry(key, value)?;
         let mut is_safe = is_watched && !piece.changed.may_contain(entry.id);
         if index.spec.options.unique {
@@ -75,11 +78,29 @@ pub(super) fn add_entries(
             is_safe = is_safe && (!is_global || is_only_here());
         }
         match is_safe {
-            true => staged.put(key.clone(), value.clone()),
+            true => staged.put(piece.bytes.slice(start..middle), piece.bytes.slice(middle..end)),
             false => left_out.push(entry.document_key().into()),
         }
     }
     staged.met_arrays(index, &piece.arrays);
     scratch.keep(staged);
     Ok(scratch.finish(state, ShardReply::LeftOut(left_out)))
+}
+
+/// Raises the checkpoints of those indexes that are still being built.
+pub(super) fn checkpoint(
+    state: &ShardState,
+    reader: &dyn Reader,
+    indexes: &[IndexId],
+    checkpoint: &Checkpoint,
+) -> Result<Evaluation, Fault> {
+    let mut batch = KvBatch::default();
+    for &index in indexes {
+        if state.index(index).is_some_and(|index| index.state == IndexState::Building)
+            && Checkpoint::load(index, |key| reader.get(key))?.next < checkpoint.next
+        {
+            batch.put(Checkpoint::key(index), checkpoint.encode());
+        }
+    }
+    Ok(Evaluation::new(batch, Ok(ShardReply::Done)))
 }

@@ -17,16 +17,33 @@ use super::maintain::Maintainer;
 use super::scratch::Scratch;
 use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, WriteContext, split};
 use crate::encoding::{self, Count};
+use crate::index::Checkpoint;
 use crate::series::source_index;
 use crate::staged::Area;
 use crate::state::{Layout, ShardIndex, ShardState};
 
-pub(super) fn change(state: &ShardState, count: Count, change: &ConfigChange) -> Evaluation {
-    let mut new = state.clone();
-    match apply(&mut new, count, change) {
-        Ok(()) => with_state(state, new, KvBatch::default(), ShardReply::Configured),
-        Err(error) => Evaluation::refused(error),
+pub(super) fn change(
+    state: &ShardState,
+    count: Count,
+    reader: &dyn Reader,
+    change: &ConfigChange,
+) -> Result<Evaluation, Fault> {
+    let (mut new, mut batch) = (state.clone(), KvBatch::default());
+    if let Err(error) = apply(&mut new, count, change) {
+        return Ok(Evaluation::refused(error));
     }
+    if let ConfigChange::MarkReady(index) = change {
+        remove_checkpoint(reader, *index, &mut batch)?;
+    }
+    Ok(with_state(state, new, batch, ShardReply::Configured))
+}
+
+fn remove_checkpoint(reader: &dyn Reader, index: IndexId, batch: &mut KvBatch) -> Result<(), Fault> {
+    let key = Checkpoint::key(index);
+    if reader.get(&key)?.is_some() {
+        batch.delete(key);
+    }
+    Ok(())
 }
 
 fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::Result<()> {
@@ -196,6 +213,7 @@ pub(super) fn purge(
         }
     }
     let (mut batch, done) = delete_range(cx, reader, encoding::index_range(index), limit)?;
+    remove_checkpoint(reader, index, &mut batch)?;
     if state.layout != Layout::Documents {
         batch.delete_range(source_index::range(index));
     }

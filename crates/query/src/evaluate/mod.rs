@@ -53,7 +53,7 @@ use self::retry_record::RetryRecord;
 use self::unique::NewKeys;
 use crate::change_log::{ArchiveBatch, LogTrim, PendingEvent};
 use crate::encoding::{Count, CountChange};
-use crate::index::{ChangedDocuments, RunPiece};
+use crate::index::{ChangedDocuments, Checkpoint, RunPiece};
 use crate::series::place;
 use crate::staged::Staging;
 use crate::state::{ShardState, Source};
@@ -102,7 +102,9 @@ pub enum ShardCommand {
     /// Notes in a filter which documents change from now on, as long as the caller keeps it.
     Watch(Arc<ChangedDocuments>),
     /// Adds entries of a sorted run to an index that is being built.
-    AddEntries(Box<RunPiece>),
+    AddEntries(Arc<RunPiece>),
+    /// Records that these indexes have the entries of all documents before a checkpoint.
+    Checkpoint(Vec<IndexId>, Checkpoint),
     /// Adds the missing entries of some documents to an index that is being built.
     Backfill {
         /// The collection's name, for messages.
@@ -528,7 +530,10 @@ fn evaluate(
             records.fences.renew();
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
         }
-        ShardCommand::Configure(change) => Ok(configure::change(state, derived.count, change)),
+        ShardCommand::Configure(change) => configure::change(state, derived.count, reader, change),
+        ShardCommand::Checkpoint(indexes, checkpoint) => {
+            build::checkpoint(state, reader, indexes, checkpoint)
+        }
         ShardCommand::Watch(changed) => {
             records.watches.add(changed);
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))

@@ -44,6 +44,10 @@ enum Novelty {
 }
 
 impl Staged {
+    pub(super) fn with_capacity(changes: usize) -> Staged {
+        Staged { ops: Vec::with_capacity(changes), ..Staged::default() }
+    }
+
     pub(super) fn put(&mut self, key: impl Into<Bytes>, value: Bytes) {
         self.ops.push(KvOp::Put { key: key.into(), value });
     }

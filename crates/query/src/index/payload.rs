@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use catalog::IndexSpec;
 use document::sort::SortDirection;
 use document::{DocBuf, DocRef, DocWriter, Kind, Value, key};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::encoding::{IndexEntry, without_suffix};
 
@@ -36,15 +36,24 @@ const KINDS: [Kind; 9] = [
 
 /// The payload of a document's entries. Empty if the index has too many fields, or the document is no stored one.
 pub(super) fn of_document(spec: &IndexSpec, document: DocRef<'_>) -> Payload {
-    let id_slot = spec.key.len();
-    let (DocRef::Raw(document), ..SLOTS_MAX) = (document, id_slot) else { return Payload::new() };
-    let (mut payload, mut rank): (Payload, u8) = (smallvec![MISSING; id_slot + 1], 0);
-    let has_texts = spec.options.collation().is_simple();
+    let DocRef::Raw(document) = document else { return Payload::new() };
     let mut fields = document.iter();
-    while let Some(field) = fields.next_element() {
-        let slot = if field.name == b"_id" { Some(id_slot) } else { slot_of(spec, field.name) };
-        let Some((slot, byte)) = slot.and_then(|slot| Some((slot, payload.get_mut(slot)?))) else { continue };
-        let kind = field.decode().filter(key::can_decode).map(|value| value.kind());
+    let fields = std::iter::from_fn(|| fields.next_element());
+    of_slots(spec, fields.filter_map(|field| Some((slot_of(spec, field.name)?, field.decode()))))
+}
+
+/// The same from the document's fields that have a slot, in their order.
+#[inline]
+pub(super) fn of_slots<'d>(
+    spec: &IndexSpec,
+    fields: impl Iterator<Item = (usize, Option<Value<'d>>)>,
+) -> Payload {
+    let id_slot @ ..SLOTS_MAX = spec.key.len() else { return Payload::new() };
+    let (mut payload, mut rank) = (Payload::from_buf_and_len([MISSING; SLOTS_MAX], id_slot + 1), 0_u8);
+    let has_texts = spec.options.collation().is_simple();
+    for (slot, value) in fields {
+        let Some(byte) = payload.get_mut(slot) else { continue };
+        let kind = value.filter(key::can_decode).map(|value| value.kind());
         let kind = kind.filter(|kind| has_texts || slot == id_slot || *kind != Kind::STRING);
         let code = (2..).zip(KINDS).find(|(_, known)| Some(*known) == kind);
         // A name may occur twice.
@@ -59,8 +68,12 @@ pub(super) fn of_document(spec: &IndexSpec, document: DocRef<'_>) -> Payload {
     payload
 }
 
-/// The field of the key that has the value of a top-level field.
-fn slot_of(spec: &IndexSpec, name: &[u8]) -> Option<usize> {
+/// The slot of a top-level field: the field of the key that has its value, or the last one for `_id`.
+#[inline]
+pub(super) fn slot_of(spec: &IndexSpec, name: &[u8]) -> Option<usize> {
+    if name == b"_id" {
+        return Some(spec.key.len());
+    }
     spec.key
         .iter()
         .position(|(path, kind)| path.as_bytes() == name && kind.is_by_value() && !name.contains(&b'.'))
@@ -77,8 +90,7 @@ pub(crate) struct Cover {
 impl Cover {
     /// `None` if the plain index lacks one of the fields.
     pub(crate) fn new(spec: &IndexSpec, fields: &BTreeSet<String>) -> Option<Cover> {
-        let slot =
-            |name: &str| if name == "_id" { Some(spec.key.len()) } else { slot_of(spec, name.as_bytes()) };
+        let slot = |name: &str| slot_of(spec, name.as_bytes());
         fields.iter().try_for_each(|name| slot(name).map(drop))?;
         let directions = spec.key.iter().map(|(_, kind)| kind.direction() == SortDirection::Descending);
         let mut slots: Vec<_> =

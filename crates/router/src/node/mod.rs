@@ -85,6 +85,11 @@ impl Router {
         self.shards.directory.set_eager();
     }
 
+    /// Lets index builds scan small shards as they do large ones. For tests.
+    pub fn build_in_tiny_runs(&self) {
+        self.controller.use_tiny_runs();
+    }
+
     /// Lets reshards copy small shards as they do large ones. For tests.
     pub fn copy_in_tiny_pieces(&self) {
         self.controller.reshard_copies.use_tiny_pieces();

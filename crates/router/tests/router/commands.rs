@@ -245,6 +245,45 @@ async fn an_interrupted_index_build_continues_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_scan_continues_each_index_at_its_checkpoint_and_outlives_a_failed_index() {
+    use query::evaluate::{ConfigChange, ShardCommand};
+    use query::index::Checkpoint;
+
+    let node = Node::new().await;
+    node.insert((0..50).map(|id| doc! { "_id": id, "a": id, "b": id, "c": id, "d": id % 30 })).await;
+    let record = node.host.catalog_state().expect("serves").find(&things()).expect("exists").clone();
+    let shard = |node: &Node| node.host.shard(record.shard_map.owner(0).shard).expect("is here");
+    let indexes = ["a", "b", "c", "d"]
+        .map(|name| IndexSpec::new(vec![(name.into(), SortDirection::Ascending)], name == "d"));
+    let ids = [0, 1].map(|later| base::IndexId(record.next_index.get() + later));
+    // These checkpoints have no entries before them, so the entries tell which documents were scanned.
+    for ((index, id), documents) in indexes.iter().zip(ids).zip([12_u8, 33]) {
+        let (view, _) = shard(&node).read().await.expect("reads");
+        let pair =
+            view.scan(query::encoding::document_range(), storage::Direction::Forward).nth(documents.into());
+        let checkpoint =
+            Checkpoint { next: pair.expect("exists").expect("reads").0, documents: documents.into() };
+        let begin = ShardCommand::Configure(ConfigChange::BeginIndex(index.clone().with_id(id)));
+        for command in [begin, ShardCommand::Checkpoint(vec![id], checkpoint)] {
+            shard(&node).write(command).await.expect("commits");
+        }
+    }
+    node.router.build_in_tiny_runs();
+    let add = Command::AddIndexes { collection: record.id, drops_seen: 0, indexes: indexes.to_vec() };
+    node.host.catalog().expect("serves").write(add).await.expect("commits");
+    for name in ["a", "b", "c"] {
+        node.create_index(name, false).await.expect("waits for the build in progress");
+    }
+    assert_eq!(node.create_index("d", true).await.expect_err("has duplicates").code, Code::DUPLICATE_KEY);
+    for (name, found) in [("a", 38), ("b", 17), ("c", 50)] {
+        let (view, state) = shard(&node).read().await.expect("reads");
+        let id = state.indexes.iter().find(|index| index.spec.key[0].0 == name).expect("is built").spec.id;
+        assert_eq!(view.scan(query::encoding::index_range(id), storage::Direction::Forward).count(), found);
+        assert_eq!(Checkpoint::load(id, |key| view.get(key)).expect("reads"), Checkpoint::default());
+    }
+}
+
+#[tokio::test]
 async fn a_dropped_collection_is_empty_when_it_is_created_again() {
     let node = Node::new().await;
     node.insert([doc! { "_id": 1 }]).await;

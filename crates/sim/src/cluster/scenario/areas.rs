@@ -185,7 +185,8 @@ pub(super) async fn an_index_is_built_during_a_migration(fixture: &Fixture) -> O
     });
     built.and(committed)?;
     expect("the index", find(fixture, ReadAt::Now, doc! { "n": { "$gte": 0 } }).await?, counters(1))?;
-    expect("an old entry", find(fixture, ReadAt::Now, doc! { "n": 10 }).await?, Vec::new())
+    expect("an old entry", find(fixture, ReadAt::Now, doc! { "n": 10 }).await?, Vec::new())?;
+    super::index_builds::several_are_built_during_writes_and_failovers(fixture).await
 }
 
 /// The documents are in different shards, and each shard must know what the other has staged.

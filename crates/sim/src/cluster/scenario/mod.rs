@@ -9,6 +9,7 @@ mod commits;
 mod directories;
 mod drops;
 mod fixture;
+mod index_builds;
 mod key_directory;
 mod links;
 mod placement_keys;
