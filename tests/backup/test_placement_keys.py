@@ -1,4 +1,4 @@
-"""A backup cannot tell a placement key from the key `_id`. PSDB_SEED repeats a run."""
+"""The documents of a backup do not depend on a placement key. PSDB_SEED repeats a run."""
 
 import os
 import random
@@ -31,7 +31,7 @@ def write(source: Cluster, chance: random.Random) -> None:
 
 
 def contents(cluster: Cluster) -> tuple[object, ...]:
-    """Without its shards, which a restore creates only for a shard key."""
+    """Without its shards."""
     things = cluster.client.shop.things
     return cluster.documents("shop.things"), things.index_information(), things.options()
 

@@ -41,8 +41,9 @@ impl Layouts {
     }
 
     pub(crate) fn encode(&self) -> Bson {
-        let encode =
-            |layout| document::DocBuf::from_validated(document::record::to_vec(layout).into()).to_document();
+        let encode = |layout: &Layout| {
+            document::DocBuf::from_validated(document::record::to_vec(layout).into()).to_document()
+        };
         self.0.values().map(encode).collect()
     }
 

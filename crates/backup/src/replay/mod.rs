@@ -56,6 +56,7 @@ pub struct Replay<'c> {
     capped: Sorting,
     /// By the positions of the collections.
     sizes: Vec<Size>,
+    has_events: bool,
 }
 
 /// What the bases and the log have of a collection.
@@ -65,7 +66,6 @@ struct Size {
     documents: u64,
     bytes: u64,
     deletes: u64,
-    has_events: bool,
 }
 
 impl Size {
@@ -118,6 +118,7 @@ impl<'c> Replay<'c> {
             changed: sorting(),
             capped: sorting(),
             sizes,
+            has_events: false,
         };
         replay.read_log(repository, progress).await.map(|()| replay)
     }
@@ -160,7 +161,7 @@ impl<'c> Replay<'c> {
                 {
                     let (size, is_later) =
                         (&mut self.sizes[collection], base.is_none_or(|base| Some(at) >= base.until));
-                    size.has_events = true;
+                    self.has_events = true;
                     match &event {
                         record::Event::Insert { document } if is_later => {
                             size.add(1, document.bytes().len() as u64)
@@ -196,7 +197,7 @@ impl<'c> Replay<'c> {
     fn unchanged(&mut self, collection: usize, range: &Range, content: Bytes) -> Result<Vec<DocBuf>> {
         let (mut documents, mut key) = (Vec::new(), Vec::new());
         let is_capped = self.contents.collections[collection].definition.is_capped();
-        if !is_capped && !self.sizes[collection].has_events {
+        if !is_capped && !self.has_events {
             return record::documents(&range.file.name, content).collect();
         }
         for document in record::documents(&range.file.name, content) {

@@ -139,5 +139,9 @@ fn is_open(record: &CollectionRecord) -> bool {
         }
         None => record.key_pattern.is_empty(),
     };
-    is_free && record.placement_obstacle().is_none() && record.reshard.is_none()
+    // The inserts of a restore say nothing about the use of its collection.
+    is_free
+        && !record.namespace.is_temporary()
+        && record.placement_obstacle().is_none()
+        && record.reshard.is_none()
 }
