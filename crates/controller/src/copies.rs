@@ -12,9 +12,13 @@ use base::{LogIndex, NodeId};
 use bytes::Bytes;
 use cluster::peer::{CopyReply, CopyRequest, DigestReport, GroupReport, PeerReply, PeerRequest};
 use cluster::{Cluster, survey};
+use replica::pace::{Kind, Priority, Task};
 use replica::{ReplicaHandle, StateMachine};
 
 use crate::scrub_state::ScrubState;
+
+/// How long the answer with a digest may be held back for the clients of this node.
+const DIGEST_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Asks and answers these requests.
 pub struct Copies {
@@ -67,13 +71,17 @@ impl Copies {
                 }
             }
             CopyRequest::Digest { shard, index, start } => {
+                let task = host.scheduler().begin(Kind::Scrub, Some(shard));
+                // An operator may be waiting for the other node.
+                task.set_priority(Priority::Routine);
                 let report = match host.shard(shard) {
-                    Some(replica) => digest_report(&replica, Some(index), start).await,
+                    Some(replica) => digest_report(&task, &replica, Some(index), start).await,
                     None if shard == CATALOG_SHARD => {
-                        digest_report(&self.cluster.catalog_replica(), Some(index), start).await
+                        digest_report(&task, &self.cluster.catalog_replica(), Some(index), start).await
                     }
                     None => None,
                 };
+                let _ = tokio::time::timeout(DIGEST_PAUSE_MAX, task.pace(0)).await;
                 report.map_or(CopyReply::Nothing, CopyReply::Digest)
             }
             CopyRequest::Suspect(shard) => {
@@ -89,11 +97,12 @@ impl Copies {
 
 /// `None` if the replica has stopped.
 pub(crate) async fn digest_report<M: StateMachine>(
+    task: &Task,
     replica: &ReplicaHandle<M>,
     index: Option<LogIndex>,
     start: Bytes,
 ) -> Option<DigestReport> {
-    let digest = replica.digest(index, start).await.ok()?;
+    let digest = replica.digest(task, index, start).await.ok()?;
     Some(DigestReport { replica: replica.replica(), applied: replica.applied_index(), digest })
 }
 

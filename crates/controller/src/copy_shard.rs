@@ -288,6 +288,12 @@ impl<'a> Copier<'a> {
     async fn run(mut self) -> Result<()> {
         let mut space = self.reserve_space().await?;
         let task = self.copies.cluster.host.scheduler().begin(Kind::Reshard, Some(self.source.shard()));
+        // The targets say at which key a scan continues, but not how many documents are before it.
+        if self.reached == Reached::default()
+            && let Some((documents, _)) = replica_size(&self.copies.cluster, &self.source).await
+        {
+            task.set_progress(0, documents);
+        }
         while !self.reached.all_scanned {
             if !self.should_continue() {
                 return Ok(());
@@ -437,6 +443,7 @@ impl<'a> Copier<'a> {
         let bytes = bytes_of(&piece.pairs);
         // It goes to the Raft log and to the store.
         space.give_back(2 * bytes);
+        task.add_progress(piece.examined as u64);
         task.pace(bytes).await;
         Ok(piece)
     }

@@ -41,6 +41,7 @@ mod change_logs;
 mod reconcile;
 
 // Damage, and reports about the cluster.
+mod background_status;
 mod scrub_state;
 mod copies;
 mod scrub;

@@ -1,9 +1,12 @@
 //! The scrub: finds damage before a client does.
 //!
 //! A pass reads the files of the store and of the Raft log, and then compares each replica of this node with the others
-//! of its group (`compare`). The first pass begins soon after the node's start, later ones are rare, and an operator can
-//! ask for one. Always holds: one pass runs at a time, at a limited rate. A pass that answers a request began after it.
+//! of its group (`compare`). A new node begins a pass soon after its start, later ones are rare, and an operator can ask for one. A restart
+//! keeps the schedule, and continues an interrupted pass (`checkpoint`).
+//!
+//! Always holds: one pass runs at a time. A pass that answers a request began after it, and has checked everything in this process.
 
+mod checkpoint;
 mod compare;
 
 use std::collections::BTreeSet;
@@ -18,8 +21,8 @@ use catalog::NodeRecord;
 use cluster::peer::{CopyReply, CopyRequest};
 use cluster::{Cluster, OperationContext, survey};
 use futures::future::{BoxFuture, join_all};
-use replica::pace::{Kind, Task};
-use replica::scrub::Files;
+use replica::pace::{Kind, Priority, Task};
+use replica::scrub::{Checkpoint, Files, PassPosition};
 use shard::client::ShardClient;
 use tokio::time::{Instant, timeout_at};
 
@@ -28,7 +31,7 @@ use crate::copies::Copies;
 use crate::number::number;
 use crate::scrub_state::{ScrubState, numbers};
 
-/// The time from the node's start to the first pass.
+/// The time from the node's start to a pass that is due.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 /// The time from the end of a pass to the next one.
 const INTERVAL: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -36,6 +39,8 @@ const INTERVAL: Duration = Duration::from_secs(7 * 24 * 3_600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Bytes of files that are read at a time.
 const FILE_STEP_BYTES: u64 = 1024 * 1024;
+/// The least time between two checkpoints of the comparison.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the passes of this node.
 pub struct Scrubber {
@@ -63,7 +68,8 @@ impl Scrubber {
     /// Scrubs this node from time to time, and on request, until the task is dropped.
     pub fn keep_scrubbed(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let mut due = Instant::now() + FIRST_DELAY;
+            let mut checkpoint = self.cluster.host.scrub_checkpoint();
+            let mut due = Instant::now() + self.restore(&mut checkpoint).max(FIRST_DELAY);
             loop {
                 // A request and the end of the time lead to the same checks.
                 let _ =
@@ -75,10 +81,11 @@ impl Scrubber {
                         let task = self.cluster.host.scheduler().begin(Kind::Scrub, Some(shard));
                         self.scrub_replica(&task, shard, true).await;
                     }
+                    self.save(&mut checkpoint).await;
                     continue;
                 }
                 // Without a report, the node has a fault and stops.
-                if let Ok(report) = self.scrub_pass().await {
+                if let Ok(report) = self.scrub_pass(&mut checkpoint, !waiting.is_empty()).await {
                     waiting.into_iter().for_each(|waiter| drop(waiter.send(report.clone())));
                 }
                 due = Instant::now() + INTERVAL;
@@ -115,43 +122,79 @@ impl Scrubber {
         Ok(doc! { "clean": is_clean, "nodes": nodes })
     }
 
-    async fn scrub_pass(&self) -> Result<Document> {
+    async fn scrub_pass(&self, checkpoint: &mut Checkpoint, is_requested: bool) -> Result<Document> {
         let (host, metrics) = (&self.cluster.host, self.cluster.host.metrics());
         let (known, found_before) = (host.damaged().len(), metrics.damages_found.load(Ordering::Relaxed));
-        let listed = || Vec::from_iter(host.replicas().iter().map(|replica| replica.name.shard));
         {
             let mut state = self.state.passes.lock();
-            (state.progress, state.bytes_read) = (Some((0, listed().len())), 0);
+            (state.progress, state.bytes_read) = (Some((0, host.replicas().len())), 0);
         }
         let task = host.scheduler().begin(Kind::Scrub, None);
-        for files in [Files::Store, Files::RaftLog] {
-            while !task.wait_for(host.verify(files, FILE_STEP_BYTES)).await? {
-                self.pace_scrub(&task, FILE_STEP_BYTES).await;
-            }
+        if is_requested {
+            task.set_priority(Priority::Routine);
+            checkpoint.pass = None;
         }
-        let (shards, mut uncompared) = (listed(), BTreeSet::new());
-        self.state.passes.lock().differing.retain(|shard| shards.binary_search(shard).is_ok());
-        for (done, shard) in shards.iter().enumerate() {
-            self.state.passes.lock().progress = Some((done, shards.len()));
-            if self.scrub_replica(&task, *shard, false).await == Comparison::Incomplete {
-                uncompared.insert(*shard);
-            }
+        // Only one process can complete the files. They come last after a restart, so that frequent restarts do not prevent the comparison.
+        if checkpoint.pass.is_none() {
+            checkpoint.pass = Some(PassPosition::default());
+            self.save(checkpoint).await;
+            self.read_files(&task, checkpoint).await?;
+        }
+        let (replicas, uncompared) = self.compare_replicas(&task, checkpoint).await;
+        if checkpoint.pass.is_some_and(|pass| !pass.has_read_files) {
+            self.save(checkpoint).await;
+            self.read_files(&task, checkpoint).await?;
         }
         if let Some(fault) = host.fault_latch().get() {
             return Err(Error::new(Code::INTERRUPTED_AT_SHUTDOWN, fault.message));
         }
         let damaged = known as u64 + metrics.damages_found.load(Ordering::Relaxed) - found_before;
+        (checkpoint.pass, checkpoint.ended_ms) = (None, Some(self.cluster.clock.wall_ms()));
+        self.save(checkpoint).await;
         metrics.scrub_passes.fetch_add(1, Ordering::Relaxed);
         let mut state = self.state.passes.lock();
-        (state.progress, state.ended) = (None, Some(self.cluster.clock.monotonic()));
-        tracing::info!(replicas = shards.len(), damaged, uncompared = uncompared.len(), "a scrub has ended");
+        (state.progress, state.ended) = (None, Some((self.cluster.clock.monotonic(), Duration::ZERO)));
+        tracing::info!(replicas, damaged, uncompared = uncompared.len(), "a scrub has ended");
         Ok(doc! {
             "clean": damaged == 0 && uncompared.is_empty() && state.differing.is_empty(),
-            "replicas": number(shards.len() as u64),
+            "replicas": number(replicas as u64),
             "damaged": number(damaged),
             "uncompared": numbers(&uncompared),
             "differing": numbers(&state.differing),
         })
+    }
+
+    async fn read_files(&self, task: &Task, checkpoint: &mut Checkpoint) -> Result<()> {
+        for files in [Files::Store, Files::RaftLog] {
+            while !self.cluster.host.verify(task, files, FILE_STEP_BYTES).await? {
+                self.pace_scrub(task, FILE_STEP_BYTES).await;
+            }
+        }
+        checkpoint.pass.get_or_insert_default().has_read_files = true;
+        self.save(checkpoint).await;
+        Ok(())
+    }
+
+    /// Compares the replicas that the pass has not reached. Returns the number of all replicas, and the shards that could not be compared.
+    async fn compare_replicas(&self, task: &Task, checkpoint: &mut Checkpoint) -> (usize, BTreeSet<ShardId>) {
+        let shards = Vec::from_iter(self.cluster.host.replicas().iter().map(|replica| replica.name.shard));
+        self.state.passes.lock().differing.retain(|shard| shards.binary_search(shard).is_ok());
+        let reached = checkpoint.pass.and_then(|pass| pass.compared).map(|(shard, _)| shard);
+        let first = shards.partition_point(|shard| Some(*shard) <= reached);
+        let (mut uncompared, mut saved) = (BTreeSet::new(), Instant::now());
+        self.state.passes.lock().progress = Some((first, shards.len()));
+        for (position, shard) in shards.iter().enumerate().skip(first) {
+            if self.scrub_replica(task, *shard, false).await == Comparison::Incomplete {
+                uncompared.insert(*shard);
+            }
+            self.state.passes.lock().progress = Some((position + 1, shards.len()));
+            checkpoint.pass.get_or_insert_default().compared = Some((*shard, self.cluster.clock.wall_ms()));
+            if saved.elapsed() >= CHECKPOINT_INTERVAL {
+                self.save(checkpoint).await;
+                saved = Instant::now();
+            }
+        }
+        (shards.len(), uncompared)
     }
 
     /// `is_retry`: the replica's values were checked before, so it is read only while another copy can be compared.
@@ -176,6 +219,10 @@ impl Scrubber {
 
     async fn pace_scrub(&self, task: &Task, bytes: u64) {
         self.state.passes.lock().bytes_read += bytes;
+        // A requested pass begins only after this work.
+        if !self.state.passes.lock().waiting.is_empty() {
+            task.set_priority(Priority::Routine);
+        }
         task.pace(bytes).await;
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{MonoTime, ShardId};
@@ -22,12 +23,19 @@ pub struct Passes {
     pub(crate) progress: Option<(usize, usize)>,
     /// The bytes that were read since the last pass began.
     pub(crate) bytes_read: u64,
-    /// When the last pass ended.
-    pub ended: Option<MonoTime>,
+    /// A time, and how long before it the last pass ended. That may have been in an earlier process.
+    pub(crate) ended: Option<(MonoTime, Duration)>,
     /// Shards whose replica is compared again before the next pass.
     pub(crate) uncompared: BTreeSet<ShardId>,
     /// Shards whose copies differ without a majority that says which one is right.
     pub(crate) differing: BTreeSet<ShardId>,
+}
+
+impl Passes {
+    /// The time since the last pass ended.
+    pub(crate) fn age(&self, now: MonoTime) -> Option<Duration> {
+        self.ended.map(|(time, before)| now.since(time) + before)
+    }
 }
 
 /// See the module's comment.
@@ -75,7 +83,7 @@ impl ScrubState {
             "replicasTotal": number(total as u64),
             "bytesRead": number(state.bytes_read),
             "passes": number(passes),
-            "endedSecondsAgo": state.ended.map(|ended| number(now.since(ended).as_secs())),
+            "endedSecondsAgo": state.age(now).map(|age| number(age.as_secs())),
             "differing": numbers(&state.differing),
         };
         doc! { "damaged": damaged, "scrub": scrub }

@@ -14,6 +14,7 @@ use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
 use replica::{Membership, ReplicaHandle, StateMachine};
 
+use crate::background_status::{self, BACKGROUND};
 use crate::number::number;
 use crate::scrub_state::ScrubState;
 
@@ -83,7 +84,7 @@ impl Status {
         described.map(Bson::Document).collect()
     }
 
-    /// The description of the process, `damaged`, `scrub`, `receiving`, and a document for each running replica of this
+    /// The description of the process, `damaged`, `scrub`, `background`, `receiving`, and a document for each running replica of this
     /// node: its shard, collection, role, term, and last, committed and applied index. A primary also reports the progress of the other
     /// replicas.
     pub async fn node_status(&self) -> Document {
@@ -103,6 +104,7 @@ impl Status {
         let mut status = (self.describe)();
         status.extend(self.cluster.clients_status());
         status.extend(self.scrub.describe_copies());
+        status.insert(BACKGROUND, background_status::describe(&self.cluster));
         status.insert("replicas", replicas);
         status.insert("receiving", self.receiving());
         status

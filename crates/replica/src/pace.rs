@@ -14,10 +14,12 @@ mod clients;
 mod progress;
 mod scheduler;
 mod task;
+mod compactions;
 #[cfg(test)]
 mod tests;
 
 pub use self::allowance::{CpuMeter, CpuUse};
+pub use self::compactions::Compactions;
 pub use self::kind::{Kind, Priority};
 pub use self::progress::TaskStatus;
 pub use self::scheduler::{Limits, Scheduler, Totals};

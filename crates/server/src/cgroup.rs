@@ -1,4 +1,4 @@
-//! The memory limit of this process's control group, under Linux.
+//! The control groups of this process, and their memory limit, under Linux.
 //!
 //! Containers and systemd's `MemoryMax=` set it. Invariant: the limit is the lowest of the process's own group and of all
 //! groups above it, in version 1 and 2 of control groups. What cannot be read sets no limit.
@@ -14,48 +14,59 @@ struct Mount {
 
 /// The limit in bytes, if there is one. `root` is the root of the file system.
 pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
-    let read = |path: &Path| std::fs::read_to_string(root.join(path.strip_prefix("/").unwrap_or(path))).ok();
-    let mounts = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
-    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_else(|| "0::/".to_owned());
     let mut limits = Vec::new();
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let is_v2 = controllers.is_empty();
-        if !is_v2 && !has_memory(controllers) {
-            continue;
-        }
-        let file = if is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
-        for mount in mounts_of(&mounts, is_v2) {
-            // Of a group outside of what is mounted, only the mount point can be seen.
-            let below = Path::new(group).strip_prefix(&mount.group).ok();
-            let below = below.filter(|below| below.components().all(|part| part != Component::ParentDir));
-            for folder in below.unwrap_or(Path::new("")).ancestors().map(|above| mount.point.join(above)) {
-                limits.extend(read(&folder.join(file)).and_then(|text| text.trim().parse::<u64>().ok()));
-                // Version 1 also shows the limits of groups above the mount point.
-                limits.extend(read(&folder.join("memory.stat")).as_deref().and_then(inherited_limit));
-            }
-        }
+    for folder in folders(root, "memory") {
+        let read = |file: &str| std::fs::read_to_string(folder.join(file)).ok();
+        let limit = read("memory.max").or_else(|| read("memory.limit_in_bytes"));
+        limits.extend(limit.and_then(|text| text.trim().parse::<u64>().ok()));
+        // Version 1 also shows the limits of groups above the mount point.
+        limits.extend(read("memory.stat").as_deref().and_then(inherited_limit));
     }
     limits.into_iter().min()
 }
 
-fn has_memory(list: &str) -> bool {
-    list.split(',').any(|name| name == "memory")
+/// The folders of the process's own groups that can have this controller, and of all groups above them.
+pub(crate) fn folders(root: &Path, controller: &str) -> Vec<PathBuf> {
+    let rooted = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
+    let read = |path: &Path| std::fs::read_to_string(rooted(path)).ok();
+    let mounts = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_else(|| "0::/".to_owned());
+    let mut folders = Vec::new();
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
+        let is_v2 = controllers.is_empty();
+        if !is_v2 && !lists(controllers, controller) {
+            continue;
+        }
+        for mount in mounts_of(&mounts, controller, is_v2) {
+            // Of a group outside of what is mounted, only the mount point can be seen.
+            let below = Path::new(group).strip_prefix(&mount.group).ok();
+            let below = below.filter(|below| below.components().all(|part| part != Component::ParentDir));
+            folders.extend(
+                below.unwrap_or(Path::new("")).ancestors().map(|above| rooted(&mount.point.join(above))),
+            );
+        }
+    }
+    folders
+}
+
+fn lists(list: &str, controller: &str) -> bool {
+    list.split(',').any(|name| name == controller)
 }
 
 fn inherited_limit(statistics: &str) -> Option<u64> {
     statistics.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
 }
 
-/// The mounts that can have memory limits, or the usual place if there are none. See proc_pid_mountinfo(5).
-fn mounts_of(mountinfo: &str, is_v2: bool) -> Vec<Mount> {
+/// The mounts that can have the controller, or the usual place if there are none. See proc_pid_mountinfo(5).
+fn mounts_of(mountinfo: &str, controller: &str, is_v2: bool) -> Vec<Mount> {
     let mount = |line: &str| {
         let (place, kind) = line.split_once(" - ")?;
         let kind: Vec<&str> = kind.split(' ').collect();
         let is_wanted = match *kind.first()? {
             "cgroup2" => is_v2,
-            "cgroup" => !is_v2 && has_memory(kind.get(2)?),
+            "cgroup" => !is_v2 && lists(kind.get(2)?, controller),
             _ => false,
         };
         let unescaped = |path: &str| PathBuf::from(path.replace("\\040", " ").replace("\\134", "\\"));
@@ -64,8 +75,8 @@ fn mounts_of(mountinfo: &str, is_v2: bool) -> Vec<Mount> {
     };
     let mut mounts: Vec<Mount> = mountinfo.lines().filter_map(mount).collect();
     if mounts.is_empty() {
-        let point = if is_v2 { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/memory" };
-        mounts.push(Mount { group: "/".into(), point: point.into() });
+        let point = Path::new("/sys/fs/cgroup").join(if is_v2 { "" } else { controller });
+        mounts.push(Mount { group: "/".into(), point });
     }
     mounts
 }

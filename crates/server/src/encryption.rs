@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use replica::pace::{Kind, Task};
 use router::Host;
 use storage::{DataDirectory, Purpose};
 use tracing::info;
@@ -18,6 +19,8 @@ use crate::warnings::Warnings;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const ROTATION_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// About the most that one step rewrites.
+const STEP_BYTES_MAX: u64 = 64 << 20;
 const WARNING: &str = "encryption";
 const PUBLIC_KEY: &str = "the master key is the hash of an empty answer, which everybody knows: put a secret key before it, and run \
                           'psdb encryption rotate' and 'psdb encryption rewrite'";
@@ -54,10 +57,22 @@ impl Encryption {
     /// Does not end.
     pub(crate) async fn run(self: Arc<Encryption>, engines: Engines, host: Host, warnings: Arc<Warnings>) {
         let public_keys = public_key_ids();
+        let mut rewrite: Option<Task> = None;
         loop {
-            let (before, began) = (self.status().outdated_bytes, Instant::now());
-            let (encryption, engines, host) = (self.clone(), engines.clone(), host.clone());
-            let stepped = tokio::task::spawn_blocking(move || encryption.step(&engines, &host)).await;
+            let NodeEncryption { outdated_bytes: before, is_rewriting, .. } = self.status();
+            let begin = || {
+                let task = host.scheduler().begin(Kind::Reencryption, None);
+                task.set_progress(0, before.unsigned_abs());
+                task
+            };
+            rewrite = is_rewriting.then(|| rewrite.unwrap_or_else(begin));
+            let (encryption, engines, host, task) =
+                (self.clone(), engines.clone(), host.clone(), rewrite.clone());
+            let step = move || match task {
+                Some(task) => task.run(|| encryption.step(&engines, &host)),
+                None => encryption.step(&engines, &host),
+            };
+            let stepped = tokio::task::spawn_blocking(step).await;
             let status = self.status();
             match stepped
                 .err()
@@ -69,9 +84,15 @@ impl Encryption {
                 Some(error) => warnings.set(WARNING, error),
                 None => warnings.clear(WARNING),
             }
-            // A rewrite leaves half of the time to clients.
-            let rest = if status.is_rewriting { began.elapsed() } else { Duration::ZERO };
-            tokio::time::sleep(if status.outdated_bytes < before { rest } else { rest.max(INTERVAL) }).await;
+            let rewritten = u64::try_from(before - status.outdated_bytes).unwrap_or(0);
+            if let Some(task) = &rewrite {
+                task.add_progress(rewritten);
+                // Compactions, and the first survey of the files, lower the count too.
+                task.pace(rewritten.min(STEP_BYTES_MAX)).await;
+            }
+            if rewritten == 0 {
+                tokio::time::sleep(INTERVAL).await;
+            }
         }
     }
 

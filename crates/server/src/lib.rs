@@ -12,6 +12,7 @@ mod failure;
 mod system;
 mod runtime;
 mod cgroup;
+mod cpu;
 mod memory;
 mod logging;
 mod warnings;

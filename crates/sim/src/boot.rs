@@ -19,6 +19,7 @@ use self::peers::PeerConnections;
 use crate::groups;
 use crate::options::Kind;
 use crate::world::World;
+use crate::world::cpu::SimulatedCpu;
 use crate::world::process::Process;
 
 /// Interval for checking whether the new node has its replica of the catalog.
@@ -122,6 +123,9 @@ pub(crate) fn router(
     segments: Arc<segments::Segments>,
     spawner: Arc<dyn Spawner>,
 ) -> Arc<Router> {
+    if world.options.seed % 7 == 1 {
+        host.scheduler().measure_with(Arc::new(SimulatedCpu::default()));
+    }
     let router = Router::new(RouterOptions {
         node,
         cluster_id: "simulated".to_owned(),

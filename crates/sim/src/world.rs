@@ -3,6 +3,7 @@
 //! All parts of a run share it. All random numbers come from here, and the scheduler has only one thread. So a run can
 //! be replayed.
 
+pub(crate) mod cpu;
 pub(crate) mod fence;
 pub(crate) mod gates;
 pub(crate) mod marks;

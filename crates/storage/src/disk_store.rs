@@ -87,6 +87,11 @@ impl DiskStore {
         self.either(LsmStore::allow_prefixes, |_| ());
     }
 
+    /// Sets [`StoreOptions::pacer`], once.
+    pub fn pace_with(&self, pacer: Box<dyn crate::CompactionPacer>) {
+        self.options.pacer.get_or_init(|| pacer);
+    }
+
     /// Does the next background work of a store without threads. Returns whether there was any.
     pub fn step(&self) -> Result<bool> {
         self.either(LsmStore::step, |_| Ok(false))

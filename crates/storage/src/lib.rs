@@ -12,6 +12,7 @@
 pub mod fault;
 pub mod budget;
 mod progress;
+mod pacer;
 mod allocator;
 pub mod kv;
 mod cursor;
@@ -57,6 +58,7 @@ pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWr
 pub use lost_range::LostRange;
 pub use lsm::{SalvagedStore, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
+pub use pacer::{CompactionPacer, PacedCompaction};
 pub use progress::Progress;
 pub use store::{CompactionDone, Compressor, Compressors, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
 pub use store_options::{StoreOptions, StoreStatistics};

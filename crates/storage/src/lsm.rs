@@ -41,6 +41,7 @@ mod manifest;
 mod memtable;
 mod merge;
 mod output;
+mod pacing;
 mod policy;
 mod prefetch;
 mod reclaim;

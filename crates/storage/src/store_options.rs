@@ -1,10 +1,10 @@
 //! The settings and statistics of the store on disk, which both of its engines share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::file_system::{FileSystem, OsFileSystem};
-use crate::{DiskBudget, Keyring, Progress};
+use crate::{CompactionPacer, DiskBudget, Keyring, Progress};
 
 const COMPACTION_THREADS_MAX: usize = 16;
 const FLUSH_THREADS_MAX: usize = 8;
@@ -34,6 +34,8 @@ pub struct StoreOptions {
     pub file_system: Arc<dyn FileSystem>,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
+    /// Paces long compactions, once it is set. The store opens before the scheduler exists.
+    pub pacer: Arc<OnceLock<Box<dyn CompactionPacer>>>,
     /// The disk space for flushes and compactions.
     pub budget: DiskBudget,
     /// What its files are encrypted with. A store of format 1 has no keys.
@@ -54,6 +56,7 @@ impl Default for StoreOptions {
             saves_verification: false,
             file_system: Arc::new(OsFileSystem),
             progress: Arc::default(),
+            pacer: Arc::default(),
             budget: DiskBudget::default(),
             keyring: Keyring::default(),
         }

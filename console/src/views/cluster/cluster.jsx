@@ -14,6 +14,7 @@ import { BalancerDialog, NodeDialog, ReshardDialog, ShardDialog, TaskDialog } fr
 import { KeyAdviceDialog } from "./key-advice.jsx";
 import { NodeFacts } from "./node.jsx";
 import { isAvailable, Legend, NodeState, Picture, SHARD_LEVELS, toneOf } from "./picture.jsx";
+import { Background } from "./background.jsx";
 import { Tasks } from "./tasks.jsx";
 
 const URGENCY = { unavailable: 0, degraded: 1, ok: 2 };
@@ -230,6 +231,7 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
         </div>
       )}
       <Shards shards={shards} onShard={onShard} />
+      <Background nodes={health.nodes} />
       {dialog}
     </>
   );

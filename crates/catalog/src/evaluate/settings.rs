@@ -5,7 +5,10 @@ use base::{Code, Error, Result};
 use storage::KvBatch;
 
 use crate::record::encode;
-use crate::settings::{APPROXIMATE_VECTOR_SEARCH, HISTORY_ENABLED, SETTING_TAG, SettingRecord};
+use crate::settings::{
+    APPROXIMATE_VECTOR_SEARCH, BACKGROUND_MIB_PER_SECOND, BACKGROUND_SHARE_PERCENT, HISTORY_ENABLED,
+    SETTING_TAG, SettingRecord,
+};
 use crate::{Catalog, Reply, SettingChange};
 
 /// Most settings that differ from their defaults.
@@ -29,6 +32,14 @@ impl Catalog {
     pub(super) fn change_settings(&self, batch: &mut KvBatch, changes: &[SettingChange]) -> Result<Reply> {
         if !self.has(Feature::AccessControl) {
             let message = "settings need all nodes to run this release: upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        let is_pace = |change: &SettingChange| {
+            [BACKGROUND_MIB_PER_SECOND.name, BACKGROUND_SHARE_PERCENT.name].contains(&change.name.as_str())
+        };
+        if changes.iter().any(is_pace) && !self.has(Feature::BackgroundPace) {
+            let message =
+                "nodes of earlier releases would ignore the pace of background work: upgrade all nodes first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
         let added = changes.iter().filter(|change| self.settings().get(&change.name).is_none()).count();

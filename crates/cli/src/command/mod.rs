@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod availability;
+mod background_status;
 mod backup;
 mod balancer;
 mod bench;

@@ -9,7 +9,7 @@ use client::Client;
 
 pub(super) use super::availability::documents;
 use super::availability::{self, Copies, Outage};
-use super::{encryption, reshard_progress, stream_status};
+use super::{background_status, encryption, reshard_progress, stream_status};
 use crate::connection::{Target, database_names};
 use crate::execute;
 use crate::failure::Failure;
@@ -148,6 +148,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     let mut parts = Vec::from_iter(transactions_table(&cluster));
     parts.extend(stream_status::tables(&cluster));
     parts.extend(rates.describe_all(tasks(&cluster, &part("health")), Instant::now()));
+    parts.extend(background_status::table(&cluster));
     parts.extend(upgrade(&cluster));
     parts.extend(notices(&cluster));
     parts.extend(backups(&part("health")));

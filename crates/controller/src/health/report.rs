@@ -15,6 +15,7 @@ use replica::{ReplicaHandle, StateMachine};
 use storage::Purpose;
 
 use super::{HealthMonitor, expiry, search_indexes};
+use crate::background_status::{self, BACKGROUND};
 use crate::loads::replica_size;
 
 /// How far an up-to-date follower may be behind.
@@ -67,6 +68,7 @@ impl HealthMonitor {
                     .into_iter()
                     .filter(|(name, _)| name == REFUSALS || name == REFUSES_CLIENTS),
             );
+            process.insert(BACKGROUND, background_status::describe(&self.cluster));
             let waiting = self.disk_space.waiting_for_space();
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);

@@ -66,13 +66,12 @@ impl Scrubber {
         let (mut start, mut lead, mut result) = (Some(Bytes::new()), 0, Comparison::Same);
         while let Some(from) = start.clone() {
             let own = if let Some((partner, rest)) = partners.split_first() {
-                let Some(digests) = task.wait_for(self.digests(replica, &[*partner], &from, &mut lead)).await
-                else {
+                let Some(digests) = self.digests(task, replica, &[*partner], &from, &mut lead).await else {
                     partners = rest;
                     continue;
                 };
                 if !digests.are_same() {
-                    result = result.max(self.judge(replica, &members, &from, &mut lead).await);
+                    result = result.max(self.judge(task, replica, &members, &from, &mut lead).await);
                 }
                 digests.own
             } else {
@@ -82,7 +81,7 @@ impl Scrubber {
                 if stops_early {
                     break;
                 }
-                let Ok(Some(own)) = task.wait_for(replica.digest(None, from)).await else { break };
+                let Ok(Some(own)) = replica.digest(task, None, from).await else { break };
                 own
             };
             self.pace_scrub(task, own.bytes).await;
@@ -109,12 +108,13 @@ impl Scrubber {
     /// Asks all members for a range in which two of them have differed.
     async fn judge<M: StateMachine>(
         &self,
+        task: &Task,
         replica: &ReplicaHandle<M>,
         members: &[NodeId],
         start: &Bytes,
         lead: &mut u64,
     ) -> Comparison {
-        let Some(digests) = self.digests(replica, members, start, lead).await else {
+        let Some(digests) = self.digests(task, replica, members, start, lead).await else {
             return Comparison::Incomplete;
         };
         let (shard, group) = (replica.shard(), group_report(replica));
@@ -151,6 +151,7 @@ impl Scrubber {
     /// newest known one the index is chosen; it adapts to the rate of writes.
     async fn digests<M: StateMachine>(
         &self,
+        task: &Task,
         replica: &ReplicaHandle<M>,
         nodes: &[NodeId],
         start: &Bytes,
@@ -168,7 +169,8 @@ impl Scrubber {
                 }
             };
             let asked = join_all(nodes.iter().copied().map(ask));
-            let (own, others) = futures::join!(digest_report(replica, Some(index), start.clone()), asked);
+            let (own, others) =
+                futures::join!(digest_report(task, replica, Some(index), start.clone()), asked);
             let (own, mut others) = (own?, Vec::from_iter(others.into_iter().flatten()));
             let reports = || others.iter().map(|(_, report)| report).chain([&own]);
             let was_passed = reports().any(|report| report.digest.is_none() && report.applied > index);

@@ -76,6 +76,15 @@ impl Task {
         });
     }
 
+    /// Adds to what [`Task::set_progress`] has said, if it was called.
+    pub fn add_progress(&self, more: u64) {
+        self.with(|task| {
+            if let Some((done, _)) = &mut task.progress {
+                done.set(done.value + more, Instant::now());
+            }
+        });
+    }
+
     /// Changes the priority from the next step on. [`Priority::Urgent`] also ends the current pause.
     pub fn set_priority(&self, priority: Priority) {
         self.with(|task| task.priority = priority);

@@ -226,6 +226,47 @@ async fn a_scrub_compares_busy_replicas_without_a_false_alarm_and_wakes_no_idle_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_scrub_keeps_its_ceiling_and_continues_after_a_restart() {
+    let (cluster, cx) = (filled(3, SUPPORTED).await, OperationContext::default());
+    for namespace in [things(), named("other")] {
+        let large =
+            (100..108).map(|id| insertion(&doc! { "_id": id, "text": "x".repeat(600_000) })).collect();
+        cluster.node(1).router().write(&cx, WriteCommand::new(namespace, large)).await.expect("writes");
+    }
+    let ceiling = catalog::SettingChange::set("backgroundMaxMiBPerSecond", 1).expect("encodes");
+    router::ClusterBackend::change_settings(cluster.node(1).router(), vec![ceiling])
+        .await
+        .expect("is set");
+    let of_node = async |field: &str| {
+        let health = cluster.health(2).await;
+        of_nodes(&health, field)[1].as_document().expect("a document").clone()
+    };
+    let restarted = async || {
+        cluster.kill(2);
+        cluster.start_node(2).await;
+        sleep(Duration::from_secs(30)).await;
+        let scrub = of_node("scrub").await;
+        ["passes", "bytesRead", "endedSecondsAgo"].map(|name| scrub.get_i64(name).expect("a number"))
+    };
+    let [passes, bytes, age_s] = restarted().await;
+    assert!((passes, bytes) == (0, 0) && age_s > 30, "the last pass is recent: {passes} {bytes} {age_s}");
+
+    cluster.scrub().await;
+    let whole = of_node("scrub").await.get_i64("bytesRead").expect("a number");
+    let compared = || cluster.node(2).host().scrub_checkpoint().pass.and_then(|pass| pass.compared);
+    tokio::select! {
+        scrubbed = cluster.scrub() => unreachable!("it has saved no position: {scrubbed}"),
+        () = until(|| compared().is_some_and(|(shard, _)| shard == cluster.shard(2))) => {}
+    }
+    let background = of_node("background").await;
+    let task = background.get_array("tasks").expect("tasks")[0].as_document().expect("a task");
+    let rate = task.get_i64("bytesPerSecond").expect("a rate");
+    assert!(task.get_str("kind").ok() == Some("scrub") && (900_000..1_500_000).contains(&rate), "{task}");
+    let [passes, bytes, _] = restarted().await;
+    assert!(passes == 1 && (4_800_000..whole - 4_800_000).contains(&bytes), "{passes}: {bytes} of {whole}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_two_copies_that_differ_neither_is_set_aside() {
     let cluster = filled(3, SUPPORTED).await;
     let old = cluster.spoil(2, lose_documents).await;

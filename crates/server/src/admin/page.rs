@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use access::audit::AuditLog;
 use base::LogIndex;
 use catalog::NodeState;
+use replica::pace::{Kind, Scheduler};
 use replica::{HostMetrics, ReplicaStatus};
 use router::command::ChangeMetrics;
 use router::{Host, MonitoringBackend};
@@ -31,6 +32,7 @@ pub(super) fn collect(view: &NodeView) -> Result<String, String> {
         replication(&mut out, &host.metrics());
         snapshots(&mut out, running, &host.metrics());
         damage(&mut out, host);
+        background(&mut out, host.scheduler());
         frames(&mut out, running);
         copies(&mut out, running);
         changes(&mut out, &running.router.change_metrics());
@@ -458,6 +460,36 @@ fn snapshots(out: &mut Exposition, running: &Running, metrics: &HostMetrics) {
         "psdb_snapshots_installed_total",
         "Snapshots received from other nodes and installed.",
         load(&metrics.snapshots_installed),
+    );
+}
+
+fn background(out: &mut Exposition, scheduler: &Scheduler) {
+    let tasks = scheduler.tasks();
+    let running = |kind: Kind| tasks.iter().filter(move |task| task.kind == kind);
+    let each = |value: &dyn Fn(Kind) -> f64| Kind::ALL.map(|kind| (kind.name(), value(kind)));
+    out.gauges(
+        "psdb_background_tasks",
+        "Running background tasks.",
+        "kind",
+        each(&|kind| running(kind).count() as f64),
+    );
+    out.gauges(
+        "psdb_background_remaining_seconds",
+        "The longest time that a running background task has left at its recent rate; 0 if none is known.",
+        "kind",
+        each(&|kind| running(kind).filter_map(|task| task.time_left).max().unwrap_or_default().as_secs_f64()),
+    );
+    out.counters(
+        "psdb_background_bytes_total",
+        "Bytes that background tasks have copied, read or rewritten.",
+        "kind",
+        each(&|kind| number(scheduler.totals(kind).bytes)),
+    );
+    out.counters(
+        "psdb_background_paused_seconds_total",
+        "Time that background tasks have paused for clients or for the ceiling.",
+        "kind",
+        each(&|kind| scheduler.totals(kind).paused.as_secs_f64()),
     );
 }
 

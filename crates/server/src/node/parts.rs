@@ -10,6 +10,7 @@ use base::id::CATALOG_SHARD;
 use base::versions::SUPPORTED;
 use catalog::{Command, NodeFacts};
 use replica::history::Witness;
+use replica::pace::Compactions;
 use replica::spawn::Spawner;
 use replica::{CompactionPolicy, HostOptions};
 use router::{FIRST_NODE, Host, MonitoringBackend, Router, found_cluster};
@@ -20,6 +21,7 @@ use tracing::info;
 use super::foundation::Foundation;
 use super::rebuild::LocalNode;
 use crate::certificates::Certificates;
+use crate::cpu::SystemCpu;
 use crate::engines::Engines;
 use crate::facts::process_status;
 use crate::locator::{self, Locator};
@@ -131,6 +133,8 @@ impl Foundation {
         let (runtime, progress) = (tokio::runtime::Handle::current(), self.view.startup.progress.clone());
         let start = move || Ok(runtime.block_on(Host::start_with_progress(options, progress))?);
         let host: Host = self.view.startup.run("opening the replicas", start).await?;
+        host.scheduler().measure_with(Arc::new(SystemCpu::default()));
+        engines.store.pace_with(Box::new(Compactions(host.scheduler().clone())));
         let (identity, directory) = (place.identity.clone(), self.directory.clone());
         self.security.fence().start(witness, Arc::new(LocalNode { identity, directory, host: host.clone() }));
         Ok(host)

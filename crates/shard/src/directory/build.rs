@@ -23,6 +23,7 @@ use futures::future::{BoxFuture, OptionFuture, Shared, try_join_all};
 use parking_lot::Mutex;
 use query::directory::HINTED;
 use replica::bugs::Bug;
+use replica::pace::{Kind, Priority};
 use tokio::sync::oneshot;
 
 use super::Directory;
@@ -211,18 +212,18 @@ impl Build<'_> {
         }
     }
 
-    /// Adds all pages of all shards. A long scan rests for half of the time.
+    /// Adds all pages of all shards. The scan does not pause while lookups may be waiting for it.
     async fn scan(&self, page_from: &(dyn Fn(Bytes) -> DirectoryCommand + Sync)) -> Result<()> {
-        let (mut waiting, clock) =
-            (to_all(&self.record, &page_from(Bytes::new())), &self.directory.cluster.clock);
+        let mut waiting = to_all(&self.record, &page_from(Bytes::new()));
+        let task = self.directory.cluster.host.scheduler().begin(Kind::KeyDirectory, None);
         let mut further_pages = 0;
         while !waiting.is_empty() {
             if further_pages > AWAITED_PAGES_MAX {
                 self.awaited.lock().take();
             }
-            let (others, began) = (waiting.len().saturating_sub(SCANS_MAX), clock.monotonic());
+            let others = waiting.len().saturating_sub(SCANS_MAX);
             let asked = waiting.split_off(others);
-            for (reply, (shard_ref, _)) in self.ask(&asked).await?.into_iter().zip(asked) {
+            for (reply, (shard_ref, _)) in task.wait_for(self.ask(&asked)).await?.into_iter().zip(asked) {
                 let DirectoryReply::Page(mut page) = reply else { return Err(malformed()) };
                 self.add(shard_ref.position().ok_or_else(malformed)?, &mut page).await?;
                 if !page.rest.is_empty() {
@@ -231,7 +232,12 @@ impl Build<'_> {
                 }
             }
             if waiting.len() > others {
-                tokio::time::sleep(clock.monotonic().since(began).min(PAUSE)).await;
+                task.set_priority(if self.awaited.lock().is_some() {
+                    Priority::Urgent
+                } else {
+                    Priority::Growth
+                });
+                task.pace(0).await;
             }
         }
         Ok(())

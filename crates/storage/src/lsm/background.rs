@@ -125,13 +125,15 @@ fn compact(shared: &Shared) -> Result<Next> {
     let (mut jobs, mut bytes, mut is_pending) = (Vec::new(), 0, false);
     for keyspace in keyspaces {
         if bytes < shared.options.table_bytes
-            && let Some(job) = compaction::next(
+            && let Some(mut job) = compaction::next(
                 &keyspace,
                 &shared.options,
                 Room { disk_bytes: room.saturating_sub(bytes), merged_bytes },
             )?
         {
             bytes += job.bytes();
+            // Jobs commit together, so a pause would hold up the earlier ones.
+            job.may_pause = jobs.is_empty();
             jobs.push(job);
         }
         is_pending = is_pending || compaction::is_pending(&keyspace, &shared.options);

@@ -37,6 +37,8 @@ pub(super) struct Job {
     pub(super) converted: BTreeSet<Place>,
     /// What it writes, if a survey has estimated that.
     pub(super) expected_bytes: Option<u64>,
+    /// Whether it runs on a thread for compactions, which `pacing` may hold up.
+    pub(super) may_pause: bool,
     /// Who waits for it.
     pub(super) waiting: Vec<CompactionDone>,
 }
@@ -84,6 +86,7 @@ impl Job {
             converted: BTreeSet::new(),
             hiding: Vec::new(),
             expected_bytes: None,
+            may_pause: false,
             waiting: Vec::new(),
         }
     }

@@ -12,6 +12,7 @@ use super::block::Entry;
 use super::job::Job;
 use super::memtable::Sequence;
 use super::merge::Merge;
+use super::pacing::Pacing;
 use super::run::Run;
 use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
@@ -27,6 +28,7 @@ struct Output<'a> {
     common: Option<FileWriter>,
     /// The file of a large result. Small tables do not end it.
     own: Option<FileWriter>,
+    pacing: Option<Pacing<'a>>,
 }
 
 /// The result of each job, in synced files. `None` for a compaction that was given up.
@@ -35,7 +37,7 @@ pub(super) fn write(shared: &Shared, jobs: &mut [Job]) -> Result<Vec<Option<Run>
     let compactions = jobs.iter().filter(|job| job.sealed.is_none());
     let expected = compactions.map(|job| job.expected_bytes.unwrap_or_else(|| job.rewritten_bytes())).sum();
     let space = Arc::new(Mutex::new(shared.options.budget.reserve(Purpose::Compaction, expected)?));
-    let mut output = Output { shared, space, common: None, own: None };
+    let mut output = Output { shared, space, common: None, own: None, pacing: None };
     let write = |job: &mut Job| match output.write(job) {
         // The changes of a damaged keyspace are still written. Its runs stay as they are.
         Err(fault) if fault.kind == FaultKind::Corruption => {
@@ -62,6 +64,7 @@ impl Output<'_> {
         if job.sealed.is_none() && job.runs().is_empty() {
             return Ok(None);
         }
+        self.pacing = Pacing::of(self.shared, job);
         let (mut tables, mut start) = (Vec::new(), Bytes::new());
         for table in job.unchanged_tables() {
             self.merge(job, &KeyRange::new(start, table.facts.first.clone()), &mut tables)?;
@@ -101,6 +104,9 @@ impl Output<'_> {
             file.compress_for(job.keyspace.name);
             let mut table = TableWriter::begin(file, options, first)?;
             pending = loop {
+                if let Some(pacing) = &mut self.pacing {
+                    pacing.advance(file.bytes());
+                }
                 let entry = match next(&mut merge)? {
                     Some(entry) if !table.ends_before(file, &entry, job.divides) => entry,
                     other => break other,

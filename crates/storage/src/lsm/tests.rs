@@ -87,6 +87,38 @@ fn writes_go_on_through_the_throttle_while_a_compaction_is_behind() -> Result<()
     Ok(())
 }
 
+/// Counts how often compactions ask for a pause.
+#[derive(Clone, Debug, Default)]
+struct Questions(Arc<AtomicU64>);
+
+impl crate::CompactionPacer for Questions {
+    fn begin(&self, _: ShardId, _: u64) -> Box<dyn crate::PacedCompaction> {
+        Box::new(self.clone())
+    }
+}
+
+impl crate::PacedCompaction for Questions {
+    fn end_step(&mut self, _: u64, _: bool) {}
+
+    fn next_pause(&self) -> Option<std::time::Duration> {
+        self.0.fetch_add(1, Ordering::Relaxed).is_multiple_of(2).then(Default::default)
+    }
+}
+
+#[test]
+fn a_long_compaction_pauses_unless_a_keyspace_is_behind() -> Result<()> {
+    for (layers, pauses) in [(pacing::PACED_LAYERS_MAX, true), (pacing::PACED_LAYERS_MAX + 1, false)] {
+        let (options, asked) = (options(16, 1_024), Questions::default());
+        options.pacer.get_or_init(|| Box::new(asked.clone()));
+        let (store, keyspace) = open(&options)?;
+        (0..layers).try_for_each(|_| flush(&store, 0..100))?;
+        assert_eq!((keyspace.layers_len(), asked.0.load(Ordering::Relaxed)), (layers, 0));
+        assert!(store.step()? && has_keys_below(&store, 100)?);
+        assert_eq!(asked.0.load(Ordering::Relaxed) > 0, pauses);
+    }
+    Ok(())
+}
+
 #[test]
 fn short_processes_verify_everything_together_and_a_resumed_pass_does_alone() -> Result<()> {
     for (damaged, steps) in [(99, 20), (0, usize::MAX)] {
