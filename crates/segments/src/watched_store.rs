@@ -70,6 +70,15 @@ impl Store for WatchedStore {
         self.store.ingest(name, batch, purpose)
     }
 
+    fn ingest_block(
+        &self,
+        name: KeyspaceName,
+        block: &storage::ImportedBlock,
+        purpose: storage::Purpose,
+    ) -> Result<()> {
+        self.store.ingest_block(name, block, purpose)
+    }
+
     fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {
         self.store.finish_ingestion(name)
     }

@@ -230,6 +230,13 @@ impl Store for DiskStore {
         }
     }
 
+    fn ingest_block(&self, name: KeyspaceName, block: &crate::ImportedBlock, purpose: Purpose) -> Result<()> {
+        match self.current.get() {
+            Some(store) if !self.filling.lock().contains(&name) => store.ingest_block(name, block, purpose),
+            _ => self.ingest(name, block.pairs(), purpose),
+        }
+    }
+
     fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {
         self.filling.lock().remove(&name);
         self.read(|store| store.finish_ingestion(name))

@@ -56,10 +56,14 @@ pub use kv::{Direction, KeyRange, KvBatch, KvOp};
 pub use legacy::fjall_store::{FjallOptions, FjallStore};
 pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWrites, WriteDone};
 pub use lost_range::LostRange;
+pub use lsm::export::{export, import};
 pub use lsm::{SalvagedStore, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use pacer::{CompactionPacer, PacedCompaction};
 pub use progress::Progress;
-pub use store::{CompactionDone, Compressor, Compressors, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
+pub use store::{
+    BlockScan, CompactionDone, Compressor, Compressors, ExportedBlock, ImportedBlock, KEY_BYTES_MAX,
+    KeyspaceName, Scan, Store, View,
+};
 pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;

@@ -10,7 +10,7 @@
 //! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened. Its scans return the `live`
 //!    keys, and jump over the `gaps` that earlier ones have found. Memtables that only views keep can `spill` to disk.
 //!
-//! An empty keyspace can `ingest` a snapshot, which goes to tables directly.
+//! A view can `export` its blocks as a snapshot. An empty keyspace can `ingest` them, and they go to tables directly.
 //!
 //! A deleted range writes no tombstones to tables. The manifest lists it as a hole of each table that it overlaps
 //! (`docs/decisions/054-deletes-and-views.md`).
@@ -26,6 +26,7 @@ mod carve;
 mod commit;
 mod compaction;
 mod erase;
+pub(crate) mod export;
 mod file;
 mod filter;
 pub mod fuzz;
@@ -84,7 +85,7 @@ use self::table::{Table, TableFacts};
 use self::throttle::{FREE_LAYERS_MAX, LAYERS_MAX};
 use self::view::LsmView;
 use crate::files::io;
-use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
+use crate::store::{ImportedBlock, check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{
     CompactionDone, Compressors, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store,
     StoreOptions, StoreStatistics, View,
@@ -350,7 +351,11 @@ impl Store for LsmStore {
     }
 
     fn ingest(&self, name: KeyspaceName, batch: &KvBatch, purpose: Purpose) -> Result<()> {
-        ingest::add(&self.shared, &*self.shared.get(name)?, batch, purpose)
+        ingest::add(&self.shared, &*self.shared.get(name)?, batch, None, purpose)
+    }
+
+    fn ingest_block(&self, name: KeyspaceName, block: &ImportedBlock, purpose: Purpose) -> Result<()> {
+        ingest::add(&self.shared, &*self.shared.get(name)?, block.pairs(), Some(block), purpose)
     }
 
     fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{Generation, LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 
-use crate::{Cursor, Direction, Fault, KeyRange, KvBatch, Pair, Purpose, Result};
+use crate::{Cursor, Direction, Fault, KeyRange, KvBatch, KvOp, Pair, Purpose, Result};
 
 /// The name of one replica's keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,6 +28,34 @@ impl fmt::Display for KeyspaceName {
 
 /// An iterator over keys and values in order. It owns its read view, so it may outlive the [`View`] it came from.
 pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + Send>;
+
+/// An iterator over blocks in the order of their keys. It owns its read view, and ends after a fault.
+pub type BlockScan = Box<dyn Iterator<Item = Result<ExportedBlock>> + Send>;
+
+/// Consecutive pairs of a view, compressed, for the store of another node.
+pub struct ExportedBlock {
+    /// Without a checksum, and not encrypted.
+    pub bytes: Bytes,
+    /// Its last key, or a higher one that is below all keys of later blocks.
+    pub bound: Bytes,
+    /// A measure of the work for it: the bytes that were copied or compressed.
+    pub handled_bytes: usize,
+}
+
+/// An [`ExportedBlock`] that was decoded. It has at least one pair.
+#[derive(Clone)]
+pub struct ImportedBlock {
+    pub(crate) pairs: KvBatch,
+    pub(crate) plain: Bytes,
+    pub(crate) exported: Bytes,
+}
+
+impl ImportedBlock {
+    /// Its keys and values.
+    pub fn pairs(&self) -> &KvBatch {
+        &self.pairs
+    }
+}
 
 /// Gets the outcome of [`Store::compact`].
 pub type CompactionDone = Box<dyn FnOnce(Result<()>) + Send>;
@@ -94,6 +122,11 @@ pub trait Store: Send + Sync + 'static {
     /// A fault of the kind `Full`, or `Corruption` for a batch that breaks these rules, ends only this ingestion. Drop the keyspace then.
     fn ingest(&self, name: KeyspaceName, batch: &KvBatch, _purpose: Purpose) -> Result<()> {
         self.fill(name, batch)
+    }
+
+    /// Like [`Store::ingest`] for the pairs of a block. The store may keep their compressed form.
+    fn ingest_block(&self, name: KeyspaceName, block: &ImportedBlock, purpose: Purpose) -> Result<()> {
+        self.ingest(name, block.pairs(), purpose)
     }
 
     /// Shows what was ingested to new views. It is durable after the next flush. Blocks on disk, and fails like [`Store::ingest`].
@@ -176,6 +209,11 @@ pub trait View: Send + Sync + 'static {
         sizes.map(|pair| pair.map(|(key, value)| (key.len() + value.len()) as u64)).sum()
     }
 
+    /// What `export` returns, if this view has stored blocks to pass on.
+    fn stored_blocks(&self, _start: &Bytes, _block_bytes: usize) -> Option<BlockScan> {
+        None
+    }
+
     /// Adds the keys of a range in which this view may differ from the keyspace at its applied index, in any order.
     fn overlaid_keys(&self, _range: &KeyRange, _keys: &mut Vec<Bytes>) -> Result<()> {
         Ok(())
@@ -256,6 +294,16 @@ pub(crate) fn check_keys(name: KeyspaceName, batch: &KvBatch) -> Result<()> {
             op.key().get(..op.key().len().min(40)).unwrap_or_default().escape_ascii()
         ))),
     }
+}
+
+/// Fails unless [`Store::ingest`] can take a batch after the key `last`.
+pub(crate) fn check_ingested(name: KeyspaceName, last: &Bytes, batch: &KvBatch) -> Result<()> {
+    let keys = std::iter::once(last).chain(batch.ops.iter().map(KvOp::key));
+    let deletes = !batch.deleted_ranges.is_empty() || batch.ops.iter().any(|op| op.value().is_none());
+    if deletes || !keys.is_sorted_by(|one, next| one < next) {
+        return Err(Fault::corruption(format!("keyspace {name} can ingest only values whose keys ascend")));
+    }
+    check_keys(name, batch)
 }
 
 /// The same changes with a delete for each key of a deleted range, for an engine that cannot delete ranges.

@@ -287,6 +287,43 @@ impl<'p> Packed<'p> {
         self.body.len()
     }
 
+    /// Whether the formats before 5 lack its kind.
+    pub(super) fn needs_format_5(&self) -> bool {
+        ![PLAIN, LZ4].contains(&self.kind)
+    }
+
+    /// The form for another node: the bytes, and then the kind.
+    pub(super) fn into_exported(self) -> Bytes {
+        let mut bytes = self.body.into_owned();
+        bytes.reserve_exact(1);
+        bytes.push(self.kind);
+        bytes.into()
+    }
+
+    /// `None` if it claims to be larger than a message between nodes. `zstandard` has its own limit.
+    pub(super) fn from_exported(bytes: &'p [u8]) -> Option<Packed<'p>> {
+        let (&kind, body) = bytes.split_last()?;
+        let claimed = match kind {
+            LZ4 => u32::from_le_bytes(*body.first_chunk()?),
+            PREFIXED => u32::from_le_bytes(*body.get(4..)?.first_chunk()?),
+            _ => 0,
+        };
+        (claimed as usize <= base::limits::PEER_MESSAGE_BYTES_MAX).then(|| Packed { body: body.into(), kind })
+    }
+
+    /// The plain bytes; `None` if no compressor can have made this.
+    pub(super) fn unpack(self) -> Option<Bytes> {
+        let Packed { body, kind } = self;
+        Some(Bytes::from(match kind {
+            PLAIN => body.into_owned(),
+            LZ4 => decompressed(&body)?,
+            PREFIXED => prefixes::expand(&decompressed(body.get(4..)?)?)?,
+            ZSTD => zstandard::decompress(body.get(4..)?)?,
+            PREFIXED_ZSTD => prefixes::expand(&zstandard::decompress(body.get(4..)?)?)?,
+            _ => return None,
+        }))
+    }
+
     pub(super) fn compressor(&self) -> Compressor {
         match self.kind {
             PLAIN => Compressor::None,
@@ -350,15 +387,7 @@ pub(super) fn check(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Opt
 
 /// The plain bytes of a stored block; `None` if they are damaged.
 pub(super) fn restore(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
-    let Packed { body, kind } = check(stored, place, keyring)?;
-    Some(Bytes::from(match kind {
-        PLAIN => body.into_owned(),
-        LZ4 => decompressed(&body)?,
-        PREFIXED => prefixes::expand(&decompressed(body.get(4..)?)?)?,
-        ZSTD => zstandard::decompress(body.get(4..)?)?,
-        PREFIXED_ZSTD => prefixes::expand(&zstandard::decompress(body.get(4..)?)?)?,
-        _ => return None,
-    }))
+    check(stored, place, keyring)?.unpack()
 }
 
 fn decompressed(body: &[u8]) -> Option<Vec<u8>> {

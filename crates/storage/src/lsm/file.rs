@@ -216,6 +216,22 @@ impl TableFile {
             .ok_or_else(|| self.damage(extent.offset))
     }
 
+    /// The same for blocks that follow each other, with one read.
+    pub(super) fn read_all_packed(&self, extents: &[Extent]) -> Result<Vec<Packed<'static>>> {
+        let Some(first) = extents.first() else { return Ok(Vec::new()) };
+        let bytes = extents.iter().fold(0, |sum, extent| extent.bytes.saturating_add(sum));
+        let stored = self.read_stored(&*self.descriptor()?, Extent { offset: first.offset, bytes })?;
+        let mut rest = &stored[..];
+        let check = |extent: &Extent| {
+            rest.split_off(..extent.bytes as usize)
+                .and_then(|stored| {
+                    block::check(stored.to_vec(), self.place(extent.offset), &self.files.keyring)
+                })
+                .ok_or_else(|| self.damage(extent.offset))
+        };
+        extents.iter().map(check).collect()
+    }
+
     /// Bytes of the file, unchecked.
     pub(super) fn read_stored(&self, file: &dyn OpenFile, extent: Extent) -> Result<Vec<u8>> {
         if extent.offset.saturating_add(extent.bytes.into()) > self.bytes.load(Ordering::Relaxed) {

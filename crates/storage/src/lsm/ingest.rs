@@ -1,4 +1,4 @@
-//! Ingestion: a sorted stream of pairs becomes the tables of an empty keyspace, without a memtable or a compaction
+//! Ingestion: a sorted stream of pairs or blocks becomes the tables of an empty keyspace, without a memtable or a compaction
 //! (`docs/decisions/116-ingestion.md`).
 //!
 //! Invariants: views and crashes see all pairs or none, because one commit of the manifest adopts the tables. Until then their files
@@ -11,15 +11,15 @@ use base::LogIndex;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::block::Entry;
+use super::block::{Block, Entry, Packed};
 use super::job::Job;
 use super::keyspace::Keyspace;
 use super::run::Run;
 use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
 use super::{LsmStore, Shared, commit, label};
-use crate::store::{check_keys, no_keyspace};
-use crate::{DiskReservation, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store};
+use crate::store::{ImportedBlock, check_ingested, no_keyspace};
+use crate::{DiskReservation, Fault, FaultKind, KeyspaceName, KvBatch, KvOp, Purpose, Result, Store};
 
 pub(super) struct Ingestion {
     name: KeyspaceName,
@@ -28,20 +28,26 @@ pub(super) struct Ingestion {
     bytes: u64,
     last: Bytes,
     /// The pairs, while they are too few for a file of their own.
-    held: KvBatch,
+    held: Vec<(KvBatch, Option<ImportedBlock>)>,
     file: Option<FileWriter>,
     table: Option<TableWriter>,
     tables: Vec<Arc<Table>>,
 }
 
-/// See [`Store::ingest`].
-pub(super) fn add(shared: &Shared, keyspace: &Keyspace, batch: &KvBatch, purpose: Purpose) -> Result<()> {
+/// See [`Store::ingest`]. If there is a block, the batch has its pairs.
+pub(super) fn add(
+    shared: &Shared,
+    keyspace: &Keyspace,
+    batch: &KvBatch,
+    block: Option<&ImportedBlock>,
+    purpose: Purpose,
+) -> Result<()> {
     let mut state = keyspace.ingestion.lock();
     let begun = state.take().unwrap_or_else(|| Ingestion::begin(shared, keyspace.name, purpose));
     let added = begun.and_then(|mut ingestion| {
         check_usable(shared, keyspace)?;
-        ingestion.check(batch)?;
-        poison_unless_full(shared, ingestion.add(shared, batch))?;
+        check_ingested(keyspace.name, &ingestion.last, batch)?;
+        poison_unless_full(shared, ingestion.add(shared, batch, block))?;
         Ok(ingestion)
     });
     state.insert(added).as_ref().map(drop).map_err(Fault::clone)
@@ -54,7 +60,8 @@ pub(super) fn finish(store: &LsmStore, keyspace: &Arc<Keyspace>) -> Result<()> {
     let adopted = ingestion.and_then(|mut ingestion| {
         check_usable(shared, keyspace)?;
         if ingestion.file.is_none() {
-            return store.fill(keyspace.name, &ingestion.held);
+            let held = ingestion.held.into_iter().flat_map(|(batch, _)| batch.ops);
+            return store.fill(keyspace.name, &Vec::from_iter(held).into());
         }
         poison_unless_full(shared, ingestion.end_table(0))?;
         adopt(shared, keyspace, Run::new(&ingestion.tables))
@@ -100,54 +107,60 @@ impl Ingestion {
             space: Arc::new(Mutex::new(shared.options.budget.reserve(purpose, 0)?)),
             bytes: 0,
             last: Bytes::new(),
-            held: KvBatch::default(),
+            held: Vec::new(),
             file: None,
             table: None,
             tables: Vec::new(),
         }))
     }
 
-    fn check(&self, batch: &KvBatch) -> Result<()> {
-        let keys = std::iter::once(&self.last).chain(batch.ops.iter().map(|op| op.key()));
-        let deletes = !batch.deleted_ranges.is_empty() || batch.ops.iter().any(|op| op.value().is_none());
-        if deletes || !keys.is_sorted_by(|one, next| one < next) {
-            return Err(Fault::corruption(format!(
-                "keyspace {} can ingest only values whose keys ascend",
-                self.name
-            )));
-        }
-        check_keys(self.name, batch)
-    }
-
-    fn add(&mut self, shared: &Shared, batch: &KvBatch) -> Result<()> {
+    fn add(&mut self, shared: &Shared, batch: &KvBatch, block: Option<&ImportedBlock>) -> Result<()> {
         let Some(last) = batch.ops.last() else { return Ok(()) };
         self.last = last.key().clone();
         self.bytes += batch.size_bytes() as u64;
         if self.bytes < shared.options.small_table_bytes() {
-            self.held.ops.extend_from_slice(&batch.ops);
+            self.held.push((batch.clone(), block.cloned()));
             return Ok(());
         }
-        let held = std::mem::take(&mut self.held);
-        held.ops
-            .iter()
-            .chain(&batch.ops)
-            .try_for_each(|op| self.push(shared, (op.key().clone(), op.value().cloned())))
+        for (batch, block) in std::mem::take(&mut self.held) {
+            self.write(shared, &batch, block.as_ref())?;
+        }
+        self.write(shared, batch, block)
     }
 
-    fn push(&mut self, shared: &Shared, entry: Entry) -> Result<()> {
-        if let (Some(file), Some(table)) = (&mut self.file, &mut self.table)
-            && !table.ends_before(file, &entry, true)
+    fn write(&mut self, shared: &Shared, batch: &KvBatch, block: Option<&ImportedBlock>) -> Result<()> {
+        let entry = |op: &KvOp| (op.key().clone(), op.value().cloned());
+        // A table has one kind of keys.
+        if let (Some(block), Some(first), Some(last)) = (block, batch.ops.first(), batch.ops.last())
+            && first.key().first() == last.key().first()
         {
-            return table.push(file, entry);
+            let decoded = Block::new(block.plain.clone()).zip(Packed::from_exported(&block.exported));
+            let (block, packed) = decoded.expect("the import has decoded it");
+            let (file, table) = self.table_for(shared, &entry(first))?;
+            let packed = file.imported(&block, packed);
+            return table.push_block(file, &block, packed);
         }
-        self.end_table(shared.options.small_table_bytes())?;
+        batch.ops.iter().map(entry).try_for_each(|entry| {
+            let (file, table) = self.table_for(shared, &entry)?;
+            table.push(file, entry)
+        })
+    }
+
+    fn table_for(&mut self, shared: &Shared, next: &Entry) -> Result<(&mut FileWriter, &mut TableWriter)> {
+        if let (Some(file), Some(table)) = (&self.file, &self.table)
+            && table.ends_before(file, next, true)
+        {
+            self.end_table(shared.options.small_table_bytes())?;
+        }
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(FileWriter::create(&shared.files, self.space.clone())?),
         };
-        file.compress_for(self.name);
-        self.table = Some(TableWriter::begin(file, &shared.options, entry)?);
-        Ok(())
+        let table = self.table.get_or_insert_with(|| {
+            file.compress_for(self.name);
+            TableWriter::before(file, &shared.options, &next.0)
+        });
+        Ok((file, table))
     }
 
     /// Also ends the file if it has so many bytes.

@@ -168,6 +168,23 @@ impl Merge {
         }
     }
 
+    /// In a forward merge without an end: steps over the blocks right after the current entry that come before all other sources. See
+    /// [`RunCursor::take_unread_blocks`]. The merge must not seek afterwards.
+    #[inline]
+    pub(super) fn take_unread_blocks(
+        &mut self,
+        bytes_max: u64,
+        take: impl FnMut(Packed<'static>, &[u8]),
+    ) -> Result<()> {
+        let is_at_end = |source: &usize| matches!(&self.sources[*source], Source::Run(cursor) if cursor.is_at_block_end());
+        let Some(current) = self.current.filter(is_at_end) else { return Ok(()) };
+        let end = self.heads.last().map(|other| self.sources[*other].key().to_vec());
+        match &mut self.sources[current] {
+            Source::Run(cursor) => cursor.take_unread_blocks(end.as_deref(), bytes_max, take),
+            Source::Memtable(_) => Ok(()),
+        }
+    }
+
     /// Whether the rest of the current source's block comes before all other sources.
     #[inline]
     fn is_alone(&self, current: &RunCursor) -> bool {

@@ -112,6 +112,38 @@ impl RunCursor {
         Ok(Some((self.block.clone(), packed)))
     }
 
+    pub(super) fn is_at_block_end(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// At the end of a block in a forward scan: steps over the table's next blocks whose keys are below `end`, without decompressing
+    /// them. `take` gets each with its key in the index. Does nothing in a table with tombstones or holes.
+    pub(super) fn take_unread_blocks(
+        &mut self,
+        end: Option<&[u8]>,
+        bytes_max: u64,
+        mut take: impl FnMut(Packed<'static>, &[u8]),
+    ) -> Result<()> {
+        let table = self.table().filter(|table| table.facts.tombstones == 0 && table.facts.holes.is_empty());
+        let Some((table, mut position)) = table.zip(self.position) else { return Ok(()) };
+        let (mut extents, mut bounds, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < bytes_max
+            && let Some(bound) =
+                self.index.key(position + 1).filter(|bound| end.is_none_or(|end| *bound < end))
+        {
+            position += 1;
+            let extent = table.extent(&self.index, position)?;
+            bytes += u64::from(extent.bytes);
+            extents.push(extent);
+            bounds.push(bound);
+        }
+        for (packed, bound) in table.file.read_all_packed(&extents)?.into_iter().zip(bounds) {
+            take(packed, bound);
+        }
+        self.position = Some(position);
+        Ok(())
+    }
+
     /// Steps forward through the block up to a tombstone, and adds the entries to a chunk that ends with the current one.
     #[inline]
     pub(super) fn extend(&mut self, pairs_max: usize, chunk: &mut Chunk) {

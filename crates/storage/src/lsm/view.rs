@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base::LogIndex;
 use bytes::Bytes;
 
+use super::export;
 use super::filter::KeyHash;
 use super::keyspace::{Current, Keyspace};
 use super::live;
@@ -13,7 +14,7 @@ use super::merge::Merge;
 use super::prefetch::{GROUP_KEYS, Prefetched};
 use super::sample::Population;
 use crate::cursor::warm_value;
-use crate::{Chunk, Cursor, Direction, KeyRange, Pair, Result, Scan, View};
+use crate::{BlockScan, Chunk, Cursor, Direction, KeyRange, Pair, Result, Scan, View};
 
 /// A cursor looks up this many keys like its view. Most need no more, and so allocate nothing for it.
 const PLAIN_LOOKUPS: u8 = 3;
@@ -85,6 +86,16 @@ impl View for LsmView {
                 Err(fault) => Some(Err(view.take()?.0.note(fault))),
             }
         }))
+    }
+
+    fn stored_blocks(&self, start: &Bytes, block_bytes: usize) -> Option<BlockScan> {
+        let (keyspace, Current { version, sequence, .. }) = (self.keyspace.clone(), &self.current);
+        let merge = Merge::new(&version.memtables, &version.layers, *sequence, false);
+        // Without a table, the receiver applies the keyspace's compressor.
+        let compressor =
+            version.layers.first().and_then(|run| run.table(0)?.file.compressor_of(keyspace.name));
+        let blocks = export::merged(merge, start, block_bytes, compressor.unwrap_or_default());
+        Some(Box::new(blocks.map(move |block| block.map_err(|fault| keyspace.note(fault)))))
     }
 
     fn applied_index(&self) -> Result<LogIndex> {

@@ -98,6 +98,16 @@ impl FileWriter {
         }
     }
 
+    /// The same for a block of another node. That node may know the keyspace's compressor before this one, so only the default is replaced,
+    /// and a kind that this directory's format lacks.
+    pub(super) fn imported<'p>(&self, block: &'p Block, packed: Packed<'p>) -> Packed<'p> {
+        match self.compressor {
+            None if packed.needs_format_5() => Packed::compressed(block.bytes(), None),
+            Some(_) if packed.compressor() == Compressor::default() => self.converted(block, packed),
+            _ => packed,
+        }
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
@@ -155,7 +165,14 @@ impl FileWriter {
 
 impl TableWriter {
     pub(super) fn begin(out: &mut FileWriter, options: &StoreOptions, first: Entry) -> Result<Self> {
-        let mut writer = TableWriter {
+        let mut writer = TableWriter::before(out, options, &first.0);
+        writer.push(out, first)?;
+        Ok(writer)
+    }
+
+    /// The caller must add the entry or the block with this key next.
+    pub(super) fn before(out: &FileWriter, options: &StoreOptions, first: &[u8]) -> Self {
+        TableWriter {
             start: out.bytes(),
             block_bytes: options.block_bytes,
             table_bytes: options.table_bytes,
@@ -165,13 +182,11 @@ impl TableWriter {
             hashes: Vec::new(),
             tombstones: 0,
             // A slice would keep the whole block or Raft entry in memory for as long as the table exists.
-            first: Bytes::copy_from_slice(&first.0),
+            first: Bytes::copy_from_slice(first),
             last: Bytes::new(),
             untried: 0,
             untried_next: 0,
-        };
-        writer.push(out, first)?;
-        Ok(writer)
+        }
     }
 
     /// Adds an entry whose key is above all earlier ones.

@@ -10,8 +10,8 @@ use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
 use super::disk::{Checked, DiskPart, Handle};
-use crate::store::check_keys;
-use crate::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, Result, Scan, Store, View, codec};
+use crate::store::{check_ingested, check_keys};
+use crate::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, Purpose, Result, Scan, Store, View, codec};
 
 /// A flush rewrites the records once they are larger than this and than twice the live data.
 const REWRITE_BYTES_MIN: u64 = 256 * 1024;
@@ -44,6 +44,8 @@ struct Keyspace {
     /// Keys that may have versions that no view needs.
     stale: Vec<Bytes>,
     is_damaged: bool,
+    /// The pairs of an unfinished ingestion. A crash loses them.
+    ingested: KvBatch,
 }
 
 struct Version {
@@ -127,6 +129,19 @@ impl Store for MemoryStore {
         disk.append(DiskPart::Store, Some(name), &apply_record(name, LogIndex(0), batch))?;
         keyspace.apply(batch, LogIndex(0));
         Ok(())
+    }
+
+    fn ingest(&self, name: KeyspaceName, batch: &KvBatch, _: Purpose) -> Result<()> {
+        let keyspace = self.keyspace(name)?;
+        let ingested = &mut keyspace.lock().ingested.ops;
+        check_ingested(name, &ingested.last().map(|op| op.key().clone()).unwrap_or_default(), batch)?;
+        ingested.extend_from_slice(&batch.ops);
+        Ok(())
+    }
+
+    fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {
+        let ingested = std::mem::take(&mut self.keyspace(name)?.lock().ingested);
+        self.fill(name, &ingested)
     }
 
     fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {
@@ -267,6 +282,7 @@ impl Keyspace {
             views: BTreeMap::new(),
             stale: Vec::new(),
             is_damaged: false,
+            ingested: KvBatch::default(),
         }))
     }
 

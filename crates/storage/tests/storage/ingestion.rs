@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::LogIndex;
 use storage::file_system::FileSystem;
-use storage::memory::{Accident, MemoryFileSystem};
+use storage::memory::{Accident, MemoryDisk, MemoryFileSystem};
 use storage::{
     DiskStore, FaultKind, Keyring, KvBatch, KvOp, MigrationLimits, Purpose, Result, Store, StoreOptions,
 };
@@ -31,10 +31,18 @@ fn pairs(count: u64) -> Map {
 /// Does what the receiver of a snapshot does. Flushes of other work come in between.
 fn install(store: &DiskStore, pairs: &Map) -> Result<()> {
     store.create_keyspace(keyspace(1))?;
-    for chunk in
-        Vec::from_iter(pairs.clone().into_iter().map(|(key, value)| KvOp::Put { key, value })).chunks(2)
-    {
-        store.ingest(keyspace(1), &chunk.to_vec().into(), Purpose::Background)?;
+    let (source, _) = MemoryDisk::new().open()?;
+    source.create_keyspace(keyspace(1))?;
+    source.fill(
+        keyspace(1),
+        &Vec::from_iter(pairs.clone().into_iter().map(|(key, value)| KvOp::Put { key, value })).into(),
+    )?;
+    for (number, block) in storage::export(&*source.view(keyspace(1))?, &"a".into(), 200).enumerate() {
+        let block = storage::import(block?.bytes)?;
+        match number % 3 {
+            0 => store.ingest(keyspace(1), block.pairs(), Purpose::Background)?,
+            _ => store.ingest_block(keyspace(1), &block, Purpose::Background)?,
+        }
         store.flush()?;
     }
     assert!(read_all(store, 1)?.is_empty());

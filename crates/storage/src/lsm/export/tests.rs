@@ -1,0 +1,168 @@
+//! Moves keyspaces between two stores.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use base::{Generation, ReplicaId, ShardId};
+
+use super::*;
+use crate::files::PRIVATE_FILE;
+use crate::kv::key_after;
+use crate::lsm::LsmStore;
+use crate::lsm::block::{COMPRESSED_BYTES, LZ4, PLAIN, PREFIXED_ZSTD, ZSTD};
+use crate::memory_file_system::MemoryFileSystem;
+use crate::{Keyring, KeyspaceName, KvBatch, Purpose, Store, StoreOptions};
+
+const NAME: KeyspaceName =
+    KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
+const BLOCK_BYTES: usize = 1024;
+
+/// An encrypted store with its own keys. Without a compressor, it has a format before 5.
+fn store(compressor: Option<Compressor>) -> Result<LsmStore> {
+    let options = StoreOptions {
+        block_bytes: BLOCK_BYTES,
+        table_bytes: 8 << 10,
+        has_threads: false,
+        file_system: Arc::new(MemoryFileSystem::default()),
+        keyring: Keyring::generate(false),
+        ..StoreOptions::default()
+    };
+    let store = LsmStore::open(Path::new("/"), options)?;
+    store.allow_edits();
+    if let Some(compressor) = compressor {
+        store.allow_prefixes();
+        *store.shared.files.compressors.lock() = Box::new(move |_| compressor);
+    }
+    store.create_keyspace(NAME)?;
+    Ok(store)
+}
+
+fn write(store: &LsmStore, change: impl FnOnce(&mut KvBatch)) -> Result<()> {
+    let mut batch = KvBatch::default();
+    change(&mut batch);
+    store.apply(NAME, &batch, store.applied_index(NAME)?.next())
+}
+
+fn loaded(compressor: Compressor) -> Result<LsmStore> {
+    let store = store(Some(compressor))?;
+    for number in 0..1_000 {
+        write(&store, |batch| batch.put(format!("d{number:03}"), format!("{number:0150}")))?;
+        write(&store, |batch| batch.put(format!("i{number:020}"), "entry"))?;
+    }
+    store.flush().map(|()| store)
+}
+
+fn blocks(store: &LsmStore, start: &Bytes) -> Result<Vec<ExportedBlock>> {
+    export(&*store.view(NAME)?, start, BLOCK_BYTES).collect()
+}
+
+fn pairs(store: &LsmStore) -> Result<Vec<(Bytes, Bytes)>> {
+    store.view(NAME)?.scan(KeyRange::prefix(""), Direction::Forward).collect()
+}
+
+fn copy<'b>(
+    blocks: impl IntoIterator<Item = &'b ExportedBlock>,
+    compressor: Option<Compressor>,
+) -> Result<LsmStore> {
+    let store = store(compressor)?;
+    for block in blocks {
+        store.ingest_block(NAME, &import(block.bytes.clone())?, Purpose::Background)?;
+    }
+    store.finish_ingestion(NAME)?;
+    assert!(store.verify(u64::MAX)? && store.damaged().is_empty());
+    Ok(store)
+}
+
+fn stored_kinds(store: &LsmStore) -> Result<BTreeSet<u8>> {
+    let mut kinds = BTreeSet::new();
+    for run in &store.shared.get(NAME)?.version().runs {
+        for table in run.tables() {
+            let index = table.index(false)?;
+            for position in 0..index.len() {
+                kinds.extend(table.file.read_packed(table.extent(&index, position)?)?.into_exported().last());
+            }
+        }
+    }
+    kinds.remove(&PLAIN);
+    Ok(kinds)
+}
+
+#[test]
+fn blocks_are_compressed_again_only_for_a_directory_that_cannot_have_their_kind() -> Result<()> {
+    let source = loaded(Compressor::Zstd)?;
+    write(&source, |batch| batch.put("d500", "new"))?;
+    COMPRESSED_BYTES.set(0);
+    let blocks = blocks(&source, &Bytes::new())?;
+    let (moved, compressed_bytes) = (copy(&blocks, Some(Compressor::Lz4))?, COMPRESSED_BYTES.get());
+    assert!(compressed_bytes < 2 * BLOCK_BYTES, "{compressed_bytes}");
+    assert_eq!(stored_kinds(&moved)?, [ZSTD, PREFIXED_ZSTD].into());
+    let older = copy(&blocks, None)?;
+    assert_eq!(stored_kinds(&older)?, [LZ4].into());
+    for (key, value) in pairs(&source)? {
+        assert_eq!(
+            [moved.view(NAME)?.get(&key)?, older.view(NAME)?.get(&key)?],
+            [Some(value.clone()), Some(value)]
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn only_live_values_travel_wherever_an_export_is_resumed() -> Result<()> {
+    let source = loaded(Compressor::Lz4)?;
+    let keys = |step| (0..1_000).step_by(step).map(|number| format!("d{number:03}"));
+    write(&source, |batch| batch.delete_range(KeyRange::new("d103", "d141")))?;
+    write(&source, |batch| keys(1).skip(900).for_each(|key| batch.put(key, vec![1; 150])))?;
+    write(&source, |batch| keys(37).for_each(|key| batch.delete(key)))?;
+    source.flush()?;
+    write(&source, |batch| keys(53).for_each(|key| batch.put(key, "flushed")))?;
+    source.flush()?;
+    write(&source, |batch| keys(71).for_each(|key| batch.delete(key)))?;
+    write(&source, |batch| batch.delete_range(KeyRange::new("d703", "d741")))?;
+    let (all, expected) = (blocks(&source, &Bytes::new())?, pairs(&source)?);
+    for sent in (0..all.len()).rev().step_by(13) {
+        let rest = blocks(&source, &key_after(&all[sent].bound))?;
+        assert!(
+            pairs(&copy(all[..=sent].iter().chain(&rest), Some(Compressor::Lz4))?)? == expected,
+            "{sent}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_damaged_block_ends_the_export_and_is_reported() -> Result<()> {
+    let source = loaded(Compressor::Lz4)?;
+    let (version, system) = (source.shared.get(NAME)?.version(), &source.shared.options.file_system);
+    let table = version.runs[0].table(0).expect("flushed");
+    let mut contents = vec![0; table.facts.end() as usize];
+    table.file.open()?.read_at(&mut contents, 0).expect("readable");
+    contents[u64::midpoint(table.facts.start, table.facts.index.offset) as usize] ^= 1;
+    system.replace_file(&table.file.path(), &contents, PRIVATE_FILE)?;
+    let mut blocks = export(&*source.view(NAME)?, &Bytes::new(), BLOCK_BYTES);
+    let fault = blocks.find_map(Result::err).expect("noticed");
+    assert!(fault.message.contains("is damaged in the block") && blocks.next().is_none(), "{fault}");
+    assert_eq!(source.damaged().len(), 1);
+    Ok(())
+}
+
+#[test]
+fn foreign_bytes_cause_no_panic_and_bring_no_tombstone() -> Result<()> {
+    for compressor in [Compressor::Lz4, Compressor::Zstd] {
+        let blocks = blocks(&loaded(compressor)?, &Bytes::new())?;
+        for bytes in [&blocks[0].bytes, &blocks[blocks.len() - 2].bytes] {
+            for bit in 0..8 * bytes.len() {
+                let mut changed = bytes.to_vec();
+                changed[bit / 8] ^= 1 << (bit % 8);
+                drop((import(changed.into()), import(bytes.slice(..bit / 8))));
+            }
+        }
+    }
+    let mut builder = BlockBuilder::default();
+    builder.push(b"a", None);
+    for what in ["a tombstone", "no entry"] {
+        assert!(import(builder.finish(|plain| Packed::plain(plain).into_exported())).is_err(), "{what}");
+    }
+    Ok(())
+}
