@@ -62,6 +62,8 @@ pub enum Bug {
     ReadBeforeFirstCommit,
     /// Snapshots lack the retry records.
     SnapshotWithoutRetryRecords,
+    /// A snapshot continues where an older one for the same replica was interrupted.
+    SnapshotContinuesAnother,
     /// The cache of the Raft log keeps entries that were overwritten.
     CacheKeepsTruncated,
     /// A new leader evaluates against proposals of its earlier term that were dropped.
@@ -280,6 +282,7 @@ impl Bug {
         ("duplicate-from-uncommitted", Bug::DuplicateFromUncommitted),
         ("read-before-first-commit", Bug::ReadBeforeFirstCommit),
         ("snapshot-without-retry-records", Bug::SnapshotWithoutRetryRecords),
+        ("snapshot-continues-another", Bug::SnapshotContinuesAnother),
         ("cache-keeps-truncated", Bug::CacheKeepsTruncated),
         ("evaluate-against-dropped", Bug::EvaluateAgainstDropped),
         ("change-before-first-commit", Bug::ChangeBeforeFirstCommit),

@@ -7,7 +7,8 @@
 mod damaged;
 mod early_messages;
 pub(crate) mod flush;
-pub(crate) mod install;
+mod install;
+pub(crate) mod receiver;
 mod removals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use tokio::sync::oneshot;
 use self::damaged::KnownDamage;
 use self::early_messages::EarlyMessages;
 use self::flush::Flushed;
+use self::receiver::KeptSnapshots;
 use crate::clock_bound;
 use crate::fault::FaultLatch;
 use crate::handle::ReplicaHandle;
@@ -61,6 +63,7 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     /// a leader that does not know of the removal may send them a snapshot.
     pub(crate) dropped: Mutex<BTreeSet<ReplicaId>>,
     early_messages: Mutex<EarlyMessages>,
+    kept_snapshots: KeptSnapshots,
     stop_flushing: Mutex<Option<oneshot::Sender<()>>>,
 }
 
@@ -116,6 +119,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                     generations: Mutex::default(),
                     dropped: Mutex::default(),
                     early_messages: Mutex::default(),
+                    kept_snapshots: KeptSnapshots::default(),
                     stop_flushing: Mutex::new(None),
                 }),
             };
@@ -475,6 +479,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         Box::pin(async move {
             let _changing = self.inner.changing.lock().await;
             self.inner.context.stopping.store(true, Ordering::SeqCst);
+            self.inner.kept_snapshots.clear();
             let shards = self.inner.shards.load_full();
             let catalog = self.inner.catalog.load_full();
             shards.values().for_each(|running| running.shared.stop());

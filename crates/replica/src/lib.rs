@@ -84,7 +84,7 @@ pub use catalog_machine::CatalogMachine;
 pub use fault::FaultLatch;
 pub use group::LEASE_MAX;
 pub use handle::ReplicaHandle;
-pub use host::install::SnapshotReceiver;
+pub use host::receiver::SnapshotReceiver;
 pub use host::{HostOf, ReplicaStatus};
 pub use host_context::{CompactionPolicy, HostOptions};
 pub use machine::{EvaluateContext, ReadView, StateMachine};

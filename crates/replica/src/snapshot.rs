@@ -6,6 +6,9 @@
 //! acknowledges the snapshot. Always holds: before that write the replica has its old state, after it the new one. A
 //! snapshot contains the membership at its index.
 
+mod chunk;
+mod delivery;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,13 +16,16 @@ use base::{LogIndex, ReplicaId, ShardId, Term};
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::eraftpb::{Message, MessageType};
-use storage::{Direction, Fault, KeyRange, KvBatch, Scan, View};
+use storage::{Fault, KvBatch, View};
 
-use crate::membership::MEMBERSHIP_KEY;
+pub use self::chunk::{Blocks, CHUNK_BYTES, Chunk, Chunks};
+pub(crate) use self::chunk::{batch_of, check_values};
+pub(crate) use self::delivery::OUTAGE_MAX;
+pub use self::delivery::{Step, Undelivered};
 use crate::pace::{Priority, Task};
 
-/// The approximate size of keys and values in one chunk.
-pub const CHUNK_BYTES: usize = 256 * 1024;
+/// The name by which `PSDB_LOG` selects the messages about refused snapshots.
+const LOG_TARGET: &str = "replica::install";
 
 /// Describes a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -48,7 +54,8 @@ pub struct SnapshotHeader {
     pub membership: Bytes,
 }
 
-type Check = fn(&KvBatch) -> storage::Result<()>;
+/// Faults if the state machine could not read keys and values.
+pub(crate) type Check = fn(&KvBatch) -> storage::Result<()>;
 type Contain = Box<dyn Fn(&Fault) -> bool + Send + Sync>;
 
 /// A snapshot to send. The receiver's answer must be passed to the sender's replica before the offer is dropped.
@@ -56,7 +63,6 @@ pub struct SnapshotOffer {
     /// Describes the snapshot.
     pub header: SnapshotHeader,
     view: Arc<dyn View>,
-    /// Faults if the state machine could not read keys and values.
     check: Check,
     contain: Contain,
     attempt: Arc<Attempt>,
@@ -68,18 +74,24 @@ pub(crate) struct Attempt {
     pub(crate) task: Task,
     /// Set when the offer is dropped.
     pub(crate) has_ended: AtomicBool,
+    /// Set by the owner loop when the snapshot should not continue after an interruption.
+    pub(crate) is_outdated: AtomicBool,
+    /// Whether the receiver can take blocks.
+    has_blocks: bool,
+    /// Whether it has more than one chunk of blocks.
+    is_worth_resuming: AtomicBool,
 }
 
-/// Keys and values, in key order.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(map)]
-pub struct Chunk {
-    /// The pairs.
-    #[cbor(n(0), with = "base::cbor::bytes")]
-    pub pairs: Vec<(Bytes, Bytes)>,
-    /// CRC-32 of all keys and values, each after its length.
-    #[n(1)]
-    pub checksum: u32,
+impl Attempt {
+    pub(crate) fn new(task: Task, has_blocks: bool) -> Attempt {
+        Attempt {
+            task,
+            has_ended: false.into(),
+            is_outdated: false.into(),
+            has_blocks,
+            is_worth_resuming: false.into(),
+        }
+    }
 }
 
 impl Drop for SnapshotOffer {
@@ -115,85 +127,16 @@ impl SnapshotOffer {
     pub fn contain(&self, fault: &Fault) -> bool {
         (self.contain)(fault)
     }
-
-    /// The chunks after the key `after`, so that an interrupted attempt can continue, or all of them.
-    pub fn chunks(&self, after: Option<&Bytes>) -> Chunks {
-        // Keys that begin with a zero byte belong to the store.
-        let start = after.map_or(Bytes::from_static(&[1]), |key| [key, &[0][..]].concat().into());
-        Chunks {
-            scan: self.view.scan(KeyRange { start, end: None }, Direction::Forward),
-            check: self.check,
-            task: self.task().clone(),
-        }
-    }
-}
-
-/// Iterates over the chunks of a snapshot.
-pub struct Chunks {
-    scan: Scan,
-    task: Task,
-    check: Check,
-}
-
-impl Iterator for Chunks {
-    type Item = storage::Result<Chunk>;
-
-    fn next(&mut self) -> Option<storage::Result<Chunk>> {
-        self.task.clone().run(|| self.read())
-    }
-}
-
-impl Chunks {
-    fn read(&mut self) -> Option<storage::Result<Chunk>> {
-        let (mut pairs, mut bytes) = (Vec::new(), 0);
-        while bytes < CHUNK_BYTES
-            && let Some(pair) = self.scan.next()
-        {
-            match pair {
-                Ok((key, value)) => {
-                    bytes += key.len() + value.len();
-                    pairs.push((key, value));
-                }
-                Err(fault) => return Some(Err(fault)),
-            }
-        }
-        // The receiver would refuse a damaged value again and again, and the sender would never learn why.
-        let mut of_machine = KvBatch::default();
-        for (key, value) in pairs.iter().filter(|(key, _)| key != MEMBERSHIP_KEY) {
-            of_machine.put(key.clone(), value.clone());
-        }
-        (!pairs.is_empty()).then(|| (self.check)(&of_machine).map(|()| Chunk::new(pairs)))
-    }
-}
-
-impl Chunk {
-    /// A chunk with its checksum.
-    pub fn new(pairs: Vec<(Bytes, Bytes)>) -> Chunk {
-        let checksum = checksum(&pairs);
-        Chunk { pairs, checksum }
-    }
-
-    /// The chunk as a batch, or `None` if its checksum is wrong.
-    pub fn into_batch(self) -> Option<KvBatch> {
-        if checksum(&self.pairs) != self.checksum {
-            return None;
-        }
-        let mut batch = KvBatch::default();
-        self.pairs.into_iter().for_each(|(key, value)| batch.put(key, value));
-        Some(batch)
-    }
-}
-
-fn checksum(pairs: &[(Bytes, Bytes)]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
-    for slice in pairs.iter().flat_map(|(key, value)| [key, value]) {
-        hasher.update(&(slice.len() as u64).to_le_bytes());
-        hasher.update(slice);
-    }
-    hasher.finalize()
 }
 
 impl SnapshotHeader {
+    /// Logs why the snapshot is refused.
+    pub(crate) fn refuse(&self, reason: &str) -> NotInstalled {
+        let (shard, sender) = (self.shard, self.from);
+        tracing::warn!(target: LOG_TARGET, %shard, %sender, reason, "refused a snapshot of another node");
+        NotInstalled::Damaged
+    }
+
     /// The message of a replica that has the snapshot: its log matches up to the last covered entry.
     pub(crate) fn acknowledgement(&self) -> Message {
         Message {
@@ -215,6 +158,8 @@ pub enum NotInstalled {
     NotNeeded(Box<Message>),
     /// The snapshot is damaged, incomplete or outdated. It may be sent again.
     Damaged,
+    /// The receiver has the snapshot up to this key, and a new stream may continue after it.
+    Incomplete(Bytes),
     /// The disk of the receiving node has no room for it.
     NoSpace,
     /// The receiving node has a fault and stops.

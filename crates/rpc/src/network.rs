@@ -189,22 +189,20 @@ impl Transport for Network {
     }
 
     fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer) {
-        let inner = &self.inner;
-        let local = inner.local.read().clone();
-        let (Some(link), Some(local)) = (self.link(to), local) else { return };
+        let (inner, network) = (&self.inner, self.clone());
+        let (Some(_), Some(local)) = (self.link(to), inner.local.read().clone()) else { return };
+        let destination = Box::new(move || {
+            let link = network.link(to)?;
+            Some(network.inner.context.destination_through(link.health().relay, to, &link.address))
+        });
         let sender = Sender {
             peer: to,
-            address: link.address.clone(),
-            relay: link.health().relay,
+            destination,
             context: inner.context.clone(),
+            streams: inner.sending.clone(),
             local,
         };
-        let sending = inner.sending.clone();
-        inner.handle.spawn(async move {
-            // Closed when the network stops.
-            let Ok(_permit) = sending.acquire().await else { return };
-            sender.send(offer).await;
-        });
+        inner.handle.spawn(async move { sender.send(offer).await });
     }
 }
 

@@ -1,24 +1,25 @@
 //! Sends snapshots to other nodes, and receives them.
 //!
-//! [`crate::Network`] sends the snapshots that leaders offer, and `server` receives them. Each attempt has a
+//! [`crate::Network`] sends the snapshots that leaders offer, and `server` receives them. Each stream has a
 //! connection of its own, so that it delays nothing else. The node's scheduler sets its pace.
 //! Always holds: a snapshot is installed only if its end has arrived, after as many chunks as were sent. A
-//! failed attempt is dropped, and the leader offers another snapshot.
+//! broken stream is continued by another (`replica::snapshot`), or the leader offers another snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{HybridClock, NodeId};
+use bytes::Bytes;
 use replica::SnapshotReceiver;
-use replica::snapshot::{Chunk, NotInstalled, SnapshotOffer};
+use replica::snapshot::{CHUNK_BYTES, Chunk, NotInstalled, SnapshotOffer, Step, Undelivered};
 use storage::Fault;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use crate::clock::{hear, tell};
-use crate::connection;
+use crate::connection::{self, Destination};
 use crate::context::Context;
 use crate::grpc::PeerClient;
 use crate::messages::raft_message::RaftMessage;
@@ -36,9 +37,10 @@ const INSTALL_WAIT: Duration = Duration::from_secs(120);
 /// One attempt to send a snapshot to another node.
 pub(crate) struct Sender {
     pub(crate) peer: NodeId,
-    pub(crate) address: String,
-    /// The node through which the link to it goes.
-    pub(crate) relay: Option<NodeId>,
+    /// The way to it now. After a broken link, it may have another address or relay.
+    pub(crate) destination: Box<dyn Fn() -> Option<Destination> + Send + Sync>,
+    /// Limits the streams of all snapshots. It is closed when the network stops.
+    pub(crate) streams: Arc<Semaphore>,
     pub(crate) context: Arc<Context>,
     pub(crate) local: Arc<dyn Service>,
 }
@@ -47,7 +49,7 @@ impl Sender {
     /// Sends a snapshot, and passes the reply of the other node to the replica that offered it.
     pub(crate) async fn send(&self, offer: SnapshotOffer) {
         let (shard, peer) = (offer.header.shard, self.peer);
-        match self.attempt(&offer).await {
+        match offer.deliver(|step| self.stream(&offer, step)).await {
             Ok(message) => {
                 self.context.snapshots.sent.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(%shard, %peer, "a snapshot has arrived");
@@ -60,81 +62,99 @@ impl Sender {
         }
     }
 
-    async fn attempt(&self, offer: &SnapshotOffer) -> Result<raft::eraftpb::Message, String> {
-        let destination = self.context.destination_through(self.relay, self.peer, &self.address);
+    async fn stream(&self, offer: &SnapshotOffer, step: Step) -> Result<raft::eraftpb::Message, Undelivered> {
+        let failed = |reason: &str| Undelivered::Failed(reason.to_owned());
+        // Questions to a node that is gone must not delay the snapshots that replace its copies.
+        let _permit = match step {
+            Step::Send(_) => Some(self.streams.acquire().await.map_err(|_| failed("this node is stopping"))?),
+            Step::Ask => None,
+        };
+        let destination =
+            (self.destination)().ok_or_else(|| failed("the other node has no address any more"))?;
         let channel =
-            connection::connect(destination, self.context.options.dead_after.max(connection::BULK_PATIENCE))
-                .await?;
-        let mut client = PeerClient::new(channel);
+            connection::connect(destination, self.context.options.dead_after.max(connection::BULK_PATIENCE));
+        let mut client = PeerClient::new(channel.await.map_err(Undelivered::Interrupted)?);
         let (parts, mut outgoing) = mpsc::channel(1);
         let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));
+        let is_first = step == Step::Send(Bytes::new());
         // Both end, or the first failure ends the other one.
-        let feed = self.feed(offer, parts);
-        let call =
-            async { client.install_snapshot(outgoing).await.map_err(|status| status.message().to_owned()) };
-        let mut call = std::pin::pin!(call);
+        let feed = self.feed(offer, step, parts);
+        let mut call = std::pin::pin!(client.install_snapshot(outgoing));
         let answer = tokio::select! {
-            // The reply of the other node explains more than the end of its stream.
             biased;
-            answer = &mut call => answer?,
+            answer = &mut call => answer,
             fed = feed => {
                 fed?;
-                timeout(INSTALL_WAIT, call).await.map_err(|_| "it was not installed in time".to_owned())??
+                timeout(INSTALL_WAIT, call).await.map_err(|_| failed("it was not installed in time"))?
             }
         };
         match answer {
-            SnapshotAnswer::Progress(message) => {
-                message.try_into().map_err(|error: base::Error| error.message)
+            Ok(SnapshotAnswer::Progress(message)) => {
+                message.try_into().map_err(|error: base::Error| failed(&error.message))
             }
-            SnapshotAnswer::Damaged => Err("it was damaged in transit".to_owned()),
+            Ok(SnapshotAnswer::Position(key)) => Err(Undelivered::Position(key)),
+            Ok(SnapshotAnswer::Damaged) => Err(failed("it was damaged in transit")),
+            // The other node is busy or full, and has kept nothing.
+            Err(status) if is_first && status.code() == Code::ResourceExhausted => {
+                Err(failed(status.message()))
+            }
+            Err(status) => Err(Undelivered::Interrupted(connection::reason_of(status))),
         }
     }
 
-    /// Sends the parts, as fast as the pace allows and the other node accepts them.
-    async fn feed(&self, offer: &SnapshotOffer, parts: mpsc::Sender<SnapshotPart>) -> Result<(), String> {
+    /// Sends the parts, as fast as the pace allows and the other node accepts them. If the stream ends early, its reply has the reason.
+    async fn feed(
+        &self,
+        offer: &SnapshotOffer,
+        step: Step,
+        parts: mpsc::Sender<SnapshotPart>,
+    ) -> Result<(), Undelivered> {
         let (hello, clock) = (self.context.identity.hello(self.peer), tell(&self.context.clock));
         send_part(
             &parts,
             SnapshotPart::Start { hello: Box::new(hello), clock, header: offer.header.clone() },
         )
         .await?;
-        let mut chunks = read_ahead(offer);
+        let Step::Send(after) = step else { return send_part(&parts, SnapshotPart::Ask).await };
+        let mut chunks = read_ahead(offer, after);
         let mut sent = 0;
-        while let Some(chunk) = chunks.recv().await {
+        while !parts.is_closed() {
+            let read = chunks
+                .recv()
+                .await
+                .ok_or_else(|| Undelivered::Failed("its reader has stopped".to_owned()))?;
+            let Some(chunk) = read else { break };
             let chunk = chunk.map_err(|fault| {
                 let reason = fault.to_string();
                 if !offer.contain(&fault) {
                     self.local.fault(fault);
                 }
-                reason
+                Undelivered::Failed(reason)
             })?;
-            let bytes = bytes(&chunk);
-            offer.task().pace(bytes as u64).await;
+            let bytes = chunk.size_bytes() as u64;
+            offer.task().pace(bytes).await;
             send_part(&parts, SnapshotPart::Chunk(chunk)).await?;
-            self.context.snapshots.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            self.context.snapshots.bytes.fetch_add(bytes, Ordering::Relaxed);
             sent += 1;
         }
         send_part(&parts, SnapshotPart::End { chunks: sent }).await
     }
 }
 
-async fn send_part(parts: &mpsc::Sender<SnapshotPart>, part: SnapshotPart) -> Result<(), String> {
+/// Does nothing if the stream has ended.
+async fn send_part(parts: &mpsc::Sender<SnapshotPart>, part: SnapshotPart) -> Result<(), Undelivered> {
     let sent = timeout(PART_WAIT, parts.send(part)).await;
-    let sent = sent.map_err(|_| "the other node accepts no more data".to_owned())?;
-    sent.map_err(|_| "the stream has ended".to_owned())
-}
-
-fn bytes(chunk: &Chunk) -> usize {
-    chunk.pairs.iter().map(|(key, value)| key.len() + value.len()).sum()
+    sent.map(drop).map_err(|_| Undelivered::Interrupted("the other node accepts no more data".to_owned()))
 }
 
 /// Reads the chunks of a snapshot ahead, on a thread that may block. Ends when they are no longer needed.
-fn read_ahead(offer: &SnapshotOffer) -> mpsc::Receiver<storage::Result<Chunk>> {
+/// `None` follows the last chunk, so that a reader that has panicked does not seem complete.
+fn read_ahead(offer: &SnapshotOffer, after: Bytes) -> mpsc::Receiver<Option<storage::Result<Chunk>>> {
     let (chunks, taken) = mpsc::channel(CHUNKS_AHEAD);
-    let read = offer.chunks(None);
+    let read = offer.chunks(after, CHUNK_BYTES);
     tokio::task::spawn_blocking(move || {
-        for chunk in read {
-            let last = chunk.is_err();
+        for chunk in read.map(Some).chain([None]) {
+            let last = matches!(chunk, Some(Err(_)));
             if chunks.blocking_send(chunk).is_err() || last {
                 break;
             }
@@ -179,6 +199,7 @@ async fn fill(
                 }
                 taken += 1;
             }
+            Some(SnapshotPart::Ask) => return Ok(Err(receiver.incomplete().await)),
             Some(SnapshotPart::End { chunks }) if chunks == taken => return Ok(Ok(receiver)),
             Some(SnapshotPart::End { .. } | SnapshotPart::Start { .. }) | None => {
                 return Ok(Err(NotInstalled::Damaged));
@@ -198,6 +219,7 @@ fn answer(installed: Result<raft::eraftpb::Message, NotInstalled>) -> Result<Sna
         Ok(message) => message,
         Err(NotInstalled::NotNeeded(message)) => *message,
         Err(NotInstalled::Damaged) => return Ok(SnapshotAnswer::Damaged),
+        Err(NotInstalled::Incomplete(key)) => return Ok(SnapshotAnswer::Position(key)),
         Err(NotInstalled::NoSpace) => {
             return Err(Status::resource_exhausted("its disk has no room for the snapshot"));
         }

@@ -5,98 +5,31 @@
 //! refused before it replaces anything.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::limits::CLOCK_AHEAD_MS_MAX;
 use base::{LogIndex, NodeId, ReplicaId, ShardId, Timestamp};
 use raft::eraftpb::{Message, MessageType};
 use storage::fault::FaultKind;
-use storage::{
-    Fault, KEY_BYTES_MAX, KeyspaceName, KvBatch, LogBatch, Purpose, RaftLog, ReplicaLogState, View,
-};
+use storage::{Fault, KeyspaceName, LogBatch, Purpose, RaftLog, ReplicaLogState, View};
 use tokio::sync::oneshot;
 
 use super::HostOf;
+use super::receiver::{Incoming, SnapshotReceiver, stop};
 use crate::group::term_max;
-use crate::host_context::{HostContext, try_flush};
+use crate::host_context::try_flush;
 use crate::machine::StateMachine;
-use crate::membership::{MEMBERSHIP_KEY, Membership, stored_membership};
+use crate::membership::{Membership, stored_membership};
 use crate::metrics::count;
 use crate::open;
-use crate::pace::{Kind, Task};
-use crate::snapshot::{Chunk, NotInstalled, SnapshotHeader};
+use crate::snapshot::{NotInstalled, SnapshotHeader};
 use crate::space::encode_room;
 use crate::transport::Urgency;
 
-/// The name by which `PSDB_LOG` selects the messages of this file.
-const LOG_TARGET: &str = "replica::install";
-
-/// A snapshot that is being received. It fills a new generation of its replica's keyspace, because the attempt of an
-/// earlier leader may still be under way. If it is dropped before it is installed, the keyspace is removed.
-pub struct SnapshotReceiver {
-    context: Arc<HostContext>,
-    header: SnapshotHeader,
-    name: KeyspaceName,
-    /// Faults if the state machine could not read keys and values.
-    check: fn(&KvBatch) -> storage::Result<()>,
-    /// When this is stopped, the snapshot is given up. That of the catalog never is.
-    purpose: Option<Purpose>,
-    task: Task,
-    installed: bool,
-}
-
-impl SnapshotReceiver {
-    /// Adds the next chunk. Fails with `Damaged` if its checksum is wrong, or if it cannot be part of a snapshot.
-    pub async fn add(&mut self, chunk: Chunk) -> Result<(), NotInstalled> {
-        if self.purpose.is_some_and(|purpose| !self.context.disk.allows(purpose)) {
-            return Err(NotInstalled::NoSpace);
-        }
-        let name = self.name;
-        let bytes: usize = chunk.pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let batch = chunk.into_batch().ok_or(NotInstalled::Damaged)?;
-        self.check_chunk(&batch).map_err(|fault| self.header.refuse(&fault.message))?;
-        *self.context.receiving.lock().entry(name).or_default() += bytes as u64;
-        let purpose = self.purpose.unwrap_or(Purpose::Compaction);
-        let task = self.task.clone();
-        let added =
-            self.context.blocking(move |store| task.run(|| store.ingest(name, &batch, purpose))).await;
-        added.map_err(|fault| self.give_up(fault))?;
-        self.task.pace(bytes as u64).await;
-        Ok(())
-    }
-
-    fn give_up(&self, fault: Fault) -> NotInstalled {
-        match fault.kind {
-            FaultKind::Full => NotInstalled::NoSpace,
-            FaultKind::Corruption => self.header.refuse(&fault.message),
-            _ => stop(&self.context, fault),
-        }
-    }
-
-    fn check_chunk(&self, batch: &KvBatch) -> storage::Result<()> {
-        let is_key = |key: &[u8]| key.first() >= MEMBERSHIP_KEY.first() && key.len() <= KEY_BYTES_MAX;
-        if !batch.ops.iter().all(|op| is_key(op.key())) {
-            return Err(Fault::corruption("it has a key that only the store uses"));
-        }
-        let of_machine = batch.ops.iter().filter(|op| op.key() != MEMBERSHIP_KEY);
-        (self.check)(&Vec::from_iter(of_machine.cloned()).into())
-    }
-}
-
-impl Drop for SnapshotReceiver {
-    fn drop(&mut self) {
-        self.context.receiving.lock().remove(&self.name);
-        if self.installed {
-            return;
-        }
-        let (context, name) = (self.context.clone(), self.name);
-        self.context.options.spawner.blocking(Box::new(move || {
-            if let Err(fault) = context.options.store.drop_keyspace(name) {
-                context.latch.set(fault.context("removing an unfinished snapshot"));
-            }
-        }));
-    }
-}
+/// How often the host decides whether it still keeps a snapshot without a stream.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The replica of a shard that this node has.
 struct Present {
@@ -127,13 +60,6 @@ impl SnapshotHeader {
             ));
         }
         Ok(())
-    }
-
-    /// Logs why the snapshot is refused.
-    fn refuse(&self, reason: &str) -> NotInstalled {
-        let (shard, sender) = (self.shard, self.from);
-        tracing::warn!(target: LOG_TARGET, %shard, %sender, reason, "refused a snapshot of another node");
-        NotInstalled::Damaged
     }
 }
 
@@ -167,7 +93,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         }
     }
 
-    /// Begins to receive a snapshot from the node `from`.
+    /// Begins to receive a snapshot from the node `from`, or continues one whose stream has broken.
     pub async fn begin_snapshot(
         &self,
         from: NodeId,
@@ -187,28 +113,45 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             // The first generation is reserved for `create_replica`, which may be running now.
             _ => (open::FIRST_GENERATION, Purpose::Background),
         };
+        if let Some(receiver) = self.inner.kept_snapshots.resume(&header) {
+            return Ok(receiver);
+        }
         let purpose = (header.shard != CATALOG_SHARD).then_some(purpose);
         let generation = self.inner.new_generation(header.to, current);
         let name = KeyspaceName { shard: header.shard, replica: header.to, generation };
         let context = self.inner.context.clone();
         let check = if header.shard == CATALOG_SHARD { C::check } else { S::check };
-        let task = context.scheduler.begin(Kind::SnapshotReceived, Some(header.shard));
-        task.set_peer(from);
-        let receiver = SnapshotReceiver {
-            context: context.clone(),
+        let receiver = self.inner.kept_snapshots.begin(Incoming::new(
+            context.clone(),
+            from,
             header,
             name,
             check,
             purpose,
-            task,
-            installed: false,
-        };
-        context.receiving.lock().insert(name, 0);
+        ));
+        self.watch_kept_snapshot(name);
         context
             .blocking(move |store| store.create_keyspace(name))
             .await
             .map_err(|fault| stop(&context, fault))?;
         Ok(receiver)
+    }
+
+    fn watch_kept_snapshot(&self, name: KeyspaceName) {
+        // A weak reference, so that the task does not keep the host alive.
+        let inner = Arc::downgrade(&self.inner);
+        let is_kept = move || {
+            let Some(host) = inner.upgrade().map(|inner| HostOf { inner }) else { return false };
+            host.inner.kept_snapshots.review(name, |header| {
+                let is_older = |here: Present| (here.name.replica, here.commit) < (header.to, header.index);
+                !host.is_dropped(header.to) && host.present(header.shard).is_none_or(is_older)
+            })
+        };
+        self.inner.context.options.spawner.spawn(Box::pin(async move {
+            while is_kept() {
+                tokio::time::sleep(REVIEW_INTERVAL).await;
+            }
+        }));
     }
 
     /// Replaces the state of the replica, or an older replica of the shard, by a complete snapshot. On return, the
@@ -225,10 +168,9 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         installed.await.unwrap_or(Err(NotInstalled::Damaged))
     }
 
-    async fn install(&self, mut receiver: SnapshotReceiver) -> Result<Message, NotInstalled> {
-        let (header, name) = (receiver.header.clone(), receiver.name);
-        let finished = receiver.context.blocking(move |store| store.finish_ingestion(name)).await;
-        finished.map_err(|fault| receiver.give_up(fault))?;
+    async fn install(&self, receiver: SnapshotReceiver) -> Result<Message, NotInstalled> {
+        let (header, name) = (receiver.incoming.header.clone(), receiver.incoming.name);
+        receiver.finish().await?;
         self.check_complete(&header, name)?;
         // Later, the installation would have to wait for space, and no replica could be dropped meanwhile.
         let context = &self.inner.context;
@@ -262,7 +204,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if older.is_none() && self.reopen_if_newer(&header).await.map_err(|fault| stop(context, fault))? {
             return Err(NotInstalled::NotNeeded(Box::new(header.acknowledgement())));
         }
-        receiver.installed = true;
+        receiver.incoming.is_installed.store(true, Ordering::SeqCst);
         self.replace(name, &header, older).await.map_err(|fault| stop(context, fault))?;
         count(&context.metrics.snapshots_installed, 1);
         Ok(header.acknowledgement())
@@ -373,12 +315,6 @@ fn has_covered_entries(
     }
     let entries = log.entries(header.to, header.index, header.index.next(), 1)?;
     Ok(entries.first().is_some_and(|entry| entry.term == header.index_term))
-}
-
-/// Stops the node because of a storage fault.
-fn stop(context: &HostContext, fault: Fault) -> NotInstalled {
-    context.latch.set(fault.clone());
-    NotInstalled::Fault(fault)
 }
 
 fn check_needed(header: &SnapshotHeader, commit: LogIndex) -> Result<(), NotInstalled> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::id::CATALOG_SHARD;
+use base::versions::Feature;
 use base::{LogIndex, NodeId, ReplicaId};
 
 use super::Owner;
@@ -39,9 +40,21 @@ impl Sending {
     }
 }
 
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.0.values().for_each(|(_, attempt)| attempt.is_outdated.store(true, Ordering::SeqCst));
+    }
+}
+
 impl<M: StateMachine> Owner<M> {
-    /// Handles the answers of the attempts that have ended, and then forgets these.
+    /// Marks the attempts that are outdated. Handles the answers of the attempts that have ended, and then forgets these.
     pub(super) fn end_snapshots(&mut self) -> storage::Result<()> {
+        for (to, (index, attempt)) in &self.sending.0 {
+            let is_member = self.memberships.current().nodes.contains_key(to);
+            if !self.group.leads() || !is_member || self.group.log().term_of(*index).is_none() {
+                attempt.is_outdated.store(true, Ordering::SeqCst);
+            }
+        }
         let ended = self.sending.ended();
         if !ended.is_empty() {
             // One batch has room for the whole channel, so it has the answers.
@@ -96,7 +109,8 @@ impl<M: StateMachine> Owner<M> {
             };
             self.trace(|| Event::Offers { to, index });
             let view = self.snapshot_view(view);
-            let attempt = Arc::new(Attempt { task: self.snapshot_task(to, node), has_ended: false.into() });
+            let has_blocks = self.context.cluster_version.get().has(Feature::ResumedSnapshots);
+            let attempt = Arc::new(Attempt::new(self.snapshot_task(to, node), has_blocks));
             self.sending.0.insert(to, (index, attempt.clone()));
             let shared = self.shared.clone();
             let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));

@@ -1,19 +1,26 @@
 //! The kinds of background work, and their priorities.
 
 /// Which work goes first. While tasks of two neighbouring priorities wait, the higher one gets three times as much.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, minicbor::Encode, minicbor::Decode)]
+#[cbor(index_only)]
 pub enum Priority {
     /// Nobody waits for it, so it takes only a part of what it could have.
+    #[n(0)]
     Idle,
     /// Everything else.
+    #[n(1)]
     Routine,
     /// Moves and reshards.
+    #[n(2)]
     Growth,
     /// Compactions.
+    #[n(3)]
     Compaction,
     /// It replaces a lost or outdated copy.
+    #[n(4)]
     Repair,
     /// It never waits, because it would fail or make clients wait.
+    #[n(5)]
     Urgent,
 }
 

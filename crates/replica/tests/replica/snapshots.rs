@@ -1,10 +1,12 @@
-//! A snapshot that takes long, while its shard is written to.
+//! A snapshot that takes long, while its shard is written to or its link breaks.
 
 use std::time::Duration;
 
 use base::NodeId;
-use replica::MemberChange;
-use replica::snapshot::SnapshotOffer;
+use base::versions::Feature;
+use bytes::Bytes;
+use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer, Step, Undelivered};
+use replica::{MemberChange, SnapshotReceiver};
 
 use crate::support::{Cluster, SHARD, initial, machine_command};
 
@@ -32,6 +34,7 @@ async fn group_with_offer() -> (Cluster, SnapshotOffer) {
     cluster.start(LEADER).await;
     cluster.start(LEARNER).await;
     cluster.create(&[LEADER], &initial()).await;
+    cluster.node(LEADER).host.follow_cluster_version(Feature::ResumedSnapshots.since());
     write(&cluster, LOG_ENTRIES).await;
     cluster.keep_snapshots();
     let leader = cluster.handle(LEADER);
@@ -80,4 +83,76 @@ async fn a_snapshot_becomes_urgent_while_the_log_still_has_the_entries_after_it(
     drop(offer);
     settle().await;
     assert_eq!(cluster.keep_snapshots().len(), 0);
+}
+
+/// One for each pair.
+fn chunks(offer: &SnapshotOffer, after: Bytes) -> Vec<Chunk> {
+    offer.chunks(after, 1).collect::<Result<_, _>>().expect("readable")
+}
+
+async fn stream(cluster: &Cluster, header: &SnapshotHeader) -> SnapshotReceiver {
+    cluster.node(LEARNER).host.begin_snapshot(LEADER, header.clone()).await.expect("needed")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_continues_only_with_an_intact_chunk_at_its_position() {
+    let (cluster, offer) = group_with_offer().await;
+    let all = chunks(&offer, Bytes::new());
+    let mut broken = stream(&cluster, &offer.header).await;
+    broken.add(all[0].clone()).await.expect("added");
+
+    let mut next = stream(&cluster, &offer.header).await;
+    let NotInstalled::Incomplete(position) = next.incomplete().await else { panic!("it was kept") };
+    assert_eq!(chunks(&offer, position.clone()), all[1..]);
+    let mut undecodable = all[1].blocks.clone().expect("of version 22");
+    undecodable.exported[0].truncate(3);
+    let damaged = Chunk { checksum: !all[1].checksum, ..all[1].clone() };
+    for wrong in [all[0].clone(), all[2].clone(), damaged, Chunk::of_blocks(undecodable)] {
+        assert_eq!(next.add(wrong).await, Err(NotInstalled::Incomplete(position.clone())));
+    }
+    for chunk in &all[1..] {
+        next.add(chunk.clone()).await.expect("added");
+    }
+    let host = &cluster.node(LEARNER).host;
+    host.install_snapshot(next).await.expect("installed");
+    assert_eq!(broken.add(all[1].clone()).await, Err(NotInstalled::Damaged));
+    assert_eq!(host.install_snapshot(broken).await, Err(NotInstalled::Damaged));
+    write(&cluster, 1).await;
+    assert_eq!(host.replicas()[0].applied, cluster.node(LEADER).host.replicas()[0].applied);
+    assert!(host.receiving().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_keeps_a_snapshot_until_another_begins_or_its_time_ends() {
+    let (cluster, offer) = group_with_offer().await;
+    let (first, host) = (chunks(&offer, Bytes::new()).remove(0), &cluster.node(LEARNER).host);
+    for index in [offer.header.index, offer.header.index.next()] {
+        let header = SnapshotHeader { index, ..offer.header.clone() };
+        stream(&cluster, &header).await.add(first.clone()).await.expect("it begins anew");
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(host.receiving().len(), 1);
+    }
+    tokio::time::sleep(Duration::from_secs(40)).await;
+    assert!(host.receiving().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_gives_up_without_an_answer_without_progress_or_without_its_replica() {
+    let (mut cluster, offer) = group_with_offer().await;
+    chunks(&offer, Bytes::new());
+    let broken = || Undelivered::Interrupted("broken".to_owned());
+    let questions = async |answer: Undelivered| {
+        let mut count = 0;
+        let take = |step| {
+            count += u32::from(step == Step::Ask);
+            std::future::ready(Err(if step == Step::Ask { answer.clone() } else { broken() }))
+        };
+        offer.deliver(take).await.expect_err("never acknowledged");
+        count
+    };
+    assert_eq!(questions(broken()).await, 240);
+    assert_eq!(questions(Undelivered::Position("k".into())).await, 9);
+    assert_eq!(questions(Undelivered::Position(Bytes::new())).await, 1);
+    cluster.stop(LEADER).await;
+    assert_eq!(questions(broken()).await, 0);
 }

@@ -1,6 +1,7 @@
 //! The messages of a snapshot's stream.
 
 use base::Timestamp;
+use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use replica::snapshot::{Chunk, SnapshotHeader};
 
@@ -28,10 +29,13 @@ pub(crate) enum SnapshotPart {
     /// The last part.
     #[n(2)]
     End {
-        /// The number of chunks that were sent.
+        /// The number of chunks that were sent on this stream.
         #[n(0)]
         chunks: u64,
     },
+    /// In place of chunks and the end: asks for the receiver's position. Since version 22.
+    #[n(3)]
+    Ask,
 }
 
 /// The reply to a snapshot.
@@ -45,4 +49,7 @@ pub(crate) enum SnapshotAnswer {
     /// The snapshot was damaged or incomplete, and may be sent again.
     #[n(1)]
     Damaged,
+    /// The receiver has the snapshot up to this key. Only for a stream that has asked, or has had blocks.
+    #[n(2)]
+    Position(#[cbor(n(0), with = "base::cbor::bytes")] Bytes),
 }

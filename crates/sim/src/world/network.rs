@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{HybridClock, NodeId, ReplicaId, ShardId, Timestamp};
+use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use replica::Urgency;
 use replica::bugs::Bug;
-use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer};
+use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer, Step, Undelivered};
 use router::Host;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -24,8 +25,10 @@ use tokio::time::Instant;
 use super::World;
 use crate::options::Kind;
 
-/// Number of pairs in a chunk of a simulated snapshot. It is small, so that there are many chunks.
-const CHUNK_PAIRS: usize = 40;
+/// The size of a chunk of a simulated snapshot. It is small, so that there are many chunks.
+const CHUNK_BYTES: usize = 4096;
+/// The same in runs of a single group, whose state is tiny.
+const GROUP_CHUNK_BYTES: usize = 256;
 /// How long the sender of a snapshot waits for its installation, in seconds.
 const INSTALL_SECONDS_MAX: u64 = 10;
 
@@ -84,8 +87,12 @@ pub(crate) struct Frame {
     pub(crate) messages: Vec<Message>,
 }
 
-/// A chunk of a snapshot; `None` after the last one.
-type Part = Option<Chunk>;
+/// What follows the start of a snapshot's stream.
+enum Part {
+    Chunk(Chunk),
+    End,
+    Ask,
+}
 
 impl Network {
     /// Replaces the conditions, and returns the previous ones.
@@ -315,71 +322,102 @@ impl World {
     /// Sends a snapshot to a node, and the answer back. This runs in the sender's process, and the receiving end runs
     /// in the other process.
     pub(crate) async fn transfer_snapshot(self: Arc<Self>, from: NodeId, to: NodeId, offer: SnapshotOffer) {
-        let shard = offer.header.shard;
-        if !self.transmit(from, to).await || self.network.is_gone(offer.header.to) {
-            return;
+        match offer.deliver(|step| self.snapshot_stream(from, to, &offer, step)).await {
+            // The answer to a snapshot has no time.
+            Ok(answer) => self.deliver(
+                to,
+                from,
+                offer.header.shard,
+                Frame { clock: Timestamp::default(), messages: vec![answer] },
+            ),
+            Err(reason) => self.trace(&format!("a snapshot from {from} to {to} is lost: {reason}")),
         }
-        let Some(process) = self.node(to).process() else { return };
+    }
+
+    async fn snapshot_stream(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        offer: &SnapshotOffer,
+        step: Step,
+    ) -> Result<Message, Undelivered> {
+        if self.network.is_gone(offer.header.to) {
+            return Err(Undelivered::Failed("its replica is gone".to_owned()));
+        }
+        if !self.transmit(from, to).await {
+            return Err(broken());
+        }
+        let process = self.node(to).process().ok_or_else(broken)?;
         let (parts, arriving) = mpsc::channel(2);
         let (tell, told) = oneshot::channel();
-        let Some(sender) = self.node(from).process() else { return };
-        let clock = self.tell_clock(from, sender.host.clock());
-        drop(sender);
+        let clock = self.tell_clock(from, self.node(from).process().ok_or_else(broken)?.host.clock());
         let receiving = receive(process.host.clone(), from, clock, offer.header.clone(), arriving);
         process.spawn(Box::pin(async move {
             // The sender may have ended.
             let _ = tell.send(receiving.await);
         }));
         drop(process);
-        if !self.send_parts(from, to, &offer, parts).await {
-            self.trace(&format!("a snapshot from {from} to {to} is lost"));
-            return;
-        }
+        self.send_parts(from, to, offer, step, parts).await?;
         let outcome = tokio::time::timeout(Duration::from_secs(INSTALL_SECONDS_MAX), told).await;
-        let Ok(Ok(installed)) = outcome else { return };
-        let answer = match installed {
-            Ok(message) => message,
-            Err(NotInstalled::NotNeeded(message)) => *message,
-            Err(NotInstalled::Damaged | NotInstalled::NoSpace | NotInstalled::Fault(_)) => return,
+        let (Ok(Ok(installed)), true) = (outcome, self.transmit(to, from).await) else {
+            return Err(broken());
         };
-        if self.transmit(to, from).await {
-            // The answer to a snapshot has no time.
-            self.deliver(to, from, shard, Frame { clock: Timestamp::default(), messages: vec![answer] });
+        match installed {
+            Ok(message) => Ok(message),
+            Err(NotInstalled::NotNeeded(message)) => Ok(*message),
+            Err(NotInstalled::Incomplete(key)) => Err(Undelivered::Position(key)),
+            Err(other) => Err(Undelivered::Failed(format!("{other:?}"))),
         }
     }
 
-    /// Sends the chunks until the receiver stops. Returns whether all of them arrived.
+    /// Sends the parts until the receiver stops. Its answer then gives the reason.
     async fn send_parts(
         &self,
         from: NodeId,
         to: NodeId,
         offer: &SnapshotOffer,
+        step: Step,
         parts: mpsc::Sender<Part>,
-    ) -> bool {
-        for chunk in offer.chunks(None) {
+    ) -> Result<(), Undelivered> {
+        let Step::Send(after) = step else {
+            let _ = parts.send(Part::Ask).await;
+            return Ok(());
+        };
+        if !after.is_empty() {
+            self.trace(&format!("a snapshot from {from} to {to} continues"));
+        }
+        let chunk_bytes = if self.options.kind() == Kind::Groups { GROUP_CHUNK_BYTES } else { CHUNK_BYTES };
+        for chunk in offer.chunks(after, chunk_bytes) {
             // The sender's process has ended, and its store cannot be read.
-            let Ok(chunk) = chunk else { return false };
-            for pairs in chunk.pairs.chunks(CHUNK_PAIRS) {
-                let mut part = Chunk::new(pairs.to_vec());
-                if self.chance(1) {
-                    part.checksum ^= 1;
-                }
-                if !self.transmit(from, to).await || self.chance(1) {
-                    return false;
-                }
-                for bytes in pairs.iter().flat_map(|(key, value)| [key, value]) {
-                    self.check_arrival(to, bytes, format_args!("a snapshot of {}", offer.header.shard));
-                }
-                if parts.send(Some(part)).await.is_err() {
-                    // The receiver has stopped. Its answer gives the reason.
-                    return true;
-                }
+            let mut chunk = chunk.map_err(|fault| Undelivered::Failed(fault.message))?;
+            offer.task().pace(chunk.size_bytes() as u64).await;
+            if self.chance(1) {
+                chunk.checksum ^= 1;
+            }
+            if !self.transmit(from, to).await || self.chance(1) {
+                return Err(broken());
+            }
+            self.check_chunk_arrival(to, offer.header.shard, &chunk);
+            if parts.send(Part::Chunk(chunk)).await.is_err() {
+                return Ok(());
             }
         }
-        // The receiver may have stopped.
-        let _ = parts.send(None).await;
-        true
+        let _ = parts.send(Part::End).await;
+        Ok(())
     }
+
+    fn check_chunk_arrival(&self, to: NodeId, shard: ShardId, chunk: &Chunk) {
+        let check = |bytes: &Bytes| self.check_arrival(to, bytes, format_args!("a snapshot of {shard}"));
+        chunk.pairs.iter().flat_map(|(key, value)| [key, value]).for_each(check);
+        for exported in chunk.blocks.iter().flat_map(|blocks| &blocks.exported) {
+            let block = storage::import(exported.clone()).expect("the sender has exported it");
+            block.pairs().ops.iter().flat_map(|op| op.value().into_iter().chain([op.key()])).for_each(check);
+        }
+    }
+}
+
+fn broken() -> Undelivered {
+    Undelivered::Interrupted("the link has broken".to_owned())
 }
 
 async fn receive(
@@ -393,8 +431,9 @@ async fn receive(
     let mut receiver = host.begin_snapshot(from, header).await?;
     loop {
         match parts.recv().await {
-            Some(Some(chunk)) => receiver.add(chunk).await?,
-            Some(None) => return host.install_snapshot(receiver).await,
+            Some(Part::Chunk(chunk)) => receiver.add(chunk).await?,
+            Some(Part::Ask) => return Err(receiver.incomplete().await),
+            Some(Part::End) => return host.install_snapshot(receiver).await,
             // The sender gave up or has ended.
             None => return Err(NotInstalled::Damaged),
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base::{NodeId, ReplicaId, ShardId, Timestamp};
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
-use replica::snapshot::{NotInstalled, SnapshotOffer};
+use replica::snapshot::{CHUNK_BYTES, NotInstalled, SnapshotOffer};
 use replica::{HostOf, Membership, ReplicaHandle, Transport, Urgency};
 use storage::KvBatch;
 use storage::memory::MemoryDisk;
@@ -196,7 +196,7 @@ impl Transport for Link {
 async fn install(host: &HostOf<KvMachine, KvMachine>, from: NodeId, offer: &SnapshotOffer) -> Message {
     let installed = async {
         let mut receiver = host.begin_snapshot(from, offer.header.clone()).await?;
-        for chunk in offer.chunks(None) {
+        for chunk in offer.chunks(Default::default(), CHUNK_BYTES) {
             receiver.add(chunk.map_err(NotInstalled::Fault)?).await?;
         }
         host.install_snapshot(receiver).await

@@ -15,7 +15,7 @@ use catalog::{Command, NodeFacts};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
-use replica::snapshot::{NotInstalled, SnapshotOffer};
+use replica::snapshot::{CHUNK_BYTES, NotInstalled, SnapshotOffer};
 use replica::spawn::Work;
 use replica::{CompactionPolicy, HostOptions, Spawner, Transport, Urgency};
 use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest, Peers};
@@ -266,7 +266,7 @@ impl Transport for Process {
             let Some(receiver) = cluster.reach(from, to).await else { return };
             let installed = async {
                 let mut snapshot = receiver.host().begin_snapshot(from, offer.header.clone()).await?;
-                for chunk in offer.chunks(None) {
+                for chunk in offer.chunks(Default::default(), CHUNK_BYTES) {
                     let chunk = chunk.inspect_err(|fault| assert!(offer.contain(fault), "{fault}"));
                     snapshot.add(chunk.map_err(NotInstalled::Fault)?).await?;
                 }

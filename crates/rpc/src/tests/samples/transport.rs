@@ -4,7 +4,7 @@ use base::versions::SUPPORTED;
 use base::{BootId, LogIndex, NodeId, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use replica::snapshot::{Chunk, SnapshotHeader};
+use replica::snapshot::{Blocks, Chunk, SnapshotHeader};
 
 use super::error;
 use crate::messages::frame::{Frame, Numbered, Ping, Pong, RaftMessages};
@@ -110,12 +110,19 @@ pub(in crate::tests) fn snapshot_parts() -> Vec<SnapshotPart> {
         SnapshotPart::Start { hello: Box::new(hello()), clock: clock(), header },
         SnapshotPart::Chunk(chunk),
         SnapshotPart::End { chunks: 1 },
+        SnapshotPart::Chunk(Chunk::of_blocks(Blocks {
+            after: "a".into(),
+            through: "b".into(),
+            exported: vec!["block".into()],
+            priority: replica::pace::Priority::Repair,
+        })),
+        SnapshotPart::Ask,
     ]
 }
 
 pub(in crate::tests) fn snapshot_answers() -> Vec<SnapshotAnswer> {
     let progress = raft_messages().into_iter().map(SnapshotAnswer::Progress);
-    progress.chain([SnapshotAnswer::Damaged]).collect()
+    progress.chain([SnapshotAnswer::Damaged, SnapshotAnswer::Position("key".into())]).collect()
 }
 
 pub(in crate::tests) fn join_requests() -> Vec<JoinRequest> {
