@@ -4,6 +4,7 @@ orders         documents that compress like real ones, and checked operations on
 server         one node of either program, and clients on it
 delay          builds and controls delay.c, the library that delays reads
 slow_disk      rates and latencies while each read of a data file waits
+move           what the move of a replica costs, and what clients notice of it
 beyond_memory  CPU and bytes under a limit of memory
 absence        what a node costs that has missed writes
 """

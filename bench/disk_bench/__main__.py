@@ -8,7 +8,7 @@ from bench.page.documents import Table
 from bench.scale_bench.options import parser_of, positive, program
 from bench.write_bench.table import progress
 
-from . import absence, beyond_memory, slow_disk
+from . import absence, beyond_memory, move, slow_disk
 
 
 def parse_options() -> argparse.Namespace:
@@ -21,7 +21,8 @@ def parse_options() -> argparse.Namespace:
     large = parts.add_parser("beyond-memory", help="a control group limits the server's memory; usually needs root")
     large.add_argument("--memory-mib", type=positive, default=1024, help=f"with the page cache {default}")
     large.add_argument("--control-group", type=Path, help="the parent of the server's group (default: the group of this process)")
-    for part, measure, megabytes in ((slow, slow_disk.measure, 900), (large, beyond_memory.measure, 8000)):
+    moved = parts.add_parser("move", help="a replica moves between two nodes of PSDB")
+    for part, measure, megabytes in ((slow, slow_disk.measure, 900), (large, beyond_memory.measure, 8000), (moved, move.measure, 2150)):
         part.set_defaults(measure=measure)
         part.add_argument("--megabytes", type=positive, default=megabytes, help=f"of orders {default}")
         part.add_argument("--cache-mib", type=positive, default=256, help=f"the server's own cache {default}")
@@ -32,6 +33,8 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.measure is absence.measure and (options.mongod or options.missed_megabytes > options.megabytes):
         parser.error("absence takes no --mongod, and --missed-megabytes must not be above --megabytes")
+    if options.measure is move.measure and options.mongod:
+        parser.error("move takes no --mongod")
     if options.directory and not options.directory.is_dir():
         parser.error(f"there is no directory {options.directory}")
     if "memory_mib" in options and options.memory_mib <= options.cache_mib:

@@ -76,6 +76,11 @@ def slow_disk(output: Output) -> Table:
     return with_ratios(output)
 
 
+@measured_by("bench/disks --program {psdb} move")
+def move(output: Output) -> Table:
+    return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
+
+
 @measured_by(f"bench/disks {BOTH} beyond-memory")
 def beyond_memory(output: Output) -> Table:
     return with_ratios(output)
