@@ -111,6 +111,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
 
     /// Passes on a message of a peer on node `from`. The message is dropped if too many are waiting.
     pub fn receive(&self, from: NodeId, message: Message) {
+        message.entries.iter().for_each(|entry| self.context.scheduler.count_entry(entry.data.len()));
         // Raft allows that messages are lost.
         let _ = self.owner.controls.try_send(Control::Receive(from, message));
     }

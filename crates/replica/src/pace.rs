@@ -4,7 +4,7 @@
 //! the step took, and with its bytes. The node earns CPU time at the rate that clients leave, or at the guaranteed share (`allowance`), and bytes
 //! at the rate of the ceiling. Both are divided by [`Priority`] (`ledger`). A task waits until its last step is paid.
 //!
-//! Always holds: without clients and without a ceiling, no task waits. Every task advances, whatever its priority. The scheduler has no timer and no
+//! Always holds: without clients and without a ceiling, only [`Priority::Idle`] waits. Every task advances, whatever its priority. The scheduler has no timer and no
 //! thread: tasks bring it up to date when they ask.
 
 mod kind;

@@ -97,6 +97,8 @@ impl Attempt {
 impl Drop for SnapshotOffer {
     fn drop(&mut self) {
         self.attempt.has_ended.store(true, Ordering::SeqCst);
+        // A quiesced owner loop keeps the attempt until it wakes.
+        self.attempt.task.hide();
     }
 }
 

@@ -27,6 +27,10 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 const AWAITED_MAX: Duration = Duration::from_secs(2);
 /// The time of [`Priority::Idle`] costs so many times as much.
 const IDLE_PRICE: f64 = 10.0;
+/// It also rests so many times as long as its step took. That leaves the disk to clients that are too few to be noticed.
+const IDLE_REST_FACTOR: u32 = 4;
+/// A larger entry of a leader may be a piece of background work.
+const CLIENT_ENTRY_BYTES_MAX: usize = 16 * 1024;
 
 /// What the operator has set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +89,9 @@ pub(super) struct Record {
     pub(super) awaited: Duration,
     /// What is done, and the total.
     pub(super) progress: Option<(Counter, u64)>,
+    pub(super) is_shown: bool,
+    /// When the current step began, or the earliest time for the next one.
+    turn: Instant,
     bytes: Counter,
     time_account: Account,
     byte_account: Account,
@@ -167,7 +174,7 @@ impl Scheduler {
                 .map(|(done, total)| done.value as f64 / done.value.max(*total).max(1) as f64),
             time_left: task.progress.as_ref().and_then(|(done, total)| done.time_to(*total, now)),
         };
-        state.tasks.values().map(status).collect()
+        state.tasks.values().filter(|task| task.is_shown).map(status).collect()
     }
 
     /// What the tasks of a kind have done.
@@ -178,6 +185,13 @@ impl Scheduler {
     /// Notes a read or a command of a client.
     pub(crate) fn count_operation(&self) {
         self.operations.count();
+    }
+
+    /// Notes an entry that a leader has sent. Its clients wait for this node too.
+    pub(crate) fn count_entry(&self, bytes: usize) {
+        if (1..=CLIENT_ENTRY_BYTES_MAX).contains(&bytes) {
+            self.operations.count();
+        }
     }
 
     pub(super) fn thread_time(&self) -> Duration {
@@ -195,6 +209,8 @@ impl Scheduler {
             computed: Duration::ZERO,
             awaited: Duration::ZERO,
             progress: None,
+            is_shown: true,
+            turn: state.now,
             bytes: Counter::new(0, state.now),
             time_account: state.time.open(),
             byte_account: state.bytes.open(),
@@ -221,7 +237,9 @@ impl Scheduler {
         if task.priority != Priority::Urgent {
             state.counted_s += cpu_s;
         }
-        let price = if task.priority == Priority::Idle { IDLE_PRICE } else { 1.0 };
+        let (price, rest_factor) =
+            if task.priority == Priority::Idle { (IDLE_PRICE, IDLE_REST_FACTOR) } else { (1.0, 0) };
+        task.turn = state.now + (state.now - task.turn).min(AWAITED_MAX) * rest_factor;
         state.time.charge(&mut task.time_account, task.priority, cpu_s * price);
         if task.kind.has_ceiling() && bytes > 0 {
             state.bytes.charge(&mut task.byte_account, task.priority, bytes as f64);
@@ -233,10 +251,12 @@ impl Scheduler {
     /// How long a task must sleep before it asks again. `None` if it is its turn.
     pub(super) fn next_pause(&self, id: TaskId) -> Option<Duration> {
         let state = &mut *self.current();
-        let task = state.tasks.get(&id).expect(LISTED);
+        let task = state.tasks.get_mut(&id).expect(LISTED);
         let wait_s = state.time.wait_s(&task.time_account).max(state.bytes.wait_s(&task.byte_account));
-        let pause = Duration::try_from_secs_f64(wait_s).map_or(PERIOD, |wait| wait.min(PERIOD));
+        let pause = Duration::try_from_secs_f64(wait_s)
+            .map_or(PERIOD, |wait| wait.max(task.turn - state.now).min(PERIOD));
         if pause < WAIT_MIN || task.priority == Priority::Urgent {
+            task.turn = state.now;
             return None;
         }
         state.totals.entry(task.kind).or_default().paused += pause;

@@ -1,6 +1,6 @@
 //! What background work calls. A step is any number of [`Task::run`] and [`Task::wait_for`], and ends with [`Task::pace`].
 //!
-//! Always holds: a task is in the status until its last clone is dropped.
+//! Always holds: a task is in the status until its last clone is dropped, or it is hidden.
 
 use std::sync::Arc;
 
@@ -92,6 +92,11 @@ impl Task {
 
     pub(crate) fn priority(&self) -> Priority {
         self.with(|task| task.priority)
+    }
+
+    /// Takes a task that has ended out of the status.
+    pub(crate) fn hide(&self) {
+        self.with(|task| task.is_shown = false);
     }
 
     pub(crate) fn set_peer(&self, peer: NodeId) {

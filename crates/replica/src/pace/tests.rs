@@ -101,10 +101,11 @@ fn assert_near(found: f64, expected: f64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_clients_nothing_waits_even_on_a_busy_machine() {
+async fn without_clients_only_idle_work_waits_even_on_a_busy_machine() {
     let node = Node::new(Load { other_processes: 1.9, ..IDLE });
-    node.cores(&[Priority::Idle, Priority::Growth]).await;
+    node.cores(&[Priority::Routine, Priority::Growth]).await;
     assert_eq!(node.scheduler.totals(Kind::Reshard).paused, Duration::ZERO);
+    assert_near(node.cores(&[Priority::Idle]).await[0], 0.2);
     assert_eq!(node.scheduler.tasks(), []);
 }
 
@@ -170,6 +171,10 @@ async fn stalled_clients_are_not_gone_and_a_task_is_no_client() {
     assert!(
         has_clients_after(100).await && has_clients_after(1_000).await && !has_clients_after(1_000).await
     );
+    for (entry_bytes, are_clients) in [(100_000, false), (1_000, true)] {
+        (0..100).for_each(|_| node.scheduler.count_entry(entry_bytes));
+        assert_eq!(has_clients_after(100).await, are_clients);
+    }
     // After an idle night, the operations may be those of the morning or of the evening before.
     operate();
     assert!(has_clients_after(8 * 3_600_000).await && !has_clients_after(100).await);

@@ -234,9 +234,7 @@ async fn a_scrub_keeps_its_ceiling_and_continues_after_a_restart() {
         cluster.node(1).router().write(&cx, WriteCommand::new(namespace, large)).await.expect("writes");
     }
     let ceiling = catalog::SettingChange::set("backgroundMaxMiBPerSecond", 1).expect("encodes");
-    router::ClusterBackend::change_settings(cluster.node(1).router(), vec![ceiling])
-        .await
-        .expect("is set");
+    router::ClusterBackend::change_settings(cluster.node(1).router(), vec![ceiling]).await.expect("is set");
     let of_node = async |field: &str| {
         let health = cluster.health(2).await;
         of_nodes(&health, field)[1].as_document().expect("a document").clone()
