@@ -43,6 +43,8 @@ const COMPARED_WORDS: usize = 3;
 
 /// A key with its value. A tombstone has none: it hides older entries of the key.
 pub(super) type Entry = (Bytes, Option<Bytes>);
+/// The same without owners, whose reference counts would cost a merge more than its copies.
+pub(super) type EntryRef<'e> = (&'e [u8], Option<&'e [u8]>);
 
 /// Where a stored block is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -11,7 +11,7 @@ use base::LogIndex;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::block::{Block, Entry, Packed};
+use super::block::{Block, EntryRef, Packed};
 use super::job::Job;
 use super::keyspace::Keyspace;
 use super::run::Run;
@@ -91,6 +91,10 @@ fn check_usable(shared: &Shared, keyspace: &Keyspace) -> Result<()> {
     Ok(())
 }
 
+fn entry(op: &KvOp) -> EntryRef<'_> {
+    (op.key(), op.value().map(|value| &value[..]))
+}
+
 fn poison_unless_full(shared: &Shared, result: Result<()>) -> Result<()> {
     match result {
         Err(fault) if fault.kind == FaultKind::Full => Err(fault),
@@ -129,24 +133,27 @@ impl Ingestion {
     }
 
     fn write(&mut self, shared: &Shared, batch: &KvBatch, block: Option<&ImportedBlock>) -> Result<()> {
-        let entry = |op: &KvOp| (op.key().clone(), op.value().cloned());
         // A table has one kind of keys.
         if let (Some(block), Some(first), Some(last)) = (block, batch.ops.first(), batch.ops.last())
             && first.key().first() == last.key().first()
         {
             let decoded = Block::new(block.plain.clone()).zip(Packed::from_exported(&block.exported));
             let (block, packed) = decoded.expect("the import has decoded it");
-            let (file, table) = self.table_for(shared, &entry(first))?;
+            let (file, table) = self.table_for(shared, entry(first))?;
             let packed = file.imported(&block, packed);
             return table.push_block(file, &block, packed);
         }
         batch.ops.iter().map(entry).try_for_each(|entry| {
-            let (file, table) = self.table_for(shared, &entry)?;
+            let (file, table) = self.table_for(shared, entry)?;
             table.push(file, entry)
         })
     }
 
-    fn table_for(&mut self, shared: &Shared, next: &Entry) -> Result<(&mut FileWriter, &mut TableWriter)> {
+    fn table_for(
+        &mut self,
+        shared: &Shared,
+        next: EntryRef<'_>,
+    ) -> Result<(&mut FileWriter, &mut TableWriter)> {
         if let (Some(file), Some(table)) = (&self.file, &self.table)
             && table.ends_before(file, next, true)
         {
@@ -158,7 +165,7 @@ impl Ingestion {
         };
         let table = self.table.get_or_insert_with(|| {
             file.compress_for(self.name);
-            TableWriter::before(file, &shared.options, &next.0)
+            TableWriter::before(file, &shared.options, next.0)
         });
         Ok((file, table))
     }

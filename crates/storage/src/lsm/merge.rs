@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::block::{Block, Entry, Packed};
+use super::block::{Block, Entry, EntryRef, Packed};
 use super::memtable::{Memtable, MemtableCursor, Sequence};
 use super::run::Run;
 use super::run_cursor::RunCursor;
@@ -199,10 +199,13 @@ impl Merge {
         }
     }
 
-    /// Steps to the next entry, and returns it.
-    pub(super) fn next(&mut self) -> Result<Option<Entry>> {
-        self.advance()?;
-        Ok(self.entry())
+    /// The current entry, for a caller that copies it.
+    #[inline]
+    pub(super) fn entry_ref(&self) -> Option<EntryRef<'_>> {
+        match self.pair() {
+            Some(pair) => Some((pair.key, Some(pair.value))),
+            None => Some((self.sources[self.current?].key(), None)),
+        }
     }
 
     /// The current entry.

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::block::Entry;
 use super::job::Job;
 use super::memtable::Sequence;
 use super::merge::Merge;
@@ -81,18 +80,19 @@ impl Output<'_> {
         let memtables: Vec<_> = job.sealed.iter().map(|sealed| sealed.memtable.clone()).collect();
         let mut merge = Merge::new(&memtables, job.runs(), Sequence::ALL, false);
         merge.seek(range.clone(), Direction::Forward);
-        let next = |merge: &mut Merge| -> Result<Option<Entry>> {
+        let advance = |merge: &mut Merge| -> Result<()> {
             loop {
-                match merge.next()? {
+                merge.advance()?;
+                match merge.entry_ref() {
                     Some((_, None)) if job.is_oldest => {}
-                    Some((key, _)) if !job.hiding.is_empty() && runs::get(&job.hiding, &key)?.is_some() => {}
-                    entry => return Ok(entry),
+                    Some((key, _)) if !job.hiding.is_empty() && runs::get(&job.hiding, key)?.is_some() => {}
+                    _ => return Ok(()),
                 }
             }
         };
         let is_small = is_small(self.shared, job);
-        let mut pending = next(&mut merge)?;
-        while let Some(first) = pending.filter(|_| !self.is_given_up(job)) {
+        advance(&mut merge)?;
+        while let Some((first, _)) = merge.entry_ref().filter(|_| !self.is_given_up(job)) {
             let (place, bytes_max) = match is_small {
                 true => (&mut self.common, options.table_bytes),
                 false => (&mut self.own, options.small_table_bytes()),
@@ -102,23 +102,23 @@ impl Output<'_> {
                 None => place.insert(FileWriter::create(files, self.space.clone())?),
             };
             file.compress_for(job.keyspace.name);
-            let mut table = TableWriter::begin(file, options, first)?;
-            pending = loop {
+            let mut table = TableWriter::before(file, options, first);
+            loop {
                 if let Some(pacing) = &mut self.pacing {
                     pacing.advance(file.bytes());
                 }
-                let entry = match next(&mut merge)? {
-                    Some(entry) if !table.ends_before(file, &entry, job.divides) => entry,
-                    other => break other,
-                };
-                match merge.take_block(|block| job.hiding.is_empty() && table.takes_whole(block))? {
-                    Some((block, packed)) => {
-                        let packed = file.converted(&block, packed);
-                        table.push_block(file, &block, packed)?;
-                    }
-                    None => table.push(file, entry)?,
+                let whole = merge.take_block(|block| job.hiding.is_empty() && table.takes_whole(block))?;
+                if let Some((block, packed)) = whole {
+                    let packed = file.converted(&block, packed);
+                    table.push_block(file, &block, packed)?;
+                } else if let Some(entry) = merge.entry_ref() {
+                    table.push(file, entry)?;
                 }
-            };
+                advance(&mut merge)?;
+                if merge.entry_ref().is_none_or(|next| table.ends_before(file, next, job.divides)) {
+                    break;
+                }
+            }
             let table = table.finish(file)?;
             let age = match &job.sealed {
                 Some(sealed) => sealed.applied,

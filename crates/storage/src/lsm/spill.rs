@@ -79,9 +79,12 @@ fn write_run(
 ) -> Result<Run> {
     let (mut entries, mut tables) = (entries.peekable(), Vec::new());
     while let Some(first) = entries.next() {
-        let mut table = TableWriter::begin(file, &shared.options, first)?;
-        while let Some(entry) = entries.next_if(|entry| !table.ends_before(file, entry, false)) {
-            table.push(file, entry)?;
+        let mut table = TableWriter::before(file, &shared.options, &first.0);
+        table.push(file, (&first.0, first.1.as_deref()))?;
+        while let Some((key, value)) =
+            entries.next_if(|(key, value)| !table.ends_before(file, (key, value.as_deref()), false))
+        {
+            table.push(file, (&key, value.as_deref()))?;
         }
         tables.push(table.finish(file)?);
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::block::{self, Block, BlockBuilder, Entry, Packed};
+use super::block::{self, Block, BlockBuilder, EntryRef, Packed};
 use super::file::{Extent, Files, TableFile};
 use super::filter::{self, KeyHash};
 use super::table::{Table, TableFacts, index_value};
@@ -54,7 +54,7 @@ pub(super) struct TableWriter {
     hashes: Vec<KeyHash>,
     tombstones: u64,
     first: Bytes,
-    last: Bytes,
+    last: Vec<u8>,
     /// How many blocks are not compressed from now on, and how many after the next one that does not shrink.
     untried: u32,
     untried_next: u32,
@@ -164,12 +164,6 @@ impl FileWriter {
 }
 
 impl TableWriter {
-    pub(super) fn begin(out: &mut FileWriter, options: &StoreOptions, first: Entry) -> Result<Self> {
-        let mut writer = TableWriter::before(out, options, &first.0);
-        writer.push(out, first)?;
-        Ok(writer)
-    }
-
     /// The caller must add the entry or the block with this key next.
     pub(super) fn before(out: &FileWriter, options: &StoreOptions, first: &[u8]) -> Self {
         TableWriter {
@@ -183,29 +177,29 @@ impl TableWriter {
             tombstones: 0,
             // A slice would keep the whole block or Raft entry in memory for as long as the table exists.
             first: Bytes::copy_from_slice(first),
-            last: Bytes::new(),
+            last: Vec::new(),
             untried: 0,
             untried_next: 0,
         }
     }
 
     /// Adds an entry whose key is above all earlier ones.
-    pub(super) fn push(&mut self, out: &mut FileWriter, (key, value): Entry) -> Result<()> {
-        if key <= self.last {
+    pub(super) fn push(&mut self, out: &mut FileWriter, (key, value): EntryRef<'_>) -> Result<()> {
+        if key <= self.last.as_slice() {
             return Err(not_ascending());
         }
         let added = if out.key.is_some() { block::ENCRYPTION_BYTES } else { 0 };
         // One byte more would take the allocator's next size class. A large value gets a block of its own.
-        if self.block.bytes_with(&key, value.as_deref()) + added > self.block_bytes {
+        if self.block.bytes_with(key, value) + added > self.block_bytes {
             self.end_block(out)?;
         }
         if let Some(extent) = self.unindexed.take() {
-            self.index.push(separator(&self.last, &key), Some(&index_value(extent)));
+            self.index.push(separator(&self.last, key), Some(&index_value(extent)));
         }
-        self.block.push(&key, value.as_deref());
-        self.hashes.push(KeyHash::of(&key));
+        self.block.push(key, value);
+        self.hashes.push(KeyHash::of(key));
         self.tombstones += u64::from(value.is_none());
-        self.last = key;
+        key.clone_into(&mut self.last);
         if self.block.size_bytes() >= self.block_bytes {
             self.end_block(out)?;
         }
@@ -239,7 +233,7 @@ impl TableWriter {
             self.hashes.push(KeyHash::of(key));
             last = key;
         }
-        self.last = Bytes::copy_from_slice(last);
+        self.last = last.to_vec();
         self.unindexed = Some(out.append_packed(packed)?);
         Ok(())
     }
@@ -249,7 +243,7 @@ impl TableWriter {
     /// In a keyspace that `divides` its kinds of keys, a table has one kind. Documents with ascending ids then form tables that
     /// overlap no others, which compactions keep as they are. For the same reason, the tombstones of the oldest entries of a log
     /// do not share a table with its newest ones.
-    pub(super) fn ends_before(&self, out: &FileWriter, (key, value): &Entry, divides: bool) -> bool {
+    pub(super) fn ends_before(&self, out: &FileWriter, (key, value): EntryRef<'_>, divides: bool) -> bool {
         let ends_tombstones = value.is_some() && self.tombstones == self.hashes.len() as u64;
         out.bytes() - self.start >= self.table_bytes
             || self.hashes.len() >= TABLE_ENTRIES_MAX
