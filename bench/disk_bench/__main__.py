@@ -8,7 +8,7 @@ from bench.page.documents import Table
 from bench.scale_bench.options import parser_of, positive, program
 from bench.write_bench.table import progress
 
-from . import absence, beyond_memory, move, slow_disk
+from . import absence, beyond_memory, indexes, move, restore, slow_disk
 
 
 def parse_options() -> argparse.Namespace:
@@ -30,7 +30,11 @@ def parse_options() -> argparse.Namespace:
         part.add_argument("--seconds", type=positive, default=20, help=f"of each operation {default}")
         part.add_argument("--directory", type=Path, help="has the data during the run (default: that of temporary files)")
     absence.add_options(parts.add_parser("absence", help="one of three nodes of PSDB misses writes; usually needs root"))
+    indexes.add_options(parts.add_parser("indexes", help="one command builds nine indexes"))
+    restore.add_options(parts.add_parser("restore", help="PSDB restores a backup with three indexes"))
     options = parser.parse_args()
+    if options.measure is restore.measure and options.mongod:
+        parser.error("restore takes no --mongod; bench/backup compares with mongorestore")
     if options.measure is absence.measure and (options.mongod or options.missed_megabytes > options.megabytes):
         parser.error("absence takes no --mongod, and --missed-megabytes must not be above --megabytes")
     if options.measure is move.measure and options.mongod:

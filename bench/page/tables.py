@@ -91,6 +91,16 @@ def absence(output: Output) -> Table:
     return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
 
 
+@measured_by(f"bench/disks {BOTH} indexes")
+def indexes(output: Output) -> Table:
+    return with_ratios(output)
+
+
+@measured_by("bench/disks --program {psdb} restore")
+def restore(output: Output) -> Table:
+    return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
+
+
 @measured_by(f"bench/queries {BOTH} --seconds 0.25", f"bench/queries {BOTH} --seconds 0.25 --shards 12")
 def queries(one_shard: Output, twelve: Output) -> Table:
     one, many = ({row[0]: row for row in output.rows_with("same")} for output in (one_shard, twelve))
