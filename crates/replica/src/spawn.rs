@@ -34,6 +34,11 @@ pub trait Spawner: Send + Sync + 'static {
     /// Runs work that may block for long: flushes, creating and dropping keyspaces.
     fn blocking(&self, work: Work);
 
+    /// Runs work that mostly waits for reads of the disk, dozens at a time.
+    fn read(&self, work: Work) {
+        self.blocking(work);
+    }
+
     /// Runs work that applies committed entries. Work of the same replica runs one after the other, in this order.
     fn apply(&self, replica: ReplicaId, work: Work);
 }
@@ -75,7 +80,16 @@ impl Spawner for ThreadSpawner {
     }
 
     fn blocking(&self, work: Work) {
-        self.runtime.spawn_blocking(work);
+        // A new thread would inherit the low priority of a query thread, and may later replace a worker that waits for the disk.
+        if storage::misses::has_scheduler() {
+            self.runtime.spawn(async { drop(tokio::task::spawn_blocking(work)) });
+        } else {
+            self.runtime.spawn_blocking(work);
+        }
+    }
+
+    fn read(&self, work: Work) {
+        storage::misses::spawn_read(work);
     }
 
     fn apply(&self, replica: ReplicaId, work: Work) {

@@ -204,7 +204,9 @@ impl PageReader {
         let (start, page_bytes) =
             (self.form.stored_bytes(first * PAYLOAD), PAYLOAD_BYTES + self.form.end_bytes());
         buffer.resize((self.form.stored_bytes(end.next_multiple_of(PAYLOAD).min(total)) - start) as usize, 0);
-        io("reading", &self.path, self.file.read_at(buffer, start))?;
+        if !self.file.read_cached_at(buffer, start) {
+            io("reading", &self.path, crate::misses::wait(|| self.file.read_at(buffer, start)))?;
+        }
         let (mut skipped, mut filled) = ((offset % PAYLOAD) as usize, 0);
         for (page, at) in (first..).zip((0..buffer.len()).step_by(page_bytes)) {
             let stored = at..buffer.len().min(at + page_bytes);

@@ -25,6 +25,8 @@ pub enum FaultKind {
     Directory,
     /// The disk has no room. Nothing is lost, and the call may be repeated.
     Full,
+    /// A read within `Misses::collect` would wait for the disk. The caller of that function handles it.
+    WouldBlock,
 }
 
 impl Fault {
@@ -46,6 +48,10 @@ impl Fault {
     /// A fault of kind [`FaultKind::Full`].
     pub fn full(message: impl Into<String>) -> Fault {
         Fault { message: message.into(), kind: FaultKind::Full }
+    }
+
+    pub(crate) fn would_block() -> Fault {
+        Fault { message: "a read would wait for the disk".into(), kind: FaultKind::WouldBlock }
     }
 
     /// Puts `context` and ": " before the message.

@@ -45,6 +45,11 @@ pub trait OpenFile: Send + Sync {
     /// Fills the buffer. Fails if the file ends before that.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<()>;
 
+    /// Fills the buffer if that needs no disk, and returns whether it has.
+    fn read_cached_at(&self, _buffer: &mut [u8], _offset: u64) -> bool {
+        false
+    }
+
     /// Writes all bytes. After a failure, some of them may be written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()>;
 
@@ -104,6 +109,10 @@ impl FileSystem for OsFileSystem {
 }
 
 impl OpenFile for OsFile {
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> bool {
+        crate::page_cache::read(&self.0, buffer, offset)
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<()> {
         self.0.read_exact_at(buffer, offset)
     }

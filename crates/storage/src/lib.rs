@@ -17,11 +17,13 @@ mod allocator;
 pub mod kv;
 mod cursor;
 pub mod store;
+pub mod misses;
 pub mod log;
 
 // Files, their encoding, and the data directory.
 mod codec;
 pub mod encryption;
+mod page_cache;
 pub mod file_system;
 mod memory_file_system;
 mod files;

@@ -49,6 +49,7 @@ impl PasswordGuesses {
                 untried: access.users.len() - tried.len(),
             }
         };
-        tokio::task::spawn_blocking(guess).await.unwrap_or(nothing)
+        // From a task, because a thread that a query thread starts inherits its low priority, and Tokio uses it again.
+        tokio::spawn(async { tokio::task::spawn_blocking(guess).await }).await.flatten().unwrap_or(nothing)
     }
 }

@@ -6,6 +6,8 @@
 //! all threads are busy with long polls, it starts more, so that the operating system shares the cores among them. All
 //! of them have a lower priority than the other threads of the node. Always holds: a ready task is queued once, and only
 //! one thread polls it.
+//!
+//! A thread that waits for the disk does not count, so another one takes its place at once.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,8 +16,9 @@ use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::process::{getpriority_process, setpriority_process};
+use storage::misses::{self, Scheduler};
 use tokio::runtime::Handle;
 
 /// The name by which `PSDB_LOG` selects the messages of this file.
@@ -23,6 +26,8 @@ const LOG_TARGET: &str = "replica::query_threads";
 
 /// Limit of the threads. If all of them are busy, further queries wait.
 const THREADS_MAX: usize = 64;
+/// So many further threads may wait for the disk.
+const WAITING_MAX: usize = 64;
 /// Added to the `nice` value of the process. With 10, the scheduler gives about nine query threads together as much CPU
 /// as one other thread.
 const NICE: i32 = 10;
@@ -59,6 +64,8 @@ struct Queue {
     threads: usize,
     /// The number of threads that wait for a task.
     idle: usize,
+    /// The number of threads that wait for the disk.
+    waiting: usize,
     /// Wakes those of them that no task has woken yet. The last goes first, because its stack and its heap are still in the CPU's cache.
     sleepers: Vec<Arc<Condvar>>,
     /// The number of tasks taken so far. Shows whether the queue is stalled.
@@ -69,6 +76,11 @@ struct Queue {
 }
 
 impl Queue {
+    /// The threads that count towards the limits.
+    fn counted(&self) -> usize {
+        self.threads - self.waiting.min(WAITING_MAX)
+    }
+
     fn ready(&self) -> usize {
         self.short.len() + self.long.len()
     }
@@ -120,7 +132,7 @@ impl QueryThreads {
     /// The number of cores that no task uses or waits for.
     pub(crate) fn idle(&self) -> usize {
         let queue = self.shared.queue.lock();
-        self.shared.threads_min.saturating_sub(queue.threads - queue.idle + queue.ready())
+        self.shared.threads_min.saturating_sub(queue.counted() - queue.idle + queue.ready())
     }
 
     /// Runs a task until it ends.
@@ -152,10 +164,15 @@ impl Shared {
             return drop(task);
         }
         queue.push(task);
+        self.find_thread(queue);
+    }
+
+    /// Wakes or starts a thread for a ready task.
+    fn find_thread(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
         if let Some(sleeper) = queue.sleepers.pop() {
             drop(queue);
             sleeper.notify_one();
-        } else if queue.threads < self.threads_min {
+        } else if queue.counted() < self.threads_min {
             self.start_thread(&mut queue);
         } else if !queue.is_watched {
             queue.is_watched = true;
@@ -188,7 +205,7 @@ impl Shared {
                     queue.is_watched = false;
                     return;
                 }
-                if taken.replace(queue.taken) == Some(queue.taken) && queue.threads < THREADS_MAX {
+                if taken.replace(queue.taken) == Some(queue.taken) && queue.counted() < THREADS_MAX {
                     self.start_thread(&mut queue);
                 }
             }
@@ -199,6 +216,7 @@ impl Shared {
     /// The main loop of a thread.
     fn work(self: Arc<Self>) {
         let _timers = self.runtime.enter();
+        misses::set_scheduler(self.clone());
         // On other systems this would change the priority of the whole process.
         if cfg!(target_os = "linux")
             && let Err(error) = setpriority_process(None, self.priority)
@@ -235,6 +253,20 @@ impl Shared {
             queue.threads -= 1;
             return None;
         }
+    }
+}
+
+impl Scheduler for Shared {
+    fn begin_wait(self: Arc<Self>) {
+        let mut queue = self.queue.lock();
+        queue.waiting += 1;
+        if queue.ready() > 0 {
+            self.find_thread(queue);
+        }
+    }
+
+    fn end_wait(&self) {
+        self.queue.lock().waiting -= 1;
     }
 }
 
@@ -357,6 +389,19 @@ mod tests {
         threads.spawn(Box::pin(async move { tell.send(()).expect("the test waits") }));
         told.await.expect("it was run");
         drop(let_go);
+    }
+
+    /// The runtime's only thread is blocked, so [`Shared::watch`] cannot start the threads.
+    #[tokio::test]
+    async fn threads_that_wait_for_the_disk_are_replaced_at_once() {
+        let threads = QueryThreads::new(Handle::current());
+        let tasks = threads.shared.threads_min + 8;
+        let all = Arc::new(std::sync::Barrier::new(tasks + 1));
+        for _ in 0..tasks {
+            let all = all.clone();
+            threads.spawn(Box::pin(async move { _ = misses::wait(|| all.wait()) }));
+        }
+        all.wait();
     }
 
     #[tokio::test(flavor = "multi_thread")]

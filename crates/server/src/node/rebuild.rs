@@ -123,7 +123,7 @@ pub(crate) fn restart(failure: Failure, served: Option<Duration>) -> Failure {
                  empty directory with --join, or use 'psdb recover' on the others if they have no majority",
             );
         }
-        FaultKind::Directory | FaultKind::Full => return failure,
+        FaultKind::Directory | FaultKind::Full | FaultKind::WouldBlock => return failure,
     }
     let is_healthy = served.is_some_and(|served| served >= HEALTHY_AFTER);
     let rebuilds = inherited().filter(|_| !is_healthy).map_or(0, |(rebuilds, _)| rebuilds);

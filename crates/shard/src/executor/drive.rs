@@ -89,6 +89,9 @@ impl Executor {
         read: &mut ShardRead,
         slice: RunSlice<'_>,
     ) -> Result<Progress> {
+        if storage::misses::is_crowded() {
+            self.cluster.offload(cx).boxed().await;
+        }
         loop {
             if read.wanted_columns().is_some() {
                 self.offer_columns(cx, members, read).boxed().await;

@@ -34,6 +34,9 @@ impl Views {
         shard_ref: &ShardRef,
         footprint: Footprint<'_>,
     ) -> Result<Option<(Arc<dyn View>, Arc<ShardState>)>> {
+        if storage::misses::is_crowded() {
+            self.cluster.offload(cx).boxed().await;
+        }
         if let Some(at) = cx.at.chosen() {
             return self.view_at(cx, shard_ref, at, footprint).boxed().await.map(Some);
         }

@@ -17,11 +17,18 @@ use super::block::{self, Packed, Place};
 use super::cache::{BlockCache, Content};
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
+use crate::misses::{self, BlockId, ColdBlock, Quota};
 use crate::{Compressor, Compressors, Fault, Keyring, KeyspaceName, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
 /// A salvage must not take spilled memtables for data.
 const TEMPORARY_EXTENSION: &str = "spilled";
+/// A block of this stored size may have a large document.
+const LARGE_BLOCK_BYTES: usize = 32 << 10;
+
+/// Hundreds of threads may wait for the disk. These limit the stored bytes of their large blocks, and how many are expanded at a time.
+static LARGE_READS: Quota = Quota::new(32 << 20);
+static LARGE_EXPANSIONS: Quota = Quota::new(4);
 
 /// The number in the name of a file. Two files of a store never have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -173,24 +180,27 @@ impl TableFile {
     }
 
     /// The plain bytes of a block. `keep` says whether they go to the cache.
-    pub(super) fn read(&self, content: Content, extent: Extent, keep: bool) -> Result<Bytes> {
+    pub(super) fn read(self: &Arc<Self>, content: Content, extent: Extent, keep: bool) -> Result<Bytes> {
         let place = self.place(extent.offset);
         if let Some(plain) = self.files.cache.get(content, place, keep) {
             return Ok(plain);
         }
+        self.read_uncached(content, extent, keep)
+    }
+
+    #[inline(never)]
+    fn read_uncached(self: &Arc<Self>, content: Content, extent: Extent, keep: bool) -> Result<Bytes> {
         if let Some((_, plain)) =
             self.substitutes.get().and_then(|all| all.iter().find(|(of, _)| *of == extent))
         {
             return Ok(plain.clone());
         }
-        let plain = self.read_from(&*self.descriptor()?, extent)?;
-        if keep {
-            if content == Content::Metadata {
-                self.cached_metadata.lock().insert(extent.offset);
-            }
-            self.files.cache.insert(content, place, plain.clone());
-        }
-        Ok(plain)
+        let block = MissedBlock { file: self.clone(), content, extent, keep };
+        misses::read(BlockId(self.number.0, extent.offset), block, || {
+            // Opening a file may wait for the disk too.
+            let (file, mut stored) = (self.files.descriptors.get(&self.number)?, self.buffer(extent).ok()?);
+            file.read_cached_at(&mut stored, extent.offset).then(|| self.restore(stored, extent))
+        })
     }
 
     pub(super) fn descriptor(&self) -> Result<Arc<dyn OpenFile>> {
@@ -204,7 +214,10 @@ impl TableFile {
 
     /// The plain bytes of a block, not from the cache.
     pub(super) fn read_from(&self, file: &dyn OpenFile, extent: Extent) -> Result<Bytes> {
-        let stored = self.read_stored(file, extent)?;
+        self.restore(self.read_stored(file, extent)?, extent)
+    }
+
+    fn restore(&self, stored: Vec<u8>, extent: Extent) -> Result<Bytes> {
         block::restore(stored, self.place(extent.offset), &self.files.keyring)
             .ok_or_else(|| self.damage(extent.offset))
     }
@@ -234,12 +247,16 @@ impl TableFile {
 
     /// Bytes of the file, unchecked.
     pub(super) fn read_stored(&self, file: &dyn OpenFile, extent: Extent) -> Result<Vec<u8>> {
+        let mut stored = self.buffer(extent)?;
+        file.read_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
+        Ok(stored)
+    }
+
+    fn buffer(&self, extent: Extent) -> Result<Vec<u8>> {
         if extent.offset.saturating_add(extent.bytes.into()) > self.bytes.load(Ordering::Relaxed) {
             return Err(self.damage(extent.offset));
         }
-        let mut stored = vec![0; extent.bytes as usize];
-        file.read_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
-        Ok(stored)
+        Ok(vec![0; extent.bytes as usize])
     }
 
     /// The fault of a block that is not what was written.
@@ -253,6 +270,32 @@ impl TableFile {
         let is_lost = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
             || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
         if is_lost { Fault::corruption(message) } else { Fault::io(message) }
+    }
+}
+
+/// The arguments of a [`TableFile::read`] that has missed the cache.
+struct MissedBlock {
+    file: Arc<TableFile>,
+    content: Content,
+    extent: Extent,
+    keep: bool,
+}
+
+impl ColdBlock for MissedBlock {
+    fn read(&self) -> Result<Bytes> {
+        let bytes = self.extent.bytes as usize;
+        let reading = (bytes >= LARGE_BLOCK_BYTES).then(|| LARGE_READS.take(bytes));
+        let stored = self.file.read_stored(&*self.file.descriptor()?, self.extent)?;
+        let _expanding = reading.is_some().then(|| LARGE_EXPANSIONS.take(1));
+        self.file.restore(stored, self.extent)
+    }
+
+    fn cache(&self, plain: &Bytes) {
+        let MissedBlock { file, content, extent, keep: true } = self else { return };
+        if *content == Content::Metadata {
+            file.cached_metadata.lock().insert(extent.offset);
+        }
+        file.files.cache.insert(*content, file.place(extent.offset), plain.clone());
     }
 }
 

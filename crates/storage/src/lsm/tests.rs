@@ -56,6 +56,38 @@ fn flushes_and_small_compactions_share_the_groups_of_a_large_run() -> Result<()>
 }
 
 #[test]
+fn a_miss_is_neither_damage_nor_absence_and_needs_no_cache() -> Result<()> {
+    let options = StoreOptions { cache_bytes: 1, ..options(16, 1 << 20) };
+    let (store, keyspace) = open(&options)?;
+    flush(&store, 0..100)?;
+    let (view, mut misses) = (store.view(NAME)?, crate::misses::Misses::default());
+    let mut get = |number| {
+        for loads in 0..10 {
+            match misses.collect(|| view.get(key(number).as_bytes())) {
+                Err(fault) if fault.kind == FaultKind::WouldBlock => misses.load(),
+                value => return (loads, value.map_err(|fault| fault.kind)),
+            }
+        }
+        panic!("no progress");
+    };
+    assert_eq!(get(50), (3, Ok(Some(key(50).repeat(30).into()))));
+    assert!(store.damaged().is_empty());
+
+    let table = keyspace.version().runs[0].tables().next().expect("it was flushed").clone();
+    let file = options.file_system.open_writable(&table.file.path()).expect("it exists");
+    file.write_at(b"damage", table.facts.start).expect("nothing fails");
+    assert_eq!((get(0), store.damaged().len()), ((1, Err(FaultKind::Corruption)), 1));
+
+    let (keys, waits, mut found) =
+        ([0, 7, 70, 700].map(|number| key(number).into()), crate::misses::waits(), [None; 4]);
+    crate::misses::get_ahead(view.as_ref(), &keys, &mut |position, value| {
+        found[position] = Some(value.is_some())
+    });
+    assert_eq!((found, crate::misses::waits() - waits), ([None, Some(true), Some(true), Some(false)], 3));
+    Ok(())
+}
+
+#[test]
 fn a_job_keeps_its_table_while_others_split_the_groups_of_its_run() -> Result<()> {
     let options = options(16, 16);
     let (store, keyspace) = open(&options)?;

@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
 use super::disk::{Checked, DiskPart, Handle};
+use crate::misses::{self, BlockId, ColdBlock};
 use crate::store::{check_ingested, check_keys};
 use crate::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, Purpose, Result, Scan, Store, View, codec};
 
@@ -20,10 +21,14 @@ const RECORD_CREATE: u8 = 1;
 const RECORD_DROP: u8 = 2;
 const RECORD_APPLY: u8 = 3;
 
+/// Whether a read of a key, or a scan from it, misses the cache.
+type IsCold = fn(&[u8]) -> bool;
+
 /// The [`Store`] that one process opened on a [`super::MemoryDisk`].
 pub struct MemoryStore {
     handle: Handle,
     has_room: bool,
+    is_cold: IsCold,
 }
 
 /// The contents of the running process's store.
@@ -55,12 +60,17 @@ struct Version {
 
 impl MemoryStore {
     pub(super) fn new(handle: Handle) -> MemoryStore {
-        MemoryStore { handle, has_room: false }
+        MemoryStore { handle, has_room: false, is_cold: |_| false }
     }
 
     /// Sets the answer of [`Store::has_room`]. By default it is no, so that a test decides when entries are applied.
     pub fn with_room(self, has_room: bool) -> MemoryStore {
         MemoryStore { has_room, ..self }
+    }
+
+    /// Lets these keys miss the cache, however often they are read.
+    pub fn with_cold_keys(self, is_cold: IsCold) -> MemoryStore {
+        MemoryStore { is_cold, ..self }
     }
 
     /// Damages a keyspace until the next crash: it is listed as damaged, and opens no more views.
@@ -169,7 +179,7 @@ impl Store for MemoryStore {
         if keyspace.lock().is_damaged {
             return Err(damage_of(name));
         }
-        Ok(Arc::new(MemoryView(Arc::new(Pin::new(self.handle.clone(), name, keyspace)))))
+        Ok(Arc::new(MemoryView(Arc::new(Pin::new(self.handle.clone(), name, keyspace, self.is_cold)))))
     }
 
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
@@ -360,6 +370,7 @@ fn visible(versions: &[Version], sequence: u64) -> Option<&Checked> {
 
 /// Keeps the versions that a view reads.
 struct Pin {
+    is_cold: IsCold,
     handle: Handle,
     name: KeyspaceName,
     keyspace: Arc<Mutex<Keyspace>>,
@@ -368,12 +379,20 @@ struct Pin {
 }
 
 impl Pin {
-    fn new(handle: Handle, name: KeyspaceName, keyspace: Arc<Mutex<Keyspace>>) -> Pin {
+    fn new(handle: Handle, name: KeyspaceName, keyspace: Arc<Mutex<Keyspace>>, is_cold: IsCold) -> Pin {
         let mut locked = keyspace.lock();
         let (sequence, applied) = (locked.sequence, locked.applied);
         *locked.views.entry(sequence).or_default() += 1;
         drop(locked);
-        Pin { handle, name, keyspace, sequence, applied }
+        Pin { is_cold, handle, name, keyspace, sequence, applied }
+    }
+
+    /// Reads the imaginary block of a key.
+    fn reach(&self, key: &[u8]) -> Result<()> {
+        if (self.is_cold)(key) {
+            misses::read(BlockId(self.name.replica.get(), crc32fast::hash(key).into()), EmptyBlock, || None)?;
+        }
+        Ok(())
     }
 
     fn read(&self, key: &[u8], value: &Checked) -> Result<Bytes> {
@@ -396,12 +415,23 @@ impl Drop for Pin {
     }
 }
 
+struct EmptyBlock;
+
+impl ColdBlock for EmptyBlock {
+    fn read(&self) -> Result<Bytes> {
+        Ok(Bytes::new())
+    }
+
+    fn cache(&self, _: &Bytes) {}
+}
+
 struct MemoryView(Arc<Pin>);
 
 impl View for MemoryView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let pin = &self.0;
         pin.handle.check_alive()?;
+        pin.reach(key)?;
         let keyspace = pin.keyspace.lock();
         let found = keyspace.versions.get(key).and_then(|versions| visible(versions, pin.sequence));
         found.map(|value| pin.read(key, value)).transpose()
@@ -457,6 +487,11 @@ impl Iterator for MemoryScan {
 impl MemoryScan {
     fn step(&self) -> Option<Result<(Bytes, Bytes)>> {
         if let Err(fault) = self.pin.handle.check_alive() {
+            return Some(Err(fault));
+        }
+        if let Bound::Included(from) | Bound::Excluded(from) = &self.lower
+            && let Err(fault) = self.pin.reach(from)
+        {
             return Some(Err(fault));
         }
         let keyspace = self.pin.keyspace.lock();
