@@ -80,7 +80,10 @@ impl Shard {
         let evaluator =
             Evaluator::load(&store.view(NAME).expect("the keyspace exists")).expect("has a state");
         Shard {
-            store: Arc::new(store),
+            store: Arc::new(store.with_cold_keys(|key| {
+                key.first() == Some(&query::encoding::TAG_DOCUMENT)
+                    && key.windows(4).any(|part| part == b"cold")
+            })),
             evaluator,
             applied: LogIndex(1),
             clock: 0,

@@ -7,6 +7,7 @@ mod change_log;
 mod copying;
 mod derived_columns;
 mod equivalence;
+mod fetch_ahead;
 mod generator;
 mod index_options;
 mod many_indexes;

@@ -235,6 +235,11 @@ impl KeyedRows {
         self.rows.last().map(|(row, origin)| (row, self.keys.get(*origin)))
     }
 
+    /// The document keys of the rows that are left, in their order.
+    pub(super) fn document_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.rows.iter().rev().map(|(_, origin)| self.keys.get(*origin).document)
+    }
+
     #[inline]
     pub(super) fn pop(&mut self) -> Option<(Row, RowKeys<'_>)> {
         self.rows.pop().map(|(row, origin)| (row, self.keys.get(origin)))

@@ -12,6 +12,7 @@ use crate::plan::{Access, IndexAccess};
 use crate::position::Mark;
 
 /// A range still to be scanned.
+#[derive(Clone)]
 pub(super) struct Leg {
     /// The branch of a union, otherwise zero.
     pub(super) branch: u16,
@@ -21,6 +22,7 @@ pub(super) struct Leg {
     pub(super) order: LegOrder,
 }
 
+#[derive(Clone)]
 pub(super) enum LegKind {
     /// One document, by its key.
     Document { through_index: bool },

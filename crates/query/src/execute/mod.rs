@@ -24,6 +24,7 @@
 
 mod keys;
 mod context;
+mod lazy_cursor;
 mod leg;
 mod source;
 mod scan;

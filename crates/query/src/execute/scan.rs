@@ -1,8 +1,8 @@
 //! The leaf of most reads: returns the documents of an access path that match the filter.
 //!
 //! A range of documents is filtered a chunk at a time, in the blocks of the store, so a document that does not match is never copied or
-//! shared. Index entries are taken one by one, because a fetch costs far more than its filter. Always holds: a scan fetches nothing after
-//! the last row that is wanted, and neither counts the documents after it nor fails for them.
+//! shared. Index entries are taken one by one, because a fetch costs far more than its filter. Always holds: a scan neither counts the documents
+//! after the last row that is wanted, nor fails for them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -158,6 +158,12 @@ impl Scan {
             self.offer(cx, document)?;
         }
         while self.rows.len < wanted && !self.rows.batch.is_full() {
+            if self.source.cursor.wants_ahead > 0 {
+                // As many documents as have not matched so far may follow before the next match.
+                let unmatched = cx.counters.docs_examined.saturating_sub(cx.counters.matched);
+                let further = usize::try_from(unmatched.saturating_add(self.rows.skip)).unwrap_or(usize::MAX);
+                self.source.fetch_ahead(cx, (wanted - self.rows.len).saturating_add(further));
+            }
             match self.source.next(cx)? {
                 Next::Entry | Next::Place
                     if self.is_exact && (self.rows.skip > 0 || self.rows.yields == Yield::Nothing) =>

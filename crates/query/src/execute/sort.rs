@@ -18,7 +18,7 @@ use document::{Collation, DocBuf, Value};
 
 use super::context::{KeyedRows, ShardContext};
 use super::keys::RowKeys;
-use super::source::LazyCursor;
+use super::lazy_cursor::LazyCursor;
 use crate::demand::Demand;
 use crate::position::{Place, Rank};
 use crate::read::ReadRequest;
@@ -235,6 +235,7 @@ impl Operator<ShardContext> for Fetch {
                 }
                 cx.counters.docs_examined += 1;
                 self.ranks.pop();
+                self.cursor.fetch_ahead(self.ranks.document_keys(), cx);
             }
             Ok((batch, Flow::done_if(self.input.is_done() && self.ranks.is_empty())))
         })

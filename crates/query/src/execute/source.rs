@@ -8,14 +8,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use base::Reservation;
-use bytes::Buf;
+use bytes::Bytes;
 use document::pipeline::operator::Context;
 use document::{DocBuf, DocRef, RawDoc};
 use smallvec::SmallVec;
-use storage::{Chunk, Cursor, Direction, KeyRange};
+use storage::{Chunk, Direction, KeyRange, misses};
 
 use super::context::ShardContext;
 use super::keys::RowKeys;
+use super::lazy_cursor::LazyCursor;
 use super::leg::{Leg, LegKind, LegOrder, legs_of, push_legs};
 use crate::Failure;
 use crate::encoding::{self, IndexEntry};
@@ -28,12 +29,11 @@ const SEEN_KEY_BYTES: usize = 2 * size_of::<SeenKey>() + 8;
 /// The entries of one value that a scan steps over before it seeks the next value.
 const STEPS_BEFORE_NEXT_VALUE: u32 = 3;
 
+/// A scan fetches ahead if it fetches for one of so many entries.
+const ENTRIES_PER_FETCH_MAX: u64 = 3;
+
 /// Numbers and ObjectIds need no allocation.
 type SeenKey = SmallVec<[u8; 16]>;
-
-/// A cursor on the view of a read, which is opened at its first use.
-#[derive(Default)]
-pub(super) struct LazyCursor(Option<Box<dyn Cursor>>);
 
 /// See the module's comment.
 pub(super) struct Source {
@@ -86,26 +86,6 @@ pub(super) struct Repeats {
     memory: Reservation,
     /// The earlier scan that this one continues: the access path of each branch up to that of its mark, and the mark.
     earlier: Option<(Vec<Arc<IndexAccess>>, Mark)>,
-}
-
-impl LazyCursor {
-    #[inline]
-    fn open(&mut self, cx: &ShardContext) -> &mut dyn Cursor {
-        self.0.get_or_insert_with(|| Arc::clone(cx.view()).cursor()).as_mut()
-    }
-
-    pub(super) fn close(&mut self) {
-        self.0 = None;
-    }
-
-    /// The document with a key.
-    pub(super) fn document(&mut self, key: &[u8], cx: &ShardContext) -> Result<Option<DocBuf>, Failure> {
-        let cursor = self.open(cx);
-        let Some(mut value) = cursor.get(key)? else { return Ok(None) };
-        let header = value.len() - encoding::document_bytes(key, &value, cursor.checks_values())?.len();
-        value.advance(header);
-        Ok(Some(DocBuf::from_validated(value)))
-    }
 }
 
 impl Reached {
@@ -204,14 +184,61 @@ impl Source {
         Ok(self.cursor.document(&self.reached.document_key, cx)?.ok_or_else(missing)?)
     }
 
+    /// After a fetch has waited for the disk: fetches up to `wanted` next documents together.
+    #[cold]
+    pub(super) fn fetch_ahead(&mut self, cx: &ShardContext, wanted: usize) {
+        let count = std::mem::take(&mut self.cursor.wants_ahead).min(wanted);
+        let is_sparse = self.is_sought && self.fetches.1 == 0 || self.passed.is_some();
+        if count > 1 && !is_sparse {
+            let keys = misses::overlapped(|| self.next_keys(cx, count));
+            self.cursor.fetch_all(&keys, cx);
+        }
+    }
+
+    /// The keys of up to `count` documents that will probably be reached next.
+    fn next_keys(&self, cx: &ShardContext, count: usize) -> Vec<Bytes> {
+        let mut keys = Vec::with_capacity(count);
+        for (position, leg) in self.legs.iter().take(count + 1).enumerate() {
+            let left = count - keys.len();
+            let pairs = || {
+                let mut rest = leg.clone();
+                if position == 0 && self.is_sought {
+                    rest.skip_past(&self.reached.key);
+                }
+                let pairs = cx.view().scan(rest.range, rest.direction).map_while(Result::ok);
+                pairs.take(left * ENTRIES_PER_FETCH_MAX as usize)
+            };
+            let target = |(key, value): (Bytes, Bytes)| match &leg.kind {
+                LegKind::Entries(access) => {
+                    let entry = encoding::split_index_entry(&key, &value).ok()?;
+                    access.rejection(entry.fields).is_none().then(|| entry.document_key().into())
+                }
+                _ => encoding::decode_record(&key, &value).ok().map(Bytes::copy_from_slice),
+            };
+            match leg.kind {
+                _ if left == 0 => break,
+                LegKind::Documents { .. } => break,
+                LegKind::Document { .. } => keys.push(leg.range.start.clone()),
+                LegKind::Entries(_) | LegKind::Places => keys.extend(pairs().filter_map(target).take(left)),
+            }
+        }
+        keys
+    }
+
     /// Lets the store look up the documents of the next entries together, once the scan fetches for most of its entries.
     #[inline]
     fn prefetch(&mut self, cx: &ShardContext) {
         /// More than a usual page has, so that little is prefetched in vain.
         const FETCHES_MIN: u64 = 25;
         let (examined, (before, fetches)) = (cx.counters.keys_examined, self.fetches);
-        self.fetches =
-            (examined, if matches!(examined.saturating_sub(before), 1..=3) { fetches + 1 } else { 0 });
+        self.fetches = (
+            examined,
+            if matches!(examined.saturating_sub(before), 1..=ENTRIES_PER_FETCH_MAX) {
+                fetches + 1
+            } else {
+                0
+            },
+        );
         if self.fetches.1 > FETCHES_MIN {
             self.cursor.open(cx).prefetch(&|pair, key| {
                 key.push(encoding::TAG_DOCUMENT);
@@ -244,7 +271,7 @@ impl Source {
     }
 
     /// Replaces the rest of a suspended scan by these documents.
-    pub(super) fn visit_only(&mut self, keys: &[bytes::Bytes]) {
+    pub(super) fn visit_only(&mut self, keys: &[Bytes]) {
         self.legs = keys.iter().map(|key| Leg::of_document(key, false)).collect();
     }
 

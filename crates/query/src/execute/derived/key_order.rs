@@ -18,8 +18,8 @@ use super::plan::{ColumnPlan, Reading};
 use super::segment::{Matches, SegmentScan};
 use crate::execute::context::{ShardContext, fetch_steps};
 use crate::execute::keys::RowKeys;
+use crate::execute::lazy_cursor::LazyCursor;
 use crate::execute::scan::Yield;
-use crate::execute::source::LazyCursor;
 
 /// The rows of a batch for stages that take all of their input.
 const ROWS_MAX: usize = 4_096;
