@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::{LogIndex, Timestamp};
 use bytes::Bytes;
-use storage::{Fault, KeyspaceName, KvBatch, Store};
+use storage::{Fault, KeyspaceName, KvBatch, Store, misses};
 
 use crate::activity::Slot;
 use crate::bugs::Bug;
@@ -29,6 +29,9 @@ use crate::trace::Event;
 const AT_ONCE_BYTES_MAX: usize = 16 * 1024;
 /// About the memory of a waiting entry besides its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 160;
+
+/// After the base of a delta was on the disk, the bases of so many further entries are read ahead.
+const READ_AHEAD_ENTRIES: usize = 1_024;
 
 /// A method of the store that applies a batch.
 type Apply = fn(&dyn Store, KeyspaceName, &KvBatch, LogIndex) -> storage::Result<()>;
@@ -78,6 +81,8 @@ pub(crate) struct Applier<M: StateMachine> {
     slot: Arc<Slot>,
     /// Submissions that another thread has not finished.
     queued: AtomicUsize,
+    /// What is left of [`READ_AHEAD_ENTRIES`].
+    reads_ahead: AtomicUsize,
     /// The batch that the injected bug holds back.
     delayed: parking_lot::Mutex<KvBatch>,
     machine: PhantomData<fn() -> M>,
@@ -89,14 +94,25 @@ impl<M: StateMachine> Applier<M> {
         shared: Arc<Shared<M::State>>,
         slot: Arc<Slot>,
     ) -> Applier<M> {
-        let (queued, delayed) = Default::default();
-        Applier { context, shared, slot, queued, delayed, machine: PhantomData }
+        let (queued, reads_ahead, delayed) = Default::default();
+        Applier { context, shared, slot, queued, reads_ahead, delayed, machine: PhantomData }
     }
 
     /// Applies or queues entries that follow those of the last call. Never waits for the store.
     pub(crate) fn submit(self: &Arc<Self>, entries: Vec<Committed>) {
         if self.is_quick(&entries) {
             return self.run(&entries, |store, name, batch, index| store.apply_at_once(name, batch, index));
+        }
+        for entry in &entries {
+            if let Change::Data(data) = &entry.change
+                && entry::has_deltas(data)
+                && self
+                    .reads_ahead
+                    .update(Ordering::Relaxed, Ordering::Relaxed, |left| left.saturating_sub(1))
+                    > 0
+            {
+                self.read_ahead(data.clone());
+            }
         }
         self.queued.fetch_add(1, Ordering::SeqCst);
         let bytes = entries.iter().map(|entry| entry.change.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
@@ -108,6 +124,17 @@ impl<M: StateMachine> Applier<M> {
             applier.queued.fetch_sub(1, Ordering::SeqCst);
         });
         self.context.options.spawner.apply(self.shared.name.replica, work);
+    }
+
+    /// Brings the bases of an entry into the cache, while earlier entries are applied. Applying it reports any fault.
+    fn read_ahead(&self, data: Bytes) {
+        let (store, name) = (self.context.options.store.clone(), self.shared.name);
+        self.context.options.spawner.read(Box::new(move || {
+            if let (Ok(entry), Ok(view)) = (entry::decode(&data), store.view(name)) {
+                let bases = Vec::from_iter(entry.deltas.into_values().flat_map(|delta| delta.bases));
+                misses::get_ahead(view.as_ref(), &bases, &mut |_, _| {});
+            }
+        }));
     }
 
     /// The base of a delta may be on the disk.
@@ -192,7 +219,13 @@ impl<M: StateMachine> Applier<M> {
         let discount = entry::rebuilt_bytes(data) - entry::rebuild_cost(data);
         self.context.discounted_bytes.fetch_add(discount as u64, Ordering::Relaxed);
         let view = self.context.options.store.view(self.shared.name)?;
-        entry.into_batch(&|key| view.get(key))
+        entry.into_batch(&|key| {
+            let (waits, base) = (misses::waits(), view.get(key));
+            if misses::waits() > waits && self.reads_ahead.swap(READ_AHEAD_ENTRIES, Ordering::Relaxed) == 0 {
+                self.read_ahead(data.clone());
+            }
+            base
+        })
     }
 
     /// Whether a snapshot read may need the state before an entry with this time.

@@ -270,6 +270,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
 
     /// Evaluates a command after every earlier one and waits for its answer. On success, its changes are fsynced on a
     /// majority, and everything that it has read is committed.
+    /// A command that [`StateMachine::may_overtake`] does not wait for earlier ones that wait for the disk.
     ///
     /// `ShutdownInProgress`, `NotWritablePrimary` and `StaleConfig` mean that the command was not evaluated.
     /// `InterruptedAtShutdown` and `InterruptedDueToReplStateChange` mean that its outcome is unknown.
@@ -282,7 +283,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     pub async fn write_internal(&self, command: M::Command) -> base::Result<M::Reply> {
         let (answer, answered) = oneshot::channel();
         // Only a full queue keeps the command in this future, which callers copy.
-        match self.owner.commands.try_send(Request { command, answer }) {
+        match self.owner.commands.try_send(Request { command, answer, deferral: None }) {
             Ok(()) => {}
             Err(TrySendError::Full(request)) => {
                 let sent = Box::pin(self.owner.commands.send(request)).await;

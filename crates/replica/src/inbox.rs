@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base::limits::MAILBOX_REQUESTS_MAX;
 use base::{LogIndex, NodeId, ReplicaId, Timestamp};
 use raft::eraftpb::Message;
+use storage::misses::Misses;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::machine::StateMachine;
@@ -24,7 +25,20 @@ const CONTROLS_MAX: usize = 1_024;
 pub(crate) struct Request<M: StateMachine> {
     pub(crate) command: M::Command,
     pub(crate) answer: Answer<M::Reply>,
+    pub(crate) deferral: Option<Box<Deferral>>,
 }
+
+/// What a command has once it was deferred (`owner::deferred`).
+pub(crate) struct Deferral {
+    pub(crate) ticket: Ticket,
+    /// How often blocks were loaded for it.
+    pub(crate) loads: u32,
+    pub(crate) misses: Misses,
+}
+
+/// Orders the deferred commands of a replica by their arrival.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(pub(crate) u64);
 
 /// A message of a peer, or a request that concerns the replica's Raft group.
 pub(crate) enum Control {

@@ -51,6 +51,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// before.
     ///
     /// An inner `Err` is the answer of the client. It drops the changes in the batch. A fault stops the replica or the node.
+    ///
+    /// A read may fail with `WouldBlock`, and the command is then evaluated again later. So the machine changes its state only after
+    /// its last read, or after [`storage::misses::stop_collecting`].
     fn evaluate(
         &mut self,
         cx: &EvaluateContext,
@@ -58,6 +61,15 @@ pub trait StateMachine: Sized + Send + 'static {
         command: &Self::Command,
         batch: &mut KvBatch,
     ) -> storage::Result<base::Result<Self::Reply>>;
+
+    /// Whether a command may be evaluated before earlier ones that wait for the disk. Its sender must await its answer before it sends
+    /// a command that has to follow it.
+    fn may_overtake(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Tells a newly loaded machine that its evaluation is discarded. It should read what the leader's machine would read.
+    fn begin_dry_run(&mut self) {}
 
     /// Adds changes that the commands since the last call have in common. Called before their entry is proposed, so
     /// that a key that all of them change is in it once.

@@ -9,6 +9,8 @@ pub struct HostMetrics {
     pub entries_proposed: AtomicU64,
     /// Commands evaluated.
     pub commands_evaluated: AtomicU64,
+    /// Times that a command left its owner loop to wait for the disk.
+    pub commands_deferred: AtomicU64,
     /// Commands in proposed entries. Divided by `entries_proposed`, this is the batching factor.
     pub commands_proposed: AtomicU64,
     /// Bytes of proposed entries.
@@ -35,6 +37,8 @@ pub struct HostMetrics {
     pub kept_bytes_max: AtomicU64,
     /// Times that a replica has released a kept log that was longer than usual.
     pub kept_logs_released: AtomicU64,
+    /// Terms that a replica of this node has begun to lead.
+    pub elections_won: AtomicU64,
     /// Flushes of the store.
     pub flushes: AtomicU64,
     /// Snapshots from other nodes that were installed.

@@ -4,7 +4,7 @@
 //!
 //! 1. It notes which entries the store has applied and which log writes are durable.
 //! 2. It drives the Raft group: entries go to the log writer, committed entries to the apply side, answers to clients.
-//! 3. On the leader, it evaluates all waiting commands into one entry, and drives the group again.
+//! 3. On the leader, it evaluates all waiting commands into one entry, and drives the group again. A command that needs the disk is [`deferred`].
 //!
 //! What only a leader or only a follower needs is in its [`Role`], which is replaced whenever the role changes. Always
 //! holds: no command is answered before its entry is committed in the term that evaluated it, except as `receipts` allows. A leader
@@ -16,6 +16,8 @@ mod changes;
 mod check;
 mod compact;
 mod controls;
+mod deferred;
+mod dry_run;
 mod evaluate;
 mod fault_injection;
 mod follower;
@@ -46,6 +48,7 @@ use tokio::time::{MissedTickBehavior, interval_at};
 use self::catch_up::CatchUps;
 use self::changes::MembershipHistory;
 use self::compact::Keeping;
+use self::deferred::Deferred;
 use self::fault_injection::FaultInjection;
 use self::follower::Follower;
 use self::peers::Peers;
@@ -80,6 +83,7 @@ pub(crate) struct Owner<M: StateMachine> {
     group: Group,
     role: Role<M>,
     inbox: Inbox<M>,
+    deferred: Deferred<M>,
     peers: Peers,
     grants: Grants,
     sending: Sending,
@@ -140,6 +144,7 @@ impl<M: StateMachine> Owner<M> {
             group,
             role: Role::Follower(Follower::default()),
             inbox,
+            deferred: Deferred::new(),
             peers: Peers::new(),
             grants: Grants::default(),
             sending: Sending::default(),
@@ -231,6 +236,7 @@ impl<M: StateMachine> Owner<M> {
 
     fn turn(&mut self) -> storage::Result<()> {
         self.check_faults()?;
+        self.resume_deferred();
         if self.shared.stopping.load(Ordering::SeqCst) {
             self.inbox.commands.close();
             self.refuse_commands(&self.context.refusal(self.shard()));
@@ -379,7 +385,7 @@ impl<M: StateMachine> Owner<M> {
         let stopping = self.shared.stopping.load(Ordering::SeqCst);
         !stopping
             && self.inbox.commands.waiting.is_empty()
-            && (self.may_evaluate() || self.refuses_commands())
+            && (self.may_evaluate() && !self.deferred.is_full() || self.refuses_commands())
     }
 
     fn refuses_commands(&self) -> bool {
@@ -387,7 +393,11 @@ impl<M: StateMachine> Owner<M> {
     }
 
     fn refuse_commands(&mut self, error: &Error) {
-        for request in self.inbox.commands.waiting.drain(..) {
+        if self.inbox.commands.waiting.is_empty() {
+            return;
+        }
+        for request in std::mem::take(&mut self.inbox.commands.waiting) {
+            self.end_deferral(&request);
             send(request.answer, Err(error.clone()));
         }
     }
@@ -402,7 +412,7 @@ impl<M: StateMachine> Owner<M> {
         let answers_wait = self.role.leader().is_some_and(|leader| !leader.awaiting_commit.is_empty());
         self.shared.stopping.load(Ordering::SeqCst)
             && (self.is_being_dropped()
-                || !answers_wait && !self.has_successors()
+                || !answers_wait && self.deferred.is_empty() && !self.has_successors()
                 || self.ticks.has_waited_to_stop())
             && self.group.is_idle()
             && self.applied >= self.group.commit()

@@ -51,6 +51,8 @@ pub enum Event {
     Refused { from: NodeId, reason: String },
     /// The evaluation of a command panicked.
     Panicked,
+    /// A command waits for the disk.
+    Deferred { loads: u32 },
     /// Got a lease.
     Leased { term: Term },
     /// Has a new membership.
@@ -131,6 +133,7 @@ impl fmt::Display for Event {
             Event::Sent { to, message, urgent: false } => write!(f, "-> {to} (not urgent): {message}"),
             Event::Received { from, message } => write!(f, "<- {from}: {message}"),
             Event::Refused { from, reason } => write!(f, "refused a message of {from}: {reason}"),
+            Event::Deferred { loads } => write!(f, "defers a command for load {loads}"),
             Event::Panicked => write!(f, "the evaluation of a command panicked"),
             Event::Leased { term } => write!(f, "has a lease in {term}"),
             Event::Changed { membership } => {

@@ -170,6 +170,8 @@ impl ProcessFacts {
             "entriesApplied": long(metrics.entries_applied.load(Relaxed)),
             "batchesApplied": long(metrics.batches_applied.load(Relaxed)),
             "readsDelayed": long(metrics.reads_delayed.load(Relaxed)),
+            "commandsDeferred": long(metrics.commands_deferred.load(Relaxed)),
+            "electionsWon": long(metrics.elections_won.load(Relaxed)),
             "throttled": long(metrics.throttled.load(Relaxed)),
             "flushes": long(metrics.flushes.load(Relaxed)),
             "compactions": long(metrics.compactions.load(Relaxed)),

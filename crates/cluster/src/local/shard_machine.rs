@@ -63,6 +63,23 @@ impl StateMachine for ShardMachine {
         Ok(reply)
     }
 
+    /// The commands of clients, which the network may reorder anyway. Others are barriers, or are sent in a pipeline.
+    fn may_overtake(command: &ShardCommand) -> bool {
+        match command {
+            ShardCommand::Reserved(reserved) => Self::may_overtake(&reserved.command),
+            ShardCommand::Write(_)
+            | ShardCommand::Transaction(_)
+            | ShardCommand::Probe(_)
+            | ShardCommand::CheckKeys(_)
+            | ShardCommand::NoteStrays(_) => true,
+            _ => false,
+        }
+    }
+
+    fn begin_dry_run(&mut self) {
+        self.evaluator.begin_dry_run();
+    }
+
     fn complete(&mut self, batch: &mut KvBatch) {
         self.evaluator.complete(batch);
     }

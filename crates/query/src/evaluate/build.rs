@@ -21,17 +21,21 @@ use crate::state::ShardState;
 
 /// The filters of the runs that are being made. A new leader has none.
 #[derive(Default)]
-pub(super) struct Watches(Vec<Weak<ChangedDocuments>>);
+pub(super) struct Watches {
+    filters: Vec<Weak<ChangedDocuments>>,
+    /// Only in a dry run.
+    pub(super) has_all: bool,
+}
 
 impl Watches {
     pub(super) fn add(&mut self, changed: &Arc<ChangedDocuments>) {
-        self.0.push(Arc::downgrade(changed));
+        self.filters.push(Arc::downgrade(changed));
     }
 
     /// Notes the documents that a batch changes.
     #[inline]
     pub(super) fn note(&mut self, batch: &KvBatch) {
-        self.0.retain(|watch| {
+        self.filters.retain(|watch| {
             let Some(changed) = watch.upgrade() else { return false };
             let ids = batch.ops.iter().filter_map(|op| op.key().strip_prefix(&[encoding::TAG_DOCUMENT]));
             ids.for_each(|id| changed.add(id));
@@ -40,7 +44,7 @@ impl Watches {
     }
 
     fn has(&self, changed: &Arc<ChangedDocuments>) -> bool {
-        self.0.iter().any(|watch| watch.as_ptr() == Arc::as_ptr(changed))
+        self.has_all || self.filters.iter().any(|watch| watch.as_ptr() == Arc::as_ptr(changed))
     }
 }
 

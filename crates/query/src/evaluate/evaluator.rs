@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use base::{SessionId, ShardId};
-use storage::{Direction, KvBatch, Result};
+use storage::{Direction, KvBatch, Result, misses};
 
 use super::build::Watches;
 use super::events::Origin;
@@ -173,6 +173,11 @@ impl Evaluator {
         self.records.reservations.add(reservation);
     }
 
+    /// For an evaluation that is discarded: lets a command pass the checks for which only the leader has the state.
+    pub fn begin_dry_run(&mut self) {
+        (self.records.fences.allows_all, self.records.watches.has_all) = (true, true);
+    }
+
     /// Evaluates a command. If the reply is an error, there are no changes. Fails only if the store has a fault.
     pub fn evaluate(
         &mut self,
@@ -228,6 +233,11 @@ impl Evaluator {
             Derived { count: self.count, check: &self.check, locks: &self.locks, new_keys: &new_keys };
         let Evaluation { mut batch, reply, new_state, counted, record, events } =
             evaluate(&self.state, &mut self.records, &derived, cx, reader, command)?;
+        let is_logged = !events.list.is_empty() || events.origin == Origin::Anchor;
+        if is_logged {
+            self.log(reader)?;
+        }
+        misses::stop_collecting()?;
         if reply.is_err() {
             return Ok((KvBatch::default(), reply));
         }
@@ -247,7 +257,7 @@ impl Evaluator {
         if self.state.noting.is_some() {
             self.changed.add(&batch, cx.commit_timestamp);
         }
-        if !events.list.is_empty() || events.origin == Origin::Anchor {
+        if is_logged {
             self.log(reader)?.add(cx, events, &mut batch);
         }
         if let Some(state) = new_state {

@@ -112,9 +112,13 @@ impl LogWriter {
 
     /// Removes the oldest records of logs.
     pub(super) fn trim(&mut self, reader: &dyn Reader, trims: &[LogTrim]) -> Result<KvBatch> {
+        // A read may defer the command, so all reads come before the first change.
+        let read =
+            |trim: &LogTrim| (trim.log != LogId::Own).then(|| LogHead::read(reader, trim.log)).transpose();
+        let archived: Vec<_> = trims.iter().map(read).collect::<Result<_>>()?;
         let mut batch = KvBatch::default();
-        for trim in trims {
-            let mut head = if trim.log == LogId::Own { self.head } else { LogHead::read(reader, trim.log)? };
+        for (trim, archived) in trims.iter().zip(archived) {
+            let mut head = archived.unwrap_or(self.head);
             let late = self.late.take_if(|_| trim.log == LogId::Own);
             if late.is_some_and(|late| trim.passes_over(late)) || !trim.apply(&mut head, &mut batch) {
                 continue;

@@ -52,6 +52,8 @@ pub enum ProbeReply {
 /// The highest ballot of each session's command. A command has one attempt at a time, unless it is retried.
 #[derive(Default)]
 pub(super) struct Fences {
+    /// Only in a dry run.
+    pub(super) allows_all: bool,
     /// `None` before the first probe.
     since: Option<Timestamp>,
     highest: HashMap<SessionId, (i64, Ballot)>,
@@ -112,13 +114,14 @@ impl Fences {
         stmt_ids: impl Iterator<Item = i32>,
         fence: &Fence,
     ) -> bool {
-        self.since == Some(fence.since)
-            && match fence.ballot {
-                Ballot::FIRST => {
-                    self.probed.get(&session).copied() < stmt_ids.min().map(|first| (txn, first))
+        self.allows_all
+            || self.since == Some(fence.since)
+                && match fence.ballot {
+                    Ballot::FIRST => {
+                        self.probed.get(&session).copied() < stmt_ids.min().map(|first| (txn, first))
+                    }
+                    ballot => self.highest.get(&session) == Some(&(txn, ballot)),
                 }
-                ballot => self.highest.get(&session) == Some(&(txn, ballot)),
-            }
     }
 }
 

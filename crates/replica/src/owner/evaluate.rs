@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use base::limits::ENTRY_BYTES_MAX;
 use base::versions::Feature;
 use base::{Code, Error, LogIndex, Timestamp};
+use storage::misses::{self, Misses};
 use storage::{KvBatch, View};
 
 use super::leader::AwaitingCommit;
@@ -65,11 +66,29 @@ impl<M: StateMachine> Owner<M> {
         let mut draft = self.begin_draft();
         let mut requests = std::mem::take(&mut self.inbox.commands.waiting).into_iter();
         while self.continues_evaluating() {
-            let Some(request) = requests.next() else { break };
-            let mut batch = KvBatch::default();
+            let Some(mut request) = requests.next() else { break };
+            if self.is_out_of_order(&request) {
+                self.keep_order(request);
+                continue;
+            }
+            let (cx, mut batch) = (self.context_of(&draft), KvBatch::default());
+            let mut misses =
+                request.deferral.as_mut().map_or_else(Misses::default, |own| std::mem::take(&mut own.misses));
             let evaluated = catch_unwind(AssertUnwindSafe(|| {
-                self.evaluate(view.as_ref(), &draft, &request.command, &mut batch)
+                let reply = misses.collect(|| {
+                    if request.deferral.as_ref().is_some_and(|deferral| deferral.is_last()) {
+                        misses::stop_collecting()?;
+                    }
+                    self.evaluate(&cx, view.as_ref(), &draft, &request.command, &mut batch)
+                });
+                assert!(reply.is_err() || !misses.need_load(), "an evaluation has ignored a failed read");
+                reply
             }));
+            if evaluated.is_ok() && misses.need_load() {
+                self.defer(request, misses, view.clone(), cx);
+                continue;
+            }
+            self.end_deferral(&request);
             let Ok(evaluated) = evaluated else {
                 let message = "evaluating the command panicked; the log of the node has the details";
                 send(request.answer, Err(Error::new(Code::INTERNAL_ERROR, message)));
@@ -158,23 +177,27 @@ impl<M: StateMachine> Owner<M> {
         Ok(())
     }
 
-    fn evaluate(
-        &mut self,
-        view: &dyn View,
-        draft: &Draft<M::Reply>,
-        command: &M::Command,
-        batch: &mut KvBatch,
-    ) -> storage::Result<base::Result<M::Reply>> {
+    fn context_of(&self, draft: &Draft<M::Reply>) -> EvaluateContext {
         let clock = &self.context.options.clock;
         let time = self.entry_time(draft.time);
-        let cx = EvaluateContext {
+        EvaluateContext {
             shard: self.shard(),
             wall_ms: clock.wall_ms(),
             commit_timestamp: time,
             command_timestamp: clock.tick(),
             bug: self.context.options.bug,
             cluster_version: self.context.cluster_version.get(),
-        };
+        }
+    }
+
+    fn evaluate(
+        &mut self,
+        cx: &EvaluateContext,
+        view: &dyn View,
+        draft: &Draft<M::Reply>,
+        command: &M::Command,
+        batch: &mut KvBatch,
+    ) -> storage::Result<base::Result<M::Reply>> {
         let leader = self.role.leader_mut().expect("only a leader evaluates");
         let machine = leader.machine.as_mut().expect("a leader loads its machine before it evaluates");
         let no_overlay = Overlay::default();
@@ -184,7 +207,7 @@ impl<M: StateMachine> Owner<M> {
         };
         let reader =
             OverlayReader::new(view, overlay).for_entry(self.group.last_index().next(), draft.entry.bases());
-        let reply = machine.evaluate(&cx, reader, command, batch);
+        let reply = machine.evaluate(cx, reader, command, batch);
         if self.context.has_bug(Bug::RetryRecordLost) {
             batch.ops.retain(|op| !M::is_retry_record(op.key()));
         }

@@ -88,6 +88,7 @@ impl<M: StateMachine> Owner<M> {
             self.context.options.clock.keep_promises();
         }
         self.serve_early();
+        self.context.metrics.elections_won.fetch_add(1, Ordering::Relaxed);
         let (term, first) = (self.group.term(), self.group.last_index());
         let overlay = std::mem::take(&mut self.fault_injection.lost_overlay);
         self.role = Role::Leader(Box::new(Leader::new(term, first, overlay)));

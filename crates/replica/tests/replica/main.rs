@@ -3,6 +3,7 @@
 
 mod absence;
 mod crash;
+mod deferred;
 mod deltas;
 mod distance;
 mod elections;

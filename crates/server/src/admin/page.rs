@@ -404,6 +404,11 @@ fn replication(out: &mut Exposition, metrics: &HostMetrics) {
         &metrics.throttled,
     );
     add(
+        "psdb_shard_deferred_total",
+        "Times that a write was put aside until its data was read from the disk.",
+        &metrics.commands_deferred,
+    );
+    add(
         "psdb_raft_messages_refused_total",
         "Raft messages of other nodes that no correct node can have sent.",
         &metrics.messages_refused,

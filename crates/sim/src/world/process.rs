@@ -112,6 +112,10 @@ impl Process {
     /// Opens the node's disk and starts a replica host on it.
     pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> storage::Result<Process> {
         let (store, log) = world.node(node).disk().open()?;
+        let store = match world.options.seed % 11 {
+            9 => store.with_cold_keys(|key| key.iter().map(|byte| u64::from(*byte)).sum::<u64>() % 3 == 0),
+            _ => store,
+        };
         let store = Arc::new(store.with_room(world.options.seed % 3 == 2));
         let environment = Arc::new(Environment {
             world: world.clone(),

@@ -19,6 +19,10 @@ pub(crate) enum KvCommand {
     Set(String, String),
     /// Adds one to a number and answers it.
     Increment(String),
+    /// The same for many numbers, without an answer.
+    IncrementAll(Vec<String>),
+    /// Reads another cold key in each evaluation.
+    Wander,
     /// Adds text to the end of a value.
     Append(String, String),
     /// Sets a key that must not exist.
@@ -71,6 +75,13 @@ impl StateMachine for KvMachine {
                 batch.put(key.clone(), next.to_string());
                 Some(next.to_string())
             }
+            KvCommand::IncrementAll(keys) => {
+                for key in keys {
+                    self.evaluate(cx, reader, &KvCommand::Increment(key.clone()), batch)?
+                        .expect("it cannot fail");
+                }
+                None
+            }
             KvCommand::Append(key, text) => {
                 batch.put(key.clone(), get(key)?.unwrap_or_default() + text);
                 None
@@ -90,6 +101,7 @@ impl StateMachine for KvMachine {
                 }
                 old
             }
+            KvCommand::Wander => get(&format!("cold{}", cx.command_timestamp.to_u64()))?,
             KvCommand::Get(key) => get(key)?,
             KvCommand::IncrementOnce(key, name) => {
                 let record = format!("{RETRY_PREFIX}{name}");
@@ -109,6 +121,10 @@ impl StateMachine for KvMachine {
                 None
             }
         }))
+    }
+
+    fn may_overtake(command: &KvCommand) -> bool {
+        !matches!(command, KvCommand::Get(_) | KvCommand::RemoveRetryRecords(_))
     }
 
     fn upkeep(idle_until: Timestamp) -> Option<KvCommand> {

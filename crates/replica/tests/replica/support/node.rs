@@ -49,6 +49,7 @@ struct World {
     log: MemoryRaftLog,
     writes: Mutex<VecDeque<(LogBatch, WriteDone)>>,
     applying: Mutex<VecDeque<Work>>,
+    reading: Mutex<Vec<Work>>,
     events: Mutex<Vec<String>>,
     tasks: Mutex<Vec<tokio::task::AbortHandle>>,
     wall_ms: AtomicI64,
@@ -99,6 +100,7 @@ impl TestNode {
             log: log.clone(),
             writes: Mutex::default(),
             applying: Mutex::default(),
+            reading: Mutex::default(),
             events: Mutex::default(),
             tasks: Mutex::default(),
             wall_ms: AtomicI64::new(1_000_000),
@@ -109,7 +111,7 @@ impl TestNode {
         });
         let host = HostOf::start(HostOptions {
             node,
-            store: Arc::new(store),
+            store: Arc::new(store.with_cold_keys(|key| key.starts_with(b"cold"))),
             raft_log: Arc::new(log),
             log_writer: world.clone(),
             clock: Arc::new(HybridClock::new(world.clone())),
@@ -207,6 +209,15 @@ impl TestNode {
         work.into_iter().for_each(|work| work());
     }
 
+    /// Lets all tasks run, and then completes the reads that wait for the disk. Returns their number.
+    pub(crate) async fn complete_reads(&self) -> usize {
+        self.settle().await;
+        let work = std::mem::take(&mut *self.world.reading.lock());
+        let count = work.len();
+        work.into_iter().for_each(|work| work());
+        count
+    }
+
     /// The trace events since the last call.
     pub(crate) fn take_events(&self) -> Vec<String> {
         std::mem::take(&mut *self.world.events.lock())
@@ -242,6 +253,10 @@ impl Spawner for World {
 
     fn blocking(&self, work: Work) {
         work();
+    }
+
+    fn read(&self, work: Work) {
+        self.reading.lock().push(work);
     }
 
     fn apply(&self, _replica: ReplicaId, work: Work) {

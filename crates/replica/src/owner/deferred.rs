@@ -1,0 +1,147 @@
+//! Commands that wait for the disk outside of the owner loop (`docs/decisions/112-waiting-for-the-disk.md`).
+//!
+//! An evaluation that misses the caches ends without an effect. Its command is *deferred*: another thread loads the missed block, and
+//! returns the command to the inbox. After a second miss, that thread also finds the command's other blocks (`dry_run`).
+//!
+//! Always holds: only a command that [`StateMachine::may_overtake`] is evaluated before an earlier one. No such command is evaluated
+//! after a deferral during which its caller has stopped waiting, because that caller may have sent its next command.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use storage::View;
+use storage::misses::Misses;
+
+use super::Owner;
+use super::dry_run::DryRun;
+use crate::inbox::{Deferral, Request, Ticket};
+use crate::machine::{EvaluateContext, StateMachine};
+use crate::metrics::count;
+use crate::trace::Event;
+
+/// With so many deferred commands, further ones stay in their channel.
+const DEFERRED_MAX: usize = 1_024;
+/// Up to this load, a dry run overlaps its reads. Then it waits for each, because they evidently depend on each other.
+const OVERLAPPED_LOADS_MAX: u32 = 4;
+/// After so many loads, the owner loop itself waits: the command's blocks fit neither into the cache nor among the held ones.
+const LOADS_MAX: u32 = 8;
+
+/// The deferred commands of a replica.
+pub(super) struct Deferred<M: StateMachine> {
+    next: Ticket,
+    /// All that are neither evaluated nor refused yet.
+    unfinished: BTreeSet<Ticket>,
+    /// Those whose blocks are loaded.
+    loaded: Arc<Mutex<Vec<Request<M>>>>,
+    /// Those that only wait for earlier ones, oldest first.
+    queued: VecDeque<Request<M>>,
+}
+
+impl<M: StateMachine> Deferred<M> {
+    pub(super) fn new() -> Deferred<M> {
+        Deferred {
+            next: Ticket(0),
+            unfinished: BTreeSet::new(),
+            loaded: Arc::default(),
+            queued: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unfinished.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.unfinished.len() >= DEFERRED_MAX
+    }
+
+    fn begin(&mut self) -> Box<Deferral> {
+        let ticket = self.next;
+        self.next.0 += 1;
+        self.unfinished.insert(ticket);
+        Box::new(Deferral { ticket, loads: 0, misses: Misses::default() })
+    }
+}
+
+impl Deferral {
+    /// Whether the next evaluation must not be deferred.
+    pub(super) fn is_last(&self) -> bool {
+        self.loads >= LOADS_MAX
+    }
+}
+
+impl<M: StateMachine> Owner<M> {
+    /// Puts the deferred commands that can go on before the waiting ones.
+    pub(super) fn resume_deferred(&mut self) {
+        let Deferred { unfinished, loaded, queued, .. } = &mut self.deferred;
+        let Some(oldest) = unfinished.first() else { return };
+        let next =
+            queued.pop_front_if(|next| next.deferral.as_ref().is_some_and(|own| own.ticket == *oldest));
+        let loaded = std::mem::take(&mut *loaded.lock());
+        self.inbox.commands.waiting.splice(..0, next.into_iter().chain(loaded));
+    }
+
+    /// Whether a command would be out of order if it were evaluated now.
+    #[inline]
+    pub(super) fn is_out_of_order(&self, request: &Request<M>) -> bool {
+        !self.deferred.is_empty()
+            && match request.deferral {
+                None => !M::may_overtake(&request.command),
+                Some(_) => M::may_overtake(&request.command) && request.answer.is_closed(),
+            }
+    }
+
+    /// Queues such a command if it is too early, and drops it if it is too late.
+    pub(super) fn keep_order(&mut self, mut request: Request<M>) {
+        if request.deferral.is_some() {
+            return self.end_deferral(&request);
+        }
+        request.deferral = Some(self.deferred.begin());
+        self.deferred.queued.push_back(request);
+    }
+
+    /// Notes that a command is evaluated or refused.
+    #[inline]
+    pub(super) fn end_deferral(&mut self, request: &Request<M>) {
+        let Some(deferral) = &request.deferral else { return };
+        self.deferred.unfinished.remove(&deferral.ticket);
+        if !self.deferred.queued.is_empty() {
+            self.shared.owner.notify_one();
+        }
+    }
+
+    /// Loads what the evaluation of a command has missed in this view.
+    #[cold]
+    pub(super) fn defer(
+        &mut self,
+        mut request: Request<M>,
+        mut misses: Misses,
+        view: Arc<dyn View>,
+        cx: EvaluateContext,
+    ) {
+        let mut deferral = request.deferral.take().unwrap_or_else(|| self.deferred.begin());
+        deferral.loads += 1;
+        count(&self.context.metrics.commands_deferred, 1);
+        self.trace(|| Event::Deferred { loads: deferral.loads });
+        let (loaded, shared) = (self.deferred.loaded.clone(), self.shared.clone());
+        self.context.options.spawner.read(Box::new(move || {
+            // The real evaluation reports a fault or a panic, if it meets the same.
+            let _ = catch_unwind(AssertUnwindSafe(|| {
+                misses.load();
+                let dry_run = DryRun::<M> { view, cx: &cx, command: &request.command };
+                match deferral.loads {
+                    1 => Ok(()),
+                    2..=OVERLAPPED_LOADS_MAX => dry_run.load_overlapped(&mut misses),
+                    _ => dry_run.load_in_turn(&mut misses),
+                }
+            }));
+            // A panic may have left blocks noted.
+            let _ = catch_unwind(AssertUnwindSafe(|| misses.load()));
+            deferral.misses = misses;
+            loaded.lock().push(Request { deferral: Some(deferral), ..request });
+            shared.owner.notify_one();
+        }));
+    }
+}
