@@ -17,6 +17,7 @@ def parse_options() -> argparse.Namespace:
     parts = parser.add_subparsers(required=True)
     slow = parts.add_parser("slow-disk", help="each read of a data file waits; needs `cc`")
     slow.add_argument("--delay-us", type=positive, default=2000, help=f"of each read {default}")
+    slow.add_argument("--nodes", type=positive, default=1, help=f"with several, elections are counted {default}")
     slow.add_argument("--warm-up", type=positive, default=10, metavar="SECONDS", help=f"of each operation, without the delay {default}")
     large = parts.add_parser("beyond-memory", help="a control group limits the server's memory; usually needs root")
     large.add_argument("--memory-mib", type=positive, default=1024, help=f"with the page cache {default}")

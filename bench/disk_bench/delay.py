@@ -28,12 +28,12 @@ class Delay:
         return int(STATE.unpack(self.state.read_bytes())[1])
 
     @contextlib.contextmanager
-    def enforced(self, pid: int, delay_us: int) -> Iterator[None]:
+    def enforced(self, pids: list[int], delay_us: int) -> Iterator[None]:
         self._set(delay_us)
         try:
-            before = self._bytes(pid)
+            before = self._bytes(pids)
             yield
-            delayed, unseen = (now - then for now, then in zip(self._bytes(pid), before, strict=True))
+            delayed, unseen = (now - then for now, then in zip(self._bytes(pids), before, strict=True))
         finally:
             self._set(0)
         if not delayed or unseen > UNSEEN_SHARE_MAX * delayed:
@@ -42,10 +42,10 @@ class Delay:
                 "Either its data fits into its cache, or it does not read through a shared C library."
             )
 
-    def _bytes(self, pid: int) -> tuple[int, int]:
+    def _bytes(self, pids: list[int]) -> tuple[int, int]:
         """Those that were delayed, and those that only the kernel has seen."""
         _, _, delayed, other = STATE.unpack(self.state.read_bytes())
-        return delayed, usage.counter(pid, "io", "rchar") - delayed - other
+        return delayed, sum(usage.counter(pid, "io", "rchar") for pid in pids) - delayed - other
 
     def _set(self, delay_us: int) -> None:
         with self.state.open("r+b") as file:

@@ -1,7 +1,8 @@
-"""One node of either program with an empty collection of orders, and clients on it. The collection stays one shard."""
+"""Either program with an empty collection of orders, and clients on it. The collection stays one shard."""
 
 import argparse
 import contextlib
+import itertools
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,6 +29,7 @@ class Server:
     def __init__(self, options: argparse.Namespace, deployment: deployments.Deployment) -> None:
         self.options, self.client, self.pid = options, deployment.client, deployment.pids[0]
         self.address, self.is_psdb = (HOST, deployment.servers[0].port), deployment.has_shards
+        self.deployment = deployment
         self.orders = Orders(self.client[DATABASE][COLLECTION], options.megabytes)
 
     def load(self) -> None:
@@ -45,21 +47,22 @@ class Server:
 
     @contextlib.contextmanager
     def serving(self, operation: Operation) -> Iterator[Clients]:
+        addresses = [(HOST, server.port) for server in self.deployment.servers] if self.is_psdb else [self.address]
         with contextlib.ExitStack() as resources:
-            clients = Clients(resources, self.orders, [self.address] * self.options.clients)
+            clients = Clients(resources, self.orders, list(itertools.islice(itertools.cycle(addresses), self.options.clients)))
             with clients.running(operation):
                 yield clients
 
 
 @contextlib.contextmanager
-def running(options: argparse.Namespace, is_psdb: bool, directory: Path, preamble: str) -> Iterator[Server]:
+def running(options: argparse.Namespace, is_psdb: bool, directory: Path, preamble: str, nodes: int = 1) -> Iterator[Server]:
     """`preamble` is a command of the shell that then becomes the server. So it applies from the first instruction, and to no client."""
     launcher = directory / "server"
     launcher.write_text(f'#!/bin/sh -e\n{preamble}\nexec {shlex.quote(options.psdb if is_psdb else options.mongod)} "$@"\n')
     launcher.chmod(0o700)
     programs = argparse.Namespace(psdb=str(launcher), mongod=str(launcher))
     start = deployments.psdb if is_psdb else deployments.mongodb
-    with start(programs, str(directory), 1, options.cache_mib * usage.MIB) as deployment:
+    with start(programs, str(directory), nodes, options.cache_mib * usage.MIB) as deployment:
         if is_psdb:
             deployment.client.admin.command("balancerStop")
         yield Server(options, deployment)

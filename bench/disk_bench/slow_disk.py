@@ -48,17 +48,30 @@ def reading_cached(server: Server) -> Iterator[list[float]]:
         reader.result()
 
 
+def elections(server: Server) -> int:
+    """Since the servers started."""
+    if not server.is_psdb:
+        return int(server.client.admin.command("replSetGetStatus")["term"])
+    won = 0
+    for node in server.deployment.servers:
+        with node.connect() as client:
+            won += client.admin.command("serverStatus")["psdb"]["replication"]["electionsWon"]
+    return won
+
+
 def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figures:
     delay, figures = Delay(directory), {}
-    with running(options, is_psdb, directory, delay.preamble) as server:
+    with running(options, is_psdb, directory, delay.preamble, options.nodes) as server:
         server.load()
+        server.deployment.await_replicas()
         server.settle()
+        earlier_elections = elections(server) if options.nodes > 1 else None
         for operation in OPERATIONS:
             progress(operation.title)
             # Without the delay, so that a slower server does not also begin with a colder cache.
             with server.serving(operation) as clients:
                 clients.run(seconds=options.warm_up)
-            with delay.enforced(server.pid, options.delay_us), server.serving(operation) as clients, reading_cached(server) as times:
+            with delay.enforced(server.deployment.pids, options.delay_us), server.serving(operation) as clients, reading_cached(server) as times:
                 # The queues fill.
                 clients.run(operations=2 * len(clients))
                 times.clear()
@@ -67,5 +80,7 @@ def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figu
                 figures[f"{operation.title} a second"] = done / (time.monotonic() - began)
                 figures[f"{operation.title}: delayed reads for each"] = (delay.reads() - reads) / done
             figures[f"{operation.title}: a cached read beside them, median, ms"] = statistics.median(times)
+        if earlier_elections is not None:
+            figures["elections"] = elections(server) - earlier_elections
         server.orders.check_totals()
     return figures
