@@ -152,8 +152,6 @@ pub enum Feature {
     Compressors,
     /// The transfer of a snapshot continues after a broken link.
     ResumedSnapshots,
-    /// All replicas keep the Raft log that an absent follower lacks.
-    KeptLogs,
     /// One scan builds several indexes, and its position is replicated.
     JointBuilds,
     /// The catalog has the settings for the pace of background work, and nodes report their copies.
@@ -214,7 +212,6 @@ impl Feature {
             Feature::SharedPrefixes
             | Feature::Compressors
             | Feature::ResumedSnapshots
-            | Feature::KeptLogs
             | Feature::JointBuilds
             | Feature::BackgroundPace => 22,
         })
