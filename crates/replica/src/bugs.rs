@@ -259,7 +259,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 117] = [
+    pub const ALL: [(&'static str, Bug); 118] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
