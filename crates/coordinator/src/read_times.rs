@@ -5,7 +5,7 @@
 //! later than every write that was acknowledged before. Always holds: when a time is used, this node's clock has reached it,
 //! so whatever the client writes next has a later time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -48,6 +48,10 @@ const ADOPTION_WAITS_MAX: u32 = 20;
 const ADOPTION_WAIT: Duration = Duration::from_millis(10);
 /// How often the other nodes are told that a time is still used.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+/// When they are first told. They have opened the time a little after it was asked for.
+pub(crate) const FIRST_RENEWAL: Duration = replica::LASTING_AGE.saturating_mul(2);
+/// Most times of snapshot reads that wait for that. Nobody knows when their clients are done, and renewing all would protect none.
+const UNRENEWED_MAX: usize = 16;
 
 /// The last index of the catalog's log on each node that has promised a time.
 type CatalogLogs = BTreeMap<NodeId, LogIndex>;
@@ -64,6 +68,8 @@ pub struct ReadTimes {
     data_nodes: Mutex<(Weak<Catalog>, BTreeSet<NodeId>)>,
     /// Recent times, which clients may name again, and when the other nodes were last told of each.
     recent: Mutex<BTreeMap<Timestamp, (base::MonoTime, Arc<ReadTime>)>>,
+    /// Times of snapshot reads before their first renewal, and when each was chosen.
+    unrenewed: Mutex<VecDeque<(base::MonoTime, Timestamp)>>,
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
     first_lead: FirstLead,
@@ -118,6 +124,7 @@ impl ReadTimes {
             of_collections,
             data_nodes,
             recent,
+            unrenewed: Mutex::default(),
             silent,
             first_lead,
         }
@@ -129,7 +136,14 @@ impl ReadTimes {
             Purpose::Operation(record) if self.cluster.has(Feature::CollectionSnapshots) => {
                 return self.share(cx, &self.choices_of(record.id), purpose).await;
             }
-            Purpose::Read => self.share(cx, &self.of_reads, purpose).await?,
+            Purpose::Read => {
+                let chosen = self.share(cx, &self.of_reads, purpose).await?;
+                let mut unrenewed = self.unrenewed.lock();
+                if unrenewed.len() < UNRENEWED_MAX {
+                    unrenewed.push_back((self.cluster.clock.monotonic(), chosen.time));
+                }
+                chosen
+            }
             Purpose::Transaction([_, ..]) => self.share(cx, &self.of_transactions[1], purpose).await?,
             _ => self.share(cx, &self.of_transactions[0], Purpose::Transaction(&[])).await?,
         };
@@ -441,11 +455,16 @@ impl ReadTimes {
         Ok(Arc::clone(known))
     }
 
-    /// Tells the nodes with data that a time is still used.
-    pub(crate) fn renew(&self, time: Timestamp) {
-        self.cluster.host.renew_read_time(time);
-        let nodes = self.nodes_with_data(&self.cluster.catalog_copy());
-        self.announce_time(time, nodes.into_iter().filter(|node| *node != self.cluster.node));
+    /// Tells the nodes with data that these times are still used, and those of recent snapshot reads.
+    pub(crate) fn renew(&self, mut times: BTreeSet<Timestamp>) {
+        let now = self.cluster.clock.monotonic();
+        let due = || self.unrenewed.lock().pop_front_if(|(chosen, _)| now.since(*chosen) >= FIRST_RENEWAL);
+        times.extend(std::iter::from_fn(due).map(|(_, time)| time));
+        for time in times {
+            self.cluster.host.renew_read_time(time);
+            let nodes = self.nodes_with_data(&self.cluster.catalog_copy());
+            self.announce_time(time, nodes.into_iter().filter(|node| *node != self.cluster.node));
+        }
     }
 
     /// Opens a time on these nodes, or tells them that it is still used. Does not wait for them.

@@ -137,8 +137,7 @@ impl Transactions {
 
     /// Tells the nodes once of each transaction that takes longer than most, so that newer snapshots do not push its own out.
     pub fn announce_lasting(&self) {
-        let times = self.registry.take_lasting(self.cluster.clock.monotonic());
-        times.into_iter().for_each(|time| self.read_times.renew(time));
+        self.read_times.renew(self.registry.take_lasting(self.cluster.clock.monotonic()));
     }
 
     /// The open transactions of this node's clients.

@@ -477,8 +477,9 @@ impl TransactionRegistry {
     /// The read times of the open transactions that have become lasting since the last call.
     pub(super) fn take_lasting(&self, now: MonoTime) -> BTreeSet<Timestamp> {
         let lasting = |known: &mut Transaction| match &known.phase {
-            // The nodes have opened the time a little after the transaction began.
-            Phase::Open(at) if !known.is_lasting && now.since(known.begun) >= 2 * replica::LASTING_AGE => {
+            Phase::Open(at)
+                if !known.is_lasting && now.since(known.begun) >= crate::read_times::FIRST_RENEWAL =>
+            {
                 known.is_lasting = true;
                 Some(at.time)
             }

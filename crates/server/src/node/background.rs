@@ -87,16 +87,15 @@ async fn sweep_cursors(router: Arc<Router>) {
 }
 
 async fn limit_pinned(router: Arc<Router>) {
-    let mut state = Ok(router.pinned_memory());
-    while let Ok(mut pinned) = state {
+    let pinned = Arc::new(tokio::sync::Mutex::new(router.pinned_memory()));
+    loop {
         tokio::time::sleep(PINNED_CHECK_INTERVAL).await;
         router.announce_lasting_transactions();
-        let router = router.clone();
-        let check = move || {
-            router.limit_pinned(&mut pinned);
-            pinned
-        };
-        state = tokio::task::spawn_blocking(check).await;
+        // A spill may take longer than the interval.
+        if let Ok(mut pinned) = pinned.clone().try_lock_owned() {
+            let router = router.clone();
+            tokio::task::spawn_blocking(move || router.limit_pinned(&mut pinned));
+        }
     }
 }
 

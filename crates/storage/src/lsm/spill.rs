@@ -64,10 +64,11 @@ pub(super) fn spill(shared: &Shared, pinned_bytes_max: u64) -> Result<()> {
     }
     let bytes = memtables.iter().map(|memtable| memtable.bytes()).sum();
     let space = Arc::new(Mutex::new(shared.options.budget.reserve(Purpose::Background, bytes)?));
-    let mut file = FileWriter::of(shared.files.add_temporary(names), &shared.files, space)?;
+    let mut file = FileWriter::of(shared.files.add_temporary(names.clone()), &shared.files, space)?;
     let copy = |memtable: &Arc<Memtable>| memtable.copy(|entries| write_run(shared, &mut file, entries));
     let copies = memtables.iter().map(copy).collect::<Result<Vec<_>>>()?;
     file.finish()?;
+    shared.needs_erasure.fetch_or(names.iter().any(|name| shared.get(*name).is_err()), Ordering::AcqRel);
     memtables.iter().zip(copies).for_each(|(memtable, copy)| memtable.replace_by(copy));
     Ok(())
 }
