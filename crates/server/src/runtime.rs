@@ -2,7 +2,12 @@
 //!
 //! Invariant: it lasts as long as the process. Queries run on threads of their own and use its timers, which panic after a shutdown.
 
+use std::time::Duration;
+
 use crate::Failure;
+
+/// Tokio uses its spare threads in turn. So after many waits for the disk, as many stay as periodic jobs run within this time.
+const SPARE_THREAD_IDLE_MAX: Duration = Duration::from_millis(1_200);
 
 /// Runs the node until it ends. The process must exit afterwards. It does not wait for tasks that are still running or blocked on the
 /// disk: whatever was acknowledged is durable.
@@ -10,6 +15,7 @@ pub(crate) fn run_until_exit<T>(node: impl Future<Output = Result<T, Failure>>) 
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(base::limits::STACK_BYTES)
+        .thread_keep_alive(SPARE_THREAD_IDLE_MAX)
         .build()
         .map_err(|error| Failure::Start(format!("cannot start threads: {error}")))?;
     let ended = runtime.block_on(node);
@@ -20,7 +26,6 @@ pub(crate) fn run_until_exit<T>(node: impl Future<Output = Result<T, Failure>>) 
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use replica::{Spawner, ThreadSpawner};
     use tokio::runtime::Handle;

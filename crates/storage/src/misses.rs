@@ -18,8 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-pub(crate) use self::quota::Quota;
-use self::quota::Share;
+pub use self::quota::{Quota, Share};
 pub use self::read_threads::spawn_read;
 pub use self::waiting::{Scheduler, has_scheduler, is_crowded, set_scheduler, wait, waits};
 use crate::{Fault, Result, View};

@@ -7,11 +7,15 @@ use std::sync::Arc;
 
 use base::LogIndex;
 use bytes::Bytes;
-use storage::misses::Misses;
+use storage::misses::{Misses, Quota};
 use storage::{Direction, KeyRange, KvBatch, Result, Scan, View};
 
 use crate::machine::{EvaluateContext, StateMachine};
 use crate::overlay::{Overlay, OverlayReader};
+
+/// Each dry run has a state machine and a batch in memory. Those that wait for each read must not hold up the others.
+static OVERLAPPED_RUNS: Quota = Quota::new(4);
+static WAITING_RUNS: Quota = Quota::new(4);
 
 pub(super) struct DryRun<'a, M: StateMachine> {
     pub(super) view: Arc<dyn View>,
@@ -22,14 +26,17 @@ pub(super) struct DryRun<'a, M: StateMachine> {
 impl<M: StateMachine> DryRun<'_, M> {
     /// Loads, in parallel, the blocks that can be found without reading another one first.
     pub(super) fn load_overlapped(&self, misses: &mut Misses) -> Result<()> {
+        let running = OVERLAPPED_RUNS.take(1);
         let (machine, cached) = (misses.hold(|| self.machine())?, CachedPart(self.view.clone()));
         let evaluated = misses.collect(|| self.evaluate(machine, &cached));
+        drop(running);
         misses.load();
         evaluated
     }
 
     /// Loads all blocks, one after the other.
     pub(super) fn load_in_turn(&self, misses: &mut Misses) -> Result<()> {
+        let _running = WAITING_RUNS.take(1);
         misses.hold(|| self.evaluate(self.machine()?, self.view.as_ref()))
     }
 

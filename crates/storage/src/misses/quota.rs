@@ -2,25 +2,27 @@
 
 use parking_lot::{Condvar, Mutex};
 
-pub(crate) struct Quota {
+/// A limit for the sum of some shares.
+pub struct Quota {
     limit: usize,
     used: Mutex<usize>,
     returned: Condvar,
 }
 
 /// A part of a quota, which is returned when it is dropped.
-pub(crate) struct Share {
+pub struct Share {
     quota: &'static Quota,
     amount: usize,
 }
 
 impl Quota {
-    pub(crate) const fn new(limit: usize) -> Quota {
+    /// One of which nothing is taken.
+    pub const fn new(limit: usize) -> Quota {
         Quota { limit, used: Mutex::new(0), returned: Condvar::new() }
     }
 
     /// Waits until something is left.
-    pub(crate) fn take(&'static self, amount: usize) -> Share {
+    pub fn take(&'static self, amount: usize) -> Share {
         let mut used = self.used.lock();
         self.returned.wait_while(&mut used, |used| *used >= self.limit);
         *used += amount;
