@@ -96,3 +96,23 @@ def test_options_beyond_the_memory_of_the_machine_are_a_warning(tmp_path):
         with node.connect() as client:
             [described] = client.admin.command("psdbHealth")["nodes"]
         assert any("MiB of memory and needs at least" in warning for warning in described["warnings"])
+
+
+def test_a_transaction_reads_its_snapshot_from_spilled_versions(tmp_path, texts):
+    with Processes(tmp_path) as processes:
+        (node,) = Cluster(processes, os.environ["PSDB_PROGRAM"], count=1, options=["--request-memory", 16 << 20])
+        with node.connect() as client, client.start_session() as session:
+            notes, rows = client.shop.notes, [{"_id": n, "text": text} for n, text in enumerate(texts[:2000])]
+            notes.insert_many(rows)
+            session.start_transaction()
+            client.shop.log.insert_one({"_id": 0}, session=session)
+
+            def spills():
+                # Each snapshot pins the memtable of its time.
+                client.shop.command("find", "notes", limit=1, readConcern={"level": "snapshot"})
+                notes.update_many({}, {"$set": {"text": random.choice(texts)}})
+                return any(node.data.rglob("*.spilled"))
+
+            until(spills, "a spill")
+            assert list(notes.find(session=session).sort("_id")) == rows
+            session.commit_transaction()
