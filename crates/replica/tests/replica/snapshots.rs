@@ -114,7 +114,8 @@ async fn a_snapshot_continues_only_with_an_intact_chunk_at_its_position() {
         next.add(chunk.clone()).await.expect("added");
     }
     let host = &cluster.node(LEARNER).host;
-    host.install_snapshot(next).await.expect("installed");
+    let acknowledgement = host.install_snapshot(next).await.expect("installed");
+    cluster.node(LEADER).host.receive(LEARNER, SHARD, acknowledgement);
     assert_eq!(broken.add(all[1].clone()).await, Err(NotInstalled::Damaged));
     assert_eq!(host.install_snapshot(broken).await, Err(NotInstalled::Damaged));
     write(&cluster, 1).await;

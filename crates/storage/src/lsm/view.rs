@@ -95,7 +95,9 @@ impl View for LsmView {
         let compressor =
             version.layers.first().and_then(|run| run.table(0)?.file.compressor_of(keyspace.name));
         let blocks = export::merged(merge, start, block_bytes, compressor.unwrap_or_default());
-        Some(Box::new(blocks.map(move |block| block.map_err(|fault| keyspace.note(fault)))))
+        // The view keeps its versions in the memtables.
+        let view = Arc::new(LsmView { keyspace, current: self.current.clone() });
+        Some(Box::new(blocks.map(move |block| block.map_err(|fault| view.keyspace.note(fault)))))
     }
 
     fn applied_index(&self) -> Result<LogIndex> {
