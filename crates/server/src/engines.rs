@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use base::versions::Feature;
 use storage::{
     DataDirectory, DiskBudget, DiskStore, EngineRaftLog, Format, GroupCommitOptions, GroupCommitWriter,
-    LogOptions, Progress, StoreOptions,
+    LogOptions, Progress, Store, StoreOptions,
 };
 
 use crate::files::FileLimits;
@@ -71,6 +72,18 @@ impl Engines {
             Default::default(),
         );
         Ok(Engines { store, segments, raft_log, writer })
+    }
+
+    /// Gives the store its compressors before the background tasks do, because a node that starts has much to catch up on.
+    pub(crate) fn begin_compressing(&self, directory: &DataDirectory, host: &router::Host) {
+        let Some(catalog) = host.catalog_state().filter(|catalog| catalog.has(Feature::Compressors)) else {
+            return;
+        };
+        self.store.set_compressors(Box::new(move |shard| catalog.compressor(shard)));
+        // The migration of the directory tries again, and reports a failure.
+        if !self.store.needs_migration() && directory.raise_format(Format::PREFIXES).is_ok() {
+            self.store.allow_prefixes();
+        }
     }
 }
 

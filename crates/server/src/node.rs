@@ -115,6 +115,7 @@ impl Server {
         });
         described.get_or_init(|| Arc::downgrade(&router));
         ground.check_belonging(&router, &place)?;
+        engines.begin_compressing(&ground.directory, &host);
         let founding = tokio::select! {
             founding = ground.complete_founding(&router, &host, &certificates, &place) => founding?,
             () = &mut locating => unreachable!("the locator runs for as long as the node"),

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use base::id::CATALOG_SHARD;
 use base::{Code, Error, Interrupt, NodeId, ShardId};
 use catalog::{Catalog, NodeFacts};
 use futures::future::BoxFuture;
@@ -19,18 +21,26 @@ use router::{AccessBackend, Router};
 use rpc::{Applicant, Greeting, JoinReply, JoinRequest, Service};
 use storage::{Fault, Identity};
 use tls::{Fingerprint, node_name};
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, timeout_at};
 
 use crate::certificates::{endorsed, now_s};
 use crate::options::Settings;
 use crate::roles::STORAGE_ROLE;
 use crate::system::now_ms;
 
+/// For so long at most, the snapshots of shards wait for a starting node to learn how it must compress them. The wait is limited because
+/// the snapshot of the catalog may be queued behind them.
+const START_WAIT: Duration = Duration::from_secs(2);
+
 /// The service.
 pub(crate) struct PeerService {
     settings: Settings,
     identity: Mutex<Option<Identity>>,
     host: OnceLock<Host>,
-    router: OnceLock<Arc<Router>>,
+    router: SetOnce<Arc<Router>>,
+    /// When [`START_WAIT`] ends. It begins with the first snapshot of a shard.
+    wait_end: OnceLock<Instant>,
 }
 
 impl PeerService {
@@ -39,7 +49,8 @@ impl PeerService {
             settings,
             identity: Mutex::new(identity),
             host: OnceLock::new(),
-            router: OnceLock::new(),
+            router: SetOnce::new(),
+            wait_end: OnceLock::new(),
         })
     }
 
@@ -136,6 +147,10 @@ impl Service for PeerService {
     ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
         Box::pin(async move {
             let host = self.host.get().ok_or(NotInstalled::Damaged)?;
+            if header.shard != CATALOG_SHARD {
+                let end = *self.wait_end.get_or_init(|| Instant::now() + START_WAIT);
+                let _ = timeout_at(end, self.router.wait()).await;
+            }
             host.begin_snapshot(from, header).await
         })
     }
