@@ -136,9 +136,12 @@ async fn the_share_can_be_changed() {
 async fn higher_priorities_get_more_and_none_starves() {
     let priorities =
         [Priority::Routine, Priority::Growth, Priority::Compaction, Priority::Repair, Priority::Urgent];
-    let cores = Node::new(SATURATED).cores(&priorities).await;
+    // Weights apply to priorities that are waiting. With three tasks, one of each always is.
+    let of_tasks = Node::new(SATURATED).cores(priorities.map(|priority| [priority; 3]).as_flattened()).await;
+    let cores = Vec::from_iter(of_tasks.chunks(3).map(|tasks| tasks.iter().sum::<f64>()));
     assert!(cores[0] > 0.005 && cores.is_sorted_by(|lower, higher| lower * 2.0 < *higher), "{cores:?}");
-    assert_near(cores.iter().sum(), 1.4);
+    assert_near(cores[..4].iter().sum(), 0.4);
+    assert_near(cores[4], 3.0);
     assert_near(Node::new(SATURATED).cores(&[Priority::Idle]).await[0], 0.04);
 }
 
