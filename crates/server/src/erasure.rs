@@ -124,9 +124,12 @@ impl Erasure {
             (Err(fault), _) => Some(fault.to_string()),
             (_, Err(fault)) => Some(fault.to_string()),
             (_, Ok(false)) => Some("a long read or a damaged replica uses these files".to_owned()),
-            _ => work
-                .pass
-                .as_ref()
+            (Ok(Some(_)), _) => None,
+            _ => self
+                .host
+                .unerased_removal()
+                .ok()
+                .flatten()
                 .map(|_| "replicas that are behind need the old files of the Raft log".to_owned()),
         };
         work.unfinished_since = obstacle.as_ref().map(|_| work.unfinished_since.unwrap_or_else(Instant::now));

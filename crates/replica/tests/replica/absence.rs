@@ -138,13 +138,16 @@ async fn nothing_is_kept_for_a_removed_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_cannot_apply_gets_no_more_than_a_window() {
-    let mut cluster = group_that_has_missed(&format!("set a {}", "x".repeat(20_000))).await;
+async fn a_follower_that_cannot_apply_gets_no_more_than_two_windows() {
+    let overwrite = format!("set a {}", "x".repeat(17_000));
+    let mut cluster = group_that_has_missed(&overwrite).await;
+    repeat(&cluster, &overwrite, MISSED).await;
     cluster.start(ABSENT).await;
     cluster.node(ABSENT).hold_applying(true);
     settle().await;
     let received = cluster.node(ABSENT).log_length(Cluster::replica_on(ABSENT));
-    assert!((LOG_ENTRIES..=18 * LOG_ENTRIES).contains(&received), "{received}");
+    // It acknowledges the first window before that becomes its backlog.
+    assert!((LOG_ENTRIES..=34 * LOG_ENTRIES).contains(&received), "{received}");
     cluster.node(ABSENT).hold_applying(false);
     cluster.node(ABSENT).apply();
     assert_eq!(snapshots_to_catch_up(&cluster).await, 0);

@@ -108,7 +108,7 @@ fn kept_entries_are_not_copied_and_their_files_go_when_they_are_compacted() {
             .expect("compacts");
     }
     purge(&log);
-    assert!(appended_files(folder.path()) < files / 2);
+    assert!(log.usage(0).expect("a size").0 < used / 2);
 }
 
 #[test]
