@@ -7,9 +7,8 @@ from processes import Backup, Cluster, until
 
 
 def layout(cluster: Cluster, name: str) -> tuple[int, str | None]:
-    shards = [shard for shard in cluster.client.admin.command("psdbStatus")["shards"] if shard["collection"] == name]
-    (health,) = (each for each in cluster.client.admin.command("psdbHealth")["collections"] if each["name"] == name)
-    return len(shards), health["placementKey"]
+    (health,) = (each for each in cluster.client.admin.command("psdbHealth", shards=True)["collections"] if each["name"] == name)
+    return len(health["shards"]), health["placementKey"]
 
 
 def now() -> str:

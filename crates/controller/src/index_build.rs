@@ -36,6 +36,8 @@ use crate::loads::replica_size;
 
 /// The builds of a node that have runs in memory at a time.
 const RUNS_MAX: usize = 2;
+/// Shards of up to this size have a limit of their own. Under a slow pace, the run of a large shard takes minutes.
+const SMALL_SHARD_BYTES_MAX: u64 = 2 << 20;
 /// Number of index entries that one purge entry removes.
 const PURGE_BATCH: usize = 2_000;
 
@@ -49,6 +51,7 @@ pub(crate) struct IndexBuilds {
     running: Running<BuildKey>,
     /// Limits the memory of the builds.
     runs: Semaphore,
+    small_runs: Semaphore,
     has_tiny_runs: AtomicBool,
 }
 
@@ -59,6 +62,7 @@ impl IndexBuilds {
             shards: Arc::clone(shards),
             running: Running::default(),
             runs: Semaphore::new(RUNS_MAX),
+            small_runs: Semaphore::new(RUNS_MAX),
             has_tiny_runs: AtomicBool::new(false),
         }
     }
@@ -204,7 +208,7 @@ impl Builder {
             .into_iter()
             .collect::<Result<()>>()?;
         let (view, state) = shard.read_internal().await?;
-        let (documents, _) = replica_size(cluster, shard).await.unwrap_or_default();
+        let (documents, bytes) = replica_size(cluster, shard).await.unwrap_or_default();
         for member in members.iter_mut() {
             let key = (shard.shard(), self.collection, member.spec.id);
             member.checkpoint =
@@ -220,7 +224,9 @@ impl Builder {
         }
         let scan = Scan::new(self, documents);
         if !state.has_buckets() {
-            return scan.add_documents(members).await;
+            let runs =
+                if bytes <= SMALL_SHARD_BYTES_MAX { &self.builds.small_runs } else { &self.builds.runs };
+            return scan.add_documents(members, runs).await;
         }
         while let Some(member) = members.pop() {
             let filled = scan.add_measurements(member.spec.id).await;

@@ -18,6 +18,7 @@ use query::series::{Span, source_index};
 use replica::bugs::Bug;
 use replica::pace::{Kind, Task};
 use storage::KeyRange;
+use tokio::sync::Semaphore;
 
 use super::{Builder, Member};
 
@@ -65,11 +66,11 @@ impl<'b> Scan<'b> {
         Ok(())
     }
 
-    /// Completes the entries of the members that remain.
-    pub(super) async fn add_documents(&self, members: &mut Vec<Member>) -> Result<()> {
+    /// Completes the entries of the members that remain. Each run takes one of the `permits`.
+    pub(super) async fn add_documents(&self, members: &mut Vec<Member>, permits: &Semaphore) -> Result<()> {
         let Builder { builds, shard, .. } = self.builder;
         loop {
-            let _permit = builds.runs.acquire().await;
+            let _permit = permits.acquire().await;
             let changed = Arc::new(ChangedDocuments::default());
             self.task.wait_for(shard.write(ShardCommand::Watch(Arc::clone(&changed)))).await?;
             let (view, state) = self.task.wait_for(shard.read()).await?;
