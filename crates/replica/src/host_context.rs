@@ -26,6 +26,8 @@ use crate::transport::Transport;
 
 /// Kept entries get one of this many parts of the free disk space. Their files can have as much garbage, and a purge copies them.
 const KEPT_DISK_PARTS: u64 = 4;
+/// So many large loads keep a disk busy. More would evict each other's blocks before their commands are evaluated.
+const LARGE_LOADS_MAX: usize = 3;
 
 /// What a host is made of.
 pub struct HostOptions {
@@ -126,6 +128,8 @@ pub(crate) struct HostContext {
     /// See [`crate::HostOf::newly_led`].
     pub(crate) newly_led: Mutex<BTreeSet<ShardId>>,
     pub(crate) leading_began: Notify,
+    /// The turns of deferred commands that load many blocks.
+    pub(crate) large_loads: Arc<Semaphore>,
     pub(crate) read_times: ReadTimes,
     pub(crate) activity: Activity,
 }
@@ -150,6 +154,7 @@ impl HostContext {
             receiving: Mutex::default(),
             newly_led: Mutex::default(),
             leading_began: Notify::new(),
+            large_loads: Arc::new(Semaphore::new(LARGE_LOADS_MAX)),
             read_times: ReadTimes::default(),
             activity: Activity::default(),
         }

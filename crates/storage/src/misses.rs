@@ -92,7 +92,13 @@ impl Misses {
     /// Whether a read has failed with `WouldBlock` since the last load.
     #[inline]
     pub fn need_load(&self) -> bool {
-        self.0.as_ref().is_some_and(|blocks| !blocks.wanted.is_empty())
+        self.noted() > 0
+    }
+
+    /// The number of blocks that the next load reads.
+    #[inline]
+    pub fn noted(&self) -> usize {
+        self.0.as_ref().map_or(0, |blocks| blocks.wanted.len())
     }
 
     /// Reads the noted blocks in parallel, and waits for all of them.

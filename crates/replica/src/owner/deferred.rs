@@ -16,9 +16,11 @@ use storage::misses::Misses;
 
 use super::Owner;
 use super::dry_run::DryRun;
+use crate::host_context::HostContext;
 use crate::inbox::{Deferral, Request, Ticket};
 use crate::machine::{EvaluateContext, StateMachine};
 use crate::metrics::count;
+use crate::spawn::Work;
 use crate::trace::Event;
 
 /// With so many deferred commands, further ones stay in their channel.
@@ -27,6 +29,8 @@ const DEFERRED_MAX: usize = 1_024;
 const OVERLAPPED_LOADS_MAX: u32 = 4;
 /// After so many loads, the owner loop itself waits: the command's blocks fit neither into the cache nor among the held ones.
 const LOADS_MAX: u32 = 8;
+/// A load of more blocks waits for its turn among the large loads of the node.
+const SMALL_LOAD_BLOCKS_MAX: usize = 8;
 
 /// The deferred commands of a replica.
 pub(super) struct Deferred<M: StateMachine> {
@@ -125,7 +129,8 @@ impl<M: StateMachine> Owner<M> {
         deferral.loads += 1;
         count(&self.context.metrics.commands_deferred, 1);
         self.trace(|| Event::Deferred { loads: deferral.loads });
-        let (loaded, shared) = (self.deferred.loaded.clone(), self.shared.clone());
+        let (loaded, shared, context) =
+            (self.deferred.loaded.clone(), self.shared.clone(), self.context.clone());
         self.context.options.spawner.read(Box::new(move || {
             // The real evaluation reports a fault or a panic, if it meets the same.
             let _ = catch_unwind(AssertUnwindSafe(|| {
@@ -133,15 +138,30 @@ impl<M: StateMachine> Owner<M> {
                 let dry_run = DryRun::<M> { view, cx: &cx, command: &request.command };
                 match deferral.loads {
                     1 => Ok(()),
-                    2..=OVERLAPPED_LOADS_MAX => dry_run.load_overlapped(&mut misses),
+                    2..=OVERLAPPED_LOADS_MAX => dry_run.note_misses(&mut misses),
                     _ => dry_run.load_in_turn(&mut misses),
                 }
             }));
-            // A panic may have left blocks noted.
-            let _ = catch_unwind(AssertUnwindSafe(|| misses.load()));
-            deferral.misses = misses;
-            loaded.lock().push(Request { deferral: Some(deferral), ..request });
-            shared.owner.notify_one();
+            let is_small = misses.noted() <= SMALL_LOAD_BLOCKS_MAX;
+            let finish = move || {
+                let _ = catch_unwind(AssertUnwindSafe(|| misses.load()));
+                deferral.misses = misses;
+                loaded.lock().push(Request { deferral: Some(deferral), ..request });
+                shared.owner.notify_one();
+            };
+            if is_small { finish() } else { load_large(&context, Box::new(finish)) }
         }));
     }
+}
+
+/// Runs a large load in its turn. Until then, it takes no read thread from small ones.
+fn load_large(context: &HostContext, load: Work) {
+    let (turns, spawner) = (context.large_loads.clone(), context.options.spawner.clone());
+    context.options.spawner.spawn(Box::pin(async move {
+        let turn = turns.acquire_owned().await.expect("it is never closed");
+        spawner.read(Box::new(move || {
+            load();
+            drop(turn);
+        }));
+    }));
 }

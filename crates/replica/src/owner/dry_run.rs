@@ -24,14 +24,11 @@ pub(super) struct DryRun<'a, M: StateMachine> {
 }
 
 impl<M: StateMachine> DryRun<'_, M> {
-    /// Loads, in parallel, the blocks that can be found without reading another one first.
-    pub(super) fn load_overlapped(&self, misses: &mut Misses) -> Result<()> {
-        let running = OVERLAPPED_RUNS.take(1);
+    /// Notes the blocks that can be found without reading another one first.
+    pub(super) fn note_misses(&self, misses: &mut Misses) -> Result<()> {
+        let _running = OVERLAPPED_RUNS.take(1);
         let (machine, cached) = (misses.hold(|| self.machine())?, CachedPart(self.view.clone()));
-        let evaluated = misses.collect(|| self.evaluate(machine, &cached));
-        drop(running);
-        misses.load();
-        evaluated
+        misses.collect(|| self.evaluate(machine, &cached))
     }
 
     /// Loads all blocks, one after the other.

@@ -69,12 +69,12 @@ async fn misses_overlap_and_hold_up_only_commands_that_keep_their_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_keys_need_two_loads_and_no_command_is_deferred_for_ever() {
+async fn many_keys_need_three_loads_and_no_command_is_deferred_for_ever() {
     let cluster = group().await;
     let node = cluster.node(NODES[0]);
     let keys = (0..100).map(|number| format!("cold{number}")).chain(["cold".into()]);
     for (command, expected) in [
-        (KvCommand::IncrementAll(keys.collect()), (2, "")),
+        (KvCommand::IncrementAll(keys.collect()), (3, "")),
         (KvCommand::Wander, (8, "")),
         (increment("cold"), (1, "43")),
     ] {
