@@ -63,6 +63,7 @@ pub(super) fn spill(shared: &Shared, pinned_bytes_max: u64) -> Result<()> {
         return Ok(());
     }
     let bytes = memtables.iter().map(|memtable| memtable.bytes()).sum();
+    shared.options.budget.measure()?;
     let space = Arc::new(Mutex::new(shared.options.budget.reserve(Purpose::Background, bytes)?));
     let mut file = FileWriter::of(shared.files.add_temporary(names.clone()), &shared.files, space)?;
     let copy = |memtable: &Arc<Memtable>| memtable.copy(|entries| write_run(shared, &mut file, entries));
