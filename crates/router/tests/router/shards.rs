@@ -405,6 +405,9 @@ async fn a_source_is_not_sealed_while_few_large_writes_wait_to_be_copied() {
     for id in 0..8 {
         insert(id).await;
     }
+    // Without a ceiling, the scan would take no simulated time.
+    let ceiling = catalog::SettingChange::set("backgroundMaxMiBPerSecond", 48).expect("encodes");
+    router::ClusterBackend::change_settings(node.router(), vec![ceiling]).await.expect("is set");
     let load = async {
         while copied() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
