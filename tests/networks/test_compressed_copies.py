@@ -4,6 +4,8 @@ import os
 import random
 from pathlib import Path
 
+import pytest
+
 from tests.harness import Cluster, Node, Processes
 
 DOCUMENTS, TOKEN_BYTES = 500, 2_000
@@ -13,7 +15,8 @@ def table_bytes(node: Node) -> int:
     return sum(path.stat().st_size for path in node.data.rglob("*.tables"))
 
 
-def test_new_nodes_store_their_copies_with_zstd(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_new_nodes_store_their_copies_with_zstd(tmp_path: Path, is_flushed: bool) -> None:
     with Processes(tmp_path) as processes:
         cluster = Cluster(processes, os.environ["PSDB_PROGRAM"])
         client = cluster[0].connect()
@@ -21,6 +24,8 @@ def test_new_nodes_store_their_copies_with_zstd(tmp_path: Path) -> None:
         # zstd halves hexadecimal digits, and LZ4 does not shrink them.
         tokens = ({"token": random.Random(n).randbytes(TOKEN_BYTES).hex()} for n in range(DOCUMENTS))
         client.shop.create_collection("tokens", psdbChangeLog=False).insert_many(tokens)
+        if is_flushed:
+            client.shop.command("compact", "tokens")
         added = [cluster.add(), cluster.add()]
         cluster.await_replicas()
         for node in added:

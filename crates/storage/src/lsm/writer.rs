@@ -98,12 +98,12 @@ impl FileWriter {
         }
     }
 
-    /// The same for a block of another node. That node may know the keyspace's compressor before this one, so only the default is replaced,
-    /// and a kind that this directory's format lacks.
+    /// The same for a block of another node. That node may know the keyspace's compressor before this one, so a block is converted to the
+    /// default only if this directory's format lacks its kind.
     pub(super) fn imported<'p>(&self, block: &'p Block, packed: Packed<'p>) -> Packed<'p> {
         match self.compressor {
             None if packed.needs_format_5() => Packed::compressed(block.bytes(), None),
-            Some(_) if packed.compressor() == Compressor::default() => self.converted(block, packed),
+            Some(wanted) if wanted != Compressor::default() => self.converted(block, packed),
             _ => packed,
         }
     }
