@@ -168,7 +168,7 @@ impl Job {
                 table.facts.bytes() >= self.kept_bytes_min
                     && !self.converted.contains(&table.file.place(table.facts.start))
                     && !table.needs_rewrite(self.divides)
-                    && !(self.is_oldest && table.facts.tombstones > 0)
+                    && (!self.is_oldest || table.facts.tombstones == 0)
                     && self.runs.iter().all(|other| other.is(run) || !other.overlaps(table))
             };
             tables.extend(run.tables().filter(is_unchanged).cloned());

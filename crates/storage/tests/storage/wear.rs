@@ -213,7 +213,6 @@ fn a_memtable_counts_as_pinned_from_its_flush_to_the_end_of_its_last_view() {
 #[test]
 fn views_and_their_open_scans_read_the_same_after_a_spill() {
     let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
-    println!("seed {seed}");
     let ((store, disk), mut choose) = (open(), chooser(seed));
     let (mut model, mut views) = (std::collections::BTreeMap::new(), Vec::new());
     for round in 0..60 {
@@ -246,8 +245,10 @@ fn views_and_their_open_scans_read_the_same_after_a_spill() {
     store.spill_pinned(0).expect("spilled");
     assert_eq!(store.pinned_bytes(), 0);
     for (view, model, scan, pairs) in views {
-        assert_eq!(scan.collect::<Result<Vec<_>, _>>(), Ok(pairs));
-        (0..200).map(key).for_each(|key| assert_eq!(view.get(&key), Ok(model.get(&key).cloned().flatten())));
+        assert_eq!(scan.collect::<Result<Vec<_>, _>>(), Ok(pairs), "seed {seed}");
+        (0..200).map(key).for_each(|key| {
+            assert_eq!(view.get(&key), Ok(model.get(&key).cloned().flatten()), "seed {seed}")
+        });
     }
     assert!(store.pinned_bytes() == 0 && disk.used_bytes() <= used);
 }
