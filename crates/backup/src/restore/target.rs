@@ -21,6 +21,8 @@ pub(super) const READING_BACK: &str = "reading back";
 const EXPIRY: &str = "expireAfterSeconds";
 /// The size of a capped collection while it is filled. One whose limits were lowered may have more documents than these allow.
 const UNLIMITED_BYTES: i64 = 1 << 50;
+/// The most attempts to create a collection. A restore has fewer inserts under way.
+const CREATIONS_MAX: u32 = 20;
 
 /// See the module's comment.
 pub(super) struct Target<'t> {
@@ -128,7 +130,16 @@ impl<'t> Target<'t> {
         if definition.is_capped() {
             create.insert("size", UNLIMITED_BYTES);
         }
-        self.run(&self.name.database, create).await?;
+        // The inserts of a killed restore go on in the cluster, and may create the collection again with default options.
+        for attempt in 1..=CREATIONS_MAX {
+            match self.run(&self.name.database, create.clone()).await {
+                Ok(()) => break,
+                Err(error) if error.has_code(Code::NAMESPACE_EXISTS) && attempt < CREATIONS_MAX => {
+                    drop_collection(self.client, &self.name.database, &self.temporary).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
         if definition.options.contains_key("timeseries") {
             // It has got an index, which the original may no longer have had in that form.
             self.run(&self.name.database, doc! { "dropIndexes": &self.temporary, "index": "*" }).await?;
