@@ -156,6 +156,12 @@ impl KeyHead {
         let head = u128::from_be_bytes(head);
         KeyHead((head >> 64) as u64, head as u64)
     }
+
+    /// A number with the same order, which compares without a branch.
+    #[inline]
+    pub fn as_number(self) -> u128 {
+        u128::from(self.0) << 64 | u128::from(self.1)
+    }
 }
 
 /// The lowest key above `key`.

@@ -24,7 +24,7 @@ use super::block::Entry;
 use super::run::Run;
 use super::signal::Activity;
 use crate::kv::{KeyHead, key_after};
-use crate::{Direction, KeyRange, KvBatch, Result};
+use crate::{Direction, KeyRange, KvBatch, Pair, Result};
 
 /// Memory of a change besides its key and its value. A packed change counts as much, because it may be unpacked.
 const CHANGE_BYTES: u64 = 128;
@@ -93,13 +93,22 @@ pub(super) struct Replaced {
 pub(super) struct MemtableCursor {
     memtable: Arc<Memtable>,
     sequence: Sequence,
-    current: Entry,
+    current: Found,
     /// Entries that were read, the next one last.
-    ready: Vec<Entry>,
+    ready: Vec<Found>,
+    /// The packed ones among them. A copy costs less than counting a reference for each key and value.
+    copies: Bytes,
     /// The last key that was looked at.
     last: Option<Bytes>,
     /// Zero at the end of the range.
     keys_per_read: usize,
+}
+
+/// An entry that a cursor has read.
+enum Found {
+    Shared(Entry),
+    /// Where it begins among the cursor's copies, where its value begins, and where it ends.
+    Copied([usize; 3]),
 }
 
 impl Memtable {
@@ -239,7 +248,9 @@ impl Memtable {
         if !keys.packed.is_empty()
             && let Some(place) = keys.packed.get(key, sequence)
         {
-            return Some(newer(&place, keys.tree.get(key), sequence));
+            return Some(
+                newer(&place, keys.tree.get(key), sequence).cloned().unwrap_or_else(|| Some(place.value())),
+            );
         }
         // This search compares only heads, and mostly no other key has the same one.
         let first = keys.tree.range(Key { head, bytes: Bytes::new() }..).next();
@@ -252,8 +263,9 @@ impl Memtable {
         (self.bytes() > 0).then(|| MemtableCursor {
             memtable: self.clone(),
             sequence,
-            current: Entry::default(),
+            current: Found::Copied([0; 3]),
             ready: Vec::new(),
+            copies: Bytes::new(),
             last: None,
             keys_per_read: 0,
         })
@@ -319,13 +331,15 @@ fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(&range.start), range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
 }
 
-/// The value of a packed entry, unless the tree has a newer version of its key up to a sequence number.
+/// The tree's version of a packed entry's key up to a sequence number, if that is the newer one.
 #[inline]
-fn newer(place: &Place<'_>, versions: Option<&Versions>, sequence: Sequence) -> Option<Bytes> {
-    match versions.and_then(|versions| versions.visible(sequence)) {
-        Some((written, value)) if *written >= place.sequence() => value.clone(),
-        _ => Some(place.value()),
-    }
+fn newer<'v>(
+    place: &Place<'_>,
+    versions: Option<&'v Versions>,
+    sequence: Sequence,
+) -> Option<&'v Option<Bytes>> {
+    let (written, value) = versions?.visible(sequence)?;
+    (*written >= place.sequence()).then_some(value)
 }
 
 impl Keys {
@@ -336,7 +350,7 @@ impl Keys {
         (range, direction): (&KeyRange, Direction),
         sequence: Sequence,
         count: usize,
-        entries: &mut Vec<Entry>,
+        (entries, copies): (&mut Vec<Found>, &mut Vec<u8>),
     ) -> Option<Bytes> {
         let (mut packed, mut tree) =
             (self.packed.entries(range, direction, sequence), self.tree.range::<[u8], _>(bounds(range)));
@@ -355,13 +369,17 @@ impl Keys {
                 place.is_none_or(|place| packed::order((key.head, &key.bytes), place.key, direction).is_lt())
             };
             if let Some((key, versions)) = tree.next_if(|(key, _)| is_first(key)) {
-                entries.extend(versions.at(sequence).map(|value| (key.bytes.clone(), value.clone())));
+                entries.extend(
+                    versions.at(sequence).map(|value| Found::Shared((key.bytes.clone(), value.clone()))),
+                );
                 last = &key.bytes;
             } else {
                 let place = place?;
                 let same = tree.next_if(|(key, _)| (key.head, &key.bytes[..]) == place.key);
-                entries
-                    .push((place.shared_key(), newer(place, same.map(|(_, versions)| versions), sequence)));
+                entries.push(match newer(place, same.map(|(_, versions)| versions), sequence) {
+                    Some(value) => Found::Shared((place.shared_key(), value.clone())),
+                    None => Found::Copied(place.copy_to(copies)),
+                });
                 last = place.key.1;
                 packed.advance();
             }
@@ -414,8 +432,40 @@ impl MemtableCursor {
     }
 
     #[inline]
-    pub(super) fn entry(&self) -> &Entry {
-        &self.current
+    pub(super) fn key(&self) -> &[u8] {
+        match self.current {
+            Found::Shared((ref key, _)) => key,
+            Found::Copied([start, middle, _]) => &self.copies[start..middle],
+        }
+    }
+
+    /// The current entry, unless it is a tombstone.
+    #[inline]
+    pub(super) fn pair(&self) -> Option<Pair<'_>> {
+        match self.current {
+            Found::Shared((ref key, ref value)) => {
+                value.as_ref().map(|value| Pair { key, value, key_owner: key, value_owner: value })
+            }
+            Found::Copied([start, middle, end]) => {
+                let all = &self.copies;
+                Some(Pair {
+                    key: &all[start..middle],
+                    value: &all[middle..end],
+                    key_owner: all,
+                    value_owner: all,
+                })
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn entry(&self) -> Entry {
+        match self.current {
+            Found::Shared(ref entry) => entry.clone(),
+            Found::Copied([start, middle, end]) => {
+                (self.copies.slice(start..middle), Some(self.copies.slice(middle..end)))
+            }
+        }
     }
 
     fn read(&mut self, range: &KeyRange, direction: Direction) -> Result<()> {
@@ -425,14 +475,21 @@ impl MemtableCursor {
             let entry = spilled.first(&self.rest_of(range, direction), direction, self.sequence)?;
             self.last = entry.as_ref().map(|(key, _)| key.clone());
             self.keys_per_read = usize::from(entry.is_some());
-            self.ready.extend(entry);
+            self.ready.extend(entry.map(Found::Shared));
             return Ok(());
         }
         if !keys.packed.is_empty() {
             let rest = Some(self.rest_of(range, direction)).filter(|rest| !rest.is_empty());
+            let mut copies = Vec::with_capacity(self.copies.len());
             self.last = rest.and_then(|rest| {
-                keys.read_merged((&rest, direction), self.sequence, self.keys_per_read, &mut self.ready)
+                keys.read_merged(
+                    (&rest, direction),
+                    self.sequence,
+                    self.keys_per_read,
+                    (&mut self.ready, &mut copies),
+                )
             });
+            (self.current, self.copies) = (Found::Copied([0; 3]), copies.into());
             self.keys_per_read =
                 if self.last.is_some() { (self.keys_per_read * 4).min(PACKED_KEYS_PER_LOCK) } else { 0 };
             self.ready.reverse();
@@ -461,7 +518,9 @@ impl MemtableCursor {
                 }
             };
             let Some((key, versions)) = next else { break };
-            self.ready.extend(versions.at(self.sequence).map(|value| (key.bytes.clone(), value.clone())));
+            self.ready.extend(
+                versions.at(self.sequence).map(|value| Found::Shared((key.bytes.clone(), value.clone()))),
+            );
             (looked_at, last) = (looked_at + 1, Some(&key.bytes));
         }
         self.last = last.filter(|_| looked_at == self.keys_per_read).cloned();

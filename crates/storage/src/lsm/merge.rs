@@ -46,7 +46,7 @@ impl Source {
     #[inline]
     fn key(&self) -> &[u8] {
         match self {
-            Source::Memtable(cursor) => &cursor.entry().0,
+            Source::Memtable(cursor) => cursor.key(),
             Source::Run(cursor) => cursor.key(),
         }
     }
@@ -134,10 +134,7 @@ impl Merge {
     #[inline]
     pub(super) fn pair(&self) -> Option<Pair<'_>> {
         match &self.sources[self.current?] {
-            Source::Memtable(cursor) => {
-                let (key, value) = cursor.entry();
-                value.as_ref().map(|value| Pair { key, value, key_owner: key, value_owner: value })
-            }
+            Source::Memtable(cursor) => cursor.pair(),
             Source::Run(cursor) => cursor.pair(),
         }
     }
@@ -212,7 +209,7 @@ impl Merge {
     #[inline]
     pub(super) fn entry(&self) -> Option<Entry> {
         self.current.map(|source| match &self.sources[source] {
-            Source::Memtable(cursor) => cursor.entry().clone(),
+            Source::Memtable(cursor) => cursor.entry(),
             Source::Run(cursor) => cursor.entry(),
         })
     }

@@ -25,7 +25,7 @@ pub(super) fn share(plain: &[u8]) -> Option<Vec<u8>> {
     for position in 0..count {
         let (key, value) = block.ranges(position)?;
         let end = value.as_ref().map_or(key.end, |value| value.end);
-        let shared = previous.iter().zip(&plain[key.clone()]).take_while(|(one, two)| one == two).count();
+        let shared = common_bytes(previous, &plain[key.clone()]);
         out[2 + position] = u8::try_from(shared).ok()?;
         out[2 + count + position] = u8::try_from(key.len()).ok()?;
         out[2 + 2 * count + position] = match value {
@@ -36,6 +36,18 @@ pub(super) fn share(plain: &[u8]) -> Option<Vec<u8>> {
         previous = &plain[key];
     }
     Some(out)
+}
+
+/// The length of the common prefix.
+fn common_bytes(one: &[u8], two: &[u8]) -> usize {
+    let mut length = 0;
+    for (one, two) in one.as_chunks().0.iter().zip(two.as_chunks().0) {
+        match u64::from_le_bytes(*one) ^ u64::from_le_bytes(*two) {
+            0 => length += 8,
+            difference => return length + difference.trailing_zeros() as usize / 8,
+        }
+    }
+    length + one[length..].iter().zip(&two[length..]).take_while(|(one, two)| one == two).count()
 }
 
 /// The block that [`share`] was given. `None` if it cannot have made these bytes.

@@ -215,6 +215,15 @@ impl<'p> Place<'p> {
         self.chain[self.piece].shared_key(self.position)
     }
 
+    /// Appends its key and its value. Returns where they begin, and where the value ends.
+    #[inline]
+    pub(super) fn copy_to(&self, out: &mut Vec<u8>) -> [usize; 3] {
+        let (piece, start) = (&self.chain[self.piece], out.len());
+        let value = piece.part(2 * self.position + 1);
+        out.extend_from_slice(&piece.bytes[value.start - self.key.1.len()..value.end]);
+        [start, start + self.key.1.len(), out.len()]
+    }
+
     pub(super) fn value(&self) -> Bytes {
         self.chain[self.piece].value(self.position)
     }
@@ -242,7 +251,14 @@ impl<'p> Entries<'p> {
     #[inline]
     pub(super) fn advance(&mut self) {
         let next = self.heads.pop().and_then(|place| place.step(self.direction));
-        self.add(next);
+        match (next, self.heads.last()) {
+            (Some(next), other)
+                if other.is_none_or(|other| order(next.key, other.key, self.direction).is_lt()) =>
+            {
+                self.heads.push(next)
+            }
+            _ => self.add(next),
+        }
     }
 
     #[inline]
@@ -308,7 +324,7 @@ mod tests {
                         let (mut cursor, mut found) = (memtable.cursor(sequence).expect("not empty"), Vec::new());
                         cursor.restart();
                         while cursor.advance(&range, direction).expect("in memory") {
-                            found.push(cursor.entry().clone());
+                            found.push(cursor.entry());
                         }
                         prop_assert_eq!(&found, &expected);
                         expected.reverse();
