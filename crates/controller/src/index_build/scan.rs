@@ -69,8 +69,16 @@ impl<'b> Scan<'b> {
     /// Completes the entries of the members that remain. Each run takes one of the `permits`.
     pub(super) async fn add_documents(&self, members: &mut Vec<Member>, permits: &Semaphore) -> Result<()> {
         let Builder { builds, shard, .. } = self.builder;
+        let mut written = Vec::new();
         loop {
-            let _permit = permits.acquire().await;
+            let _permit = match permits.try_acquire() {
+                Ok(permit) => Ok(permit),
+                Err(_) => {
+                    // The permits bound the memory of runs.
+                    written.clear();
+                    permits.acquire().await
+                }
+            };
             let changed = Arc::new(ChangedDocuments::default());
             self.task.wait_for(shard.write(ShardCommand::Watch(Arc::clone(&changed)))).await?;
             let (view, state) = self.task.wait_for(shard.read()).await?;
@@ -89,9 +97,10 @@ impl<'b> Scan<'b> {
             let range = KeyRange { start: start.next.clone(), end: joint.clone().or(document_range().end) };
             let specs =
                 members.iter().filter(|member| is_due(member)).map(|member| member.spec.clone()).collect();
-            let Scanned { runs, documents, next } = self
-                .sorted(RunBuilder::new(specs, state.has_rich_entries, view, range, self.run_documents()))
-                .await?;
+            let mut builder =
+                RunBuilder::new(specs, state.has_rich_entries, view, range, self.run_documents());
+            builder.reuse(written);
+            let Scanned { mut runs, documents, next } = self.sorted(builder).await?;
             let end = next
                 .or(joint)
                 .map(|next| Checkpoint { next, documents: start.documents.saturating_add(documents) });
@@ -99,7 +108,7 @@ impl<'b> Scan<'b> {
             if let Some(end) = end.as_ref().filter(|_| builds.cluster.has_bug(Bug::CheckpointBeforeEntries)) {
                 self.commit_checkpoint(indexes.clone(), end).await?;
             }
-            for run in runs {
+            for run in &mut runs {
                 let index = run.index;
                 let member = members.iter().find(|member| member.spec.id == index).expect("it has a run");
                 if let Err(error) = self.write(run, documents, &changed, &member.progress).await {
@@ -107,6 +116,7 @@ impl<'b> Scan<'b> {
                     self.builder.fail(members, index, error).await?;
                 }
             }
+            written = runs;
             let Some(end) = end else { return Ok(()) };
             self.commit_checkpoint(indexes, &end).await?;
             members
@@ -137,7 +147,7 @@ impl<'b> Scan<'b> {
     /// Commits all entries of the run of so many documents.
     async fn write(
         &self,
-        mut run: Run,
+        run: &mut Run,
         mut documents: u64,
         changed: &Arc<ChangedDocuments>,
         progress: &ShardBuild,

@@ -13,8 +13,8 @@ use super::payload::{self, Payload};
 /// The names of the top-level fields that any of the indexes needs.
 pub(super) struct Names(Vec<String>);
 
-/// Those fields of a document in its order, each with the position of its name. A malformed one has no value.
-pub(super) type Fields<'d> = SmallVec<[(usize, Option<Value<'d>>); 16]>;
+/// Those fields of a document in its order, each with the position of its name and its code in payloads. A malformed one has no value.
+pub(super) type Fields<'d> = SmallVec<[(usize, u8, Option<Value<'d>>); 16]>;
 
 /// How an index finds its values among the [`Fields`].
 pub(super) struct OrderedKey {
@@ -54,7 +54,8 @@ impl Names {
                 name.len() == field.name.len() && name.bytes().zip(field.name).all(|(a, b)| a == *b)
             };
             if let Some(name) = self.0.iter().position(is_equal) {
-                found.push((name, field.decode()));
+                let value = field.decode();
+                found.push((name, payload::code_of(value), value));
             }
         }
     }
@@ -64,7 +65,7 @@ impl OrderedKey {
     pub(super) fn payload(&self, spec: &IndexSpec, fields: &Fields<'_>) -> Payload {
         payload::of_slots(
             spec,
-            fields.iter().filter_map(|(name, value)| Some(((*self.slots.get(*name)?)?, *value))),
+            fields.iter().filter_map(|(name, code, _)| Some(((*self.slots.get(*name)?)?, *code))),
         )
     }
 
@@ -91,7 +92,7 @@ impl OrderedKey {
         out.clear();
         let mut has_key = !spec.options.sparse;
         for ((first, rest), (_, kind)) in self.paths.iter().zip(&spec.key) {
-            let mut value = fields.iter().find(|(name, _)| name == first).and_then(|(_, value)| *value);
+            let mut value = fields.iter().find(|(name, ..)| name == first).and_then(|(.., value)| *value);
             for name in rest {
                 value = match value {
                     Some(Value::Document(document)) => document.get(name),

@@ -39,26 +39,29 @@ pub(super) fn of_document(spec: &IndexSpec, document: DocRef<'_>) -> Payload {
     let DocRef::Raw(document) = document else { return Payload::new() };
     let mut fields = document.iter();
     let fields = std::iter::from_fn(|| fields.next_element());
-    of_slots(spec, fields.filter_map(|field| Some((slot_of(spec, field.name)?, field.decode()))))
+    of_slots(spec, fields.filter_map(|field| Some((slot_of(spec, field.name)?, code_of(field.decode())))))
 }
 
-/// The same from the document's fields that have a slot, in their order.
+/// The code of a value's type.
 #[inline]
-pub(super) fn of_slots<'d>(
-    spec: &IndexSpec,
-    fields: impl Iterator<Item = (usize, Option<Value<'d>>)>,
-) -> Payload {
+pub(super) fn code_of(value: Option<Value<'_>>) -> u8 {
+    let kind = value.filter(key::can_decode).map(|value| value.kind());
+    (2..).zip(KINDS).find(|(_, known)| Some(*known) == kind).map_or(UNKNOWN, |(code, _)| code)
+}
+
+/// The payload from the slots and the codes of a document's fields, in their order.
+#[inline]
+pub(super) fn of_slots(spec: &IndexSpec, fields: impl Iterator<Item = (usize, u8)>) -> Payload {
     let id_slot @ ..SLOTS_MAX = spec.key.len() else { return Payload::new() };
     let (mut payload, mut rank) = (Payload::from_buf_and_len([MISSING; SLOTS_MAX], id_slot + 1), 0_u8);
     let has_texts = spec.options.collation().is_simple();
-    for (slot, value) in fields {
+    for (slot, code) in fields {
         let Some(byte) = payload.get_mut(slot) else { continue };
-        let kind = value.filter(key::can_decode).map(|value| value.kind());
-        let kind = kind.filter(|kind| has_texts || slot == id_slot || *kind != Kind::STRING);
-        let code = (2..).zip(KINDS).find(|(_, known)| Some(*known) == kind);
+        let is_known =
+            code != UNKNOWN && (has_texts || slot == id_slot || KINDS[usize::from(code - 2)] != Kind::STRING);
         // A name may occur twice.
-        *byte = match (*byte, code) {
-            (MISSING, Some((code, _))) => {
+        *byte = match *byte {
+            MISSING if is_known => {
                 rank += 1;
                 (rank - 1) << 4 | code
             }

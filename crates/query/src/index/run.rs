@@ -166,6 +166,17 @@ impl RunBuilder {
         }
     }
 
+    /// Takes over the memory of the runs before these, because fresh pages are expensive.
+    pub fn reuse(&mut self, earlier: Vec<Run>) {
+        for Run { index, bytes, slots, .. } in earlier {
+            if let Some(run) =
+                self.scanned.runs.iter_mut().find(|run| run.index == index && run.slots.is_empty())
+            {
+                (run.bytes, run.slots) = (emptied(bytes), emptied(slots));
+            }
+        }
+    }
+
     /// Adds some documents, or sorts a run after the last one. Returns the bytes that it has read, or `None` if nothing was left to do.
     pub fn add_slice(&mut self) -> storage::Result<Option<u64>> {
         let before = self.scanned_bytes;
@@ -227,6 +238,13 @@ struct Source<'d> {
     document: RawDoc<'d>,
     fields: Fields<'d>,
     has_payloads: bool,
+}
+
+/// It keeps no more capacity than its growth would have given it.
+fn emptied<T>(mut list: Vec<T>) -> Vec<T> {
+    list.shrink_to(2 * list.len());
+    list.clear();
+    list
 }
 
 fn too_large() -> base::Error {
@@ -299,7 +317,16 @@ impl Run {
 
     fn sort(&mut self) {
         let key = |slot: &Slot| &self.bytes[slot.place[0] as usize..slot.place[1] as usize];
-        self.slots.sort_unstable_by(|a, b| a.head.cmp(&b.head).then_with(|| key(a).cmp(key(b))));
+        self.slots.sort_unstable_by_key(|slot| slot.head.as_number());
+        // Equal heads are replaced by the next bytes, so that each key is fetched once, and not for each comparison.
+        for ties in self.slots.chunk_by_mut(|a, b| a.head == b.head).filter(|ties| ties.len() > 1) {
+            for slot in &mut *ties {
+                slot.head = KeyHead::of(
+                    key(slot).get(encoding::INDEX_PREFIX_BYTES + size_of::<KeyHead>()..).unwrap_or_default(),
+                );
+            }
+            ties.sort_unstable_by(|a, b| a.head.cmp(&b.head).then_with(|| key(a).cmp(key(b))));
+        }
         // An array may have a value twice.
         if !self.arrays.is_empty() {
             self.slots.dedup_by(|a, b| a.head == b.head && key(a) == key(b));
