@@ -39,7 +39,7 @@ impl Compactor {
         Compactor { cluster: Arc::clone(cluster) }
     }
 
-    /// Fails with `NamespaceNotFound` (26), and with `OutOfDiskSpace` if a node cannot rewrite the data that stays.
+    /// Fails with `NamespaceNotFound` (26), and with `OutOfDiskSpace` if a node cannot rewrite or convert the data that stays.
     pub async fn compact(
         &self,
         cx: &OperationContext,
@@ -110,10 +110,15 @@ impl Compactor {
             if command.is_dry_run || unused < command.unused_bytes_min {
                 return Ok(if unused < command.unused_bytes_min { 0 } else { unused });
             }
+            // A smaller replica may fit where a larger one does not, and then frees space.
+            let mut shortage = None;
             for replica in &replicas {
-                freed += replica.compact().await?;
+                match replica.compact().await {
+                    Err(error) if error.code == Code::OUT_OF_DISK_SPACE => shortage = Some(error),
+                    bytes => freed += bytes?,
+                }
             }
-            Ok(freed)
+            shortage.map_or(Ok(freed), Err)
         };
         tokio::select! {
             biased;

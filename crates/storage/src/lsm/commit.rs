@@ -12,7 +12,7 @@ use base::LogIndex;
 use parking_lot::Mutex;
 
 use super::group::Group;
-use super::job::Job;
+use super::job::{Conversion, Job};
 use super::manifest::KeyspaceState;
 use super::run::Run;
 use super::{Shared, output, runs};
@@ -52,7 +52,9 @@ pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
     let released = shared.poison_on_fault(commit(shared, &jobs, &mut results))?;
     for (mut job, result) in jobs.into_iter().zip(results) {
         let (keyspace, mut waiting) = (job.keyspace.clone(), std::mem::take(&mut job.waiting));
-        let is_repeated = result.is_none() && job.is_outdated();
+        let is_repeated =
+            if result.is_some() { job.conversion == Conversion::Partial } else { job.is_outdated() };
+        let outcome = job.conversion.outcome();
         // This removes the files that were replaced, and lets a survey have the tables that were kept.
         drop(job);
         // An erasure may have ended while the job wrote to a shared file.
@@ -63,7 +65,7 @@ pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
             upkeep.waiting.append(&mut waiting);
         }
         drop(upkeep);
-        waiting.into_iter().filter(|_| result.is_some()).for_each(|done| done(Ok(())));
+        waiting.into_iter().filter(|_| result.is_some()).for_each(|done| done(outcome.clone()));
     }
     shared.release_memtable_bytes(released);
     shortage

@@ -82,8 +82,9 @@ fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Re
         job.refuse_for_space();
         return Ok(None);
     }
-    let converted = recompress::add_to(&mut job, room.disk_bytes - needed)
-        .inspect_err(|fault| job.answer(Err(fault.clone())))?;
+    let converted =
+        recompress::add_to(&mut job, room.disk_bytes - needed, options.budget.room(Purpose::Background))
+            .inspect_err(|fault| job.answer(Err(fault.clone())))?;
     job.expected_bytes = Some(needed + converted);
     Ok(Some(job))
 }

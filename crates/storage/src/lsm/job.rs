@@ -35,12 +35,35 @@ pub(super) struct Job {
     kept_bytes_min: u64,
     /// The starts of the tables that are rewritten only to `recompress` them.
     pub(super) converted: BTreeSet<Place>,
+    pub(super) conversion: Conversion,
     /// What it writes, if a survey has estimated that.
     pub(super) expected_bytes: Option<u64>,
     /// Whether it runs on a thread for compactions, which `pacing` may hold up.
     pub(super) may_pause: bool,
     /// Who waits for it.
     pub(super) waiting: Vec<CompactionDone>,
+}
+
+/// How far a requested compaction gets with the tables of another compressor (`recompress`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Conversion {
+    Complete,
+    /// The next job goes on, with the space that this one has freed.
+    Partial,
+    /// No further table fits on the disk.
+    Stuck {
+        left_bytes: u64,
+    },
+}
+
+impl Conversion {
+    pub(super) fn outcome(self) -> Result<()> {
+        let Conversion::Stuck { left_bytes } = self else { return Ok(()) };
+        let mebibytes = left_bytes.div_ceil(1 << 20);
+        Err(Fault::full(format!(
+            "the disk has too little free space to convert {mebibytes} MiB to the collection's compressor"
+        )))
+    }
 }
 
 impl Job {
@@ -84,6 +107,7 @@ impl Job {
                 .min(options.large_table_bytes())
                 .max(options.small_table_bytes()),
             converted: BTreeSet::new(),
+            conversion: Conversion::Complete,
             hiding: Vec::new(),
             expected_bytes: None,
             may_pause: false,

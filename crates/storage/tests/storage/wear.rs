@@ -10,8 +10,8 @@ use bytes::Bytes;
 use storage::file_system::FileSystem;
 use storage::memory::MemoryFileSystem;
 use storage::{
-    Direction, DiskBudget, DiskStore, FaultKind, KeyRange, KvBatch, KvOp, Purpose, Store, StoreOptions,
-    Volume,
+    Compressor, Direction, DiskBudget, DiskStore, FaultKind, KeyRange, KvBatch, KvOp, Purpose, Store,
+    StoreOptions, Volume,
 };
 
 use crate::lsm::read_all;
@@ -51,12 +51,16 @@ impl Volume for Disk {
 }
 
 fn open() -> (DiskStore, Arc<Disk>) {
+    open_with_reserve(0)
+}
+
+fn open_with_reserve(reserve_bytes: u64) -> (DiskStore, Arc<Disk>) {
     let disk = Arc::new(Disk { system: MemoryFileSystem::default(), bytes: (1 << 40).into() });
     let options = StoreOptions {
         calm_after: Duration::ZERO,
         has_threads: false,
         file_system: Arc::new(disk.system.clone()),
-        budget: DiskBudget::new(disk.clone(), 0).expect("measured"),
+        budget: DiskBudget::new(disk.clone(), reserve_bytes).expect("measured"),
         ..small_store()
     };
     let store = DiskStore::open(Path::new(FOLDER), options).expect("it opens");
@@ -322,5 +326,43 @@ fn an_ingestion_that_lacks_space_or_is_dropped_returns_its_space_and_is_never_ad
         }
         settle(&store);
         assert!(disk.used_bytes() < 1_000 && read_all(&store, 0).expect("intact").is_empty());
+    }
+}
+
+#[test]
+fn a_conversion_ends_or_says_why_not_and_leaves_the_reserve() {
+    for (reserve_bytes, from, to) in
+        [(0, Compressor::None, Compressor::Lz4), (64 << 20, Compressor::Lz4, Compressor::None)]
+    {
+        let (store, disk) = open_with_reserve(reserve_bytes);
+        let budget = DiskBudget::new(disk.clone(), reserve_bytes).expect("measured");
+        let floor = |purpose| budget.free_bytes() - budget.room(purpose);
+        let compact_to = |compressor| {
+            let (sender, outcome) = std::sync::mpsc::channel();
+            store.set_compressors(Box::new(move |_| compressor));
+            store.compact(keyspace(0), Box::new(move |done| sender.send(done).expect("it waits")));
+            settle(&store);
+            outcome.try_recv().expect("an answer").map_err(|fault| fault.kind)
+        };
+        store.allow_prefixes();
+        apply(
+            &store,
+            Vec::from_iter(
+                (0..5_000).map(|number| KvOp::Put { key: key(number), value: vec![7; 500].into() }),
+            )
+            .into(),
+        );
+        settle(&store);
+        assert_eq!(compact_to(from), Ok(()));
+        let before = disk.used_bytes();
+        if to == Compressor::Lz4 {
+            disk.leave(floor(Purpose::Compaction) + before / 20);
+            assert_eq!(compact_to(to), Ok(()));
+            assert!(disk.used_bytes() < before / 2);
+        } else {
+            disk.leave(floor(Purpose::Background) + before);
+            assert_eq!(compact_to(to), Err(FaultKind::Full));
+            assert!((before + 1..2 * before).contains(&disk.used_bytes()));
+        }
     }
 }
