@@ -3,7 +3,7 @@
 use access::action;
 use base::{Code, Error, Result};
 use bson::Bson;
-use catalog::settings::{LOG_LEVEL, Parameter};
+use catalog::settings::{BACKGROUND_MIB_PER_SECOND, LOG_LEVEL, Parameter};
 use catalog::{CompressorName, SettingChange};
 use document::Value;
 use futures::FutureExt;
@@ -103,6 +103,16 @@ fn parse(parameter: &Parameter, value: &Value<'_>) -> Result<Bson> {
         Parameter::Number(number) => {
             let given = match value {
                 Value::Boolean(flag) => i64::from(*flag),
+                // Cut to 0, the lowest ceiling would be none.
+                Value::Double(rate)
+                    if number.name == BACKGROUND_MIB_PER_SECOND.name
+                        && (rate.is_nan() || *rate > 0.0 && *rate < 1.0) =>
+                {
+                    let name = number.name;
+                    return Err(Error::bad_value(format!(
+                        "Invalid value for parameter {name}: the lowest ceiling is 1, and 0 means none"
+                    )));
+                }
                 value if value.is_number() => integral("setParameter", number.name, value)?,
                 other => {
                     let (name, kind) = (number.name, other.kind().name());
