@@ -107,11 +107,8 @@ impl Erasure {
             return None;
         }
         let catalog = self.host.catalog_state();
-        if let Some(last) = catalog.as_ref().map(|catalog| catalog.last_forgotten())
-            && work.forgotten.replace(last).is_some_and(|before| before < last)
-        {
-            // The kept entries of any shard would keep the files with the removed values.
-            self.host.release_logs("a history was removed");
+        if let Some(catalog) = &catalog {
+            self.release_forgotten(&mut work.forgotten, catalog.last_forgotten());
         }
         let is_urgent = catalog
             .zip(self.directory.identity())
@@ -144,6 +141,22 @@ impl Erasure {
         };
         self.warn(SET_ASIDE_WARNING, doubt.unwrap_or_else(failed));
         of_log.ok().flatten()
+    }
+
+    /// The kept entries of any shard would keep the files with the values of a removed history.
+    fn release_forgotten(&self, released: &mut Option<Timestamp>, last: Timestamp) {
+        let is_due = match *released {
+            Some(released) => Ok(released < last),
+            None if last == Timestamp::default() => Ok(false),
+            // A release is not recorded, and the node may have stopped before its compactions.
+            None => self.host.has_entry_until(last),
+        };
+        // A compaction can remove an entry while it is read. The next step looks again.
+        let Ok(is_due) = is_due else { return };
+        *released = Some(last);
+        if is_due {
+            self.host.release_logs("a history was removed");
+        }
     }
 
     fn erase_log(

@@ -1,12 +1,13 @@
-//! Tells the server whether replicas were removed since it has last erased their entries from the files of the Raft log.
+//! Tells the server what the files of the Raft log still have of removed replicas and histories.
 //!
 //! Always holds: a removal is recorded in the batch that cleans the replica's log, also by earlier programs. So no crash hides one.
 
-use base::ReplicaId;
+use base::{ReplicaId, Timestamp};
 use bytes::Bytes;
 use storage::LogBatch;
 
 use super::HostOf;
+use crate::entry::time_of;
 use crate::machine::StateMachine;
 use crate::open::REMOVED_KEY;
 
@@ -22,6 +23,25 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         };
         let (removed, erased) = (last_of(REMOVED_KEY)?, last_of(ERASED_KEY)?);
         Ok(removed.filter(|_| removed != erased))
+    }
+
+    /// Whether the log of a shard still has a write of this time, or an older one. Blocks on disk.
+    pub fn has_entry_until(&self, time: Timestamp) -> storage::Result<bool> {
+        let log = &self.inner.context.options.raft_log;
+        for replica in self.shards().iter().map(|shard| shard.replica()) {
+            let Some((mut index, last)) = log.bounds(replica)? else { continue };
+            let mut oldest = None;
+            while oldest.is_none() && index <= last {
+                let entries = log.entries(replica, index, index.next(), 0)?;
+                oldest =
+                    entries.first().filter(|entry| entry.kind == 0).and_then(|entry| time_of(&entry.data));
+                index = index.next();
+            }
+            if oldest.is_some_and(|oldest| oldest <= time) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Records that this replica is erased, and all that were removed before it.
