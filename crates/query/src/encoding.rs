@@ -449,9 +449,9 @@ pub fn decode_record<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8]> {
 }
 
 /// Returns a fault if the value of a key could not be read: its version or its checksum is wrong.
-pub fn check_value(key: &[u8], value: &Bytes) -> Result<()> {
+pub fn check_value(key: &[u8], value: &[u8]) -> Result<()> {
     match key.first() {
-        Some(&TAG_DOCUMENT) => decode_document(key, value).map(|_| ()),
+        Some(&TAG_DOCUMENT) => document_bytes(key, value, false).map(|_| ()),
         Some(&TAG_INDEX) => decode_index_entry(key, value).map(|_| ()),
         _ => decode_record(key, value).map(|_| ()),
     }

@@ -111,6 +111,13 @@ pub trait StateMachine: Sized + Send + 'static {
     /// follower calls it before it accepts the entry.
     fn check(batch: &KvBatch) -> storage::Result<()>;
 
+    /// The same for keys and values of a snapshot.
+    fn check_pairs(pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> storage::Result<()> {
+        let mut batch = KvBatch::default();
+        pairs.for_each(|(key, value)| batch.put(key.to_vec(), value.to_vec()));
+        Self::check(&batch)
+    }
+
     /// Whether all replicas have the same bytes under this key at the same applied index.
     fn is_compared(_key: &[u8]) -> bool {
         true

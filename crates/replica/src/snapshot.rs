@@ -16,10 +16,10 @@ use base::{LogIndex, ReplicaId, ShardId, Term};
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::eraftpb::{Message, MessageType};
-use storage::{Fault, KvBatch, View};
+use storage::{Fault, View};
 
-pub use self::chunk::{Blocks, CHUNK_BYTES, Chunk, Chunks};
-pub(crate) use self::chunk::{batch_of, check_values};
+pub(crate) use self::chunk::check_values;
+pub use self::chunk::{Blocks, CHUNK_BYTES, Chunk, Chunks, MessageBytes};
 pub(crate) use self::delivery::OUTAGE_MAX;
 pub use self::delivery::{Step, Undelivered};
 use crate::pace::{Priority, Task};
@@ -55,7 +55,7 @@ pub struct SnapshotHeader {
 }
 
 /// Faults if the state machine could not read keys and values.
-pub(crate) type Check = fn(&KvBatch) -> storage::Result<()>;
+pub(crate) type Check = fn(&mut dyn Iterator<Item = (&[u8], &[u8])>) -> storage::Result<()>;
 type Contain = Box<dyn Fn(&Fault) -> bool + Send + Sync>;
 
 /// A snapshot to send. The receiver's answer must be passed to the sender's replica before the offer is dropped.

@@ -1,9 +1,8 @@
 //! The codec for gRPC messages between nodes: types with a derived encoding (`base::cbor`).
 
 use std::convert::Infallible;
-use std::marker::PhantomData;
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use minicbor::{Decode, Encode};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -14,17 +13,21 @@ pub(crate) trait Message: Encode<()> + for<'b> Decode<'b, ()> + Send + Sync + 's
 impl<T: Encode<()> + for<'b> Decode<'b, ()> + Send + Sync + 'static> Message for T {}
 
 /// Sends messages of type `S` and receives messages of type `R`.
-pub(crate) struct Cbor<S, R>(PhantomData<(S, R)>);
+pub(crate) struct Cbor<S, R> {
+    /// The room to reserve for a message, so that it is not copied as its buffer grows.
+    pub(crate) reserved_bytes: fn(&S) -> usize,
+    pub(crate) decode: fn(&Bytes) -> base::Result<R>,
+}
 
 /// Encodes messages of type `S`.
-pub(crate) struct CborEncoder<S>(PhantomData<S>);
+pub(crate) struct CborEncoder<S>(fn(&S) -> usize);
 
 /// Decodes messages of type `R`.
-pub(crate) struct CborDecoder<R>(PhantomData<R>);
+pub(crate) struct CborDecoder<R>(fn(&Bytes) -> base::Result<R>);
 
-impl<S, R> Default for Cbor<S, R> {
+impl<S, R: Message> Default for Cbor<S, R> {
     fn default() -> Cbor<S, R> {
-        Cbor(PhantomData)
+        Cbor { reserved_bytes: |_| 0, decode: |bytes| base::cbor::decode(bytes) }
     }
 }
 
@@ -35,11 +38,11 @@ impl<S: Message, R: Message> Codec for Cbor<S, R> {
     type Decoder = CborDecoder<R>;
 
     fn encoder(&mut self) -> CborEncoder<S> {
-        CborEncoder(PhantomData)
+        CborEncoder(self.reserved_bytes)
     }
 
     fn decoder(&mut self) -> CborDecoder<R> {
-        CborDecoder(PhantomData)
+        CborDecoder(self.decode)
     }
 }
 
@@ -60,6 +63,7 @@ impl<S: Message> Encoder for CborEncoder<S> {
     type Error = Status;
 
     fn encode(&mut self, message: S, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.reserve(self.0(&message));
         minicbor::encode(message, Output(buffer)).map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -70,7 +74,7 @@ impl<R: Message> Decoder for CborDecoder<R> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<R>, Status> {
         let bytes = buffer.copy_to_bytes(buffer.remaining());
-        let message = base::cbor::decode(&bytes);
+        let message = self.0(&bytes);
         message.map(Some).map_err(|error| Status::invalid_argument(error.message))
     }
 }

@@ -32,8 +32,9 @@ const HANDSHAKES_PER_MACHINE_MAX: usize = 64;
 /// The delay after a failed accept, usually because there are no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Maximum bytes of an HTTP/2 frame. Each takes a system call, and TLS writes no more at once.
-pub(crate) const HTTP_FRAME_BYTES: u32 = 64 * 1024;
+/// Maximum bytes of an HTTP/2 frame. Each takes a system call, and a keepalive may wait behind one. With its header of 9 bytes, a frame fills
+/// nine records of TLS. Two frames have room for a snapshot's usual chunk.
+pub(crate) const HTTP_FRAME_BYTES: u32 = 144 * 1024 - 9;
 
 /// Maximum bytes on one stream that were sent and not yet processed by the receiver.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;

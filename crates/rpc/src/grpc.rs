@@ -72,7 +72,8 @@ impl PeerClient {
     ) -> Result<SnapshotAnswer, Status> {
         self.ready().await?;
         let (request, path) = (Request::new(parts), path(INSTALL_SNAPSHOT));
-        self.grpc.client_streaming(request, path, Cbor::default()).await.map(Response::into_inner)
+        let codec = Cbor { reserved_bytes: SnapshotPart::reserved_bytes, ..Cbor::default() };
+        self.grpc.client_streaming(request, path, codec).await.map(Response::into_inner)
     }
 
     pub(crate) async fn join(&mut self, request: JoinRequest) -> Result<JoinAnswer, Status> {

@@ -57,6 +57,7 @@ mod link;
 // Calls with a connection of their own.
 mod member;
 mod introduction;
+mod snapshot_slots;
 mod snapshot;
 
 // The two sides of a node: it calls all others, and serves them.

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::limits::SNAPSHOTS_AT_A_TIME;
 use base::{Entropy, HybridClock, NodeId, ShardId};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -18,7 +17,7 @@ use replica::snapshot::SnapshotOffer;
 use replica::{Transport, Urgency};
 use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::connection;
@@ -33,6 +32,7 @@ use crate::presence::Presence;
 use crate::security::Security;
 use crate::service::Service;
 use crate::snapshot::Sender;
+use crate::snapshot_slots::SnapshotSlots;
 
 /// See the module's comment. Clones share the same network.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ struct Inner {
     handle: Handle,
     links: RwLock<Links>,
     local: Arc<RwLock<Option<Arc<dyn Service>>>>,
-    sending: Arc<Semaphore>,
+    sending: Arc<SnapshotSlots>,
 }
 
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl Network {
             handle: Handle::current(),
             links: RwLock::default(),
             local: Arc::default(),
-            sending: Arc::new(Semaphore::new(SNAPSHOTS_AT_A_TIME)),
+            sending: Arc::new(SnapshotSlots::new()),
         };
         Network { inner: Arc::new(inner) }
     }
@@ -199,7 +199,7 @@ impl Transport for Network {
             peer: to,
             destination,
             context: inner.context.clone(),
-            streams: inner.sending.clone(),
+            slots: inner.sending.clone(),
             local,
         };
         inner.handle.spawn(async move { sender.send(offer).await });

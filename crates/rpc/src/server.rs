@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::{PEER_REQUEST_BYTES_MAX, SNAPSHOTS_AT_A_TIME};
+use base::limits::PEER_REQUEST_BYTES_MAX;
 use base::{HybridClock, NodeId};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
@@ -39,6 +39,7 @@ use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::presence::Presence;
 use crate::security::{Caller, Security, StreamCheck};
 use crate::service::Service;
+use crate::snapshot_slots::SnapshotSlots;
 use crate::task_group::TaskGroup;
 use crate::{introduction, relay, snapshot};
 
@@ -72,7 +73,7 @@ pub fn serve(
             service,
             stopped,
             rooms: Mutex::default(),
-            snapshots: Semaphore::new(SNAPSHOTS_AT_A_TIME),
+            snapshots: SnapshotSlots::new(),
         };
         // Each connection has a receiver until it ends.
         let (node, connections) = (Arc::new(node), watch::Sender::new(()));
@@ -135,7 +136,7 @@ pub(crate) struct Node {
     /// Limits the running requests of each node.
     rooms: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
     /// Limits the snapshots that are received at the same time.
-    snapshots: Semaphore,
+    snapshots: SnapshotSlots,
 }
 
 impl Node {
@@ -256,14 +257,13 @@ impl Node {
 
     pub(crate) async fn install_snapshot(
         self: Arc<Node>,
-        parts: Streaming<SnapshotPart>,
+        mut parts: Streaming<SnapshotPart>,
         caller: Caller,
     ) -> Result<SnapshotAnswer, Status> {
         let check = self.check(caller)?;
-        let busy = |_| Status::resource_exhausted("this node is already receiving other snapshots");
-        let _permit = self.snapshots.try_acquire().map_err(busy)?;
+        let start = first(&mut parts).await?;
         let mut stopped = self.stopped.clone();
-        let received = snapshot::receive(parts, check, &self.clock, &*self.service);
+        let received = snapshot::receive(start, parts, &self.snapshots, check, &self.clock, &*self.service);
         tokio::select! {
             answer = received => answer,
             _ = stopped.wait_for(|stopped| *stopped) => Err(stopping()),

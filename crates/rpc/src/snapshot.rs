@@ -12,9 +12,10 @@ use std::time::Duration;
 use base::{HybridClock, NodeId};
 use bytes::Bytes;
 use replica::SnapshotReceiver;
+use replica::pace::Priority;
 use replica::snapshot::{CHUNK_BYTES, Chunk, NotInstalled, SnapshotOffer, Step, Undelivered};
 use storage::Fault;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
@@ -26,9 +27,10 @@ use crate::messages::raft_message::RaftMessage;
 use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::security::StreamCheck;
 use crate::service::Service;
+use crate::snapshot_slots::SnapshotSlots;
 
 /// Number of chunks that are read from the store before they can be sent.
-const CHUNKS_AHEAD: usize = 2;
+const CHUNKS_AHEAD: usize = 1;
 /// How long the other node may take for one part. The largest document takes over two minutes at 1 Mbit/s.
 const PART_WAIT: Duration = Duration::from_secs(180);
 /// How long the other node may take to install a complete snapshot.
@@ -39,8 +41,8 @@ pub(crate) struct Sender {
     pub(crate) peer: NodeId,
     /// The way to it now. After a broken link, it may have another address or relay.
     pub(crate) destination: Box<dyn Fn() -> Option<Destination> + Send + Sync>,
-    /// Limits the streams of all snapshots. It is closed when the network stops.
-    pub(crate) streams: Arc<Semaphore>,
+    /// They are closed when the network stops.
+    pub(crate) slots: Arc<SnapshotSlots>,
     pub(crate) context: Arc<Context>,
     pub(crate) local: Arc<dyn Service>,
 }
@@ -66,7 +68,13 @@ impl Sender {
         let failed = |reason: &str| Undelivered::Failed(reason.to_owned());
         // Questions to a node that is gone must not delay the snapshots that replace its copies.
         let _permit = match step {
-            Step::Send(_) => Some(self.streams.acquire().await.map_err(|_| failed("this node is stopping"))?),
+            Step::Send(_) => Some(
+                self.slots
+                    .of(offer.task().priority())
+                    .acquire()
+                    .await
+                    .map_err(|_| failed("this node is stopping"))?,
+            ),
             Step::Ask => None,
         };
         let destination =
@@ -112,7 +120,12 @@ impl Sender {
         let (hello, clock) = (self.context.identity.hello(self.peer), tell(&self.context.clock));
         send_part(
             &parts,
-            SnapshotPart::Start { hello: Box::new(hello), clock, header: offer.header.clone() },
+            SnapshotPart::Start {
+                hello: Box::new(hello),
+                clock,
+                header: offer.header.clone(),
+                priority: Some(offer.task().priority()),
+            },
         )
         .await?;
         let Step::Send(after) = step else { return send_part(&parts, SnapshotPart::Ask).await };
@@ -165,15 +178,19 @@ fn read_ahead(offer: &SnapshotOffer, after: Bytes) -> mpsc::Receiver<Option<stor
 
 /// Receives a snapshot for this node and installs it.
 pub(crate) async fn receive(
+    start: SnapshotPart,
     mut parts: Streaming<SnapshotPart>,
+    slots: &SnapshotSlots,
     check: StreamCheck<'_>,
     clock: &HybridClock,
     service: &dyn Service,
 ) -> Result<SnapshotAnswer, Status> {
-    let Some(SnapshotPart::Start { hello, clock: told, header }) = next(&mut parts).await? else {
+    let SnapshotPart::Start { hello, clock: told, header, priority } = start else {
         return Err(Status::invalid_argument("a snapshot must begin with its start"));
     };
     let (from, _) = check.hello(Some(*hello))?;
+    let busy = |_| Status::resource_exhausted("this node is already receiving other snapshots");
+    let _permit = slots.of(priority.unwrap_or(Priority::Growth)).try_acquire().map_err(busy)?;
     hear(clock, check.identity.node, from, told, catalog::Catalog::unnamed).await?;
     let installed = match service.begin_snapshot(from, header).await {
         Ok(receiver) => match fill(&mut parts, receiver).await? {

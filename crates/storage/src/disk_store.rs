@@ -233,7 +233,7 @@ impl Store for DiskStore {
     fn ingest_block(&self, name: KeyspaceName, block: &crate::ImportedBlock, purpose: Purpose) -> Result<()> {
         match self.current.get() {
             Some(store) if !self.filling.lock().contains(&name) => store.ingest_block(name, block, purpose),
-            _ => self.ingest(name, block.pairs(), purpose),
+            _ => self.ingest(name, &block.to_batch(), purpose),
         }
     }
 

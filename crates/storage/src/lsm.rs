@@ -27,6 +27,7 @@ mod commit;
 mod compaction;
 mod erase;
 pub(crate) mod export;
+mod read_buffers;
 mod file;
 mod filter;
 pub mod fuzz;
@@ -64,6 +65,7 @@ mod verify;
 mod view;
 mod writer;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -75,6 +77,7 @@ use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
 use self::file::{FileNumber, Files, TableFile};
+use self::ingest::Pairs;
 use self::job::Job;
 use self::keyspace::Keyspace;
 use self::manifest::{KeyspaceRecord, KeyspaceState, Manifest};
@@ -351,11 +354,11 @@ impl Store for LsmStore {
     }
 
     fn ingest(&self, name: KeyspaceName, batch: &KvBatch, purpose: Purpose) -> Result<()> {
-        ingest::add(&self.shared, &*self.shared.get(name)?, batch, None, purpose)
+        ingest::add(&self.shared, &*self.shared.get(name)?, Pairs::Batch(Cow::Borrowed(batch)), purpose)
     }
 
     fn ingest_block(&self, name: KeyspaceName, block: &ImportedBlock, purpose: Purpose) -> Result<()> {
-        ingest::add(&self.shared, &*self.shared.get(name)?, block.pairs(), Some(block), purpose)
+        ingest::add(&self.shared, &*self.shared.get(name)?, Pairs::Block(Cow::Borrowed(block)), purpose)
     }
 
     fn finish_ingestion(&self, name: KeyspaceName) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::{Generation, LogIndex, ReplicaId, ShardId};
@@ -42,18 +43,42 @@ pub struct ExportedBlock {
     pub handled_bytes: usize,
 }
 
-/// An [`ExportedBlock`] that was decoded. It has at least one pair.
+/// An [`ExportedBlock`] that was decoded. It has at least one pair, and its keys ascend.
 #[derive(Clone)]
 pub struct ImportedBlock {
-    pub(crate) pairs: KvBatch,
     pub(crate) plain: Bytes,
+    /// Where `plain` has each key and value. The reference counts of slices would cost more than the checks of small pairs.
+    pub(crate) ranges: Vec<(Range<usize>, Range<usize>)>,
     pub(crate) exported: Bytes,
 }
 
 impl ImportedBlock {
     /// Its keys and values.
-    pub fn pairs(&self) -> &KvBatch {
-        &self.pairs
+    #[inline]
+    pub fn pairs(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + Clone {
+        self.ranges.iter().map(|(key, value)| (&self.plain[key.clone()], &self.plain[value.clone()]))
+    }
+
+    /// Its lowest key.
+    pub fn first_key(&self) -> &[u8] {
+        self.pairs().next().expect("it has a pair").0
+    }
+
+    /// Its highest key.
+    pub fn last_key(&self) -> &[u8] {
+        self.pairs().next_back().expect("it has a pair").0
+    }
+
+    /// The bytes of its keys and values.
+    pub fn size_bytes(&self) -> usize {
+        self.ranges.iter().map(|(key, value)| key.len() + value.len()).sum()
+    }
+
+    /// Its pairs as a batch.
+    pub fn to_batch(&self) -> KvBatch {
+        let put =
+            |(key, value)| KvOp::Put { key: self.plain.slice_ref(key), value: self.plain.slice_ref(value) };
+        self.pairs().map(put).collect::<Vec<_>>().into()
     }
 }
 
@@ -126,7 +151,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// Like [`Store::ingest`] for the pairs of a block. The store may keep their compressed form.
     fn ingest_block(&self, name: KeyspaceName, block: &ImportedBlock, purpose: Purpose) -> Result<()> {
-        self.ingest(name, block.pairs(), purpose)
+        self.ingest(name, &block.to_batch(), purpose)
     }
 
     /// Shows what was ingested to new views. It is durable after the next flush. Blocks on disk, and fails like [`Store::ingest`].

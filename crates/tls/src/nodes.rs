@@ -30,6 +30,9 @@ use crate::provider::provider;
 use crate::server_check::{ServerCheck, Trust};
 use crate::{Authority, Credential, Error, Fingerprint, Result, Stream};
 
+/// The most that a connection to another node encrypts for one system call. The library's 64 KiB would divide each large frame of HTTP/2.
+const UNSENT_BYTES_MAX: usize = 160 << 10;
+
 /// The server name by which a joining node asks for the certificate of the [`Admission`].
 const ADMISSION_NAME: &str = "admission.psdb.internal";
 /// The server name that other joining nodes ask for. Any node may have it.
@@ -236,7 +239,9 @@ impl NodeTls {
     ) -> io::Result<TlsStream<S>> {
         let (config, name) = self.client(expected).map_err(io::Error::other)?;
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        TlsConnector::from(config).connect(name, stream).await.map(TlsStream::Client)
+        let mut stream = TlsConnector::from(config).connect(name, stream).await?;
+        stream.get_mut().1.set_buffer_limit(Some(UNSENT_BYTES_MAX));
+        Ok(TlsStream::Client(stream))
     }
 
     fn client(&self, expected: &Expected) -> Result<(Arc<ClientConfig>, String)> {

@@ -23,6 +23,15 @@ pub(super) fn table(cluster: &Document) -> Option<String> {
     (!rows.is_empty()).then(|| table::fitted_rows(&header, &rows, &["priority"], output::table_width()))
 }
 
+/// How many of a snapshot's stored bytes were sent to a node, and their total. Older releases do not tell them.
+pub(super) fn snapshot_progress(cluster: &Document, shard: i64, to: &str) -> Option<(i64, i64)> {
+    documents(cluster, "nodes")
+        .filter_map(|node| node.get_document("background").ok())
+        .flat_map(|background| documents(background, "tasks"))
+        .filter(|task| task.get_i64("shard").ok() == Some(shard) && task.get_str("peer").ok() == Some(to))
+        .find_map(|task| task.get_i64("doneBytes").ok().zip(task.get_i64("totalBytes").ok()))
+}
+
 fn row(node: &str, task: &Document) -> Vec<String> {
     let text = |name: &str| task.get_str(name).unwrap_or_default();
     let number = |name: &str| task.get_i64(name).ok().map(i64::unsigned_abs);

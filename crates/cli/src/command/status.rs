@@ -336,9 +336,14 @@ fn tasks(cluster: &Document, health: &Document) -> Vec<Task> {
     };
     let copy = |node: &Document, copy: &Document| {
         let shard = execute::number(copy, "shard");
-        let total = primary_of(cluster, shard).map_or(0, |(_, primary)| execute::number(primary, "bytes"));
-        let title = format!("Shard s{shard} is being copied to {}", text(node, "name"));
-        Task { title, done: execute::number(copy, "bytes"), total, unit: "bytes" }
+        let to = node.get_str("name").unwrap_or_default();
+        let (done, total) = background_status::snapshot_progress(cluster, shard, to).unwrap_or_else(|| {
+            let estimate =
+                primary_of(cluster, shard).map_or(0, |(_, primary)| execute::number(primary, "bytes"));
+            let received = execute::number(copy, "bytes");
+            (received, estimate.max(received))
+        });
+        Task { title: format!("Shard s{shard} is being copied to {to}"), done, total, unit: "bytes" }
     };
     let drain = |node: &Document| {
         let (total, left) = (execute::number(node, "drainTotal"), execute::number(node, "drainLeft"));
@@ -595,6 +600,20 @@ mod tests {
             "Warning of n1: it has no --auth\nn1 is being scrubbed: 1 of 2 replicas, 3.0 MiB read\n\
              Shard s7 is damaged on n3 (waiting): a checksum is wrong"
         );
+    }
+
+    #[test]
+    fn a_copy_has_the_total_that_its_sender_tells() {
+        let sent = |shard: i64, peer: &str, done: i64| {
+            doc! { "shard": shard, "peer": peer, "doneBytes": done, "totalBytes": 40_i64 }
+        };
+        let sender = doc! {
+            "replicas": [{ "shard": 7_i64, "role": "primary", "term": 1_i64, "bytes": 50_i64 }],
+            "background": { "tasks": [sent(6, "n4", 1), sent(7, "n3", 2), sent(7, "n4", 30)] },
+        };
+        let receiver = doc! { "name": "n4", "receiving": [{ "shard": 7_i64, "bytes": 80_i64 }] };
+        let tasks = tasks(&doc! { "nodes": [sender, receiver] }, &doc! {});
+        assert_eq!(tasks[0].describe(0.0), "Shard s7 is being copied to n4: 30 of 40 bytes");
     }
 
     #[test]

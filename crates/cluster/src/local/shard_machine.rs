@@ -141,9 +141,17 @@ impl StateMachine for ShardMachine {
             ));
         }
         batch.ops.iter().try_for_each(|op| {
-            ShardState::check_record(op.key(), op.value())?;
+            ShardState::check_record(op.key(), op.value().map(|value| &value[..]))?;
             op.value().map_or(Ok(()), |value| check_value(op.key(), value))
         })
+    }
+
+    fn check_pairs(pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> storage::Result<()> {
+        for (key, value) in pairs {
+            ShardState::check_record(key, Some(value))?;
+            check_value(key, value)?;
+        }
+        Ok(())
     }
 
     /// Each founder of a shard encodes the first state itself, and founders may run different releases.

@@ -10,6 +10,7 @@ use catalog::{CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, Reshard
 
 use super::verdict::counted;
 use super::{Picture, Sightings, number};
+use crate::background_status::snapshot_progress;
 
 /// Most tasks in a reply.
 const TASKS_MAX: usize = 200;
@@ -92,7 +93,7 @@ fn copy(
     replica: &ReplicaPlacement,
 ) -> Option<Task> {
     let (id, name) = (shard.shard, &record.namespace);
-    let primary = picture.primary(id)?;
+    let (sender, primary) = picture.primaries.get(&id)?;
     // A copy to a silent node is listed too, so that the operator can cancel it.
     let received =
         picture.report(replica.node).and_then(|report| report.receiving.iter().find(|(of, _)| *of == id));
@@ -101,13 +102,18 @@ fn copy(
     }
     let leaving = shard.leaving.iter().find(|leaving| shard.replacement_of(leaving) == Some(replica.replica));
     let (from, to) = (leaving.map(|leaving| picture.name(leaving.node)), picture.name(replica.node));
+    // Only the sender knows the size of a snapshot, once it has begun. Until then, that of the documents is an estimate.
+    let (done, total) = picture
+        .report(*sender)
+        .and_then(|report| snapshot_progress(&report.process, id, &to))
+        .unwrap_or((received.map_or(0, |(_, bytes)| *bytes), primary.bytes));
     Some(Task {
         title: match &from {
             Some(from) => format!("Shard {id} of {name} is moving from {from} to {to}"),
             None => format!("Shard {id} of {name} is being copied to {to}"),
         },
-        done: received.map_or(0, |(_, bytes)| *bytes),
-        total: primary.bytes,
+        done,
+        total,
         details: doc! {
             "kind": "move", "collection": name.to_string(), "shard": number(id.get()), "from": from, "to": to, "unit": "bytes",
         },

@@ -77,7 +77,7 @@ impl ShardState {
     }
 
     /// Returns a fault if [`ShardState::after`] would fail for a value that is written to this key.
-    pub fn check_record(key: &[u8], value: Option<&Bytes>) -> Result<()> {
+    pub fn check_record(key: &[u8], value: Option<&[u8]>) -> Result<()> {
         match key {
             STATE_KEY => ShardState::from_record(value.ok_or_else(missing)?).map(drop),
             TRANSACTIONS_KEY => OpenTransactions::from_record(value.ok_or_else(missing)?).map(drop),
@@ -281,7 +281,7 @@ mod tests {
         for op in &whole.ops {
             let other_record = encoding::encode_record(b"something else");
             for value in [None, op.value().map(|value| value.slice(..10)), Some(other_record)] {
-                assert!(ShardState::check_record(op.key(), value.as_ref()).is_err());
+                assert!(ShardState::check_record(op.key(), value.as_deref()).is_err());
                 let mut batch = whole.clone();
                 match value {
                     Some(value) => batch.put(op.key().clone(), value),

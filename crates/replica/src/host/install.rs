@@ -120,7 +120,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         let generation = self.inner.new_generation(header.to, current);
         let name = KeyspaceName { shard: header.shard, replica: header.to, generation };
         let context = self.inner.context.clone();
-        let check = if header.shard == CATALOG_SHARD { C::check } else { S::check };
+        let check = if header.shard == CATALOG_SHARD { C::check_pairs } else { S::check_pairs };
         let receiver = self.inner.kept_snapshots.begin(Incoming::new(
             context.clone(),
             from,
@@ -130,8 +130,10 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             purpose,
         ));
         self.watch_kept_snapshot(name);
+        // If the stream breaks now, the keyspace must still be created before it is removed.
+        let incoming = receiver.incoming.clone();
         context
-            .blocking(move |store| store.create_keyspace(name))
+            .blocking(move |store| store.create_keyspace(incoming.name))
             .await
             .map_err(|fault| stop(&context, fault))?;
         Ok(receiver)

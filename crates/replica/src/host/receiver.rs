@@ -15,16 +15,14 @@ use std::time::Duration;
 use base::{NodeId, ShardId};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::{Fault, FaultKind, KEY_BYTES_MAX, KeyspaceName, KvBatch, Purpose, Store};
+use storage::{Fault, FaultKind, KEY_BYTES_MAX, KeyspaceName, KvOp, Purpose, Store};
 use tokio::time::Instant;
 
 use crate::bugs::Bug;
 use crate::host_context::HostContext;
 use crate::membership::MEMBERSHIP_KEY;
 use crate::pace::{Kind, Task};
-use crate::snapshot::{
-    Blocks, Check, Chunk, NotInstalled, OUTAGE_MAX, SnapshotHeader, batch_of, check_values,
-};
+use crate::snapshot::{Blocks, Check, Chunk, NotInstalled, OUTAGE_MAX, SnapshotHeader, check_values};
 
 /// How long a snapshot is kept without a stream. The sender may notice a broken link later than the receiver.
 const PAUSE_MAX: Duration = OUTAGE_MAX.saturating_add(Duration::from_secs(30));
@@ -39,6 +37,8 @@ pub(super) struct KeptSnapshots(Arc<Mutex<BTreeMap<ShardId, Arc<Incoming>>>>);
 pub struct SnapshotReceiver {
     pub(super) incoming: Arc<Incoming>,
     kept: KeptSnapshots,
+    /// False for a later stream until it has added a chunk. Its end would not show that the snapshot is complete.
+    may_finish: bool,
 }
 
 /// What the streams of a snapshot share.
@@ -65,8 +65,11 @@ impl KeptSnapshots {
         let incoming = self.0.lock().get(&header.shard)?.clone();
         let is_same = incoming.header == *header
             || incoming.context.has_bug(Bug::SnapshotContinuesAnother) && incoming.header.to == header.to;
-        (is_same && incoming.is_resumable.load(Ordering::SeqCst))
-            .then(|| SnapshotReceiver { incoming, kept: self.clone() })
+        (is_same && incoming.is_resumable.load(Ordering::SeqCst)).then(|| SnapshotReceiver {
+            incoming,
+            kept: self.clone(),
+            may_finish: false,
+        })
     }
 
     /// The first receiver of a snapshot.
@@ -77,7 +80,7 @@ impl KeptSnapshots {
         {
             kept.insert(incoming.name.shard, incoming.clone());
         }
-        SnapshotReceiver { incoming, kept: self.clone() }
+        SnapshotReceiver { incoming, kept: self.clone(), may_finish: true }
     }
 
     /// Gives a snapshot up if it has no stream, and is no longer worth its disk space. Returns whether it is still kept.
@@ -106,6 +109,7 @@ impl SnapshotReceiver {
     pub async fn add(&mut self, chunk: Chunk) -> Result<(), NotInstalled> {
         let bytes = chunk.size_bytes() as u64;
         self.locked(move |incoming, store, position| incoming.add(store, position, chunk)).await?;
+        self.may_finish = true;
         self.incoming.task.pace(bytes).await;
         Ok(())
     }
@@ -118,6 +122,9 @@ impl SnapshotReceiver {
 
     /// Shows the pairs to views. No stream can add to the snapshot afterwards, or finish it again.
     pub(super) async fn finish(&self) -> Result<(), NotInstalled> {
+        if !self.may_finish {
+            return Err(self.incomplete().await);
+        }
         self.locked(|incoming, store, position| {
             position.take().ok_or(NotInstalled::Damaged)?;
             store.finish_ingestion(incoming.name).map_err(|fault| incoming.give_up(fault))
@@ -197,9 +204,11 @@ impl Incoming {
             }
             Some(_) => Err(NotInstalled::Incomplete(position.clone())),
             None if is_intact => {
-                let batch = batch_of(chunk.pairs);
-                let added = self.accept(&batch).and_then(|()| store.ingest(self.name, &batch, purpose));
-                added.map_err(|fault| self.give_up(fault))
+                let pairs = chunk.pairs.iter().map(|(key, value)| (&key[..], &value[..]));
+                self.accept(pairs).map_err(|fault| self.give_up(fault))?;
+                let ops: Vec<_> =
+                    chunk.pairs.into_iter().map(|(key, value)| KvOp::Put { key, value }).collect();
+                store.ingest(self.name, &ops.into(), purpose).map_err(|fault| self.give_up(fault))
             }
             None => Err(NotInstalled::Damaged),
         }
@@ -214,16 +223,17 @@ impl Incoming {
         purpose: Purpose,
     ) -> Result<(), NotInstalled> {
         self.task.set_priority(blocks.priority);
+        let mut earlier = None;
         for exported in blocks.exported {
-            let block =
-                storage::import(exported).and_then(|block| self.accept(block.pairs()).map(|()| block));
+            let block = storage::import_reusing(exported, earlier)
+                .and_then(|block| self.accept(block.pairs()).map(|()| block));
             let block = block.map_err(|fault| {
                 self.header.refuse(&fault.message);
                 NotInstalled::Incomplete(position.clone())
             })?;
             store.ingest_block(self.name, &block, purpose).map_err(|fault| self.give_up(fault))?;
-            *position =
-                Bytes::copy_from_slice(block.pairs().ops.last().expect("an imported block has a pair").key());
+            *position = Bytes::copy_from_slice(block.last_key());
+            earlier = Some(block);
         }
         if blocks.through < *position || blocks.through.len() > KEY_BYTES_MAX {
             return Err(self.header.refuse("a chunk has other keys than it says"));
@@ -233,13 +243,16 @@ impl Incoming {
     }
 
     /// Checks pairs, and counts them for the status.
-    fn accept(&self, batch: &KvBatch) -> storage::Result<()> {
-        let is_key = |key: &[u8]| key.first() >= MEMBERSHIP_KEY.first() && key.len() <= KEY_BYTES_MAX;
-        if !batch.ops.iter().all(|op| is_key(op.key())) {
-            return Err(Fault::corruption("it has a key that only the store uses"));
+    fn accept<'p>(&self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])> + Clone) -> storage::Result<()> {
+        let mut bytes = 0;
+        for (key, value) in pairs.clone() {
+            if key.first() < MEMBERSHIP_KEY.first() || key.len() > KEY_BYTES_MAX {
+                return Err(Fault::corruption("it has a key that only the store uses"));
+            }
+            bytes += key.len() + value.len();
         }
-        check_values(self.check, batch)?;
-        *self.context.receiving.lock().entry(self.name).or_default() += batch.size_bytes() as u64;
+        check_values(self.check, pairs)?;
+        *self.context.receiving.lock().entry(self.name).or_default() += bytes as u64;
         Ok(())
     }
 

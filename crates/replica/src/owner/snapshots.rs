@@ -114,7 +114,7 @@ impl<M: StateMachine> Owner<M> {
             self.sending.0.insert(to, (index, attempt.clone()));
             let shared = self.shared.clone();
             let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));
-            let offer = SnapshotOffer::new(header, view, M::check, contain, attempt);
+            let offer = SnapshotOffer::new(header, view, M::check_pairs, contain, attempt);
             self.context.options.transport.send_snapshot(node, offer);
         }
         Ok(())

@@ -31,6 +31,8 @@ pub struct TaskStatus {
     pub bytes_per_s: Option<u64>,
     /// The part that is done, from 0 to 1.
     pub done: Option<f64>,
+    /// What that is a part of, in the unit of the task.
+    pub total: Option<u64>,
     /// The time to its end at the recent rate.
     pub time_left: Option<Duration>,
 }

@@ -172,6 +172,7 @@ impl Scheduler {
                 .progress
                 .as_ref()
                 .map(|(done, total)| done.value as f64 / done.value.max(*total).max(1) as f64),
+            total: task.progress.as_ref().map(|(_, total)| *total),
             time_left: task.progress.as_ref().and_then(|(done, total)| done.time_to(*total, now)),
         };
         state.tasks.values().filter(|task| task.is_shown).map(status).collect()

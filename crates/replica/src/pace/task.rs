@@ -90,7 +90,8 @@ impl Task {
         self.with(|task| task.priority = priority);
     }
 
-    pub(crate) fn priority(&self) -> Priority {
+    /// Its priority now.
+    pub fn priority(&self) -> Priority {
         self.with(|task| task.priority)
     }
 

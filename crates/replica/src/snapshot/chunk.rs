@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use minicbor::{Decode, Encode};
-use storage::{BlockScan, Direction, KeyRange, KvBatch, KvOp, Scan, View};
+use minicbor::{Decode, Decoder, Encode};
+use storage::{BlockScan, Direction, KeyRange, Scan, View};
 
 use super::{Attempt, Check, SnapshotOffer};
 use crate::membership::MEMBERSHIP_KEY;
@@ -20,10 +20,12 @@ use crate::pace::Priority;
 pub const CHUNK_BYTES: usize = 256 * 1024;
 /// The size of the store's blocks before compression.
 const BLOCK_BYTES: usize = 16 * 1024;
+/// The store decompresses blocks to tell the size of a range. So it is asked only after so many chunks of blocks.
+const CHUNKS_PER_MEASUREMENT: u64 = 32;
 
 /// Keys and values, in key order.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(map)]
+#[cbor(map, context_bound = "MessageBytes")]
 pub struct Chunk {
     /// The pairs, if it has no blocks.
     #[cbor(n(0), with = "base::cbor::bytes")]
@@ -38,7 +40,7 @@ pub struct Chunk {
 
 /// All pairs of a snapshot in a range of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(map)]
+#[cbor(map, context_bound = "MessageBytes")]
 pub struct Blocks {
     /// The range begins after this key, which is empty at the start of the snapshot.
     #[cbor(n(0), with = "base::cbor::bytes")]
@@ -47,11 +49,38 @@ pub struct Blocks {
     #[cbor(n(1), with = "base::cbor::bytes")]
     pub through: Bytes,
     /// As `storage::export` returns them.
-    #[cbor(n(2), with = "base::cbor::bytes")]
+    #[cbor(n(2), encode_with = "base::cbor::bytes::encode", decode_with = "decode_blocks")]
     pub exported: Vec<Bytes>,
     /// That of the sender's task now. The receiver's task follows it.
     #[n(3)]
     pub priority: Priority,
+}
+
+/// The context in which a chunk is decoded. With the [`Bytes`] of its message, its blocks are slices of these. With `()`, they are copies.
+pub trait MessageBytes {
+    /// A part of the message.
+    fn part(&self, part: &[u8]) -> Bytes;
+}
+
+impl MessageBytes for Bytes {
+    fn part(&self, part: &[u8]) -> Bytes {
+        self.slice_ref(part)
+    }
+}
+
+impl MessageBytes for () {
+    fn part(&self, part: &[u8]) -> Bytes {
+        Bytes::copy_from_slice(part)
+    }
+}
+
+fn decode_blocks(
+    decoder: &mut Decoder<'_>,
+    message: &mut impl MessageBytes,
+) -> Result<Vec<Bytes>, minicbor::decode::Error> {
+    let count =
+        decoder.array()?.ok_or_else(|| minicbor::decode::Error::message("an array without a length"))?;
+    (0..count).map(|_| Ok(message.part(decoder.bytes()?))).collect()
 }
 
 impl Chunk {
@@ -105,8 +134,21 @@ pub struct Chunks {
     chunk_bytes: usize,
     /// The last key that earlier chunks have covered.
     position: Bytes,
-    /// The stored bytes up to there, and those of the whole view. `None` before the first chunk.
-    progress: Option<(u64, u64)>,
+    /// The number of those chunks.
+    count: u64,
+    progress: Progress,
+}
+
+/// In stored bytes of the view.
+#[derive(Default)]
+struct Progress {
+    /// The last position that the store was asked about, and the bytes up to there.
+    measured: (Bytes, u64),
+    /// With the sizes of the chunks since then.
+    estimated: u64,
+    /// The highest estimate so far.
+    done: u64,
+    total: u64,
 }
 
 enum Source {
@@ -123,7 +165,16 @@ impl SnapshotOffer {
             false => Source::Pairs(self.view.scan(KeyRange { start, end: None }, Direction::Forward)),
         };
         let (view, attempt) = (self.view.clone(), self.attempt.clone());
-        Chunks { source, view, check: self.check, attempt, chunk_bytes, position: after, progress: None }
+        Chunks {
+            source,
+            view,
+            check: self.check,
+            attempt,
+            chunk_bytes,
+            position: after,
+            count: 0,
+            progress: Progress::default(),
+        }
     }
 }
 
@@ -142,13 +193,13 @@ impl Chunks {
                 let pairs = take(scan, self.chunk_bytes, |(key, value)| key.len() + value.len())?;
                 let Some((through, _)) = pairs.last().cloned() else { return Ok(None) };
                 // The receiver would refuse a damaged value again and again, and the sender would never learn why.
-                check_values(self.check, &batch_of(pairs.clone()))?;
+                check_values(self.check, pairs.iter().map(|(key, value)| (&key[..], &value[..])))?;
                 (Chunk::new(pairs), through)
             }
             Source::Blocks(scan) => {
                 let blocks = take(scan, self.chunk_bytes, |block| block.handled_bytes)?;
                 // Even a stream without blocks has a chunk, by which the receiver checks its position.
-                if self.progress.is_none() {
+                if self.count == 0 {
                     for block in &blocks {
                         check_values(self.check, storage::import(block.bytes.clone())?.pairs())?;
                     }
@@ -171,19 +222,25 @@ impl Chunks {
                 )
             }
         };
-        self.advance(through)?;
+        self.advance(&chunk, through)?;
         Ok(Some(chunk))
     }
 
-    fn advance(&mut self, through: Bytes) -> storage::Result<()> {
+    fn advance(&mut self, chunk: &Chunk, through: Bytes) -> storage::Result<()> {
         let stored = |after: &[u8], end| self.view.size_bytes(&KeyRange { start: key_after(after), end });
-        let end = Some(key_after(&through));
-        let (done, total) = match self.progress {
-            Some((done, total)) => (done + stored(&self.position, end)?, total),
-            None => (stored(&[], end)?, stored(&[], None)?),
-        };
-        self.attempt.task.set_progress(done.min(total), total);
-        (self.position, self.progress) = (through, Some((done, total)));
+        let Progress { measured, estimated, done, total } = &mut self.progress;
+        if self.count == 0 {
+            *total = stored(&[], None)?;
+        }
+        if chunk.blocks.is_none() || self.count.is_multiple_of(CHUNKS_PER_MEASUREMENT) {
+            *estimated = measured.1 + stored(&measured.0, Some(key_after(&through)))?;
+            *measured = (through.clone(), *estimated);
+        } else {
+            *estimated += chunk.size_bytes() as u64;
+        }
+        *done = (*estimated).clamp(*done, *total);
+        self.attempt.task.set_progress(*done, *total);
+        (self.position, self.count) = (through, self.count + 1);
         Ok(())
     }
 }
@@ -209,15 +266,10 @@ fn key_after(key: &[u8]) -> Bytes {
     Bytes::from([key, &[0]].concat()).max(Bytes::from_static(&[1]))
 }
 
-pub(crate) fn batch_of(pairs: Vec<(Bytes, Bytes)>) -> KvBatch {
-    Vec::from_iter(pairs.into_iter().map(|(key, value)| KvOp::Put { key, value })).into()
-}
-
 /// Faults if the state machine could not read its keys and values among these.
-pub(crate) fn check_values(check: Check, batch: &KvBatch) -> storage::Result<()> {
-    let is_of_machine = |op: &KvOp| op.key() != MEMBERSHIP_KEY;
-    match batch.ops.iter().all(is_of_machine) {
-        true => check(batch),
-        false => check(&Vec::from_iter(batch.ops.iter().filter(|op| is_of_machine(op)).cloned()).into()),
-    }
+pub(crate) fn check_values<'p>(
+    check: Check,
+    pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>,
+) -> storage::Result<()> {
+    check(&mut pairs.filter(|(key, _)| *key != MEMBERSHIP_KEY))
 }

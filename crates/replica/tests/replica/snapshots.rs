@@ -110,10 +110,11 @@ async fn a_snapshot_continues_only_with_an_intact_chunk_at_its_position() {
     for wrong in [all[0].clone(), all[2].clone(), damaged, Chunk::of_blocks(undecodable)] {
         assert_eq!(next.add(wrong).await, Err(NotInstalled::Incomplete(position.clone())));
     }
+    let (host, empty) = (&cluster.node(LEARNER).host, stream(&cluster, &offer.header).await);
+    assert_eq!(host.install_snapshot(empty).await, Err(NotInstalled::Incomplete(position)));
     for chunk in &all[1..] {
         next.add(chunk.clone()).await.expect("added");
     }
-    let host = &cluster.node(LEARNER).host;
     let acknowledgement = host.install_snapshot(next).await.expect("installed");
     cluster.node(LEADER).host.receive(LEARNER, SHARD, acknowledgement);
     assert_eq!(broken.add(all[1].clone()).await, Err(NotInstalled::Damaged));

@@ -2,15 +2,16 @@
 
 use base::Timestamp;
 use bytes::Bytes;
-use minicbor::{Decode, Encode};
-use replica::snapshot::{Chunk, SnapshotHeader};
+use minicbor::{Decode, Decoder, Encode};
+use replica::pace::Priority;
+use replica::snapshot::{Chunk, MessageBytes, SnapshotHeader};
 
 use super::hello::Hello;
 use super::raft_message::RaftMessage;
 
 /// One part of a snapshot: the start, a chunk, or the end. Without the end, the snapshot is incomplete.
 #[derive(Clone, Debug, Encode, Decode)]
-#[cbor(map)]
+#[cbor(map, context_bound = "MessageBytes")]
 pub(crate) enum SnapshotPart {
     /// The first part: the sender, the receiver, and the snapshot.
     #[n(0)]
@@ -22,6 +23,9 @@ pub(crate) enum SnapshotPart {
         clock: Timestamp,
         #[n(2)]
         header: SnapshotHeader,
+        /// It decides the slot of the stream. Older nodes neither send nor read it.
+        #[n(3)]
+        priority: Option<Priority>,
     },
     /// Keys and values.
     #[n(1)]
@@ -36,6 +40,32 @@ pub(crate) enum SnapshotPart {
     /// In place of chunks and the end: asks for the receiver's position. Since version 22.
     #[n(3)]
     Ask,
+}
+
+impl SnapshotPart {
+    /// The length of a chunk's message, with room for the lengths of its blocks.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        match self {
+            SnapshotPart::Chunk(chunk) => chunk.size_bytes() / 16 * 17,
+            _ => 0,
+        }
+    }
+
+    /// Like `base::cbor::decode`, but blocks are slices of the message.
+    pub(crate) fn decode_shared(message: &Bytes) -> base::Result<SnapshotPart> {
+        base::cbor::decode::<AnyValue>(message)?;
+        minicbor::decode_with(message, &mut message.clone())
+            .map_err(|error| base::Error::failed_to_parse(format!("a message of another node: {error}")))
+    }
+}
+
+/// Decoding it checks only the limits that all messages have.
+struct AnyValue;
+
+impl<C> Decode<'_, C> for AnyValue {
+    fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<AnyValue, minicbor::decode::Error> {
+        decoder.skip().map(|()| AnyValue)
+    }
 }
 
 /// The reply to a snapshot.

@@ -50,7 +50,8 @@ impl hyper::service::Service<http::Request<Incoming>> for PeerServer {
                 }
                 INSTALL_SNAPSHOT => {
                     let method = Method(|parts| node.clone().install_snapshot(parts, caller.clone()));
-                    serve::<SnapshotAnswer, SnapshotPart>().client_streaming(method, request).await
+                    let codec = Cbor { decode: SnapshotPart::decode_shared, ..Cbor::default() };
+                    serve_with::<SnapshotAnswer, _>(codec).client_streaming(method, request).await
                 }
                 JOIN => {
                     let method = Method(|request| node.clone().join(request, caller.clone()));
@@ -78,7 +79,11 @@ impl hyper::service::Service<http::Request<Incoming>> for PeerServer {
 
 /// A method that sends `S` and receives `R`.
 fn serve<S: Message, R: Message>() -> tonic::server::Grpc<Cbor<S, R>> {
-    tonic::server::Grpc::new(Cbor::default())
+    serve_with(Cbor::default())
+}
+
+fn serve_with<S: Message, R: Message>(codec: Cbor<S, R>) -> tonic::server::Grpc<Cbor<S, R>> {
+    tonic::server::Grpc::new(codec)
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
 }

@@ -411,7 +411,12 @@ impl World {
         chunk.pairs.iter().flat_map(|(key, value)| [key, value]).for_each(check);
         for exported in chunk.blocks.iter().flat_map(|blocks| &blocks.exported) {
             let block = storage::import(exported.clone()).expect("the sender has exported it");
-            block.pairs().ops.iter().flat_map(|op| op.value().into_iter().chain([op.key()])).for_each(check);
+            block
+                .to_batch()
+                .ops
+                .iter()
+                .flat_map(|op| op.value().into_iter().chain([op.key()]))
+                .for_each(check);
         }
     }
 }

@@ -326,6 +326,17 @@ impl<'p> Packed<'p> {
         }))
     }
 
+    /// The same for a block of [`Packed::from_exported`], which limits its length. `buffer` spares allocating and zeroing another.
+    pub(super) fn unpack_into(self, mut buffer: Vec<u8>) -> Option<Bytes> {
+        if self.kind != LZ4 {
+            return self.unpack();
+        }
+        let (length, compressed) = self.body.split_first_chunk()?;
+        buffer.resize(u32::from_le_bytes(*length) as usize, 0);
+        let length = lz4_flex::block::decompress_into(compressed, &mut buffer).ok()?;
+        (length == buffer.len()).then(|| buffer.into())
+    }
+
     pub(super) fn compressor(&self) -> Compressor {
         match self.kind {
             PLAIN => Compressor::None,
@@ -385,6 +396,17 @@ pub(super) fn check(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Opt
         _ => return None,
     }
     Some(Packed { kind: stored.pop()?, body: stored.into() })
+}
+
+/// The same as [`Packed::into_exported`] would return it. A block that is not encrypted is not copied.
+pub(super) fn check_exported(mut stored: Bytes, place: Place, keyring: &Keyring) -> Option<Bytes> {
+    if last_envelope(&stored).is_some() {
+        return check(stored.to_vec(), place, keyring).map(Packed::into_exported);
+    }
+    (keyring.accepts_plaintext() && is_intact(&stored, place)).then(|| {
+        stored.truncate(stored.len() - 4);
+        stored
+    })
 }
 
 /// The plain bytes of a stored block; `None` if they are damaged.

@@ -11,8 +11,9 @@ use bytes::Bytes;
 
 use super::block::{Block, BlockBuilder, ENCRYPTION_BYTES, Packed};
 use super::merge::Merge;
+use super::read_buffers::ReadBuffers;
 use crate::store::{BlockScan, ExportedBlock, ImportedBlock};
-use crate::{Compressor, Direction, Fault, KeyRange, KvOp, Result, View};
+use crate::{Compressor, Direction, Fault, KeyRange, Result, View};
 
 /// Consecutive blocks are read from a file together, up to about this size.
 const READ_BYTES: u64 = 256 << 10;
@@ -46,15 +47,17 @@ pub(super) fn merged(
     compressor: Compressor,
 ) -> BlockScan {
     merge.seek(KeyRange { start: start.clone(), end: None }, Direction::Forward);
+    let mut buffers = ReadBuffers::default();
     Packer::new(block_bytes, compressor).run(move |packer| {
-        merge.take_unread_blocks(READ_BYTES, |packed, bound| packer.push_stored(packed, bound))?;
+        merge
+            .take_unread_blocks(READ_BYTES, &mut buffers, |bytes, bound| packer.push_stored(bytes, bound))?;
         if !packer.ready.is_empty() {
             return Ok(true);
         }
         let has_more = merge.advance()?;
         let is_live = |block: &Block| (0..block.len()).all(|position| block.value(position).is_some());
         if let Some((block, packed)) = merge.take_block(is_live)? {
-            packer.push_stored(packed, block.key(block.len() - 1).unwrap_or_default());
+            packer.push_stored(packed.into_exported(), block.key(block.len() - 1).unwrap_or_default());
         } else if let Some(pair) = merge.pair() {
             packer.push(pair.key, pair.value);
         }
@@ -62,17 +65,24 @@ pub(super) fn merged(
     })
 }
 
-/// Decompresses the bytes of an [`ExportedBlock`] from another node. Fails unless they are a block of values.
+/// Decompresses the bytes of an [`ExportedBlock`] from another node. Fails unless they are a block of values whose keys ascend.
 pub fn import(bytes: Bytes) -> Result<ImportedBlock> {
+    import_reusing(bytes, None)
+}
+
+/// The same in the memory of an earlier block, which is still in the processor's cache.
+pub fn import_reusing(bytes: Bytes, earlier: Option<ImportedBlock>) -> Result<ImportedBlock> {
+    let (buffer, mut ranges) = earlier.map(|block| (block.plain.into(), block.ranges)).unwrap_or_default();
     let decode = || {
-        let block = Block::new(Packed::from_exported(&bytes)?.unpack()?)
+        let block = Block::new(Packed::from_exported(&bytes)?.unpack_into(buffer)?)
             .filter(|block| (1..=PAIRS_MAX).contains(&block.len()))?;
-        let mut ops = Vec::with_capacity(block.len());
+        ranges.clear();
         for position in 0..block.len() {
-            let (key, value) = block.entry(position)?;
-            ops.push(KvOp::Put { key, value: value? });
+            let (key, value) = block.ranges(position)?;
+            ranges.push((key, value?));
         }
-        Some(ImportedBlock { pairs: ops.into(), plain: block.bytes().clone(), exported: bytes })
+        Some(ImportedBlock { plain: block.bytes().clone(), ranges, exported: bytes })
+            .filter(|block| block.pairs().is_sorted_by(|one, next| one.0 < next.0))
     };
     decode().ok_or_else(|| Fault::corruption("a block of keys and values cannot be decoded"))
 }
@@ -120,9 +130,9 @@ impl Packer {
         key.clone_into(&mut self.last);
     }
 
-    fn push_stored(&mut self, packed: Packed<'_>, bound: &[u8]) {
+    fn push_stored(&mut self, bytes: Bytes, bound: &[u8]) {
         self.end_block();
-        let (bytes, bound) = (packed.into_exported(), Bytes::copy_from_slice(bound));
+        let bound = Bytes::copy_from_slice(bound);
         self.ready.push_back(ExportedBlock { handled_bytes: bytes.len(), bytes, bound });
     }
 

@@ -15,6 +15,7 @@ use quick_cache::sync::Cache;
 
 use super::block::{self, Packed, Place};
 use super::cache::{BlockCache, Content};
+use super::read_buffers::ReadBuffers;
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
 use crate::misses::{self, BlockId, ColdBlock, Quota};
@@ -229,18 +230,23 @@ impl TableFile {
             .ok_or_else(|| self.damage(extent.offset))
     }
 
-    /// The same for blocks that follow each other, with one read.
-    pub(super) fn read_all_packed(&self, extents: &[Extent]) -> Result<Vec<Packed<'static>>> {
-        let Some(first) = extents.first() else { return Ok(Vec::new()) };
-        let bytes = extents.iter().fold(0, |sum, extent| extent.bytes.saturating_add(sum));
-        let stored = self.read_stored(&*self.descriptor()?, Extent { offset: first.offset, bytes })?;
-        let mut rest = &stored[..];
+    /// The same for blocks that follow each other, with one read, and in the form for another node.
+    pub(super) fn read_exported(&self, extents: &[Extent], buffers: &mut ReadBuffers) -> Result<Vec<Bytes>> {
+        let Some(&Extent { offset, .. }) = extents.first() else { return Ok(Vec::new()) };
+        let bytes: u64 = extents.iter().map(|extent| u64::from(extent.bytes)).sum();
+        if offset.saturating_add(bytes) > self.bytes.load(Ordering::Relaxed) {
+            return Err(self.damage(offset));
+        }
+        let mut rest = buffers.fill(bytes as usize, |buffer| {
+            self.descriptor()?.read_at(buffer, offset).map_err(|error| self.read_fault(&error))
+        })?;
         let check = |extent: &Extent| {
-            rest.split_off(..extent.bytes as usize)
-                .and_then(|stored| {
-                    block::check(stored.to_vec(), self.place(extent.offset), &self.files.keyring)
-                })
-                .ok_or_else(|| self.damage(extent.offset))
+            block::check_exported(
+                rest.split_to(extent.bytes as usize),
+                self.place(extent.offset),
+                &self.files.keyring,
+            )
+            .ok_or_else(|| self.damage(extent.offset))
         };
         extents.iter().map(check).collect()
     }

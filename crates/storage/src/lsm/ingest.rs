@@ -4,6 +4,7 @@
 //! Invariants: views and crashes see all pairs or none, because one commit of the manifest adopts the tables. Until then their files
 //! are obsolete: a fault, the drop of the keyspace or the next start removes them. An ingestion that has failed stays failed.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -18,8 +19,8 @@ use super::run::Run;
 use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
 use super::{LsmStore, Shared, commit, label};
-use crate::store::{ImportedBlock, check_ingested, no_keyspace};
-use crate::{DiskReservation, Fault, FaultKind, KeyspaceName, KvBatch, KvOp, Purpose, Result, Store};
+use crate::store::{ImportedBlock, USER_KEYS_START, check_ingested, no_keyspace};
+use crate::{DiskReservation, Fault, FaultKind, KeyspaceName, KvBatch, Purpose, Result, Store};
 
 pub(super) struct Ingestion {
     name: KeyspaceName,
@@ -28,26 +29,26 @@ pub(super) struct Ingestion {
     bytes: u64,
     last: Bytes,
     /// The pairs, while they are too few for a file of their own.
-    held: Vec<(KvBatch, Option<ImportedBlock>)>,
+    held: Vec<Pairs<'static>>,
     file: Option<FileWriter>,
     table: Option<TableWriter>,
     tables: Vec<Arc<Table>>,
 }
 
-/// See [`Store::ingest`]. If there is a block, the batch has its pairs.
-pub(super) fn add(
-    shared: &Shared,
-    keyspace: &Keyspace,
-    batch: &KvBatch,
-    block: Option<&ImportedBlock>,
-    purpose: Purpose,
-) -> Result<()> {
+/// What one call adds.
+pub(super) enum Pairs<'p> {
+    Batch(Cow<'p, KvBatch>),
+    Block(Cow<'p, ImportedBlock>),
+}
+
+/// See [`Store::ingest`].
+pub(super) fn add(shared: &Shared, keyspace: &Keyspace, pairs: Pairs<'_>, purpose: Purpose) -> Result<()> {
     let mut state = keyspace.ingestion.lock();
     let begun = state.take().unwrap_or_else(|| Ingestion::begin(shared, keyspace.name, purpose));
     let added = begun.and_then(|mut ingestion| {
         check_usable(shared, keyspace)?;
-        check_ingested(keyspace.name, &ingestion.last, batch)?;
-        poison_unless_full(shared, ingestion.add(shared, batch, block))?;
+        pairs.check(keyspace.name, &ingestion.last)?;
+        poison_unless_full(shared, ingestion.add(shared, pairs))?;
         Ok(ingestion)
     });
     state.insert(added).as_ref().map(drop).map_err(Fault::clone)
@@ -60,7 +61,7 @@ pub(super) fn finish(store: &LsmStore, keyspace: &Arc<Keyspace>) -> Result<()> {
     let adopted = ingestion.and_then(|mut ingestion| {
         check_usable(shared, keyspace)?;
         if ingestion.file.is_none() {
-            let held = ingestion.held.into_iter().flat_map(|(batch, _)| batch.ops);
+            let held = ingestion.held.into_iter().flat_map(|pairs| pairs.into_batch().ops);
             return store.fill(keyspace.name, &Vec::from_iter(held).into());
         }
         poison_unless_full(shared, ingestion.end_table(0))?;
@@ -91,14 +92,43 @@ fn check_usable(shared: &Shared, keyspace: &Keyspace) -> Result<()> {
     Ok(())
 }
 
-fn entry(op: &KvOp) -> EntryRef<'_> {
-    (op.key(), op.value().map(|value| &value[..]))
-}
-
 fn poison_unless_full(shared: &Shared, result: Result<()>) -> Result<()> {
     match result {
         Err(fault) if fault.kind == FaultKind::Full => Err(fault),
         result => shared.poison_on_fault(result),
+    }
+}
+
+impl Pairs<'_> {
+    fn check(&self, name: KeyspaceName, last: &Bytes) -> Result<()> {
+        match self {
+            Pairs::Batch(batch) => check_ingested(name, last, batch),
+            // The import has checked that the other keys are higher.
+            Pairs::Block(block)
+                if block.first_key() > &last[..] && block.first_key().first() >= Some(&USER_KEYS_START) =>
+            {
+                Ok(())
+            }
+            Pairs::Block(block) => check_ingested(name, last, &block.to_batch()),
+        }
+    }
+
+    fn into_owned(self) -> Pairs<'static> {
+        match self {
+            Pairs::Batch(batch) => Pairs::Batch(Cow::Owned(batch.into_owned())),
+            Pairs::Block(block) => {
+                // A slice would keep its whole message in memory.
+                let exported = Bytes::copy_from_slice(&block.exported);
+                Pairs::Block(Cow::Owned(ImportedBlock { exported, ..block.into_owned() }))
+            }
+        }
+    }
+
+    fn into_batch(self) -> KvBatch {
+        match self {
+            Pairs::Batch(batch) => batch.into_owned(),
+            Pairs::Block(block) => block.to_batch(),
+        }
     }
 }
 
@@ -118,35 +148,47 @@ impl Ingestion {
         }))
     }
 
-    fn add(&mut self, shared: &Shared, batch: &KvBatch, block: Option<&ImportedBlock>) -> Result<()> {
-        let Some(last) = batch.ops.last() else { return Ok(()) };
-        self.last = last.key().clone();
-        self.bytes += batch.size_bytes() as u64;
+    fn add(&mut self, shared: &Shared, pairs: Pairs<'_>) -> Result<()> {
+        let (last, bytes) = match &pairs {
+            Pairs::Batch(batch) => (batch.ops.last().map(|op| &op.key()[..]), batch.size_bytes()),
+            Pairs::Block(block) => (Some(block.last_key()), block.size_bytes()),
+        };
+        let Some(last) = last else { return Ok(()) };
+        self.last = Bytes::copy_from_slice(last);
+        self.bytes += bytes as u64;
         if self.bytes < shared.options.small_table_bytes() {
-            self.held.push((batch.clone(), block.cloned()));
+            self.held.push(pairs.into_owned());
             return Ok(());
         }
-        for (batch, block) in std::mem::take(&mut self.held) {
-            self.write(shared, &batch, block.as_ref())?;
+        for held in std::mem::take(&mut self.held) {
+            self.write(shared, &held)?;
         }
-        self.write(shared, batch, block)
+        self.write(shared, &pairs)
     }
 
-    fn write(&mut self, shared: &Shared, batch: &KvBatch, block: Option<&ImportedBlock>) -> Result<()> {
-        // A table has one kind of keys.
-        if let (Some(block), Some(first), Some(last)) = (block, batch.ops.first(), batch.ops.last())
-            && first.key().first() == last.key().first()
-        {
-            let decoded = Block::new(block.plain.clone()).zip(Packed::from_exported(&block.exported));
-            let (block, packed) = decoded.expect("the import has decoded it");
-            let (file, table) = self.table_for(shared, entry(first))?;
-            let packed = file.imported(&block, packed);
-            return table.push_block(file, &block, packed);
+    fn write(&mut self, shared: &Shared, pairs: &Pairs<'_>) -> Result<()> {
+        match pairs {
+            // A table has one kind of keys.
+            Pairs::Block(block) if block.first_key().first() == block.last_key().first() => {
+                let decoded = Block::new(block.plain.clone()).zip(Packed::from_exported(&block.exported));
+                let (plain, packed) = decoded.expect("the import has decoded it");
+                let (file, table) = self.table_for(shared, (block.first_key(), plain.value(0)))?;
+                let packed = file.imported(&plain, packed);
+                table.push_block(file, &plain, packed)
+            }
+            Pairs::Block(block) => {
+                block.pairs().try_for_each(|(key, value)| self.push(shared, (key, Some(value))))
+            }
+            Pairs::Batch(batch) => batch
+                .ops
+                .iter()
+                .try_for_each(|op| self.push(shared, (op.key(), op.value().map(|value| &value[..])))),
         }
-        batch.ops.iter().map(entry).try_for_each(|entry| {
-            let (file, table) = self.table_for(shared, entry)?;
-            table.push(file, entry)
-        })
+    }
+
+    fn push(&mut self, shared: &Shared, entry: EntryRef<'_>) -> Result<()> {
+        let (file, table) = self.table_for(shared, entry)?;
+        table.push(file, entry)
     }
 
     fn table_for(

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::block::{Block, Entry, EntryRef, Packed};
 use super::memtable::{Memtable, MemtableCursor, Sequence};
+use super::read_buffers::ReadBuffers;
 use super::run::Run;
 use super::run_cursor::RunCursor;
 use super::table::Table;
@@ -171,13 +172,14 @@ impl Merge {
     pub(super) fn take_unread_blocks(
         &mut self,
         bytes_max: u64,
-        take: impl FnMut(Packed<'static>, &[u8]),
+        buffers: &mut ReadBuffers,
+        take: impl FnMut(Bytes, &[u8]),
     ) -> Result<()> {
         let is_at_end = |source: &usize| matches!(&self.sources[*source], Source::Run(cursor) if cursor.is_at_block_end());
         let Some(current) = self.current.filter(is_at_end) else { return Ok(()) };
         let end = self.heads.last().map(|other| self.sources[*other].key().to_vec());
         match &mut self.sources[current] {
-            Source::Run(cursor) => cursor.take_unread_blocks(end.as_deref(), bytes_max, take),
+            Source::Run(cursor) => cursor.take_unread_blocks(end.as_deref(), bytes_max, buffers, take),
             Source::Memtable(_) => Ok(()),
         }
     }

@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use super::block::{Block, Entry, Packed};
+use super::read_buffers::ReadBuffers;
 use super::run::Run;
 use super::table::Table;
 use crate::cursor::{WARMED_VALUE_BYTES_MAX, warm};
@@ -122,7 +125,8 @@ impl RunCursor {
         &mut self,
         end: Option<&[u8]>,
         bytes_max: u64,
-        mut take: impl FnMut(Packed<'static>, &[u8]),
+        buffers: &mut ReadBuffers,
+        mut take: impl FnMut(Bytes, &[u8]),
     ) -> Result<()> {
         let table = self.table().filter(|table| table.facts.tombstones == 0 && table.facts.holes.is_empty());
         let Some((table, mut position)) = table.zip(self.position) else { return Ok(()) };
@@ -137,8 +141,8 @@ impl RunCursor {
             extents.push(extent);
             bounds.push(bound);
         }
-        for (packed, bound) in table.file.read_all_packed(&extents)?.into_iter().zip(bounds) {
-            take(packed, bound);
+        for (exported, bound) in table.file.read_exported(&extents, buffers)?.into_iter().zip(bounds) {
+            take(exported, bound);
         }
         self.position = Some(position);
         Ok(())

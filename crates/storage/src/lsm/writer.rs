@@ -138,19 +138,15 @@ impl FileWriter {
 
     fn append_stored(&mut self, (body, end): (Cow<'_, [u8]>, [u8; block::END_BYTES])) -> Result<Extent> {
         let offset = self.bytes();
-        if body.len() >= BUFFER_BYTES {
-            self.write_buffer()?;
-            self.space.lock().spend(body.len() as u64)?;
-            io("writing", &self.table_file.path(), self.file.write_at(&body, self.written))?;
-            self.written += body.len() as u64;
-        } else {
-            self.buffer.extend_from_slice(&body);
+        for mut rest in [&body[..], &end] {
+            // The kernel gives an aligned write one large folio of the page cache, and zeroes no partial page.
+            while let Some(filling) = rest.split_off(..BUFFER_BYTES - self.buffer.len()) {
+                self.buffer.extend_from_slice(filling);
+                self.write_buffer()?;
+            }
+            self.buffer.extend_from_slice(rest);
         }
-        self.buffer.extend_from_slice(&end);
         let bytes = u32::try_from(self.bytes() - offset).expect("no value comes near 4 GiB");
-        if self.buffer.len() >= BUFFER_BYTES {
-            self.write_buffer()?;
-        }
         Ok(Extent { offset, bytes })
     }
 

@@ -40,7 +40,7 @@ fn install(store: &DiskStore, pairs: &Map) -> Result<()> {
     for (number, block) in storage::export(&*source.view(keyspace(1))?, &"a".into(), 200).enumerate() {
         let block = storage::import(block?.bytes)?;
         match number % 3 {
-            0 => store.ingest(keyspace(1), block.pairs(), Purpose::Background)?,
+            0 => store.ingest(keyspace(1), &block.to_batch(), Purpose::Background)?,
             _ => store.ingest_block(keyspace(1), &block, Purpose::Background)?,
         }
         store.flush()?;
