@@ -23,6 +23,7 @@ def parse_options() -> argparse.Namespace:
     large.add_argument("--memory-mib", type=positive, default=1024, help=f"with the page cache {default}")
     large.add_argument("--control-group", type=Path, help="the parent of the server's group (default: the group of this process)")
     moved = parts.add_parser("move", help="a replica moves between two nodes of PSDB")
+    moved.add_argument("--baseline", type=program, help="an older program of PSDB, which makes the move without clients too")
     for part, measure, megabytes in ((slow, slow_disk.measure, 900), (large, beyond_memory.measure, 8000), (moved, move.measure, 2150)):
         part.set_defaults(measure=measure)
         part.add_argument("--megabytes", type=positive, default=megabytes, help=f"of orders {default}")

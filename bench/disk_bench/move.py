@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import os
 import select
+import shutil
 import statistics
 import time
 from collections.abc import Callable
@@ -23,6 +24,8 @@ from .server import Figures, Server
 
 MIX = Operation("nine reads and an update", [lambda orders, session: orders.read_by_id(session)] * 9 + [lambda orders, session: orders.update_by_id(session)])
 CALIBRATIONS, CALIBRATION_S, FIRST_RATE = 4, 2, 1_000.0
+# A store begins the last compactions of a load 10 to 20 s after it. They are no cost of the move.
+CALM_S = 20
 
 
 def after(seconds: float) -> Callable[[], bool]:
@@ -101,21 +104,37 @@ def beside_clients(server: Server, pids: list[int], source: Node, to: Node) -> F
         }
 
 
-def measure(options: argparse.Namespace, _is_psdb: bool, directory: Path) -> Figures:
+def moves_of(options: argparse.Namespace, psdb: str, directory: Path, has_clients: bool) -> Figures:
+    directory.mkdir()
     words: list[Word] = ["--insecure", "--disk-reserve-bytes", DISK_RESERVE_BYTES, "--cache-bytes", options.cache_mib * usage.MIB]
     with Processes(directory, os.environ) as processes:
-        cluster = Cluster(processes, options.psdb, options=words)
+        cluster = Cluster(processes, psdb, options=words)
         with cluster[0].connect() as client:
             client.admin.command("psdbReplication", factor=1)
             client.admin.command("balancerStop")
             server = Server(options, Deployment(list(cluster), client))
             server.load()
             cluster.add(words)
+            client.admin.command("fsync")
+            time.sleep(CALM_S)
             server.settle()
             pids = [node.process.pid for node in cluster]
             progress("without clients")
             figures = alone(server, pids, cluster[1])
-            progress("beside clients")
-            figures |= beside_clients(server, pids, cluster[1], cluster[0])
+            if has_clients:
+                progress("beside clients")
+                figures |= beside_clients(server, pids, cluster[1], cluster[0])
             server.orders.check_totals()
+    shutil.rmtree(directory)
+    return figures
+
+
+def measure(options: argparse.Namespace, _is_psdb: bool, directory: Path) -> Figures:
+    figures = moves_of(options, options.psdb, directory / "nodes", has_clients=True)
+    if options.baseline:
+        progress("the baseline")
+        older = moves_of(options, options.baseline, directory / "nodes", has_clients=False)
+        cpu, older_cpu = (each["s of CPU, sender"] + each["s of CPU, receiver"] for each in (figures, older))
+        figures |= {f"baseline: {name}": value for name, value in older.items()}
+        figures["CPU of both nodes, against the baseline"] = cpu / older_cpu
     return figures
