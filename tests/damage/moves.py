@@ -36,6 +36,13 @@ def received_bytes(node):
     return sum(each["bytes"] for each in status_of(node)["receiving"])
 
 
+def shows_progress(sender):
+    with sender.client() as client:
+        tasks = client.admin.command("psdbHealth")["tasks"]
+    totals = [sent["totalBytes"] for sent in status_of(sender)["background"]["tasks"] if sent["kind"] == "snapshot-sent"]
+    return any(task["total"] in totals and 0 < task["done"] < task["total"] for task in tasks)
+
+
 def has_replica(node):
     return any(replica["collection"] == "shop.orders" for replica in status_of(node)["replicas"])
 
@@ -110,6 +117,7 @@ def trial(fault, sender, receiver, expected):
     move = {"moveChunk": "shop.orders", "find": {"_id": 1}, "to": receiver.name}
     wait_for("the ceiling is set", lambda: succeeds({"setParameter": 1, "backgroundMaxMiBPerSecond": 1}))
     wait_for("the move is under way", lambda: not succeeds(move) and received_bytes(receiver) > FAULT_AFTER_BYTES)
+    wait_for("the health has the size of the snapshot", lambda: shows_progress(sender))
     fault(sender, receiver)
     wait_for("the ceiling is lifted", lambda: succeeds({"setParameter": 1, "backgroundMaxMiBPerSecond": 0}))
     wait_for("the move ends", lambda: succeeds(move) and not has_replica(sender) and not received_bytes(receiver))

@@ -1,15 +1,20 @@
 //! A new replica on another node gets its state as a snapshot, and everything after that as Raft messages.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
+use base::limits::SNAPSHOTS_AT_A_TIME;
 use base::versions::SUPPORTED;
-use base::{Code, Interrupt, NodeId, ReplicaId, ShardId};
+use base::{Code, CollectionId, Epoch, Interrupt, NodeId, ReplicaId, ShardId};
 use catalog::{Command, NodeFacts};
 use futures::future::BoxFuture;
+use query::state::ShardState;
 use raft::eraftpb::Message;
-use replica::snapshot::{NotInstalled, SnapshotHeader};
+use replica::pace::Priority;
+use replica::snapshot::{NotInstalled, SnapshotHeader, SnapshotOffer};
+use replica::transport::{Transport, Urgency};
 use replica::{CompactionPolicy, HostOptions, MemberChange, Membership, SnapshotReceiver, ThreadSpawner};
 use router::Host;
 use router::peer::{PeerFailure, PeerReply, PeerRequest};
@@ -19,9 +24,27 @@ use storage::memory::{MemoryDisk, MemoryLogWriter};
 
 use super::support::{Counting, NOW_MS, Node, clock, eventually, identity, patient, without_certificate};
 
-/// Passes everything to the replicas of a node.
+/// Its snapshots have the priority of a repair. Those of all higher shards never end.
+const REPAIRED: ShardId = ShardId(100);
+
+struct Prioritized(Network);
+
+impl Transport for Prioritized {
+    fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, urgency: Urgency) {
+        Transport::send(&self.0, to, shard, messages, urgency);
+    }
+
+    fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer) {
+        if offer.header.shard == REPAIRED {
+            offer.task().set_priority(Priority::Repair);
+        }
+        self.0.send_snapshot(to, offer);
+    }
+}
+
+/// Passes everything to the replicas of a node, and counts the snapshots that never end.
 #[derive(Default)]
-struct Replicas(OnceLock<Host>);
+struct Replicas(OnceLock<Host>, AtomicUsize);
 
 impl Replicas {
     fn host(&self) -> &Host {
@@ -48,6 +71,10 @@ impl Service for Replicas {
         from: NodeId,
         header: SnapshotHeader,
     ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
+        if header.shard > REPAIRED {
+            self.1.fetch_add(1, Ordering::SeqCst);
+            return Box::pin(std::future::pending());
+        }
         Box::pin(self.host().begin_snapshot(from, header))
     }
 
@@ -89,7 +116,7 @@ async fn start(node: u32, options: NetworkOptions) -> Node<Replicas> {
         clock: clock.clone(),
         entropy: Arc::new(Counting::default()),
         spawner: Arc::new(spawner),
-        transport: Arc::new(network.clone()),
+        transport: Arc::new(Prioritized(network.clone())),
         trace: None,
         compaction: CompactionPolicy::default(),
         bug: Default::default(),
@@ -167,6 +194,32 @@ async fn a_snapshot_that_does_not_arrive_is_offered_again() {
     assert!(two.service.host().catalog().is_none());
     one.knows([(two.id, two.address.as_str())]);
     eventually(|| two.service.host().catalog().is_some()).await;
+    one.stop().await;
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_and_the_catalog_do_not_wait_for_the_slots_of_moves() {
+    let (one, two) = leader_and_other(patient()).await;
+    one.knows([(two.id, two.address.as_str())]);
+    let copy = async |shard: u64| {
+        let (leader, learner) = (ReplicaId(2 * shard), ReplicaId(2 * shard + 1));
+        let (sole, state) =
+            (Membership::sole_voter(leader, one.id), ShardState::new(CollectionId(1), Epoch(1)));
+        let created = one.service.host().create_replica(ShardId(shard), leader, &sole, state.initial_batch());
+        let replica = created.await.expect("created");
+        let learner = MemberChange::AddLearner(learner, two.id);
+        replica.change_membership(replica.membership(), vec![learner]).await.expect("added");
+    };
+    for shard in (REPAIRED.get() + 1..).take(SNAPSHOTS_AT_A_TIME + 1) {
+        copy(shard).await;
+    }
+    let (moves, receiver) = (|| two.service.1.load(Ordering::SeqCst), two.service.host());
+    eventually(|| moves() == SNAPSHOTS_AT_A_TIME).await;
+    copy(REPAIRED.get()).await;
+    learn(&one, &two).await;
+    eventually(|| receiver.shard(REPAIRED).is_some() && receiver.catalog().is_some()).await;
+    assert_eq!(moves(), SNAPSHOTS_AT_A_TIME);
     one.stop().await;
     two.stop().await;
 }

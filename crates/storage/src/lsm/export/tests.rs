@@ -10,7 +10,8 @@ use super::*;
 use crate::files::PRIVATE_FILE;
 use crate::kv::key_after;
 use crate::lsm::LsmStore;
-use crate::lsm::block::{COMPRESSED_BYTES, LZ4, PLAIN, PREFIXED_ZSTD, ZSTD};
+use crate::lsm::block::{self, COMPRESSED_BYTES, LZ4, PLAIN, PREFIXED_ZSTD, Place, ZSTD};
+use crate::lsm::file::FileNumber;
 use crate::memory_file_system::MemoryFileSystem;
 use crate::{Keyring, KeyspaceName, KvBatch, Purpose, Store, StoreOptions};
 
@@ -66,8 +67,11 @@ fn copy<'b>(
     compressor: Option<Compressor>,
 ) -> Result<LsmStore> {
     let store = store(compressor)?;
+    let mut earlier = None;
     for block in blocks {
-        store.ingest_block(NAME, &import(block.bytes.clone())?, Purpose::Background)?;
+        let block = import_reusing(block.bytes.clone(), earlier)?;
+        store.ingest_block(NAME, &block, Purpose::Background)?;
+        earlier = Some(block);
     }
     store.finish_ingestion(NAME)?;
     assert!(store.verify(u64::MAX)? && store.damaged().is_empty());
@@ -165,4 +169,40 @@ fn foreign_bytes_cause_no_panic_and_bring_no_tombstone() -> Result<()> {
         assert!(import(builder.finish(|plain| Packed::plain(plain).into_exported())).is_err(), "{what}");
     }
     Ok(())
+}
+
+#[test]
+fn a_block_without_encryption_is_exported_only_if_it_is_intact_and_allowed() {
+    let (place, packed) = (Place { file: FileNumber(7), offset: 9 }, || Packed::compressed(&[7; 200], None));
+    let (body, end) = block::store(packed(), place, None);
+    let intact = [&body[..], &end].concat();
+    let check = |stored: Vec<u8>| block::check_exported(stored.into(), place, &Keyring::default());
+    assert_eq!(check(intact.clone()), Some(packed().into_exported()));
+    for bit in 0..8 * intact.len() {
+        let mut changed = intact.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        assert_eq!(check(changed), None, "{bit}");
+    }
+    assert_eq!(block::check_exported(intact.into(), place, &Keyring::generate(false)), None);
+}
+
+#[test]
+fn keys_must_ascend_within_and_between_blocks_and_must_not_be_reserved() {
+    let is_taken = |blocks: [[&str; 2]; 2]| {
+        let blocks = blocks.map(|keys| {
+            let mut builder = BlockBuilder::default();
+            for key in keys {
+                builder.push(key.as_bytes(), Some(b"value"));
+            }
+            builder.finish(|plain| Packed::plain(plain).into_exported())
+        });
+        let store = store(None).expect("it opens");
+        blocks.into_iter().all(|block| {
+            import(block).and_then(|block| store.ingest_block(NAME, &block, Purpose::Background)).is_ok()
+        })
+    };
+    assert!(is_taken([["a", "b"], ["c", "d"]]));
+    for first in [["b", "a"], ["a", "a"], ["a", "c"], ["\0", "b"]] {
+        assert!(!is_taken([first, ["c", "d"]]), "{first:?}");
+    }
 }
