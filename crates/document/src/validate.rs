@@ -1,11 +1,13 @@
 //! Validates BSON bytes from a client before any other code reads them.
 //!
 //! It is called by `wire` for every message, and by all other code that accepts documents from outside (`import`, the
-//! fuzz targets). It reads the bytes once, without recursion and, up to the usual depth of documents, without an
-//! allocation.
+//! fuzz targets). It needs no recursion and, up to the usual depth of documents, no allocation. A quick pass accepts `common`
+//! documents. Only the others are read again, by code that knows all types and explains errors.
 //!
 //! Invariants: in valid bytes, every length is exact, every string is UTF-8 and ends with NUL, every type is known, and
 //! the nesting is within the limit. `RawDoc` can read all of them.
+
+mod common;
 
 use base::{Code, Error, Result, limits};
 use bytes::Bytes;
@@ -21,6 +23,9 @@ pub fn validate(bytes: &[u8]) -> Result<()> {
 
 /// As [`validate`], with another limit: a command nests deeper than the documents in it.
 pub fn validate_nested(bytes: &[u8], nesting_max: usize) -> Result<()> {
+    if common::accepts(bytes, nesting_max) {
+        return Ok(());
+    }
     Validator { bytes, position: 0, open: SmallVec::new(), nesting_max }.run()
 }
 
@@ -192,13 +197,6 @@ impl Validator<'_> {
 
     fn c_string(&mut self) -> Result<()> {
         let rest = self.bytes.get(self.position..).unwrap_or_default();
-        // Most names are short and ASCII, so one pass finds their end and checks them.
-        if let Some(len) = rest.iter().position(|byte| byte.cast_signed() <= 0)
-            && rest.get(len) == Some(&0)
-        {
-            self.position += len + 1;
-            return Ok(());
-        }
         let len = memchr::memchr(0, rest).ok_or_else(|| self.invalid("a name does not end with NUL"))?;
         self.utf8(rest.get(..len).unwrap_or_default())?;
         self.position += len + 1;
@@ -275,4 +273,26 @@ fn reference_fields(document: DocRef<'_>) -> usize {
         return 0;
     }
     2 + usize::from(matches!(fields.next(), Some(("$db", Value::String(_)))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quick_pass_accepts_only_what_the_full_one_accepts() {
+        let binary = bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: vec![7; 5] };
+        let document = bson::doc! {
+            "_id": bson::oid::ObjectId::from_bytes([1; 12]), "": "", "größe": "é", "a long name, groß": [1.5, { "b": true }, [], null],
+            "window": "x".repeat(31), "beyond": "x".repeat(32), "data": binary, "d": bson::Decimal128::from_bytes([0; 16]), "n": 1, "z": "end",
+        };
+        let valid = DocBuf::encode(&document).expect("it has no NUL").bytes().to_vec();
+        assert_eq!([0, 2, 3].map(|levels| common::accepts(&valid, levels)), [false, false, true]);
+        for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut bytes = valid.clone();
+            bytes[at] = byte;
+            let full = Validator { bytes: &bytes, position: 0, open: SmallVec::new(), nesting_max: 3 };
+            assert!(!common::accepts(&bytes, 3) || full.run().is_ok(), "{byte} at {at}");
+        }
+    }
 }
