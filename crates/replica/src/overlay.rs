@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use base::LogIndex;
 use bytes::Bytes;
+use storage::kv::KeyHead;
 use storage::{Direction, KeyRange, KvBatch, KvOp, View};
 
 use crate::entry::delta::{Bases, VALUE_BYTES_MIN};
@@ -59,10 +60,7 @@ impl Overlay {
         let is_sorted = ops.len() >= SORTED_MIN && ops.is_sorted_by(|a, b| a.key() < b.key());
         if is_sorted || ops.len() >= SORTED_MIN && self.sorted.len() < FEW_LAYERS {
             if !is_sorted {
-                // The sort is stable, so the last change of a key comes first, and stays.
-                ops.reverse();
-                ops.sort_by(|a, b| a.key().cmp(b.key()));
-                ops.dedup_by(|a, b| a.key() == b.key());
+                ops = last_changes(ops);
             }
             self.changes.retain(|key, _| find(&ops, key).is_none());
             return self.sorted.push_back((index, ops));
@@ -119,6 +117,17 @@ impl Overlay {
             None => self.sorted.iter().rev().find_map(|(index, ops)| Some((*index, find(ops, key)?.value()))),
         }
     }
+}
+
+/// The last change of each key, in the order of the keys.
+fn last_changes(ops: Vec<KvOp>) -> Vec<KvOp> {
+    let mut order = Vec::from_iter(ops.iter().enumerate().map(|(at, op)| (KeyHead::of(op.key()), at)));
+    order
+        .sort_by(|(one, a), (two, b)| one.cmp(two).then_with(|| (ops[*a].key(), b).cmp(&(ops[*b].key(), a))));
+    order.dedup_by(|(one, a), (two, b)| one == two && ops[*a].key() == ops[*b].key());
+    let (mut sorted, mut ops) = (Vec::with_capacity(order.len()), Vec::from_iter(ops.into_iter().map(Some)));
+    sorted.extend(order.into_iter().filter_map(|(_, at)| ops[at].take()));
+    sorted
 }
 
 fn find<'a>(sorted: &'a [KvOp], key: &[u8]) -> Option<&'a KvOp> {

@@ -37,7 +37,7 @@ use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
 pub use self::erase::LogErasure;
 use self::format::LogFolder;
-use self::items::{from_engine, to_engine};
+use self::items::{add_batch, from_engine};
 use self::record::{RecordedFiles, Recorder};
 pub use self::salvage::SalvagedLog;
 use self::upkeep::{LogFiles, RecordThread};
@@ -102,7 +102,8 @@ pub struct EngineRaftLog<F: FileSystem = DefaultFileSystem> {
     /// Identifies this log among those of the process.
     id: u64,
     /// Locked while a batch is checked and written.
-    writing: Mutex<()>,
+    /// It has the last batch, which the engine has emptied. A new buffer for each large write would be copied as it grows.
+    writing: Mutex<Option<raft_engine::LogBatch>>,
     purge_threshold_bytes: u64,
     file_bytes: u64,
     budget: DiskBudget,
@@ -176,7 +177,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             _recording,
             files,
             id,
-            writing: Mutex::new(()),
+            writing: Mutex::default(),
             purge_threshold_bytes: options.purge_threshold_bytes,
             file_bytes: options.file_bytes,
             budget: options.budget.clone(),
@@ -376,14 +377,15 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
     }
 
     fn write(&self, batch: LogBatch) -> Result<()> {
-        let _writing = self.writing.lock();
+        let mut spare = self.writing.lock();
         self.files.check_poison()?;
         self.check(&batch)?;
         let cleaned: Vec<ReplicaId> =
             batch.replicas.iter().filter(|(_, writes)| writes.clean).map(|(replica, _)| *replica).collect();
-        self.files.append(
-            &mut self.files.poison_on_fault(caught("writing", || to_engine(batch, &self.keyring)))?,
-        )?;
+        let mut encoded = spare.take().unwrap_or_default();
+        self.files.poison_on_fault(caught("writing", || add_batch(batch, &self.keyring, &mut encoded)))?;
+        self.files.append(&mut encoded)?;
+        *spare = Some(encoded);
         if !cleaned.is_empty() {
             self.damaged.lock().retain(|replica, _| !cleaned.contains(replica));
         }
@@ -397,6 +399,8 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
     /// Also removes old files and may rewrite their live entries. Call it every few seconds, from a thread that may
     /// block.
     fn usage(&self, kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)> {
+        // An idle node keeps no large buffer.
+        drop(self.writing.try_lock().and_then(|mut spare| spare.take()));
         let used = || self.files.engine.get_used_size() as u64;
         let is_scarce = !self.budget.allows(Purpose::Background);
         if is_scarce {

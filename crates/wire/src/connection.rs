@@ -31,7 +31,7 @@ use crate::transfer;
 const BUFFER_BYTES: usize = 8 * 1024;
 /// A larger buffer is freed when it is empty.
 const BUFFER_BYTES_KEPT: usize = 32 * 1024;
-/// The most that the buffer grows before a read, so that a length in a header alone allocates no memory.
+/// The buffer grows by less than twice this before a read, so that a length in a header alone allocates no memory.
 const READ_STEP_BYTES: usize = 1024 * 1024;
 /// Largest message that is validated, compressed or decompressed on the serving threads, which takes about a
 /// millisecond.
@@ -169,7 +169,10 @@ impl Connection {
                 overdue.set(transfer::overdue(self.state.settings.memory));
                 continue;
             }
-            self.buffer.reserve(step);
+            // Growing copies what has arrived, so it waits until the buffer is full, and covers the rest of the message if that is near.
+            if self.buffer.capacity() - self.buffer.len() < BUFFER_BYTES {
+                self.buffer.reserve(if missing < 2 * step { missing.max(step) } else { step });
+            }
             let is_partial = !self.buffer.is_empty();
             tokio::select! {
                 biased;

@@ -93,6 +93,9 @@ pub(super) struct Scratch<'r> {
     batch: KvBatch,
     /// The new value of each key in the batch, `None` if it is deleted. Only filled if later steps read it.
     written: BTreeMap<Bytes, Option<Bytes>>,
+    /// The positions in the batch of inserted documents with ascending keys, which a load need not copy to `written`. If that has
+    /// one of their keys, it has the newer value.
+    ascending: Vec<usize>,
     remember: bool,
     /// The size of the changes, including [`KEY_COST_BYTES`] for each key. Only counted if `remember`.
     size: usize,
@@ -119,6 +122,7 @@ impl<'r> Scratch<'r> {
             reader,
             batch: KvBatch::default(),
             written: BTreeMap::new(),
+            ascending: Vec::new(),
             remember,
             size: 0,
             changed_bytes: 0,
@@ -208,8 +212,16 @@ impl<'r> Scratch<'r> {
         }
         match self.written.get(key) {
             Some(value) => Ok(value.clone()),
-            None => self.reader.get(key),
+            None if self.follows_ascending(key) => self.reader.get(key),
+            None => match self.ascending.binary_search_by(|at| self.batch.ops[*at].key()[..].cmp(key)) {
+                Ok(found) => Ok(self.batch.ops[self.ascending[found]].value().cloned()),
+                Err(_) => self.reader.get(key),
+            },
         }
+    }
+
+    fn follows_ascending(&self, key: &[u8]) -> bool {
+        self.ascending.last().is_none_or(|last| self.batch.ops[*last].key()[..] < *key)
     }
 
     /// The first entry under `prefix` that `wanted` accepts.
@@ -245,15 +257,26 @@ impl<'r> Scratch<'r> {
         self.changed_bytes += bytes;
         if self.remember {
             self.size += bytes + staged.ops.len() * KEY_COST_BYTES;
-            let is_read = |op: &&KvOp| op.key().first() != self.unread_tag.as_ref();
-            let pairs = staged.ops.iter().filter(is_read).map(|op| (op.key().clone(), op.value().cloned()));
-            self.written.extend(pairs);
-        }
-        if self.batch.ops.is_empty() {
+            for op in staged.ops {
+                self.add_remembered(op);
+            }
+        } else if self.batch.ops.is_empty() {
             self.batch.ops = staged.ops;
         } else {
             self.batch.ops.extend(staged.ops);
         }
+    }
+
+    fn add_remembered(&mut self, op: KvOp) {
+        let tag = op.key().first().copied();
+        // Such a request consists of inserts, which read no range of documents.
+        let is_insert = self.unread_tag == Some(encoding::TAG_INDEX) && tag == Some(encoding::TAG_DOCUMENT);
+        if is_insert && self.follows_ascending(op.key()) {
+            self.ascending.push(self.batch.ops.len());
+        } else if tag != self.unread_tag {
+            self.written.insert(op.key().clone(), op.value().cloned());
+        }
+        self.batch.ops.push(op);
     }
 
     /// The bytes of the keys and values of all steps that were kept, and of their events.

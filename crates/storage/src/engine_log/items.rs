@@ -16,15 +16,18 @@ use crate::{Fault, Keyring, LogBatch, LogEntry, ReplicaWrites, Result, codec};
 const PLAIN_ENTRY: u8 = 1;
 const ENCRYPTED_ENTRY: u8 = 2;
 
-pub(super) fn to_engine(batch: LogBatch, keyring: &Keyring) -> raft_engine::Result<raft_engine::LogBatch> {
-    let mut out = raft_engine::LogBatch::default();
+pub(super) fn add_batch(
+    batch: LogBatch,
+    keyring: &Keyring,
+    out: &mut raft_engine::LogBatch,
+) -> raft_engine::Result<()> {
     for (replica, writes) in batch.replicas {
-        add_writes(replica, writes, keyring, &mut out)?;
+        add_writes(replica, writes, keyring, out)?;
     }
     for (key, value) in batch.node {
-        put_value(&mut out, keyring, (NODE_REGION, key.as_bytes()), &value)?;
+        put_value(out, keyring, (NODE_REGION, key.as_bytes()), &value)?;
     }
-    Ok(out)
+    Ok(())
 }
 
 pub(super) fn put_value(
