@@ -99,6 +99,16 @@ impl Codec {
 
     /// The content of a file.
     pub(crate) fn decode(&self, name: &str, file: &[u8]) -> Result<(Bytes, Digest)> {
+        self.decode_into(name, file, Vec::new())
+    }
+
+    /// The same in the memory of `content`, if that is large enough.
+    pub(crate) fn decode_into(
+        &self,
+        name: &str,
+        file: &[u8],
+        mut content: Vec<u8>,
+    ) -> Result<(Bytes, Digest)> {
         let Checked { id, salt, header, body, digest, .. } = Checked::new(name, file)?;
         if id != self.id || salt.is_some() != self.key.is_some() {
             return Err(Error::damaged(name, "it belongs to another backup"));
@@ -118,8 +128,13 @@ impl Codec {
             .flatten()
             .filter(|size| *size <= CONTENT_BYTES_MAX);
         let size = size.ok_or_else(|| Error::damaged(name, "its size is not valid"))?;
-        let content =
-            zstd::bulk::decompress(body, size as usize).map_err(|error| Error::damaged(name, error))?;
+        if content.capacity() < size as usize {
+            content = Vec::with_capacity(size as usize);
+        }
+        content.clear();
+        zstd::bulk::Decompressor::new()
+            .and_then(|mut decompressor| decompressor.decompress_to_buffer(body, &mut content))
+            .map_err(|error| Error::damaged(name, error))?;
         Ok((content.into(), digest))
     }
 }

@@ -118,17 +118,17 @@ impl Files {
     }
 
     /// The content, the digest and the size of a file.
-    async fn read(&self, name: &str) -> Result<(Bytes, Digest, u64)> {
+    async fn read(&self, name: &str, buffer: Vec<u8>) -> Result<(Bytes, Digest, u64)> {
         let file = self.location.storage.read(name).await?.ok_or_else(|| Error::Missing(name.to_owned()))?;
         let (codec, name, size) = (self.codec.clone(), name.to_owned(), file.len() as u64);
         let (content, digest) =
-            self.location.surroundings.compute(move || codec.decode(&name, &file)).await?;
+            self.location.surroundings.compute(move || codec.decode_into(&name, &file, buffer)).await?;
         Ok((content, digest, size))
     }
 
     /// Reads a file that has one document.
     pub(crate) async fn read_record<T: DeserializeOwned>(&self, name: &str) -> Result<T> {
-        decode(name, &self.read(name).await?.0)
+        decode(name, &self.read(name, Vec::new()).await?.0)
     }
 
     pub(crate) fn decode_head(&self, file: &[u8]) -> Result<Head> {
@@ -162,10 +162,15 @@ impl Files {
     }
 
     pub(crate) async fn read_stored(&self, file: &StoredFile) -> Result<Bytes> {
+        self.read_stored_into(file, Vec::new()).await
+    }
+
+    /// The same in the memory of `buffer`, if that is large enough.
+    pub(crate) async fn read_stored_into(&self, file: &StoredFile, buffer: Vec<u8>) -> Result<Bytes> {
         if !file.name.starts_with(BASES) || file.name.contains("..") {
             return Err(Error::damaged(&file.name, "no file of a backup has such a name"));
         }
-        let (content, digest, _) = self.read(&file.name).await?;
+        let (content, digest, _) = self.read(&file.name, buffer).await?;
         (digest == file.digest)
             .then_some(content)
             .ok_or_else(|| Error::damaged(&file.name, "it is not the one that the manifest names"))
@@ -181,7 +186,7 @@ impl Files {
 
     pub(crate) async fn read_segment(&self, number: u64) -> Result<Segment> {
         let name = segment_name(number);
-        let (content, digest, size) = self.read(&name).await?;
+        let (content, digest, size) = self.read(&name, Vec::new()).await?;
         let first = record::documents(&name, content.clone())
             .next()
             .ok_or_else(|| Error::damaged(&name, "it is empty"))??;

@@ -81,8 +81,18 @@ impl Client {
         body: &'c RawDocument,
         documents: &'c [RawDocumentBuf],
     ) -> BoxFuture<'c, Result<DocBuf, ClientError>> {
-        let body = RawDoc::new(body.as_bytes());
-        self.run(Command::new(database, body, documents)).boxed()
+        let documents = documents.iter().map(|document| RawDoc::new(document.as_bytes()));
+        self.run_borrowed(database, RawDoc::new(body.as_bytes()), documents.collect())
+    }
+
+    /// The same for documents that have no buffers of their own.
+    pub fn run_borrowed<'c>(
+        &'c self,
+        database: &'c str,
+        body: RawDoc<'c>,
+        documents: Vec<RawDoc<'c>>,
+    ) -> BoxFuture<'c, Result<DocBuf, ClientError>> {
+        async move { self.run(Command::new(database, body, &documents)).await }.boxed()
     }
 
     /// Runs a command that returns a cursor.

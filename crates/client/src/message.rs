@@ -4,7 +4,7 @@
 //! (`$db`, `lsid`, ...) follow those of the command.
 
 use base::limits::MESSAGE_BYTES_MAX;
-use bson::{Document, RawDocumentBuf};
+use bson::Document;
 use document::{DocBuf, RawDoc};
 use protocol::reply::Reply;
 use uuid::Uuid;
@@ -25,7 +25,7 @@ pub(crate) struct Command<'c> {
     pub(crate) database: &'c str,
     pub(crate) body: RawDoc<'c>,
     /// The documents of an insert, or the statements of an update.
-    documents: &'c [RawDocumentBuf],
+    documents: &'c [RawDoc<'c>],
 }
 
 /// A logical session for retryable writes.
@@ -61,7 +61,7 @@ pub(crate) fn encode(document: &Document) -> Result<DocBuf, ClientError> {
 }
 
 impl<'c> Command<'c> {
-    pub(crate) fn new(database: &'c str, body: RawDoc<'c>, documents: &'c [RawDocumentBuf]) -> Command<'c> {
+    pub(crate) fn new(database: &'c str, body: RawDoc<'c>, documents: &'c [RawDoc<'c>]) -> Command<'c> {
         Command { database, body, documents }
     }
 
@@ -73,7 +73,7 @@ impl<'c> Command<'c> {
         session: Option<&WriteSession>,
         cluster_time: Option<&DocBuf>,
     ) -> Result<Vec<u8>, ClientError> {
-        let documents_bytes: usize = self.documents.iter().map(|document| document.as_bytes().len()).sum();
+        let documents_bytes: usize = self.documents.iter().map(|document| document.bytes().len()).sum();
         let bytes = self.body.bytes().len() + documents_bytes + ADDED_BYTES;
         if bytes > MESSAGE_BYTES_MAX {
             return Err(ClientError::Invalid(format!(
@@ -130,6 +130,6 @@ impl<'c> Command<'c> {
         message.push(SEQUENCE);
         message.extend_from_slice(&size.to_le_bytes());
         message.extend_from_slice(name);
-        self.documents.iter().for_each(|document| message.extend_from_slice(document.as_bytes()));
+        self.documents.iter().for_each(|document| message.extend_from_slice(document.bytes()));
     }
 }

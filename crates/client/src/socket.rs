@@ -32,7 +32,7 @@ use crate::sign_in_options::SignInOptions;
 /// The least free space in the buffer before a read.
 const BUFFER_BYTES: usize = 8 * 1024;
 /// The most that the buffer grows before a read, so that a length in a header alone allocates no memory.
-const READ_STEP_BYTES: usize = 1024 * 1024;
+const READ_STEP_BYTES: usize = 4 * 1024 * 1024;
 
 /// Behind a load balancer, nothing else finds a node whose machine has vanished while a reply is outstanding.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()

@@ -13,6 +13,7 @@ mod versions;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use base::EventPosition;
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use document::{DocBuf, key};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use job::Progress;
+use parking_lot::Mutex;
 
 pub use self::contents::{Contents, Stored};
 use self::sort::{Sorted, Sorter};
@@ -75,6 +77,21 @@ impl Size {
     }
 }
 
+/// The contents of the ranges that were read last. Their memory is used again, because the system would clear new pages for each range.
+#[derive(Clone, Default)]
+struct Buffers(Arc<Mutex<Vec<Bytes>>>);
+
+impl Buffers {
+    async fn read(&self, repository: &Repository, range: &Range) -> Result<Bytes> {
+        // Further unused ones are freed, and a small range does not hold on to a large buffer.
+        let unused = self.0.lock().extract_if(.., |content| content.is_unique()).max_by_key(Bytes::len);
+        let buffer = unused.map(Vec::from).filter(|buffer| buffer.capacity() as u64 / 2 <= range.bytes);
+        let content = repository.files.read_stored_into(&range.file, buffer.unwrap_or_default()).await?;
+        self.0.lock().push(content.clone());
+        Ok(content)
+    }
+}
+
 /// A sort that takes pairs until the first one is read.
 struct Sorting(Option<Sorter>, Option<Sorted>);
 
@@ -105,8 +122,10 @@ impl<'c> Replay<'c> {
             Vec::from_iter(bases.flat_map(|(at, base)| base.ranges.iter().map(move |range| (at, range))));
         let mut sizes = vec![Size::default(); contents.collections.len()];
         ranges.iter().for_each(|(at, range)| sizes[*at].add(range.documents, range.bytes));
-        let reads = Vec::from_iter(ranges.into_iter().map(|(at, range)| async move {
-            Ok((at, range, repository.files.read_stored(&range.file).await?))
+        let buffers = Buffers::default();
+        let reads = Vec::from_iter(ranges.into_iter().map(|(at, range)| {
+            let buffers = buffers.clone();
+            async move { Ok((at, range, buffers.read(repository, range).await?)) }
         }));
         let ranges = futures::stream::iter(reads).buffered(RANGES_AT_A_TIME).boxed();
         let sorting = || Sorting(Some(Sorter::new(folder, SORT_BYTES)), None);

@@ -3,10 +3,10 @@
 //! Always holds: the journal counts a document only when it and all before it are in the cluster.
 
 use std::collections::VecDeque;
+use std::iter::Peekable;
 use std::time::Duration;
 
 use base::Code;
-use bson::RawDocumentBuf;
 use client::{Client, ClientError};
 use document::{DocBuf, Value};
 use job::Progress;
@@ -21,9 +21,11 @@ use crate::replay::Replay;
 use crate::{Error, Result};
 
 const LOADING: &str = "loading";
-const BATCH_BYTES: usize = 1 << 20;
+/// A shard evaluates a batch within these limits in one piece. Eight batches hold a file, even if none is quite full.
+const BATCH_BYTES: usize = 2_100 << 10;
 const BATCH_DOCUMENTS: usize = 5_000;
-const BATCHES_AT_A_TIME: usize = 6;
+const BATCHES_AT_A_TIME: usize = 4;
+const DISTANCE_MAX: Duration = Duration::from_millis(15);
 const JOURNAL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A batch that was sent.
@@ -31,6 +33,7 @@ struct Sent {
     collection: usize,
     documents: u64,
     bytes: u64,
+    at: Instant,
     task: JoinHandle<Result<Vec<DocBuf>>>,
 }
 
@@ -51,7 +54,9 @@ pub(super) async fn load(
     progress.begin(LOADING, replay.expected_documents().saturating_sub(loaded.iter().sum()), "documents");
     let (skipped, mut tallies) = (loaded.clone(), vec![Tally::default(); targets.len()]);
     let (mut sent, mut noted) = (VecDeque::<Sent>::new(), (Instant::now(), loaded.clone()));
-    let mut settle = async |sent: &mut VecDeque<Sent>, kept: usize| -> Result<()> {
+    // Returns how long the last batch that it has waited for was under way.
+    let mut settle = async |sent: &mut VecDeque<Sent>, kept: usize| -> Result<Duration> {
+        let mut took = Duration::ZERO;
         while sent.len() > kept
             && let Some(mut batch) = sent.pop_front()
         {
@@ -64,6 +69,7 @@ pub(super) async fn load(
                     equal_ids::split_shard_of(target, first).await?;
                 }
             }
+            took = batch.at.elapsed();
             loaded[batch.collection] += batch.documents;
             progress.add(LOADING, batch.documents, batch.bytes);
         }
@@ -75,24 +81,30 @@ pub(super) async fn load(
             }
             noted = (Instant::now(), loaded.clone());
         }
-        Ok(())
+        Ok(took)
     };
     let mut next = replay.next().await?;
     while let Some((collection, documents)) = next {
         let (target, tally) = (&targets[collection], &mut tallies[collection]);
         let known =
             usize::try_from(skipped[collection].saturating_sub(tally.documents)).unwrap_or(usize::MAX);
-        tally.add(&documents, target.is_ordered());
-        let mut left = documents.get(known..).unwrap_or_default();
+        tally.add(&documents[..known.min(documents.len())], target.is_ordered());
+        let mut left = documents.into_iter().skip(known).peekable();
         let sending = async {
-            while !left.is_empty() {
+            while left.peek().is_some() {
                 let (batch, bytes) = take_batch(&mut left);
-                settle(&mut sent, if target.is_ordered() { 0 } else { BATCHES_AT_A_TIME - 1 }).await?;
+                tally.add(&batch, target.is_ordered());
+                let took =
+                    settle(&mut sent, if target.is_ordered() { 0 } else { BATCHES_AT_A_TIME - 1 }).await?;
+                if let Some(last) = sent.back().filter(|last| last.collection == collection) {
+                    keep_distance(last.at, took).await;
+                }
                 sent.push_back(Sent {
                     collection,
                     documents: batch.len() as u64,
                     bytes,
-                    task: tokio::spawn(insert(target, batch.to_vec())),
+                    at: Instant::now(),
+                    task: tokio::spawn(insert(target, batch)),
                 });
             }
             Ok(())
@@ -100,18 +112,27 @@ pub(super) async fn load(
         // The cluster would otherwise be idle while the next file is read and decompressed.
         ((), next) = futures::future::try_join(sending, replay.next()).await?;
     }
-    settle(&mut sent, 0).await.map(|()| tallies)
+    settle(&mut sent, 0).await.map(|_| tallies)
 }
 
-fn take_batch<'d>(left: &mut &'d [DocBuf]) -> (&'d [DocBuf], u64) {
-    let mut bytes = 0;
-    let fits = |document: &&DocBuf| {
-        let fits = bytes == 0 || bytes + document.bytes().len() <= BATCH_BYTES;
-        bytes += if fits { document.bytes().len() } else { 0 };
-        fits
-    };
-    let count = left.iter().take(BATCH_DOCUMENTS).take_while(fits).count();
-    (left.split_off(..count).unwrap_or_default(), bytes as u64)
+/// Batches that are acknowledged together would be followed by a burst. The cluster would then evaluate all of it before it writes any,
+/// and in any order. Its tables would overlap, and it would have to merge them. `took` is the time of a recent batch.
+async fn keep_distance(last: Instant, took: Duration) {
+    let due = last + DISTANCE_MAX.min(took / (2 * BATCHES_AT_A_TIME as u32));
+    if due > Instant::now() {
+        tokio::time::sleep_until(due).await;
+    }
+}
+
+fn take_batch(left: &mut Peekable<impl Iterator<Item = DocBuf>>) -> (Vec<DocBuf>, u64) {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while batch.len() < BATCH_DOCUMENTS
+        && let Some(document) = left.next_if(|next| bytes == 0 || bytes + next.bytes().len() <= BATCH_BYTES)
+    {
+        bytes += document.bytes().len();
+        batch.push(document);
+    }
+    (batch, bytes as u64)
 }
 
 /// Returns the documents whose `_id`s their shards have already.
@@ -133,18 +154,12 @@ async fn send(
     documents: Vec<DocBuf>,
     has_unique_ids: bool,
 ) -> Result<Vec<DocBuf>> {
-    let raw = |document: &DocBuf| {
-        RawDocumentBuf::from_bytes(document.bytes().to_vec())
-            .map_err(|error| Error::Mismatch(error.to_string()))
-    };
-    let body = raw(&DocBuf::encode(&body).map_err(|error| Error::Refused(error.message))?)?;
-    let (documents, silent) = (
-        documents.into_iter().map(|document| raw(&document)).collect::<Result<Vec<_>>>()?,
-        Progress::default(),
-    );
+    let body = DocBuf::encode(&body).map_err(|error| Error::Refused(error.message))?;
+    let silent = Progress::default();
     let mut patience = Patience::new(&silent, false);
     loop {
-        let error = match client.run_raw(&name.database, &body, &documents).await {
+        let borrowed = documents.iter().map(DocBuf::as_raw).collect();
+        let error = match client.run_borrowed(&name.database, body.as_raw(), borrowed).await {
             Ok(_) => return Ok(Vec::new()),
             Err(error) => error,
         };
@@ -152,9 +167,7 @@ async fn send(
             _ if has_unique_ids && error.is_resumable() => patience.bear(error.into()).await?,
             Ok(positions) if has_unique_ids => {
                 let refused = positions.into_iter().filter_map(|position| documents.get(position));
-                return Ok(refused
-                    .map(|document| DocBuf::from_validated(document.as_bytes().to_vec().into()))
-                    .collect());
+                return Ok(refused.cloned().collect());
             }
             message => {
                 return Err(Error::Refused(format!(

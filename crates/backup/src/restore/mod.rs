@@ -226,7 +226,7 @@ async fn fill(
     .await?;
     let stored = load::load(replay, targets, loaded, journal, progress).await?;
     progress.begin(target::READING_BACK, stored.iter().map(|tally| tally.documents).sum(), "documents");
-    let read_back = index_and_read_back(targets, progress).await?;
+    let read_back = index_and_read_back(targets, &stored, progress).await?;
     match targets.iter().zip(stored.iter().zip(&read_back)).find(|(_, (stored, read))| stored != read) {
         None => Ok(stored.into_iter().zip(read_back).collect()),
         Some((target, (stored, read))) => Err(Error::Mismatch(format!(
@@ -237,7 +237,11 @@ async fn fill(
 }
 
 /// Does both at the same time, because neither keeps two cores busy. The progress shows the builds once the reads are done.
-async fn index_and_read_back(targets: &[Target<'_>], progress: &Progress) -> Result<Vec<Tally>> {
+async fn index_and_read_back(
+    targets: &[Target<'_>],
+    stored: &[Tally],
+    progress: &Progress,
+) -> Result<Vec<Tally>> {
     let built = AtomicU64::new(0);
     let builds = Vec::from_iter(targets.iter().map(|target| async {
         target.build_indexes().await?;
@@ -247,7 +251,8 @@ async fn index_and_read_back(targets: &[Target<'_>], progress: &Progress) -> Res
         Ok::<_, Error>(())
     }));
     let builds = futures::stream::iter(builds).buffer_unordered(COLLECTIONS_AT_A_TIME).try_collect::<()>();
-    let reads = Vec::from_iter(targets.iter().map(|target| target.read_back(progress)));
+    let reads =
+        Vec::from_iter(targets.iter().zip(stored).map(|(target, stored)| target.read_back(stored, progress)));
     let reads = async {
         let tallies = futures::stream::iter(reads).buffered(COLLECTIONS_AT_A_TIME).try_collect().await?;
         progress.begin(BUILDING_INDEXES, targets.len() as u64, "collections");

@@ -21,6 +21,8 @@ pub(super) const READING_BACK: &str = "reading back";
 const EXPIRY: &str = "expireAfterSeconds";
 /// The size of a capped collection while it is filled. One whose limits were lowered may have more documents than these allow.
 const UNLIMITED_BYTES: i64 = 1 << 50;
+/// About the size of a batch that is read back. For the default of 16 MiB, both sides would get new pages from the system each time.
+const READ_BYTES: u64 = 3 << 20;
 /// The most attempts to create a collection. A restore has fewer inserts under way.
 const CREATIONS_MAX: u32 = 20;
 
@@ -203,11 +205,13 @@ impl<'t> Target<'t> {
         Ok(parameters.get_bool("approximateVectorSearch").ok())
     }
 
-    pub(super) async fn read_back(&self, progress: &Progress) -> Result<Tally> {
+    pub(super) async fn read_back(&self, expected: &Tally, progress: &Progress) -> Result<Tally> {
+        let batch_size =
+            READ_BYTES.div_ceil((expected.bytes / expected.documents.max(1)).max(1)).cast_signed();
         let mut patience = Patience::new(progress, false);
         loop {
             let read = async {
-                let find = doc! { "find": &self.temporary, "$readPreference": { "mode": "primary" } };
+                let find = doc! { "find": &self.temporary, "batchSize": batch_size, "$readPreference": { "mode": "primary" } };
                 let (mut cursor, mut tally) =
                     (self.client.open_cursor(&self.name.database, find).await?, Tally::default());
                 while let Some(documents) = cursor.next_batch().await? {
