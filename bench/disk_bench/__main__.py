@@ -20,6 +20,7 @@ def parse_options() -> argparse.Namespace:
     slow.add_argument("--nodes", type=positive, default=1, help=f"with several, elections are counted {default}")
     slow.add_argument("--warm-up", type=positive, default=10, metavar="SECONDS", help=f"of each operation, without the delay {default}")
     large = parts.add_parser("beyond-memory", help="a control group limits the server's memory; usually needs root")
+    large.add_argument("--baseline", type=program, help="an older program of PSDB, which runs only the load")
     large.add_argument("--memory-mib", type=positive, default=1024, help=f"with the page cache {default}")
     large.add_argument("--control-group", type=Path, help="the parent of the server's group (default: the group of this process)")
     moved = parts.add_parser("move", help="a replica moves between two nodes of PSDB")
@@ -56,7 +57,7 @@ def main() -> None:
             columns[name] = options.measure(options, name == "PSDB", Path(directory).resolve())
         # A failure of the next server does not lose these.
         progress("; ".join(f"{row}: {value:,.3f}" for row, value in columns[name].items()))
-    rows = [[row, *(f"{figures[row]:,.3f}" for figures in columns.values())] for row in columns["PSDB"]]
+    rows = [[row, *(f"{figures[row]:,.3f}" if row in figures else "" for figures in columns.values())] for row in columns["PSDB"]]
     print(Table(["", *columns], rows).markdown(), end="")
 
 

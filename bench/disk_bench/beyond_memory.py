@@ -3,9 +3,12 @@
 Invariant: a measurement fails unless its scan had to read from the disk."""
 
 import argparse
+import contextlib
 import math
 import shlex
 import sys
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from bench import usage
@@ -14,6 +17,7 @@ from bench.write_bench.table import progress
 
 from .server import OPERATIONS, UPDATES, Figures, Server, running
 
+DATA = "data, MB"
 DOCUMENTS = "documents on disk against data"
 
 
@@ -23,7 +27,7 @@ def load(server: Server) -> Figures:
     cpu = server.settle() - cpu
     sizes = orders.collection.database.command("collStats", orders.collection.name)
     return {
-        "data, MB": orders.loaded_bytes / 1e6,
+        DATA: orders.loaded_bytes / 1e6,
         "µs of CPU for a loaded document": cpu * 1e6 / orders.count,
         "bytes written for a loaded byte": (usage.written_bytes(server.pid) - written) / orders.loaded_bytes,
         "longest batch of the load, s": orders.longest_batch_s,
@@ -70,15 +74,30 @@ def size_with_zstd(server: Server) -> float:
     return float(collection.database.command("collStats", collection.name)["storageSize"] / server.orders.loaded_bytes)
 
 
-def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figures:
-    figures: Figures = {}
+@contextlib.contextmanager
+def limited(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Iterator[Server]:
     with (
+        tempfile.TemporaryDirectory(dir=directory) as own,
         memory_limit(options.control_group, options.memory_mib * usage.MIB) as group,
-        running(options, is_psdb, directory, f"echo $$ >{shlex.quote(str(group / 'cgroup.procs'))}") as server,
+        running(options, is_psdb, Path(own), f"echo $$ >{shlex.quote(str(group / 'cgroup.procs'))}") as server,
     ):
+        yield server
+
+
+def load_of_baseline(options: argparse.Namespace, directory: Path) -> Figures:
+    progress("load of the baseline")
+    with limited(argparse.Namespace(**vars(options) | {"psdb": options.baseline}), True, directory) as server:
+        return {f"baseline: {name}": value for name, value in load(server).items() if name != DATA}
+
+
+def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figures:
+    # First, so that the two loads meet the machine in the same state.
+    baseline = load_of_baseline(options, directory) if is_psdb and options.baseline else {}
+    figures: Figures = {}
+    with limited(options, is_psdb, directory) as server:
         for step in (load, scan, build, operations):
             progress(step.__name__)
             figures |= step(server)
         figures[f"{DOCUMENTS}, PSDB with zstd"] = size_with_zstd(server) if is_psdb else figures[DOCUMENTS]
         server.orders.check_totals()
-    return figures
+    return figures | baseline

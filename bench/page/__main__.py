@@ -18,7 +18,7 @@ from bench.write_bench import postgres
 
 from . import documents, machine
 from .output import MissingFigure, Output
-from .tables import RECIPES
+from .tables import BASELINE, RECIPES
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE, README = ROOT / "docs/reference/PERFORMANCE.md", ROOT / "README.md"
@@ -62,6 +62,7 @@ class Programs:
     def __init__(self, options: argparse.Namespace) -> None:
         finders: dict[str, Callable[[], object]] = {
             "psdb": lambda: options.program or built(),
+            "baseline": lambda: options.baseline,
             "mongod": lambda: options.mongod or installed("mongodb-7.0.34", "mongodb=7.0.34") / "mongod",
             "pgvector": lambda: installed("pgvector", "postgresql", "pgvector=0.8"),
             "tools": lambda: printed("tests/drivers/database-tools"),
@@ -70,6 +71,8 @@ class Programs:
         self.finders = {f"{{{name}}}": functools.cache(find) for name, find in finders.items()}
 
     def words(self, command: str) -> list[str]:
+        if not self.finders["{baseline}"]():
+            command = command.replace(BASELINE, "")
         return [str(self.finders[word]()) if word in self.finders else word for word in command.split()]
 
 
@@ -110,6 +113,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"default: all, which are {', '.join(RECIPES)}")
     parser.add_argument("--program", type=path, help="a release build of this checkout (default: build one)")
     parser.add_argument("--mongod", type=path, help="the server of MongoDB 7.0.34 (default: install it)")
+    parser.add_argument("--baseline", type=path, help="an older program of PSDB, for the tables that compare with one (default: leave its rows out)")
     parser.add_argument("--saved", action="store_true", help="measure nothing, and write the tables from the last outputs, in target/figures")
     options = parser.parse_args()
     options.names = options.names or list(RECIPES)

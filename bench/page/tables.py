@@ -10,6 +10,8 @@ from .documents import Table
 from .output import Output, figure, number, rounded
 
 BOTH = "--program {psdb} --mongod {mongod}"
+# Left out unless `bench/run` is given a baseline.
+BASELINE = "--baseline {baseline}"
 WORST_ROWS = 3
 
 
@@ -66,7 +68,7 @@ def load(output: Output) -> Table:
 
 def with_ratios(output: Output) -> Table:
     def row(name: str, ours: str, theirs: str) -> list[str]:
-        return [name, figure(ours), figure(theirs), rounded(number(ours) / number(theirs)) if number(theirs) else ""]
+        return [name, figure(ours), figure(theirs), rounded(number(ours) / number(theirs)) if theirs and number(theirs) else ""]
 
     return Table(["", *output.cells("PSDB", "MongoDB"), "ratio"], [row(*cells) for cells in output.rows[1:]])
 
@@ -81,7 +83,7 @@ def move(output: Output) -> Table:
     return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
 
 
-@measured_by(f"bench/disks {BOTH} beyond-memory")
+@measured_by(f"bench/disks {BOTH} beyond-memory {BASELINE}")
 def beyond_memory(output: Output) -> Table:
     return with_ratios(output)
 
@@ -96,7 +98,7 @@ def indexes(output: Output) -> Table:
     return with_ratios(output)
 
 
-@measured_by("bench/disks --program {psdb} restore")
+@measured_by(f"bench/disks --program {{psdb}} restore {BASELINE}")
 def restore(output: Output) -> Table:
     return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
 
