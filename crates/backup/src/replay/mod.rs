@@ -87,7 +87,7 @@ impl Buffers {
         let unused = self.0.lock().extract_if(.., |content| content.is_unique()).max_by_key(Bytes::len);
         let buffer = unused.map(Vec::from).filter(|buffer| buffer.capacity() as u64 / 2 <= range.bytes);
         let content = repository.files.read_stored_into(&range.file, buffer.unwrap_or_default()).await?;
-        self.0.lock().push(content.clone());
+        self.0.lock().extend(Some(content.clone()).filter(|content| !content.is_empty()));
         Ok(content)
     }
 }
