@@ -439,8 +439,21 @@ pub fn encode_record(body: &[u8]) -> Bytes {
 pub(crate) fn encode_as_record(value: &impl minicbor::Encode<()>, bytes: usize) -> Bytes {
     let mut out = Vec::with_capacity(32 + bytes);
     out.extend_from_slice(&[FORMAT_VERSION, 0, 0, 0, 0]);
-    minicbor::encode(value, &mut out).expect("numbers and bytes can be encoded");
+    minicbor::encode(value, InlinedWriter(&mut out)).expect("numbers and bytes can be encoded");
     seal(out)
+}
+
+/// The library's own writer for a `Vec` costs two calls for each byte of a header.
+struct InlinedWriter<'a>(&'a mut Vec<u8>);
+
+impl minicbor::encode::Write for InlinedWriter<'_> {
+    type Error = std::convert::Infallible;
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> std::result::Result<(), Self::Error> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// The body of a record. Returns a fault that names `key` if the version or the checksum is wrong.

@@ -315,6 +315,8 @@ pub fn decode(data: &Bytes) -> storage::Result<Entry> {
     let mut quoting = quoting_size(data).filter(|_| expanded.is_none());
     let mut reader = Reader { data, at, end: data.len() - quoting.map_or(0, |_| sizes_bytes) };
     let (mut batch, mut deltas) = (KvBatch::default(), BTreeMap::<Bytes, Delta>::new());
+    // A single write has five changes, and those of its indexes.
+    batch.ops.reserve(8);
     while reader.at < reader.end {
         let tag = reader.byte()?;
         missing_tag = missing_tag.filter(|missing| *missing != tag);

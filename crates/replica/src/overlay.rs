@@ -47,8 +47,8 @@ impl Overlay {
                 self.entries.back().is_none_or(|(last, _)| *last < index),
                 "entries are proposed in log order"
             );
-            // Usually the counters of the shard follow.
-            self.entries.push_back((index, Vec::with_capacity(batch.ops.len() + 1)));
+            // Usually the counters of the shard, an event and the head of its log follow.
+            self.entries.push_back((index, Vec::with_capacity(batch.ops.len() + 3)));
         }
         let KvBatch { deleted_ranges, mut ops } = batch;
         for range in deleted_ranges {
@@ -81,6 +81,10 @@ impl Overlay {
     pub fn remove_applied(&mut self, applied: LogIndex) {
         while self.deleted.pop_front_if(|(index, _)| *index <= applied).is_some() {}
         while self.sorted.pop_front_if(|(index, _)| *index <= applied).is_some() {}
+        if self.entries.back().is_some_and(|(last, _)| *last <= applied) {
+            // No key has to be searched.
+            return self.clear();
+        }
         while let Some((_, keys)) = self.entries.pop_front_if(|(index, _)| *index <= applied) {
             for key in keys {
                 if let btree_map::Entry::Occupied(change) = self.changes.entry(key)

@@ -58,7 +58,7 @@ pub struct Evaluator {
 /// filters of index builds, and the suffixes for measurements.
 #[derive(Default)]
 pub(super) struct Records {
-    sessions: HashMap<SessionId, Kept>,
+    sessions: HashMap<SessionId, Kept, ahash::RandomState>,
     /// The sum of their [`Kept::extra_bytes`].
     extra_bytes: usize,
     pub(super) fences: Fences,
