@@ -17,7 +17,7 @@ fn main() -> Result<()> {
     match std::env::args().nth(1).as_deref() {
         Some("load") => [1, 4].into_iter().try_for_each(load),
         Some("snapshot") => [false, true].into_iter().try_for_each(snapshot),
-        _ => [500, 50_000].into_iter().try_for_each(tables),
+        _ => [(500, 500), (500, 50_000), (50_000, 50_000)].into_iter().try_for_each(tables),
     }
 }
 
@@ -57,10 +57,10 @@ fn settle(store: &DiskStore) -> Result<()> {
     Ok(())
 }
 
-/// Flushes and lookups in a keyspace with so many tables of one document.
-fn tables(count: u64) -> Result<()> {
-    let (_folder, store) =
-        open(StoreOptions { block_bytes: 256, table_bytes: 512, ..StoreOptions::default() })?;
+/// Flushes and lookups in a keyspace with about so many tables, and so many documents. Each document is a block.
+fn tables((tables, count): (u64, u64)) -> Result<()> {
+    let table_bytes = 512 + (count / tables - 1) * lz4_flex::block::compress(&document(0)).len() as u64;
+    let (_folder, store) = open(StoreOptions { block_bytes: 256, table_bytes, ..StoreOptions::default() })?;
     let mut batch = KvBatch::default();
     (0..count).for_each(|number| batch.put(key(b'd', &[number]), document(number)));
     store.apply(NAME, &batch, LogIndex(1))?;
@@ -77,7 +77,9 @@ fn tables(count: u64) -> Result<()> {
         cpu_us(200_000, |round| get(random(round) % keys))
     };
     let (few, all) = (lookup(500)?, lookup(count)?);
-    println!("{count} tables: flush {flush:.0} µs, lookup among 500 keys {few:.2} µs, among all {all:.2} µs");
+    println!(
+        "{tables} tables, {count} documents: flush {flush:.0} µs, lookup among 500 keys {few:.2} µs, among all {all:.2} µs"
+    );
     Ok(())
 }
 

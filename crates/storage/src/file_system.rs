@@ -38,6 +38,11 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     /// Makes the names in a folder durable.
     #[track_caller]
     fn sync_folder(&self, folder: &Path) -> Result<()>;
+
+    /// Whether the duration of its reads may decide anything. A simulation must not depend on real time.
+    fn has_real_timing(&self) -> bool {
+        false
+    }
 }
 
 /// A file of a [`FileSystem`].
@@ -105,6 +110,10 @@ impl FileSystem for OsFileSystem {
 
     fn sync_folder(&self, folder: &Path) -> Result<()> {
         File::open(folder)?.sync_all()
+    }
+
+    fn has_real_timing(&self) -> bool {
+        true
     }
 }
 

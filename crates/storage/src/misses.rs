@@ -3,10 +3,12 @@
 //! Usually such a read waits for the disk, while another thread takes over the other tasks of its own (`waiting`). A caller that must
 //! not wait, or that wants many blocks at once, reads within [`Misses::collect`] instead. A miss is then noted, and fails with a fault
 //! of the kind `WouldBlock`. [`Misses::load`] reads all noted blocks in parallel, and the caller tries again.
+//! On a very quick disk, neither way involves another thread (`disk_speed`).
 //!
 //! Invariants: no read outside of `collect` fails with `WouldBlock`. Within a budget, a loaded block is held until its `Misses` are
 //! dropped, so that the next attempt finds it whatever the cache has evicted.
 
+mod disk_speed;
 mod quota;
 mod read_threads;
 #[cfg(test)]
@@ -18,15 +20,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+pub(crate) use self::disk_speed::DiskSpeed;
 pub use self::quota::{Quota, Share};
-pub use self::read_threads::spawn_read;
+pub use self::read_threads::{has_free_read_thread, spawn_read};
 pub use self::waiting::{Scheduler, has_scheduler, is_crowded, set_scheduler, wait, waits};
 use crate::{Fault, Result, View};
 
 /// Most blocks that are noted for one [`Misses::load`].
 const WANTED_MAX: usize = 4_096;
 /// A lookup needs a filter, an index and a data block, one after the other.
-const LOOKUP_LOADS: usize = 3;
+pub const LOOKUP_LOADS: usize = 3;
 /// The bytes of all held blocks of the process.
 static HELD_BYTES: Quota = Quota::new(32 << 20);
 
@@ -36,11 +39,32 @@ pub(crate) struct BlockId(pub(crate) u64, pub(crate) u64);
 
 /// A block that no cache has.
 pub(crate) trait ColdBlock: Send + 'static {
-    /// Waits for the disk.
+    /// Waits for the disk, and returns the bytes in the form in which they are held.
     fn read(&self) -> Result<Bytes>;
+
+    /// Checks and decompresses them, unless `read` has. The thread that uses the block does it, because cached blocks from dozens of
+    /// read threads would leave partly used pages in the heap of each.
+    fn restore(&self, read: Bytes) -> Result<Bytes> {
+        Ok(read)
+    }
 
     /// Adds it to the store's cache.
     fn cache(&self, plain: &Bytes);
+
+    /// `None` if its reads are not timed, and count as slow.
+    fn disk(&self) -> Option<&DiskSpeed> {
+        None
+    }
+}
+
+impl dyn ColdBlock {
+    fn is_quick(&self) -> bool {
+        self.disk().is_some_and(DiskSpeed::is_quick)
+    }
+
+    fn read_timed(&self) -> Result<Bytes> {
+        self.disk().map_or_else(|| self.read(), |disk| disk.time(|| self.read()))
+    }
 }
 
 /// The blocks of one store that some reads have missed.
@@ -101,20 +125,31 @@ impl Misses {
         self.0.as_ref().map_or(0, |blocks| blocks.wanted.len())
     }
 
+    /// Whether the next load will probably be too short to be worth another thread.
+    pub fn is_quick(&self) -> bool {
+        self.0.iter().flat_map(|blocks| blocks.wanted.values()).all(|block| block.is_quick())
+    }
+
     /// Reads the noted blocks in parallel, and waits for all of them.
     pub fn load(&mut self) {
         let Some(blocks) = self.0.as_mut().filter(|blocks| !blocks.wanted.is_empty()) else { return };
-        let wanted = Vec::from_iter(std::mem::take(&mut blocks.wanted));
+        let mut wanted = std::mem::take(&mut blocks.wanted).into_iter().peekable();
         // A held block enters the cache at its first use. Otherwise the cache would take that use for a second one.
         let load = |(id, block): (BlockId, Box<dyn ColdBlock>)| {
-            let plain = block.read();
-            let share = HELD_BYTES.try_take(plain.as_ref().map_or(0, Bytes::len));
-            if let (None, Ok(plain)) = (&share, &plain) {
-                block.cache(plain);
-            }
-            Some((id, (plain, share?)))
+            let read = block.read_timed();
+            let Some(share) = HELD_BYTES.try_take(read.as_ref().map_or(0, Bytes::len)) else {
+                block.cache(&block.restore(read.ok()?).ok()?);
+                return None;
+            };
+            Some((id, (read, share)))
         };
-        blocks.held.extend(wait(|| read_threads::map(wanted, load)).into_iter().flatten());
+        // These overlap too, because their misses of the page cache have started the reads.
+        while let Some(quick) = wanted.next_if(|(_, block)| block.is_quick()) {
+            blocks.held.extend(waiting::in_place(|| load(quick)));
+        }
+        if wanted.peek().is_some() {
+            blocks.held.extend(wait(|| read_threads::map(wanted.collect(), load)).into_iter().flatten());
+        }
     }
 }
 
@@ -167,6 +202,11 @@ pub fn get_ahead(view: &dyn View, keys: &[Bytes], found: &mut dyn FnMut(usize, O
     overlapped(|| open.retain(|(position, key)| view.get(key).map(|value| found(*position, value)).is_err()));
 }
 
+fn wait_for(block: &dyn ColdBlock) -> Result<Bytes> {
+    let read = || block.read_timed();
+    if block.is_quick() { waiting::in_place(read) } else { wait(read) }
+}
+
 /// Reads a block that the store's cache lacks. `at_once` returns it if that needs no disk.
 pub(crate) fn read(
     id: BlockId,
@@ -174,14 +214,14 @@ pub(crate) fn read(
     at_once: impl FnOnce() -> Option<Result<Bytes>>,
 ) -> Result<Bytes> {
     let held = CURRENT.with_borrow(|misses| Some(misses.0.as_ref()?.held.get(&id)?.0.clone()));
-    let plain = match (held.or_else(at_once), MODE.get()) {
+    let plain = match (held.map(|read| block.restore(read?)).or_else(at_once), MODE.get()) {
         (Some(plain), _) => plain?,
-        (None, Mode::Wait) => wait(|| block.read())?,
+        (None, Mode::Wait) => block.restore(wait_for(&block)?)?,
         (None, Mode::WaitAndHold) => {
-            let plain = wait(|| block.read())?;
-            let held = HELD_BYTES.try_take(plain.len()).map(|share| (id, (Ok(plain.clone()), share)));
+            let read = wait_for(&block)?;
+            let held = HELD_BYTES.try_take(read.len()).map(|share| (id, (Ok(read.clone()), share)));
             CURRENT.with_borrow_mut(|misses| misses.0.get_or_insert_default().held.extend(held));
-            plain
+            block.restore(read)?
         }
         (None, Mode::Collect | Mode::Missed) => {
             MODE.set(Mode::Missed);

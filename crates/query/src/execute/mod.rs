@@ -60,6 +60,6 @@ pub use duplicates::duplicates;
 pub use expired::{expired, expiry_filter};
 pub use meter::Quota;
 pub use observe::{Observer, Steps};
-pub use point::point_read;
+pub use point::{point_key, point_read};
 pub use project::Shown;
 pub use validate::{ValidationReport, count_non_compliant, validate};

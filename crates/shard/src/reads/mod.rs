@@ -4,6 +4,7 @@ mod explain;
 mod explain_change;
 mod parallel;
 pub mod pinned;
+mod point;
 pub mod scan;
 mod search_index;
 pub mod statistics;

@@ -17,15 +17,17 @@ use document::DocBuf;
 use document::pipeline::{Pipeline, Stage};
 use document::projection::Projection;
 use futures::FutureExt;
-use query::execute::{Output, Progress, Quota, ShardRead, Shown, Slice, point_read};
+use query::execute::{Output, Progress, Quota, ShardRead, Shown, Slice, point_key, point_read};
 use query::plan::Access;
 use query::position::Position;
 use query::read::ReadRequest;
 use query::state::ShardState;
 use query::tree::{ShardStages, legacy};
 use replica::ReadView;
+use storage::misses::Misses;
 
 use super::Reader;
+use super::point::ColdRead;
 use crate::views::members::Members;
 use crate::views::undecided::Footprint;
 
@@ -47,6 +49,13 @@ pub struct ScanCursor {
 pub(crate) enum Started {
     /// Its whole result: that of a point read, or nothing because the collection does not exist.
     Complete(Vec<DocBuf>),
+    Scan(Box<ScanCursor>),
+}
+
+/// The same before anything has waited.
+enum Planned {
+    Complete(Vec<DocBuf>),
+    Cold(Box<ColdRead>),
     Scan(Box<ScanCursor>),
 }
 
@@ -119,17 +128,20 @@ impl Reader {
             }
             None => None,
         };
-        // What was parsed never waits for anything, so that the callers' futures stay small.
-        let mut started = self.plan_scan(cx, shard_ref, command, members.zip(view), (view_since, quota))?;
-        if let Started::Scan(scan) = &mut started {
-            if command.after.is_some() {
-                self.check_position(scan)?;
-            }
-            if let Some(undivided) = scan.undivided.take() {
-                self.group_in_parallel(cx, scan, undivided).boxed().await?;
-            }
+        // What was parsed waits only in a box, so that the callers' futures stay small.
+        let planned = self.plan_scan(cx, shard_ref, command, members.zip(view), (view_since, quota))?;
+        let mut scan = match planned {
+            Planned::Complete(found) => return Ok(Started::Complete(found)),
+            Planned::Cold(read) => return self.finish_cold(cx, read).boxed().await.map(Started::Complete),
+            Planned::Scan(scan) => scan,
+        };
+        if command.after.is_some() {
+            self.check_position(&scan)?;
         }
-        Ok(started)
+        if let Some(undivided) = scan.undivided.take() {
+            self.group_in_parallel(cx, &mut scan, undivided).boxed().await?;
+        }
+        Ok(Started::Scan(scan))
     }
 
     /// The read of a scan, and what becomes of its documents.
@@ -177,10 +189,10 @@ impl Reader {
         command: &ScanCommand,
         shard: Option<(Members, ReadView<ShardState>)>,
         (view_since, quota): (MonoTime, Option<Quota>),
-    ) -> Result<Started> {
+    ) -> Result<Planned> {
         let (request, mut output) = self.parse_scan(cx, shard_ref, command)?;
         output.quota = quota;
-        let Some((members, view)) = shard else { return Ok(Started::Complete(Vec::new())) };
+        let Some((members, view)) = shard else { return Ok(Planned::Complete(Vec::new())) };
         let plan = self.executor.plan_on(cx, &members, &view, &request)?;
         output.columns =
             self.executor.plan_columns(&members, &view, (&plan, &request, &output))?.map(Arc::new);
@@ -188,15 +200,19 @@ impl Reader {
         // A client whose batch is full expects a cursor.
         if command.size.documents_max > 1
             && command.tail_wait_ms.is_none()
-            && let Some(found) =
-                self.views.step_of(&members, point_read(&plan, &request, &output, view.as_ref()))?
+            && let Some(key) = point_key(&plan, &request, &output)
         {
-            self.executor.counters.count_examined(cx, (found.len() as u64, found.len() as u64));
-            return Ok(Started::Complete(found));
+            let mut misses = Misses::default();
+            let found = misses.collect(|| point_read(key, &request, &output, view.as_ref()));
+            if misses.need_load() {
+                let read = ColdRead { key: key.to_vec(), request, output, members, view, misses };
+                return Ok(Planned::Cold(Box::new(read)));
+            }
+            return self.end_point_read(cx, &members, found).map(Planned::Complete);
         }
         let is_divisible =
             output.part.is_blocking() && self.executor.is_large_scan(&members, &plan, &request, &view)?;
-        Ok(Started::Scan(Box::new(ScanCursor {
+        Ok(Planned::Scan(Box::new(ScanCursor {
             members,
             undivided: is_divisible.then(|| Box::new(output.clone())),
             read: ShardRead::new(plan, request, output, view),

@@ -129,9 +129,17 @@ impl Block {
     /// The first of these positions that has no key below `key`, or their end.
     fn search(&self, positions: Range<usize>, key: &[u8]) -> usize {
         let Range { start: mut low, end: mut high } = positions;
+        // The bounds of the offsets are checked once, and not at each step.
+        let bytes = &self.bytes[..];
+        let offsets = &bytes[self.offsets..].as_chunks::<4>().0[..self.count];
+        let key_at = |position: usize| {
+            let start = u32::from_le_bytes(*offsets.get(position)?) & !TOMBSTONE;
+            let (length, rest) = bytes.get(start as usize..)?.split_first_chunk()?;
+            rest.get(..usize::from(u16::from_le_bytes(*length)))
+        };
         while low < high {
-            let middle = low + (high - low) / 2;
-            match self.is_below(middle, key) {
+            let middle = usize::midpoint(low, high);
+            match key_at(middle).is_some_and(|found| Block::precedes(found, key)) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -146,10 +154,15 @@ impl Block {
             && position.checked_sub(1).is_none_or(|previous| self.is_below(previous, key))
     }
 
-    /// Whether the key at a position is below `key`. Whole words mostly decide, without a call.
+    /// Whether the key at a position is below `key`.
     #[inline]
-    pub(super) fn is_below(&self, position: usize, mut key: &[u8]) -> bool {
-        let Some(mut found) = self.key(position) else { return false };
+    pub(super) fn is_below(&self, position: usize, key: &[u8]) -> bool {
+        self.key(position).is_some_and(|found| Block::precedes(found, key))
+    }
+
+    /// Whole words mostly decide, without a call.
+    #[inline(always)]
+    fn precedes(mut found: &[u8], mut key: &[u8]) -> bool {
         for _ in 0..COMPARED_WORDS {
             let (Some(ours), Some(theirs)) = (found.split_first_chunk(), key.split_first_chunk()) else {
                 break;
@@ -414,6 +427,16 @@ pub(super) fn restore(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Optio
     check(stored, place, keyring)?.unpack()
 }
 
+/// The same from a buffer that the caller keeps.
+pub(super) fn restore_borrowed(stored: &[u8], place: Place, keyring: &Keyring) -> Option<Bytes> {
+    let (body, &[kind, ..]) = stored.split_last_chunk::<END_BYTES>()?;
+    if kind == ENCRYPTED {
+        return restore(stored.to_vec(), place, keyring);
+    }
+    (keyring.accepts_plaintext() && is_intact(stored, place))
+        .then(|| Packed { body: body.into(), kind }.unpack())?
+}
+
 fn decompressed(body: &[u8]) -> Option<Vec<u8>> {
     // The library allocates the declared length before it reads anything.
     let is_possible = u32::from_le_bytes(*body.first_chunk()?) as usize / LZ4_RATIO_MAX <= body.len();
@@ -441,14 +464,20 @@ mod tests {
     const PLACE: Place = Place { file: FileNumber(7), offset: 100 };
 
     fn restore(stored: Vec<u8>, place: Place) -> Option<Bytes> {
-        super::restore(stored, place, &Keyring::default())
+        restore_with(stored, place, &Keyring::default())
+    }
+
+    fn restore_with(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
+        let plain = restore_borrowed(&stored, place, keyring);
+        assert_eq!(super::restore(stored, place, keyring), plain);
+        plain
     }
 
     #[test]
     fn an_encrypted_block_is_compressed_first_and_no_checksum_passes_a_changed_one() {
         let keyring = Keyring::generate(false);
         let (body, end) = store(Packed::compressed(&[7; 1_000], None), PLACE, keyring.current().as_ref());
-        let (intact, open) = ([&body[..], &end].concat(), |stored| super::restore(stored, PLACE, &keyring));
+        let (intact, open) = ([&body[..], &end].concat(), |stored| restore_with(stored, PLACE, &keyring));
         assert!(intact.len() < 100 && open(intact.clone()) == Some(vec![7; 1_000].into()));
         for bit in 0..intact.len() * 8 {
             let mut changed = intact.clone();

@@ -3,6 +3,7 @@
 //! A file is written once. It has one large table, or the small tables of several keyspaces. Invariant: a file is removed
 //! only after the manifest has durably stopped naming it, and when no view reads it any more.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use super::cache::{BlockCache, Content};
 use super::read_buffers::ReadBuffers;
 use crate::encryption::KeyId;
 use crate::file_system::{FileSystem, OpenFile};
-use crate::misses::{self, BlockId, ColdBlock, Quota};
+use crate::misses::{self, BlockId, ColdBlock, DiskSpeed, Quota};
 use crate::{Compressor, Compressors, Fault, Keyring, KeyspaceName, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
@@ -30,6 +31,11 @@ const LARGE_BLOCK_BYTES: usize = 32 << 10;
 /// Hundreds of threads may wait for the disk. These limit the stored bytes of their large blocks, and how many are expanded at a time.
 static LARGE_READS: Quota = Quota::new(32 << 20);
 static LARGE_EXPANSIONS: Quota = Quota::new(4);
+
+thread_local! {
+    /// For asking the page cache. A new buffer would have to be cleared, and miss the processor's cache.
+    static STORED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The number in the name of a file. Two files of a store never have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +61,7 @@ pub(super) struct Files {
     next_number: AtomicU64,
     pub(super) cache: BlockCache,
     descriptors: Cache<FileNumber, Arc<dyn OpenFile>>,
+    disk: Option<DiskSpeed>,
 }
 
 /// One file of tables.
@@ -76,6 +83,12 @@ pub(super) struct TableFile {
     cached_metadata: Mutex<BTreeSet<u64>>,
     /// Only in a salvage: plain blocks that are read instead of stored ones.
     pub(super) substitutes: OnceLock<Vec<(Extent, Bytes)>>,
+}
+
+impl Extent {
+    fn is_large(self) -> bool {
+        self.bytes as usize >= LARGE_BLOCK_BYTES
+    }
 }
 
 impl FileNumber {
@@ -107,6 +120,7 @@ impl Files {
             next_number: AtomicU64::new(next.0),
             cache: BlockCache::new(store.cache_bytes),
             descriptors: Cache::new(store.open_tables_max.max(1)),
+            disk: store.file_system.has_real_timing().then(DiskSpeed::default),
         })
     }
 
@@ -199,7 +213,13 @@ impl TableFile {
         let block = MissedBlock { file: self.clone(), content, extent, keep };
         misses::read(BlockId(self.number.0, extent.offset), block, || {
             // Opening a file may wait for the disk too.
-            let (file, mut stored) = (self.files.descriptors.get(&self.number)?, self.buffer(extent).ok()?);
+            let file = self.files.descriptors.get(&self.number)?;
+            if !extent.is_large() {
+                return with_buffer(extent, |stored| {
+                    file.read_cached_at(stored, extent.offset).then(|| self.restore_borrowed(stored, extent))
+                });
+            }
+            let mut stored = self.buffer(extent).ok()?;
             file.read_cached_at(&mut stored, extent.offset).then(|| self.restore(stored, extent))
         })
     }
@@ -216,6 +236,11 @@ impl TableFile {
     /// The plain bytes of a block, not from the cache.
     pub(super) fn read_from(&self, file: &dyn OpenFile, extent: Extent) -> Result<Bytes> {
         self.restore(self.read_stored(file, extent)?, extent)
+    }
+
+    fn restore_borrowed(&self, stored: &[u8], extent: Extent) -> Result<Bytes> {
+        block::restore_borrowed(stored, self.place(extent.offset), &self.files.keyring)
+            .ok_or_else(|| self.damage(extent.offset))
     }
 
     fn restore(&self, stored: Vec<u8>, extent: Extent) -> Result<Bytes> {
@@ -279,6 +304,15 @@ impl TableFile {
     }
 }
 
+/// Lends a buffer of the length of a block that is not large.
+fn with_buffer<T>(extent: Extent, read: impl FnOnce(&mut [u8]) -> T) -> T {
+    STORED.with_borrow_mut(|buffer| {
+        let bytes = extent.bytes as usize;
+        buffer.resize(bytes.max(buffer.len()), 0);
+        read(&mut buffer[..bytes])
+    })
+}
+
 /// The arguments of a [`TableFile::read`] that has missed the cache.
 struct MissedBlock {
     file: Arc<TableFile>,
@@ -289,11 +323,23 @@ struct MissedBlock {
 
 impl ColdBlock for MissedBlock {
     fn read(&self) -> Result<Bytes> {
-        let bytes = self.extent.bytes as usize;
-        let reading = (bytes >= LARGE_BLOCK_BYTES).then(|| LARGE_READS.take(bytes));
-        let stored = self.file.read_stored(&*self.file.descriptor()?, self.extent)?;
-        let _expanding = reading.is_some().then(|| LARGE_EXPANSIONS.take(1));
-        self.file.restore(stored, self.extent)
+        let (file, extent) = (&self.file, self.extent);
+        if !extent.is_large() {
+            return file.read_stored(&*file.descriptor()?, extent).map(Bytes::from);
+        }
+        let _reading = LARGE_READS.take(extent.bytes as usize);
+        let stored = file.read_stored(&*file.descriptor()?, extent)?;
+        let _expanding = LARGE_EXPANSIONS.take(1);
+        file.restore(stored, extent)
+    }
+
+    fn restore(&self, read: Bytes) -> Result<Bytes> {
+        if self.extent.is_large() { Ok(read) } else { self.file.restore_borrowed(&read, self.extent) }
+    }
+
+    fn disk(&self) -> Option<&DiskSpeed> {
+        // A large block takes long on any disk, and may wait for its quota.
+        self.file.files.disk.as_ref().filter(|_| !self.extent.is_large())
     }
 
     fn cache(&self, plain: &Bytes) {

@@ -67,10 +67,11 @@ impl Group {
             return 0;
         }
         let head = KeyHead::of(key);
-        let (low, high) = (
-            self.heads.partition_point(|other| *other < head),
-            self.heads.partition_point(|other| *other <= head),
-        );
+        let low = self.heads.partition_point(|other| *other < head);
+        // Mostly no two tables have the same head.
+        let tied = if self.heads.get(low + 1) == Some(&head) { self.heads.len() } else { low + 1 };
+        let high =
+            low + self.heads.get(low..tied).map_or(0, |heads| heads.partition_point(|other| *other == head));
         low + self.tables[low..high].partition_point(|table| *table.facts.last < *key)
     }
 

@@ -293,6 +293,9 @@ impl Keyspace {
 
     /// Records the fault of a read if it is damage, and returns it with the keyspace's name.
     pub(super) fn note(&self, fault: Fault) -> Fault {
+        if fault.kind == FaultKind::WouldBlock {
+            return fault;
+        }
         let fault = fault.context(format_args!("keyspace {}", self.name));
         let mut damage = self.damage.lock();
         if fault.kind == FaultKind::Corruption && damage.is_none() {

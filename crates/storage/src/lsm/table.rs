@@ -49,6 +49,8 @@ pub(super) struct Table {
     pub(super) skipped: AtomicU64,
     /// If it has holes: its index without the blocks that lie within one.
     index_around_holes: OnceLock<Block>,
+    /// Set by a lookup if it has one block and no holes. Later lookups need no index.
+    only_block: OnceLock<Extent>,
 }
 
 impl TableFacts {
@@ -71,6 +73,7 @@ impl Table {
             is_cut: false.into(),
             skipped: 0.into(),
             index_around_holes: OnceLock::new(),
+            only_block: OnceLock::new(),
         })
     }
 
@@ -193,6 +196,7 @@ impl Table {
     }
 
     /// A block as it is stored, with the entries of holes.
+    #[inline]
     pub(super) fn block(&self, extent: Extent, keep: bool) -> Result<Block> {
         let content = if extent == self.facts.index { Content::Metadata } else { Content::Data };
         Block::new(self.file.read(content, extent, keep)?).ok_or_else(|| self.file.damage(extent.offset))
@@ -207,7 +211,13 @@ impl Table {
         if !filter::may_contain(&self.filter()?, hash) {
             return Ok(None);
         }
+        if let Some(extent) = self.only_block.get() {
+            return Ok(self.block(*extent, true)?.get(key));
+        }
         let index = self.index(true)?;
+        if index.len() == 1 && self.facts.holes.is_empty() {
+            let _ = self.only_block.set(self.extent(&index, 0)?);
+        }
         Ok(self.data(&index, index.below(key), true)?.get(key))
     }
 }

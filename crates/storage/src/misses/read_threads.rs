@@ -1,25 +1,30 @@
 //! The threads that read ahead of their callers. They are as many as a disk needs to be busy, start on demand, and end when idle.
 //!
-//! Invariant: [`map`] ends even if no thread is free, because its caller works too. So work on these threads may call it.
+//! Only as many are woken at a time as there are cores, and each wakes the next. So on busy cores, a thread that ends a read often
+//! finds more work, which saves a switch between threads.
+//!
+//! Invariants: while work is queued and a thread sleeps, another one is waking.
+//! [`map`] ends even if no thread is free, because its caller works too. So work on these threads may call it.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::waiting::has_scheduler;
 
+static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 /// Larger machines have faster disks.
-static THREADS_MAX: LazyLock<usize> =
-    LazyLock::new(|| (16 * std::thread::available_parallelism().map_or(1, usize::from)).clamp(64, 256));
+static THREADS_MAX: LazyLock<usize> = LazyLock::new(|| (16 * *CORES).clamp(64, 256));
 /// Most threads that help one caller, so that a large request leaves some to others.
 const HELPERS_MAX: usize = 31;
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
-static POOL: Mutex<Pool> = Mutex::new(Pool { queue: VecDeque::new(), sleepers: Vec::new(), threads: 0 });
+static POOL: Mutex<Pool> =
+    Mutex::new(Pool { queue: VecDeque::new(), sleepers: Vec::new(), waking: 0, threads: 0 });
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -27,18 +32,40 @@ struct Pool {
     queue: VecDeque<Work>,
     /// The last one is woken first, so that the others can end.
     sleepers: Vec<Arc<Condvar>>,
+    /// Those that were taken from the sleepers, and have not run since.
+    waking: usize,
     threads: usize,
+}
+
+impl Pool {
+    /// The threads that the running and the queued work need.
+    fn demand(&self) -> usize {
+        self.threads - self.sleepers.len() - self.waking + self.queue.len()
+    }
+}
+
+/// Whether further work would begin without waiting for other work.
+pub fn has_free_read_thread() -> bool {
+    POOL.lock().demand() < *THREADS_MAX
+}
+
+fn unlock_and_wake(mut pool: MutexGuard<'_, Pool>) {
+    if pool.waking < pool.queue.len().min(*CORES)
+        && let Some(sleeper) = pool.sleepers.pop()
+    {
+        pool.waking += 1;
+        drop(pool);
+        sleeper.notify_one();
+    }
 }
 
 /// Runs work that mostly waits for reads. The caller limits how much it submits.
 pub fn spawn_read(work: Work) {
     let mut pool = POOL.lock();
     pool.queue.push_back(work);
-    if let Some(sleeper) = pool.sleepers.pop() {
-        drop(pool);
-        sleeper.notify_one();
-    } else if pool.threads < *THREADS_MAX {
-        drop(pool);
+    let lacks_thread = pool.threads < pool.demand().min(*THREADS_MAX);
+    unlock_and_wake(pool);
+    if lacks_thread {
         match Handle::try_current() {
             Ok(runtime) if has_scheduler() => drop(runtime.spawn(async { start_thread() })),
             _ => start_thread(),
@@ -62,19 +89,21 @@ fn serve(idle_max: Duration) {
     let (sleeper, mut pool) = (Arc::new(Condvar::new()), POOL.lock());
     loop {
         if let Some(work) = pool.queue.pop_front() {
-            drop(pool);
+            unlock_and_wake(pool);
             // The panic is logged, and must not cost the pool a thread.
             let _ = catch_unwind(AssertUnwindSafe(work));
             pool = POOL.lock();
             continue;
         }
         pool.sleepers.push(sleeper.clone());
-        if sleeper.wait_for(&mut pool, idle_max).timed_out() {
-            pool.sleepers.retain(|other| !Arc::ptr_eq(other, &sleeper));
-            if pool.queue.is_empty() {
-                pool.threads -= 1;
-                return;
-            }
+        let is_idle = sleeper.wait_for(&mut pool, idle_max).timed_out();
+        match pool.sleepers.iter().position(|other| Arc::ptr_eq(other, &sleeper)) {
+            Some(position) => drop(pool.sleepers.remove(position)),
+            None => pool.waking -= 1,
+        }
+        if is_idle && pool.queue.is_empty() {
+            pool.threads -= 1;
+            return;
         }
     }
 }

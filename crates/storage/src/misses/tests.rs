@@ -1,6 +1,7 @@
 //! Tests with blocks whose reads end only if they overlap.
 
 use std::sync::{Arc, Barrier};
+use std::thread::{ThreadId, current};
 
 use super::*;
 
@@ -33,8 +34,42 @@ async fn one_worker_has_many_reads_in_flight() -> Result<()> {
 #[test]
 fn collected_misses_are_read_in_parallel_and_once() {
     let all = Arc::new(Barrier::new(20));
-    let blocks = overlapped(|| Vec::from_iter((0..50).map(|number| meet(number % 20, &all))));
-    assert_eq!(blocks, vec![Ok("block".into()); 50]);
+    // At first the threads start. Later they wake each other.
+    for _ in 0..20 {
+        let blocks = overlapped(|| Vec::from_iter((0..50).map(|number| meet(number % 20, &all))));
+        assert_eq!(blocks, vec![Ok("block".into()); 50]);
+    }
+}
+
+/// Its bytes say whether the thread that has missed it reads it.
+struct Traced(DiskSpeed, ThreadId);
+
+impl ColdBlock for Traced {
+    fn read(&self) -> Result<Bytes> {
+        Ok(if current().id() == self.1 { "in place" } else { "elsewhere" }.into())
+    }
+
+    fn cache(&self, _: &Bytes) {}
+
+    fn disk(&self) -> Option<&DiskSpeed> {
+        Some(&self.0)
+    }
+}
+
+#[test]
+fn a_quick_disk_is_read_in_place_and_the_other_blocks_of_a_load_still_overlap() {
+    let (all, before) = (Arc::new(Barrier::new(5)), waits());
+    let block = |number| {
+        let disk = DiskSpeed::default();
+        (0..1_000).for_each(|_| disk.note(0, false));
+        match number {
+            0..5 => read(BlockId(0, number), Traced(disk, current().id()), || None),
+            _ => meet(number, &all),
+        }
+    };
+    let blocks = overlapped(|| Vec::from_iter((0..10).map(block)));
+    assert_eq!(blocks, ["in place", "block"].map(|bytes| vec![Ok(Bytes::from(bytes)); 5]).concat());
+    assert_eq!(waits() - before, 6);
 }
 
 #[test]

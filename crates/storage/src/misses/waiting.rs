@@ -62,6 +62,12 @@ pub fn is_crowded() -> bool {
     RUNTIME_WAITS.load(Ordering::Relaxed) >= RUNTIME_WAITS_MAX
 }
 
+/// Runs a read that waits so briefly that the thread's other tasks can wait too.
+pub(super) fn in_place<T>(read: impl FnOnce() -> T) -> T {
+    WAITS.set(WAITS.get() + 1);
+    read()
+}
+
 /// Runs a read that waits for the disk.
 pub fn wait<T>(read: impl FnOnce() -> T) -> T {
     WAITS.set(WAITS.get() + 1);
