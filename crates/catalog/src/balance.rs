@@ -31,7 +31,7 @@ mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{CollectionId, NodeId, ShardId};
+use base::{CollectionId, NodeId, ReplicaId, ShardId};
 
 use crate::{Catalog, Command};
 
@@ -99,6 +99,13 @@ pub enum Action {
         /// The node of the replica.
         node: NodeId,
     },
+    /// Keep a replica that is moving to another node.
+    CancelMove {
+        /// The shard.
+        shard: ShardId,
+        /// The replica that stays.
+        replica: ReplicaId,
+    },
     /// Transfer the primary's role to another replica.
     TransferPrimary {
         /// The shard.
@@ -134,6 +141,9 @@ impl Action {
                 Some(Command::MoveReplica { shard, from, to, cancels_seen: catalog.cancels(shard) })
             }
             Action::RetireReplica { shard, node } => Some(Command::RetireReplica { shard, node }),
+            Action::CancelMove { shard, replica } => {
+                Some(Command::CancelMove { shard, replica, cancels_seen: catalog.cancels(shard) })
+            }
             Action::TransferPrimary { .. }
             | Action::Split { .. }
             | Action::Merge { .. }

@@ -278,7 +278,10 @@ impl Balancer {
                     .await
                     .map(drop)
             }
-            Action::PlaceReplica { .. } | Action::MoveReplica { .. } | Action::RetireReplica { .. } => {
+            Action::PlaceReplica { .. }
+            | Action::MoveReplica { .. }
+            | Action::RetireReplica { .. }
+            | Action::CancelMove { .. } => {
                 unreachable!("the catalog has commands for these")
             }
         }

@@ -130,6 +130,7 @@ impl DiskSpace {
                 ),
                 Action::PlaceReplica { .. }
                 | Action::RetireReplica { .. }
+                | Action::CancelMove { .. }
                 | Action::TransferPrimary { .. } => return true,
             };
             let Some((why, (record, placed))) = why.zip(shard.and_then(|shard| catalog.placement(*shard)))

@@ -297,3 +297,16 @@ proptest! {
         prop_assert!(!leaders(&cluster).contains(&slow));
     }
 }
+
+#[test]
+fn a_confinement_cancels_a_move_out_of_its_area() {
+    let home = vec![NodeId(1), NodeId(2), NodeId(3)];
+    let mut cluster =
+        Cluster::new(3, &["eu/a", "eu/b", "eu/c", "us/a"].map(Some)).with_shards(std::slice::from_ref(&home));
+    let before = cluster.shards().remove(0);
+    cluster.run(&Command::MoveReplica { shard: before.shard, from: home[2], to: NodeId(4), cancels_seen: 0 });
+    set(&mut cluster, &policy(None, Some("eu"), None));
+    cluster.plan().iter().for_each(|proposal| cluster.carry_out(&proposal.action));
+    assert_eq!(cluster.shards()[0].replicas, before.replicas);
+    assert_eq!(cluster.plan(), []);
+}

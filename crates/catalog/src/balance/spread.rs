@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use super::fit::Misfit;
 use super::primaries::{Exchange, Weighed};
-use super::{Model, Proposal};
+use super::{Action, Model, Proposal};
 use crate::locality::Crowding;
 use crate::policy::Policy;
 
@@ -16,13 +16,32 @@ use crate::policy::Policy;
 pub(super) fn improve_fit(model: &mut Model<'_>) -> (Vec<Proposal>, bool) {
     let (mut proposals, mut waits) = (Vec::new(), false);
     for shard in 0..model.shards.len() {
-        match separate(model, shard) {
+        match call_back(model, shard).map(Separation::Now).or_else(|| separate(model, shard)) {
             Some(Separation::Now(proposal)) => proposals.push(proposal),
             Some(Separation::Waits) => waits = true,
             None => {}
         }
     }
     (proposals, waits)
+}
+
+/// Cancels a move out of the shard's area, which began before the policy.
+fn call_back(model: &Model<'_>, shard: usize) -> Option<Proposal> {
+    let (policy, placement) = (&model.fit(shard).policy, model.shards[shard].placement);
+    placement.leaving.iter().find_map(|leaving| {
+        let successor = placement.replacement_of(leaving)?;
+        let to =
+            model.catalog.node(placement.replicas.iter().find(|placed| placed.replica == successor)?.node)?;
+        let from = model.catalog.node(leaving.node)?;
+        (!policy.allows(&to.facts) && policy.allows(&from.facts) && from.takes_replicas()).then(|| Proposal {
+            action: Action::CancelMove { shard: placement.shard, replica: leaving.replica },
+            reason: format!(
+                "the move of {} to {} is cancelled: its placement is {policy}",
+                model.title(shard),
+                to.facts.name
+            ),
+        })
+    })
 }
 
 /// What can be done for a shard with a replica that does not fit.
