@@ -32,9 +32,7 @@ def libraries(program: Path, work: Path) -> str:
     # The tool only runs in what looks like a source package.
     (work / "debian").mkdir()
     (work / "debian/control").write_text("Source: psdb\n\nPackage: psdb\nArchitecture: any\n")
-    needed = output("dpkg-shlibdeps", "-O", program, folder=work).strip().removeprefix("shlibs:Depends=")
-    # The tool overlooks packed relocations (build.rs), which need no symbol.
-    return needed + (", libc6 (>= 2.36)" if "GLIBC_ABI_DT_RELR" in output("objdump", "-p", program) else "")
+    return output("dpkg-shlibdeps", "-O", program, folder=work).strip().removeprefix("shlibs:Depends=")
 
 
 def maintainer() -> str:
