@@ -17,6 +17,7 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::eraftpb::{Message, MessageType};
 use storage::{Fault, View};
+use tokio::sync::watch;
 
 pub(crate) use self::chunk::check_values;
 pub use self::chunk::{Blocks, CHUNK_BYTES, Chunk, Chunks, MessageBytes};
@@ -76,6 +77,8 @@ pub(crate) struct Attempt {
     pub(crate) has_ended: AtomicBool,
     /// Set by the owner loop when the snapshot should not continue after an interruption.
     pub(crate) is_outdated: AtomicBool,
+    /// Set by the owner loop when nothing more may be sent: the receiver has left the group, or the sender's replica has ended.
+    pub(crate) is_cancelled: watch::Sender<bool>,
     /// Whether the receiver can take blocks.
     has_blocks: bool,
     /// Whether it has more than one chunk of blocks.
@@ -88,6 +91,7 @@ impl Attempt {
             task,
             has_ended: false.into(),
             is_outdated: false.into(),
+            is_cancelled: watch::Sender::new(false),
             has_blocks,
             is_worth_resuming: false.into(),
         }
@@ -114,9 +118,19 @@ impl SnapshotOffer {
     }
 
     /// Whether the rest should be sent without pauses, because the Raft log cannot keep the entries that follow the
-    /// snapshot for much longer.
+    /// snapshot for much longer, or the group has no majority without the receiver.
     pub fn is_urgent(&self) -> bool {
         self.task().priority() == Priority::Urgent
+    }
+
+    /// Whether no further stream should begin.
+    pub fn is_outdated(&self) -> bool {
+        self.attempt.is_outdated.load(Ordering::SeqCst)
+    }
+
+    /// Whether the receiver must get nothing more, and need not keep what it has.
+    pub fn is_cancelled(&self) -> bool {
+        *self.attempt.is_cancelled.borrow()
     }
 
     /// The sender paces this task after each chunk.

@@ -52,12 +52,12 @@ mod service;
 // The lasting connection to another node.
 mod lane;
 mod context;
+mod snapshot_slots;
 mod link;
 
 // Calls with a connection of their own.
 mod member;
 mod introduction;
-mod snapshot_slots;
 mod snapshot;
 
 // The two sides of a node: it calls all others, and serves them.

@@ -32,6 +32,7 @@ use crate::grpc::PeerClient;
 use crate::lane::{CloseOnDrop, Lane};
 use crate::messages::frame::{Frame, Ping, Pong};
 use crate::round_trip::RoundTrip;
+use crate::snapshot_slots::SnapshotSlots;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// Short, because a node that would create a cluster listens only briefly for members that call its address.
@@ -71,6 +72,8 @@ pub(crate) struct Link {
     pub(crate) peer: NodeId,
     pub(crate) address: String,
     pub(crate) round_trip: RoundTrip,
+    /// Limits the snapshots to the peer, including those that wait for it.
+    pub(crate) snapshots: Arc<SnapshotSlots>,
     context: Arc<Context>,
     state: watch::Sender<State>,
     /// Limits the unanswered requests, in units of [`ROOM_UNIT_BYTES`].
@@ -169,6 +172,7 @@ impl Link {
             room: Semaphore::new(PEER_REQUEST_BYTES_MAX / ROOM_UNIT_BYTES),
             facts: Mutex::default(),
             round_trip: RoundTrip::default(),
+            snapshots: Arc::new(SnapshotSlots::new()),
             dropped: AtomicU64::new(0),
             started: Instant::now(),
         });

@@ -190,7 +190,7 @@ impl Transport for Network {
 
     fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer) {
         let (inner, network) = (&self.inner, self.clone());
-        let (Some(_), Some(local)) = (self.link(to), inner.local.read().clone()) else { return };
+        let (Some(link), Some(local)) = (self.link(to), inner.local.read().clone()) else { return };
         let destination = Box::new(move || {
             let link = network.link(to)?;
             Some(network.inner.context.destination_through(link.health().relay, to, &link.address))
@@ -199,6 +199,7 @@ impl Transport for Network {
             peer: to,
             destination,
             context: inner.context.clone(),
+            peer_slots: link.snapshots.clone(),
             slots: inner.sending.clone(),
             local,
         };

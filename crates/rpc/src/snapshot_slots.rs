@@ -1,29 +1,75 @@
 //! Limits the snapshots that a node sends, or receives, at a time.
 //!
-//! A snapshot may take hours. So urgent snapshots, repairs and all others have separate slots, and the node's scheduler divides the pace
-//! among those that run. Always holds: no snapshot waits for the slot of one that began with a lower priority.
+//! A snapshot may take hours. So each [`Class`] has slots of its own, and the node's scheduler divides the pace among the snapshots that
+//! run. Always holds: no snapshot waits for the slot of one that began in another class.
 
+use std::time::Duration;
+
+use base::ShardId;
+use base::id::CATALOG_SHARD;
 use base::limits::SNAPSHOTS_AT_A_TIME;
 use replica::pace::Priority;
-use tokio::sync::Semaphore;
+use replica::snapshot::SnapshotOffer;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
-pub(crate) struct SnapshotSlots([Semaphore; 3]);
+/// How often a waiting snapshot looks at its priority, or asks a busy receiver again.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A dropped collection withdraws many snapshots at once.
+const QUESTIONS_MAX: usize = 32;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// A stream without chunks, which is answered at once.
+    Question,
+    Catalog,
+    Urgent,
+    Repair,
+    Other,
+}
+
+impl Class {
+    pub(crate) fn of(shard: ShardId, priority: Option<Priority>) -> Class {
+        match priority {
+            _ if shard == CATALOG_SHARD => Class::Catalog,
+            Some(Priority::Urgent) => Class::Urgent,
+            Some(Priority::Repair) => Class::Repair,
+            _ => Class::Other,
+        }
+    }
+}
+
+pub(crate) struct SnapshotSlots([Semaphore; Class::Other as usize + 1]);
 
 impl SnapshotSlots {
     pub(crate) fn new() -> SnapshotSlots {
-        SnapshotSlots(std::array::from_fn(|_| Semaphore::new(SNAPSHOTS_AT_A_TIME)))
+        SnapshotSlots(std::array::from_fn(|class| {
+            Semaphore::new(if class == Class::Question as usize {
+                QUESTIONS_MAX
+            } else {
+                SNAPSHOTS_AT_A_TIME
+            })
+        }))
     }
 
-    pub(crate) fn of(&self, priority: Priority) -> &Semaphore {
-        let [urgent, repairs, others] = &self.0;
-        match priority {
-            Priority::Urgent => urgent,
-            Priority::Repair => repairs,
-            _ => others,
+    pub(crate) fn try_acquire(&self, class: Class) -> Option<SemaphorePermit<'_>> {
+        self.0[class as usize].try_acquire().ok()
+    }
+
+    /// Waits in the queue of the offer's class, which may change meanwhile. `None` after [`SnapshotSlots::close`].
+    pub(crate) async fn acquire(&self, offer: &SnapshotOffer) -> Option<SemaphorePermit<'_>> {
+        let current = || Class::of(offer.header.shard, Some(offer.task().priority()));
+        loop {
+            let class = current();
+            let mut acquiring = std::pin::pin!(self.0[class as usize].acquire());
+            while current() == class {
+                if let Ok(acquired) = timeout(POLL_INTERVAL, &mut acquiring).await {
+                    return acquired.ok();
+                }
+            }
         }
     }
 
-    /// Fails all who wait for a slot, now or later.
     pub(crate) fn close(&self) {
         self.0.iter().for_each(Semaphore::close);
     }

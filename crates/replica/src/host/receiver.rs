@@ -8,6 +8,7 @@
 //! a broken link still delivers chunks beside its successor.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -118,6 +119,12 @@ impl SnapshotReceiver {
     pub async fn incomplete(&self) -> NotInstalled {
         let position = self.locked(|_, _, position| position.clone().ok_or(NotInstalled::Damaged)).await;
         position.map_or_else(|failure| failure, NotInstalled::Incomplete)
+    }
+
+    /// Ends the snapshot for all its streams. Its data is removed after the last of them.
+    pub async fn abandon(self) -> NotInstalled {
+        let Err(reason) = self.locked::<Infallible>(|_, _, _| Err(NotInstalled::Damaged)).await;
+        reason
     }
 
     /// Shows the pairs to views. No stream can add to the snapshot afterwards, or finish it again.

@@ -9,50 +9,83 @@ use std::sync::atomic::Ordering;
 
 use base::id::CATALOG_SHARD;
 use base::versions::Feature;
-use base::{LogIndex, NodeId, ReplicaId};
+use base::{LogIndex, ReplicaId};
 
 use super::Owner;
 use crate::group::GroupOutput;
 use crate::machine::StateMachine;
 use crate::membership::stored_membership;
-use crate::pace::{Kind, Priority, Task};
+use crate::pace::{Kind, Priority};
 use crate::snapshot::{Attempt, SnapshotHeader, SnapshotOffer};
 use crate::trace::Event;
 
 /// The snapshots that are being sent, by their receivers. An attempt may outlast the leadership.
 #[derive(Default)]
-pub(super) struct Sending(BTreeMap<ReplicaId, (LogIndex, Arc<Attempt>)>);
+pub(super) struct Sending(BTreeMap<ReplicaId, Sent>);
+
+struct Sent {
+    index: LogIndex,
+    attempt: Arc<Attempt>,
+    /// That of its task, whose lock all replicas share.
+    priority: Priority,
+    /// Whether it stays urgent, whatever the voters do.
+    is_hurried: bool,
+}
 
 impl Sending {
     /// The last entry of the snapshot that a replica is being sent.
     pub(super) fn index(&self, to: ReplicaId) -> Option<LogIndex> {
-        self.0.get(&to).map(|(index, _)| *index)
+        self.0.get(&to).map(|sent| sent.index)
     }
 
     /// Asks for the rest of each snapshot to be sent without pauses.
-    pub(super) fn hurry(&self) {
-        self.0.values().for_each(|(_, attempt)| attempt.task.set_priority(Priority::Urgent));
+    pub(super) fn hurry(&mut self) {
+        for sent in self.0.values_mut() {
+            sent.set_priority(Priority::Urgent);
+            sent.is_hurried = true;
+        }
     }
 
     fn ended(&self) -> Vec<ReplicaId> {
-        let ended = self.0.iter().filter(|(_, (_, attempt))| attempt.has_ended.load(Ordering::SeqCst));
+        let ended = self.0.iter().filter(|(_, sent)| sent.attempt.has_ended.load(Ordering::SeqCst));
         ended.map(|(to, _)| *to).collect()
+    }
+}
+
+impl Sent {
+    fn set_priority(&mut self, priority: Priority) {
+        if !self.is_hurried && self.priority != priority {
+            self.priority = priority;
+            self.attempt.task.set_priority(priority);
+        }
     }
 }
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.0.values().for_each(|(_, attempt)| attempt.is_outdated.store(true, Ordering::SeqCst));
+        for sent in self.0.values() {
+            sent.attempt.is_cancelled.send_replace(true);
+        }
     }
 }
 
 impl<M: StateMachine> Owner<M> {
-    /// Marks the attempts that are outdated. Handles the answers of the attempts that have ended, and then forgets these.
+    /// Tells the attempts what has changed. Handles the answers of the attempts that have ended, and then forgets these.
     pub(super) fn end_snapshots(&mut self) -> storage::Result<()> {
-        for (to, (index, attempt)) in &self.sending.0 {
-            let is_member = self.memberships.current().nodes.contains_key(to);
-            if !self.group.leads() || !is_member || self.group.log().term_of(*index).is_none() {
-                attempt.is_outdated.store(true, Ordering::SeqCst);
+        if self.sending.0.is_empty() {
+            return Ok(());
+        }
+        let priorities: Vec<_> = self.sending.0.keys().map(|to| self.snapshot_priority(*to)).collect();
+        for ((to, sent), priority) in self.sending.0.iter_mut().zip(priorities) {
+            if !self.memberships.current().nodes.contains_key(to) {
+                sent.attempt.is_cancelled.send_replace(true);
+            }
+            if !self.group.leads() || self.group.log().term_of(sent.index).is_none() {
+                sent.attempt.is_outdated.store(true, Ordering::SeqCst);
+            }
+            // A follower does not hear from the other voters.
+            if self.group.leads() {
+                sent.set_priority(priority);
             }
         }
         let ended = self.sending.ended();
@@ -67,18 +100,26 @@ impl<M: StateMachine> Owner<M> {
         Ok(())
     }
 
-    fn snapshot_task(&self, to: ReplicaId, node: NodeId) -> Task {
-        let task = self.context.scheduler.begin(Kind::SnapshotSent, Some(self.shard()));
-        task.set_peer(node);
+    fn snapshot_priority(&self, to: ReplicaId) -> Priority {
+        let membership = self.memberships.current();
         let is_lost = |voter: &ReplicaId| {
-            *voter == to || *voter != self.shared.name.replica && !self.is_responding(*voter)
+            *voter == to
+                || self.sending.0.contains_key(voter)
+                || *voter != self.shared.name.replica && !self.is_responding(*voter)
         };
-        if self.shard() == CATALOG_SHARD {
-            task.set_priority(Priority::Urgent);
-        } else if self.memberships.current().voters.iter().any(is_lost) {
-            task.set_priority(Priority::Repair);
+        let blocks_majority = |voters: &[ReplicaId]| {
+            voters.contains(&to) && 2 * voters.iter().filter(|voter| is_lost(voter)).count() >= voters.len()
+        };
+        if self.shard() == CATALOG_SHARD
+            || blocks_majority(&membership.voters)
+            || blocks_majority(&membership.voters_outgoing)
+        {
+            Priority::Urgent
+        } else if membership.voters.iter().any(is_lost) {
+            Priority::Repair
+        } else {
+            Priority::Growth
         }
-        task
     }
 
     /// Offers snapshots, at most one at a time to each replica.
@@ -110,8 +151,12 @@ impl<M: StateMachine> Owner<M> {
             self.trace(|| Event::Offers { to, index });
             let view = self.snapshot_view(view);
             let has_blocks = self.context.cluster_version.get().has(Feature::ResumedSnapshots);
-            let attempt = Arc::new(Attempt::new(self.snapshot_task(to, node), has_blocks));
-            self.sending.0.insert(to, (index, attempt.clone()));
+            let task = self.context.scheduler.begin(Kind::SnapshotSent, Some(self.shard()));
+            let priority = self.snapshot_priority(to);
+            task.set_peer(node);
+            task.set_priority(priority);
+            let attempt = Arc::new(Attempt::new(task, has_blocks));
+            self.sending.0.insert(to, Sent { index, attempt: attempt.clone(), priority, is_hurried: false });
             let shared = self.shared.clone();
             let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));
             let offer = SnapshotOffer::new(header, view, M::check_pairs, contain, attempt);

@@ -4,6 +4,7 @@
 //! If the receiver has nothing any more, the offer ends, and the leader makes a newer one.
 //!
 //! Always holds: an offer that makes no progress ends, so that it does not keep replaced tables and the Raft log for ever.
+//! A cancelled offer ends in the middle of any step, because the data may no longer be allowed on the receiver's node.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,7 +44,19 @@ pub enum Undelivered {
 
 impl SnapshotOffer {
     /// Takes steps until the receiver acknowledges the snapshot, or the offer must end for the returned reason.
-    pub async fn deliver<F>(&self, mut take: impl FnMut(Step) -> F) -> Result<Message, String>
+    pub async fn deliver<F>(&self, take: impl FnMut(Step) -> F) -> Result<Message, String>
+    where
+        F: Future<Output = Result<Message, Undelivered>>,
+    {
+        let mut is_cancelled = self.attempt.is_cancelled.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_cancelled.wait_for(|is_cancelled| *is_cancelled) => Err("it is no longer needed".to_owned()),
+            ended = self.take_steps(take) => ended,
+        }
+    }
+
+    async fn take_steps<F>(&self, mut take: impl FnMut(Step) -> F) -> Result<Message, String>
     where
         F: Future<Output = Result<Message, Undelivered>>,
     {
@@ -75,7 +88,7 @@ impl SnapshotOffer {
                     Step::Send(position)
                 }
             };
-            if self.attempt.is_outdated.load(Ordering::SeqCst) {
+            if self.is_outdated() {
                 return Err("it was interrupted, and is outdated now".to_owned());
             }
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use base::NodeId;
 use base::versions::Feature;
 use bytes::Bytes;
+use replica::pace::Priority;
 use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer, Step, Undelivered};
 use replica::{MemberChange, SnapshotReceiver};
 
@@ -157,4 +158,58 @@ async fn a_sender_gives_up_without_an_answer_without_progress_or_without_its_rep
     assert_eq!(questions(Undelivered::Position(Bytes::new())).await, 1);
     cluster.stop(LEADER).await;
     assert_eq!(questions(broken()).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_stream_ends_when_its_receiver_leaves_or_its_replica_ends() {
+    for leaves in [true, false] {
+        let (mut cluster, offer) = group_with_offer().await;
+        let mut delivery = std::pin::pin!(offer.deliver(|_| std::future::pending()));
+        let wait = Duration::from_secs(6);
+        tokio::time::timeout(wait, &mut delivery).await.expect_err("it runs");
+        if leaves {
+            let (leader, remove) = (cluster.handle(LEADER), MemberChange::Remove(offer.header.to));
+            leader.change_membership(leader.membership(), vec![remove]).await.expect("removed");
+        } else {
+            cluster.stop(LEADER).await;
+        }
+        tokio::time::timeout(wait, delivery).await.expect("it ends").expect_err("not acknowledged");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawn_snapshot_is_not_kept() {
+    let (cluster, offer) = group_with_offer().await;
+    stream(&cluster, &offer.header).await.add(chunks(&offer, Bytes::new()).remove(0)).await.expect("added");
+    assert_eq!(stream(&cluster, &offer.header).await.abandon().await, NotInstalled::Damaged);
+    settle().await;
+    assert!(cluster.node(LEARNER).host.receiving().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_is_urgent_while_its_group_has_no_majority_without_it() {
+    let (mut cluster, nodes) = (Cluster::new(LOG_ENTRIES), [1, 2, 3].map(NodeId));
+    let [_, behind, other] = nodes;
+    for node in nodes {
+        cluster.start(node).await;
+    }
+    cluster.create(&nodes, &initial()).await;
+    cluster.handle(LEADER).campaign().await;
+    settle().await;
+    cluster.stop(behind).await;
+    cluster.keep_snapshots();
+    for _ in 0..3 {
+        write(&cluster, 10 * LOG_ENTRIES).await;
+    }
+    cluster.start(behind).await;
+    settle().await;
+    let offer = cluster.keep_snapshots().pop().expect("the log was cut");
+    assert_eq!(offer.task().priority(), Priority::Repair);
+    cluster.stop(other).await;
+    settle().await;
+    settle().await;
+    assert_eq!(offer.task().priority(), Priority::Urgent);
+    cluster.start(other).await;
+    settle().await;
+    assert_eq!(offer.task().priority(), Priority::Repair);
 }

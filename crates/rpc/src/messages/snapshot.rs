@@ -23,9 +23,12 @@ pub(crate) enum SnapshotPart {
         clock: Timestamp,
         #[n(2)]
         header: SnapshotHeader,
-        /// It decides the slot of the stream. Older nodes neither send nor read it.
+        /// It decides the slot of the stream. Older nodes neither send nor read this field and the next.
         #[n(3)]
         priority: Option<Priority>,
+        /// Whether it needs no slot of a snapshot, because it only asks for the position or withdraws the snapshot.
+        #[n(4)]
+        is_question: Option<bool>,
     },
     /// Keys and values.
     #[n(1)]
@@ -33,7 +36,7 @@ pub(crate) enum SnapshotPart {
     /// The last part.
     #[n(2)]
     End {
-        /// The number of chunks that were sent on this stream.
+        /// The number of chunks that were sent on this stream. With any other number, the receiver removes what it has.
         #[n(0)]
         chunks: u64,
     },

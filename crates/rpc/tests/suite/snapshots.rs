@@ -21,10 +21,11 @@ use router::peer::{PeerFailure, PeerReply, PeerRequest};
 use rpc::{Applicant, Greeting, JoinReply, JoinRequest, Network, NetworkOptions, Presence, Service};
 use storage::Fault;
 use storage::memory::{MemoryDisk, MemoryLogWriter};
+use tokio::sync::watch;
 
 use super::support::{Counting, NOW_MS, Node, clock, eventually, identity, patient, without_certificate};
 
-/// Its snapshots have the priority of a repair. Those of all higher shards never end.
+/// Its snapshots have the priority of a repair. Those of all higher shards are held at their start.
 const REPAIRED: ShardId = ShardId(100);
 
 struct Prioritized(Network);
@@ -42,9 +43,9 @@ impl Transport for Prioritized {
     }
 }
 
-/// Passes everything to the replicas of a node, and counts the snapshots that never end.
+/// Passes everything to the replicas of a node, and counts the snapshots that it holds until the flag is set.
 #[derive(Default)]
-struct Replicas(OnceLock<Host>, AtomicUsize);
+struct Replicas(OnceLock<Host>, AtomicUsize, watch::Sender<bool>);
 
 impl Replicas {
     fn host(&self) -> &Host {
@@ -71,11 +72,13 @@ impl Service for Replicas {
         from: NodeId,
         header: SnapshotHeader,
     ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
-        if header.shard > REPAIRED {
-            self.1.fetch_add(1, Ordering::SeqCst);
-            return Box::pin(std::future::pending());
-        }
-        Box::pin(self.host().begin_snapshot(from, header))
+        Box::pin(async move {
+            if header.shard > REPAIRED {
+                self.1.fetch_add(1, Ordering::SeqCst);
+                self.2.subscribe().wait_for(|is_released| *is_released).await.expect("the sender exists");
+            }
+            self.host().begin_snapshot(from, header).await
+        })
     }
 
     fn install_snapshot(&self, receiver: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>> {
@@ -199,27 +202,43 @@ async fn a_snapshot_that_does_not_arrive_is_offered_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repair_and_the_catalog_do_not_wait_for_the_slots_of_moves() {
+async fn moves_wait_for_a_slot_without_failing_and_delay_no_repair() {
     let (one, two) = leader_and_other(patient()).await;
     one.knows([(two.id, two.address.as_str())]);
-    let copy = async |shard: u64| {
+    let three = start(3, patient()).await;
+    three.knows([(two.id, two.address.as_str())]);
+    two.knows([(one.id, one.address.as_str()), (three.id, three.address.as_str())]);
+    let copy = async |from: &Node<Replicas>, shard: u64| {
         let (leader, learner) = (ReplicaId(2 * shard), ReplicaId(2 * shard + 1));
         let (sole, state) =
-            (Membership::sole_voter(leader, one.id), ShardState::new(CollectionId(1), Epoch(1)));
-        let created = one.service.host().create_replica(ShardId(shard), leader, &sole, state.initial_batch());
+            (Membership::sole_voter(leader, from.id), ShardState::new(CollectionId(1), Epoch(1)));
+        let created =
+            from.service.host().create_replica(ShardId(shard), leader, &sole, state.initial_batch());
         let replica = created.await.expect("created");
         let learner = MemberChange::AddLearner(learner, two.id);
         replica.change_membership(replica.membership(), vec![learner]).await.expect("added");
     };
     for shard in (REPAIRED.get() + 1..).take(SNAPSHOTS_AT_A_TIME + 1) {
-        copy(shard).await;
+        copy(&one, shard).await;
     }
     let (moves, receiver) = (|| two.service.1.load(Ordering::SeqCst), two.service.host());
     eventually(|| moves() == SNAPSHOTS_AT_A_TIME).await;
-    copy(REPAIRED.get()).await;
+    let refused = ShardId(2 * REPAIRED.get());
+    copy(&three, refused.get()).await;
+    let scheduler = three.service.host().scheduler();
+    // A task has a rate when its offer has lasted for two probes.
+    eventually(|| {
+        scheduler.tasks().iter().any(|task| task.shard == Some(refused) && task.bytes_per_s.is_some())
+    })
+    .await;
+    copy(&one, REPAIRED.get()).await;
     learn(&one, &two).await;
     eventually(|| receiver.shard(REPAIRED).is_some() && receiver.catalog().is_some()).await;
     assert_eq!(moves(), SNAPSHOTS_AT_A_TIME);
+    two.service.2.send_replace(true);
+    eventually(|| receiver.shard(refused).is_some()).await;
+    assert_eq!(three.network.snapshot_counts().failed.load(Ordering::Relaxed), 0);
+    three.stop().await;
     one.stop().await;
     two.stop().await;
 }

@@ -107,7 +107,13 @@ pub(in crate::tests) fn snapshot_parts() -> Vec<SnapshotPart> {
     };
     let chunk = Chunk::new(vec![(Bytes::from_static(b"key"), Bytes::from_static(b"value"))]);
     vec![
-        SnapshotPart::Start { hello: Box::new(hello()), clock: clock(), header, priority: None },
+        SnapshotPart::Start {
+            hello: Box::new(hello()),
+            clock: clock(),
+            header,
+            priority: None,
+            is_question: None,
+        },
         SnapshotPart::Chunk(chunk),
         SnapshotPart::End { chunks: 1 },
         SnapshotPart::Chunk(Chunk::of_blocks(Blocks {
