@@ -129,7 +129,8 @@ impl Codec {
             .filter(|size| *size <= CONTENT_BYTES_MAX);
         let size = size.ok_or_else(|| Error::damaged(name, "its size is not valid"))?;
         if content.capacity() < size as usize {
-            content = Vec::with_capacity(size as usize);
+            // The next file may be slightly larger.
+            content = Vec::with_capacity((size + size / 64) as usize);
         }
         content.clear();
         zstd::bulk::Decompressor::new()

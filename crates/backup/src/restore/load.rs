@@ -21,10 +21,11 @@ use crate::replay::Replay;
 use crate::{Error, Result};
 
 const LOADING: &str = "loading";
-/// A shard evaluates a batch within these limits in one piece. Eight batches hold a file, even if none is quite full.
-const BATCH_BYTES: usize = 2_100 << 10;
+const BATCH_BYTES: usize = 2 << 20;
 const BATCH_DOCUMENTS: usize = 5_000;
-const BATCHES_AT_A_TIME: usize = 4;
+/// A shard commits so many documents of a command at a time. Further ones would wait for another fsync, behind later batches.
+const SHARD_DOCUMENTS: usize = 1_000;
+const BATCHES_AT_A_TIME: usize = 6;
 const DISTANCE_MAX: Duration = Duration::from_millis(15);
 const JOURNAL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -92,7 +93,7 @@ pub(super) async fn load(
         let mut left = documents.into_iter().skip(known).peekable();
         let sending = async {
             while left.peek().is_some() {
-                let (batch, bytes) = take_batch(&mut left);
+                let (batch, bytes) = take_batch(&mut left, documents_max(target));
                 tally.add(&batch, target.is_ordered());
                 let took =
                     settle(&mut sent, if target.is_ordered() { 0 } else { BATCHES_AT_A_TIME - 1 }).await?;
@@ -124,9 +125,19 @@ async fn keep_distance(last: Instant, took: Duration) {
     }
 }
 
-fn take_batch(left: &mut Peekable<impl Iterator<Item = DocBuf>>) -> (Vec<DocBuf>, u64) {
+fn documents_max(target: &Target<'_>) -> usize {
+    match target.stored.shards().and_then(|shards| usize::try_from(shards).ok()) {
+        // Nothing overtakes the batches of a capped collection, and a time series has an order of its own.
+        _ if !target.has_unique_ids() => BATCH_DOCUMENTS,
+        // Hashes divide a batch only roughly.
+        Some(shards @ 2..) => shards.saturating_mul(SHARD_DOCUMENTS * 9 / 10).min(BATCH_DOCUMENTS),
+        _ => SHARD_DOCUMENTS,
+    }
+}
+
+fn take_batch(left: &mut Peekable<impl Iterator<Item = DocBuf>>, documents_max: usize) -> (Vec<DocBuf>, u64) {
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    while batch.len() < BATCH_DOCUMENTS
+    while batch.len() < documents_max
         && let Some(document) = left.next_if(|next| bytes == 0 || bytes + next.bytes().len() <= BATCH_BYTES)
     {
         bytes += document.bytes().len();
