@@ -15,6 +15,11 @@ use crate::OperationContext;
 
 /// How long an operation is retried after its first failure, unless its deadline is earlier.
 pub(crate) const RETRY_MS_MAX: u64 = 30_000;
+/// No primary stays in office for so long without its majority. So the shard was available during an attempt of this length, and the
+/// time for retries begins again when that primary is replaced.
+const SERVED_MIN: Duration = Duration::from_secs(10);
+/// How often that time begins again. The operation may be what makes its primaries fail.
+const RENEWALS_MAX: u32 = 8;
 /// The pause before the first retry. Each further pause is twice as long.
 const PAUSE_MS_MIN: u64 = 2;
 const PAUSE_MS_MAX: u64 = 50;
@@ -23,6 +28,8 @@ const REPEATS_AFTER_LOSS: u32 = 1;
 /// How long a request to the catalog is retried if that has long been without a quorum. Its nodes may be just coming back.
 const TRIAL_WITHOUT_QUORUM: Duration = Duration::from_secs(1);
 
+/// What an error says if a request to another node was given up for this reason.
+pub const PRIMARY_CHANGED: &str = "the shard's primary has changed";
 /// What an error says if a group has no primary.
 pub(super) const ADVICE: &str = "Run `psdb status` to see which nodes are down";
 /// How the error begins if the catalog has long been without a quorum.
@@ -121,6 +128,9 @@ impl<T: Send, F: Future<Output = Result<T>> + Send, A: FnMut() -> F + Send> Atte
 pub struct Retries {
     /// The time of the first failure.
     since: Option<MonoTime>,
+    /// The time of the last one.
+    last: Option<MonoTime>,
+    renewals_left: u32,
     pause_ms: u64,
     /// The number of lost connections that are still tolerated.
     losses_left: u32,
@@ -130,7 +140,14 @@ pub struct Retries {
 impl Retries {
     /// For writes, and for internal requests that cannot crash a node.
     pub fn of_write() -> Retries {
-        Retries { since: None, pause_ms: PAUSE_MS_MIN, losses_left: u32::MAX, needs_catalog: false }
+        Retries {
+            since: None,
+            last: None,
+            renewals_left: RENEWALS_MAX,
+            pause_ms: PAUSE_MS_MIN,
+            losses_left: u32::MAX,
+            needs_catalog: false,
+        }
     }
 
     /// For a client's read.
@@ -170,11 +187,22 @@ impl Retries {
         if error.code == Code::SOCKET_EXCEPTION {
             self.losses_left = self.losses_left.checked_sub(1).ok_or_else(|| given_up(&error))?;
         }
+        let was_long = self.last.replace(now).is_some_and(|last| now.since(last) >= SERVED_MIN);
+        if was_long && self.renewals_left > 0 && had_primary(&error) {
+            (self.since, self.renewals_left) = (None, self.renewals_left - 1);
+        }
         match now.since(*self.since.get_or_insert(now)) >= Duration::from_millis(RETRY_MS_MAX) {
             true => Err(error),
             false => Ok(()),
         }
     }
+}
+
+/// Whether a primary had the operation until it lost its role.
+fn had_primary(error: &Error) -> bool {
+    let is_replaced =
+        matches!(error.code, Code::PRIMARY_STEPPED_DOWN | Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE);
+    (is_replaced || error.message.contains(PRIMARY_CHANGED)) && !error.message.contains(ADVICE)
 }
 
 /// The error of a read that must not be repeated again. Drivers do not retry it either.
@@ -274,6 +302,18 @@ mod tests {
         );
         for other in [Error::bad_value("not a filter"), Error::new(Code::STALE_CONFIG, "s2 is sealed")] {
             assert_eq!(unavailable(&"shop.orders", other.clone()), other);
+        }
+    }
+
+    #[test]
+    fn a_long_operation_outlives_several_primaries() {
+        for (seconds_each, outlived) in [(60, 1 + RENEWALS_MAX as usize), (3, 10)] {
+            let mut attempts = Retries::of_write();
+            let mut is_retried = |failure: u64| {
+                let changed = Error::new(Code::HOST_UNREACHABLE, PRIMARY_CHANGED);
+                attempts.count(MonoTime(Duration::from_secs(failure * seconds_each)), changed).is_ok()
+            };
+            assert_eq!((0..100).take_while(|failure| is_retried(*failure)).count(), outlived);
         }
     }
 

@@ -24,7 +24,7 @@ use cluster::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
 use cluster::resolve::{ShardRef, name_of};
-use cluster::retry::graver;
+use cluster::retry::{PRIMARY_CHANGED, graver};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -363,7 +363,7 @@ impl ShardClient {
             biased;
             answer = call => answer,
             // A primary also changes when replicas move, so this is not counted as a lost connection.
-            () = moved => Err(PeerFailure::Unreachable("the shard's primary has changed".to_owned())),
+            () = moved => Err(PeerFailure::Unreachable(PRIMARY_CHANGED.to_owned())),
             reason = self.cancelled(cx) => Err(PeerFailure::Refused { error: reason.error(), primary: None }),
         };
         // A failure does not tell how long the write has waited for locks, so all of its time counts.
