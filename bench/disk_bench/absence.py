@@ -1,4 +1,4 @@
-"""One of three nodes is killed, misses replacements of orders, and returns. In the second round, the others are killed and restarted meanwhile.
+"""One of three nodes is killed, misses replacements of orders, and returns. Halfway, the others are killed and restarted.
 
 Invariant: a measurement fails unless the returned node has each replacement."""
 
@@ -31,7 +31,7 @@ def add_options(part: argparse.ArgumentParser) -> None:
     default = "(default: %(default)s)"
     part.set_defaults(measure=measure)
     part.add_argument("--megabytes", type=positive, default=4300, help=f"of orders {default}")
-    part.add_argument("--missed-megabytes", type=positive, default=1075, help=f"of orders that are replaced in each absence {default}")
+    part.add_argument("--missed-megabytes", type=positive, default=1075, help=f"of orders that are replaced in the absence {default}")
     part.add_argument("--shards", type=positive, default=12, help=default)
     part.add_argument("--memory-mib", type=positive, default=1024, help=f"of each node, with the page cache {default}")
     part.add_argument("--cache-mib", type=positive, default=256, help=f"each node's own cache {default}")
@@ -62,17 +62,16 @@ def await_all_nodes(orders: Orders) -> None:
     orders.collection.with_options(write_concern=WriteConcern(w=3)).update_many({"_id": {"$lt": BATCH}}, {"$inc": {"waits": 1}})
 
 
-def miss(cluster: Cluster, orders: Orders, count: int, has_failover: bool) -> Figures:
-    (*present, absent), version, figures = cluster, 1 + has_failover, {}
+def miss(cluster: Cluster, orders: Orders, count: int) -> Figures:
+    (*present, absent), version, figures = cluster, 1, {}
     await_all_nodes(orders)
     absent.kill()
     replace(orders, range(count // 2), version)
-    if has_failover:
-        for node in present:
-            node.kill()
-            began = time.monotonic()
-            node.start()
-            figures["a restart with half of the log, s"] = time.monotonic() - began
+    for node in present:
+        node.kill()
+        began = time.monotonic()
+        node.start()
+        figures["a restart with half of the log, s"] = time.monotonic() - began
     replace(orders, range(count // 2, count), version)
     time.sleep(SUMMED_S)
     figures["kept entries, MB"] = metric(present[0], "psdb_raft_log_kept_bytes") / 1e6
@@ -91,7 +90,7 @@ def miss(cluster: Cluster, orders: Orders, count: int, has_failover: bool) -> Fi
         until(lambda: client.bench.orders.count_documents({"_id": {"$lt": count}, "n": version}) == count, "all replacements")
     time.sleep(2 * SUMMED_S)
     figures["files of the Raft log afterwards, MB"] = usage.space_bytes(present[0].data / "raft") / 1e6
-    return {f"{'with' if has_failover else 'no'} failover: {name}": value for name, value in figures.items()}
+    return figures
 
 
 def measure(options: argparse.Namespace, _is_psdb: bool, directory: Path) -> Figures:
@@ -109,8 +108,5 @@ def measure(options: argparse.Namespace, _is_psdb: bool, directory: Path) -> Fig
         orders = Orders(client.bench.orders, options.megabytes)
         orders.collection.create_indexes(INDEXES)
         orders.load()
-        figures: Figures = {}
-        for has_failover in (False, True):
-            progress("an absence")
-            figures |= miss(cluster, orders, options.missed_megabytes * ORDERS_IN_A_MEGABYTE, has_failover)
-        return figures
+        progress("the absence")
+        return miss(cluster, orders, options.missed_megabytes * ORDERS_IN_A_MEGABYTE)

@@ -119,7 +119,6 @@ def queries(one_shard: Output, twelve: Output) -> Table:
         ["those that cost more than in MongoDB", "", "", *(str(sum(pair[side] > 1 for pair in ratios.values())) for side in (0, 1))],
         *map(row, ("find by _id", "newest 20", "2,000 documents of an index range", "scan with a plain filter", "$lookup by fields")),
         *(row(name, "worst: ") for name in worst(ratios)),
-        row(writes[0]),
     ]
     headline = {"CPU of ordinary queries as a share of MongoDB 7.0.34's, geometric mean, one shard / 12 shards": f"{mean} / {sharded_mean}"}
     return Table(["ms of CPU", "PSDB", "MongoDB", "ratio", "with 12 shards"], rows, headline)
