@@ -344,9 +344,8 @@ impl<'p> Packed<'p> {
         if self.kind != LZ4 {
             return self.unpack();
         }
-        let (length, compressed) = self.body.split_first_chunk()?;
-        buffer.resize(u32::from_le_bytes(*length) as usize, 0);
-        let length = lz4_flex::block::decompress_into(compressed, &mut buffer).ok()?;
+        buffer.resize(u32::from_le_bytes(*self.body.first_chunk()?) as usize, 0);
+        let length = lz4::block::decompress_to_buffer(&self.body, None, &mut buffer).ok()?;
         (length == buffer.len()).then(|| buffer.into())
     }
 
