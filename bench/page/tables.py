@@ -78,7 +78,7 @@ def slow_disk(output: Output) -> Table:
     return with_ratios(output)
 
 
-@measured_by("bench/disks --program {psdb} move")
+@measured_by(f"bench/disks --program {{psdb}} move {BASELINE}")
 def move(output: Output) -> Table:
     return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
 
