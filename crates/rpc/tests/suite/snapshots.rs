@@ -215,6 +215,7 @@ async fn moves_wait_for_a_slot_without_failing_and_delay_no_repair() {
         let created =
             from.service.host().create_replica(ShardId(shard), leader, &sole, state.initial_batch());
         let replica = created.await.expect("created");
+        eventually(|| replica.is_leader()).await;
         let learner = MemberChange::AddLearner(learner, two.id);
         replica.change_membership(replica.membership(), vec![learner]).await.expect("added");
     };
