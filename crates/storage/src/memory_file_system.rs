@@ -102,6 +102,12 @@ impl MemoryFileSystem {
         self.0.lock().written_bytes
     }
 
+    /// The bytes that files have beyond their durable sizes.
+    pub fn unsynced_bytes(&self) -> usize {
+        let beyond = |contents: &Contents| contents.visible.len().saturating_sub(contents.durable.len());
+        self.0.lock().names.values().flatten().map(|inode| beyond(&inode.lock())).sum()
+    }
+
     /// The file system as the process has left it when it crashed, or now. It has lost nothing yet.
     pub fn crash(&self) -> MemoryFileSystem {
         let mut state = self.0.lock();

@@ -203,7 +203,7 @@ impl Ingestion {
         }
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(FileWriter::create(&shared.files, self.space.clone())?),
+            none => none.insert(FileWriter::create(&shared.files, self.space.clone())?.synced_in_steps()),
         };
         let table = self.table.get_or_insert_with(|| {
             file.compress_for(self.name);

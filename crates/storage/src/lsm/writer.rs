@@ -25,6 +25,8 @@ const INDEX_BYTES_MAX: usize = 256 << 10;
 /// The index has shorter keys than this whole.
 const LONG_KEY_BYTES: usize = 256;
 const BUFFER_BYTES: usize = 256 << 10;
+/// See [`FileWriter::synced_in_steps`]. A multiple of the buffer.
+const SYNC_STEP_BYTES: u64 = 1 << 20;
 /// The most blocks that are stored without a try to compress them, because the ones before did not shrink.
 const UNTRIED_BLOCKS_MAX: u32 = 32;
 
@@ -39,6 +41,7 @@ pub(super) struct FileWriter {
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
+    syncs_in_steps: bool,
     space: Arc<Mutex<DiskReservation>>,
 }
 
@@ -81,8 +84,14 @@ impl FileWriter {
             compressor: None,
             buffer: Vec::new(),
             written: 0,
+            syncs_in_steps: false,
             space,
         })
+    }
+
+    /// Also fsyncs the file while it grows. The fsyncs of the Raft log would otherwise wait while the disk writes a whole file.
+    pub(super) fn synced_in_steps(self) -> FileWriter {
+        FileWriter { syncs_in_steps: true, ..self }
     }
 
     /// Compresses the next table as a keyspace wants it.
@@ -115,6 +124,10 @@ impl FileWriter {
     pub(super) fn finish(mut self) -> Result<()> {
         self.write_buffer()?;
         self.table_file.bytes.store(self.written, Ordering::Relaxed);
+        self.sync()
+    }
+
+    fn sync(&self) -> Result<()> {
         synced(&self.table_file.path(), self.file.sync())
     }
 
@@ -143,6 +156,9 @@ impl FileWriter {
             while let Some(filling) = rest.split_off(..BUFFER_BYTES - self.buffer.len()) {
                 self.buffer.extend_from_slice(filling);
                 self.write_buffer()?;
+                if self.syncs_in_steps && self.written.is_multiple_of(SYNC_STEP_BYTES) {
+                    self.sync()?;
+                }
             }
             self.buffer.extend_from_slice(rest);
         }

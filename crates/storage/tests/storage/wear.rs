@@ -305,6 +305,26 @@ fn an_ingestion_writes_each_byte_once() {
 }
 
 #[test]
+fn an_ingestion_syncs_a_large_file_while_it_grows() {
+    let system = MemoryFileSystem::default();
+    let file_system = Arc::new(system.clone());
+    let options = StoreOptions {
+        has_threads: false,
+        file_system,
+        table_bytes: 32 << 20,
+        block_bytes: 8 << 10,
+        ..small_store()
+    };
+    let store = DiskStore::open(Path::new(FOLDER), options).expect("it opens");
+    store.create_keyspace(keyspace(0)).expect("created");
+    for first in (0..3_000).step_by(100) {
+        store.ingest(keyspace(0), &puts(first..first + 100, 1_000), Purpose::Background).expect("ingested");
+        assert!(system.unsynced_bytes() <= 1 << 20, "{} after {first}", system.unsynced_bytes());
+    }
+    assert!(system.written_bytes() > 2 << 20);
+}
+
+#[test]
 fn an_ingestion_that_lacks_space_or_is_dropped_returns_its_space_and_is_never_adopted() {
     let (store, disk) = open();
     let ingest = |numbers| store.ingest(keyspace(0), &puts(numbers, 1_000), Purpose::Background);
