@@ -23,6 +23,8 @@ use crate::trace::Event;
 /// A replica that responds may lag by this many times the policy's limits, even after a release. Its entries may also cost this many
 /// snapshots. Otherwise each snapshot of a busy shard could be outdated when it arrives.
 const BEHIND_FACTOR: u64 = 8;
+/// That lag doubles whenever the writers have outrun such a replica, up to the node's budget of bytes and so many entries.
+const BEHIND_ENTRIES_MAX: u64 = 1 << 20;
 /// Snapshots are no longer throttled once this many times the kept entries would be released.
 const HURRY_FACTOR: u64 = 2;
 /// A snapshot counts as this many bytes of entries for each stored byte, because tables are compressed and entries are not.
@@ -47,12 +49,14 @@ pub(super) struct Keeping {
     opened: LogIndex,
     /// The durable index at the last look, if nothing before it was needed. Only a flush can then allow a compaction.
     settled: Option<LogIndex>,
+    /// [`BEHIND_FACTOR`], with its doublings since all members were last up to date.
+    behind_factor: u64,
 }
 
 impl Keeping {
     pub(super) fn new(truncated: LogIndex, applied: LogIndex) -> Keeping {
         let all = Need { after: truncated, except: None };
-        Keeping { inherited: all, found: all, opened: applied, settled: None }
+        Keeping { inherited: all, found: all, opened: applied, settled: None, behind_factor: BEHIND_FACTOR }
     }
 
     pub(super) fn end_term(&mut self) {
@@ -97,6 +101,9 @@ impl<M: StateMachine> Owner<M> {
         let stored = durable.max(self.keeping.opened);
         let kept_after = self.keep_up_to(stored);
         self.keeping.settled = kept_after.is_none().then_some(durable);
+        if kept_after.is_none() && self.keeping.found.except.is_none() && self.sending.is_empty() {
+            self.keeping.behind_factor = BEHIND_FACTOR;
+        }
         let end = kept_after.map_or(durable, |after| after.min(durable));
         // The engine copies its index of the remaining entries, so a long log shrinks in large steps.
         let mut gain = self.log_sizes.between(truncated, end);
@@ -109,6 +116,10 @@ impl<M: StateMachine> Owner<M> {
     }
 
     fn compact_to(&mut self, end: LogIndex) {
+        let is_outrun = |member| self.position_of(member).is_some_and(|index| index < end);
+        if self.group.leads() && self.responding().any(is_outrun) {
+            self.keeping.behind_factor = self.keeping.behind_factor.saturating_mul(2);
+        }
         let term =
             self.group.log().term_of(end).expect("an applied entry is in the log until it is compacted");
         self.group.log_mut().compact(end, term);
@@ -182,19 +193,29 @@ impl<M: StateMachine> Owner<M> {
         Some(need.after)
     }
 
-    /// On a leader, the last entry that a member has, or will have after its snapshot. `None` if nothing is kept for it.
-    fn has_up_to(&self, member: ReplicaId) -> Option<LogIndex> {
+    /// On a leader, the last entry that a member has, or will have after its snapshot. `None` if the log lacks the next one.
+    fn position_of(&self, member: ReplicaId) -> Option<LogIndex> {
         let (matched, inherited) = (self.group.matched(member)?, self.keeping.inherited);
         let assumed = (matched == LogIndex(0) && inherited.except != Some(member)).then_some(inherited.after);
         let mut known = [Some(matched), self.sending.index(member), assumed].into_iter().flatten();
-        let index = known.find(|index| *index >= self.group.log().truncated().0)?;
+        known.find(|index| *index >= self.group.log().truncated().0)
+    }
+
+    /// The position of a member for which entries are kept.
+    fn has_up_to(&self, member: ReplicaId) -> Option<LogIndex> {
+        let index = self.position_of(member)?;
         let is_close = || {
             let lag = self.log_sizes.between(index, self.shared.durable.index());
-            self.is_responding(member)
-                && !self.is_paused(member)
-                && !lag.reaches(self.usual_log().times(BEHIND_FACTOR))
+            self.is_responding(member) && !self.is_paused(member) && self.tolerates(lag)
         };
         (index >= self.shared.released.index() || is_close()).then_some(index)
+    }
+
+    fn tolerates(&self, lag: LogAmount) -> bool {
+        let is_within = |factor| !lag.reaches(self.usual_log().times(factor));
+        is_within(BEHIND_FACTOR)
+            || is_within(self.keeping.behind_factor)
+                && !lag.reaches(LogAmount { entries: BEHIND_ENTRIES_MAX, ..self.context.kept_max() })
     }
 
     fn usual_log(&self) -> LogAmount {

@@ -33,6 +33,10 @@ struct Sent {
 }
 
 impl Sending {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The last entry of the snapshot that a replica is being sent.
     pub(super) fn index(&self, to: ReplicaId) -> Option<LogIndex> {
         self.0.get(&to).map(|sent| sent.index)
@@ -72,7 +76,7 @@ impl Drop for Sending {
 impl<M: StateMachine> Owner<M> {
     /// Tells the attempts what has changed. Handles the answers of the attempts that have ended, and then forgets these.
     pub(super) fn end_snapshots(&mut self) -> storage::Result<()> {
-        if self.sending.0.is_empty() {
+        if self.sending.is_empty() {
             return Ok(());
         }
         let priorities: Vec<_> = self.sending.0.keys().map(|to| self.snapshot_priority(*to)).collect();

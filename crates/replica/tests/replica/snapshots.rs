@@ -86,6 +86,24 @@ async fn a_snapshot_becomes_urgent_while_the_log_still_has_the_entries_after_it(
     assert_eq!(cluster.keep_snapshots().len(), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_receiver_that_writers_have_outrun_may_lag_twice_as_far() {
+    let (cluster, first) = group_with_offer().await;
+    let (mut offers, mut attempts) = (vec![first], 0);
+    while let Some(offer) = offers.pop().filter(|_| attempts < 5) {
+        attempts += 1;
+        write(&cluster, 20 * LOG_ENTRIES).await;
+        let acknowledgement = cluster.install(LEADER, LEARNER, &offer).await;
+        cluster.node(LEADER).host.receive(LEARNER, SHARD, acknowledgement);
+        drop(offer);
+        settle().await;
+        offers = cluster.keep_snapshots();
+    }
+    assert_eq!(attempts, 3, "the log keeps 8, 16 and 32 times its usual entries");
+    let applied = |node| cluster.node(node).host.replicas()[0].applied;
+    assert_eq!(applied(LEARNER), applied(LEADER));
+}
+
 /// One for each pair.
 fn chunks(offer: &SnapshotOffer, after: Bytes) -> Vec<Chunk> {
     offer.chunks(after, 1).collect::<Result<_, _>>().expect("readable")
