@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(22));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(23));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +156,14 @@ pub enum Feature {
     JointBuilds,
     /// The catalog has the settings for the pace of background work, and nodes report their copies.
     BackgroundPace,
+    /// The targets of a reshard begin with tables, which no Raft entry has carried.
+    IngestedTargets,
+    /// Many shards of a collection split side by side, and writers that outrun a copy are slowed.
+    ParallelSplits,
+    /// Nodes report their CPU time and their capacity, and the catalog remembers why a collection was split.
+    CpuLoad,
+    /// The key directory is rebuilt gradually, shards under a placement key merge, and writes select by that key.
+    SmoothSwitches,
 }
 
 impl Feature {
@@ -214,6 +222,7 @@ impl Feature {
             | Feature::ResumedSnapshots
             | Feature::JointBuilds
             | Feature::BackgroundPace => 22,
+            Feature::IngestedTargets | Feature::ParallelSplits | Feature::CpuLoad | Feature::SmoothSwitches => 23,
         })
     }
 }
