@@ -439,6 +439,7 @@ fn first_birth(record: &CollectionRecord, has_buckets: bool) -> Option<Birth> {
     (!options.is_empty() || *shard_key != ["_id"] || log.switch.is_on()).then(|| Birth {
         since: first_epoch(),
         sources: Vec::new(),
+        groups: Vec::new(),
         collection: None,
         shard_key: shard_key.clone(),
         log_switch: log.switch,

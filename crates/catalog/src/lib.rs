@@ -55,8 +55,8 @@ pub use options::{
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
     IndexFailure, IndexState, KeptDrop, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
-    ReplicaPlacement, Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
-    SlowCause, Slowness,
+    ReplicaPlacement, Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap,
+    ShardPlacement, SlowCause, Slowness,
 };
 pub use search_index::{SearchIndexKind, SearchIndexRecord};
 pub use settings::{SettingChange, Settings};

@@ -5,6 +5,7 @@
 
 mod archive;
 mod balancer;
+mod groups;
 mod kept;
 mod key_choice;
 mod log;
@@ -29,7 +30,7 @@ pub use self::kept::KeptDrop;
 pub use self::key_choice::KeyChoice;
 pub(crate) use self::key_choice::key_names;
 pub use self::log::{CollectionLog, LogSwitch};
-pub use self::reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
+pub use self::reshard::{Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};
 use crate::{CollectionOptions, SearchIndexRecord};
 
@@ -474,6 +475,9 @@ pub struct Birth {
     pub since: Epoch,
     /// The shards that they replaced.
     pub sources: Vec<ShardId>,
+    /// The groups of the reshard, if it had several. Since cluster version 23.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<ReshardGroup>,
     /// The shard key of the sources.
     pub shard_key: Vec<String>,
     /// The indexes of the collection, except the one on `_id`.

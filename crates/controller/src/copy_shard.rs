@@ -196,6 +196,7 @@ impl ReshardCopies {
 struct Copier<'a> {
     copies: &'a ReshardCopies,
     collection: CollectionId,
+    /// Only the group of this source.
     reshard: Reshard,
     source: ShardHandle,
     targets: Vec<ShardRef>,
@@ -222,6 +223,7 @@ impl<'a> Copier<'a> {
         if now.paused {
             return Ok(None);
         }
+        let Some(reshard) = record.reshard_part(source.shard()) else { return Ok(None) };
         let driver = Driver { term: source.term(), run: copies.cluster.next_request().sequence };
         // The source may still record its changes for a reshard that was aborted just before this one began.
         copies.reopen_shard(&catalog, &source).await?;

@@ -414,7 +414,7 @@ fn first_state(record: &CollectionRecord, placement: &ShardPlacement) -> ShardSt
             let (shard, reached) = (*shard, Reached::default());
             Source { shard, driver: Driver::NONE, number: 0, reached }
         };
-        state.receiving = birth.sources.iter().map(source).collect();
+        state.receiving = birth.sources_of(placement.hashes).iter().map(source).collect();
         let index = |spec: &IndexSpec| ShardIndex::new(spec.clone(), IndexState::Ready);
         state.indexes = birth.indexes.iter().map(index).collect::<Vec<_>>().into();
         state.options = birth.options.clone();

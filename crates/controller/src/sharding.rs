@@ -261,7 +261,12 @@ impl Resharding {
                     targets.into_iter().take(1).collect(),
                 ),
                 false => {
-                    ReshardPlan::of_key(record, shards.iter().map(|shard| shard.shard).collect(), targets)
+                    let sources = shards.iter().map(|shard| shard.shard).collect();
+                    let plan = ReshardPlan::of_key(record, sources, targets);
+                    // Splits need not place the documents anew.
+                    let splits = ReshardPlan { shard_key: record.shard_key.clone(), ..plan.clone() };
+                    let may_split = catalog.has(Feature::ParallelSplits) && record.has_settled_placement();
+                    if may_split && splits.only_splits(record) { splits } else { plan }
                 }
             };
             Ok(ReshardPlan { shards_min: Some(least), ..plan })

@@ -18,10 +18,13 @@ pub(crate) type Copies<'a> = BTreeMap<ShardId, &'a ShardCopy>;
 /// Chooses the shards of the collection.
 pub(crate) fn choose_shards(record: &mut CollectionRecord, copies: &Copies<'_>, losses: &mut Vec<Loss>) {
     end_reshard(record, copies, losses);
-    for birth in record.births.clone().iter().rev().filter(|birth| !birth.sources.is_empty()) {
-        let is_target = |placement: &&ShardPlacement| placement.since == birth.since;
+    let births = record.births.clone();
+    let groups = births.iter().rev().flat_map(|birth| birth.each_group().map(move |group| (birth, group)));
+    for (birth, (hashes, former)) in groups {
+        let is_target =
+            |placement: &&ShardPlacement| placement.since == birth.since && hashes.includes(placement.hashes);
         let targets: Vec<&ShardPlacement> = record.shard_map.shards.iter().filter(is_target).collect();
-        let is_source = |placement: &&ShardPlacement| birth.sources.contains(&placement.shard);
+        let is_source = |placement: &&ShardPlacement| former.contains(&placement.shard);
         let mut sources: Vec<ShardPlacement> = record.retired.iter().filter(is_source).cloned().collect();
         sources.sort_by_key(|source| source.hashes.first);
         let range = HashRange::join(targets.iter().map(|target| target.hashes));

@@ -74,7 +74,7 @@ impl Catalog {
 
 /// Fails with `CannotSplit` (147) if a plan would break a rule of placement keys.
 pub(super) fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
-    let is_split = plan.shard_key == record.shard_key && plan.sources.len() == 1;
+    let is_split = plan.only_splits(record);
     let is_anew = plan.shard_key != record.shard_key
         && plan.targets.len() > 1
         && record.placed_ids() == Some(IndexState::Ready);

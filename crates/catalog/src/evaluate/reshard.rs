@@ -9,6 +9,8 @@
 //! 3. `Complete` from every source: it is sealed and completely copied. With the last one, the targets replace the
 //!    sources in the shard map, and the sources are retired: their replicas are removed.
 //!
+//! A reshard may consist of independent groups, such as the splits of many shards (`record::groups`). They take these steps together.
+//!
 //! `Abort`, at any step before the last, retires the targets, and the sources continue to serve.
 //!
 //! Invariants: exactly one shard of the shard map owns each hash. A collection has one reshard at a time. The hash
@@ -29,7 +31,7 @@ use crate::quorum::voters_among;
 use crate::state::{Counters, put_collection, put_counters};
 use crate::{
     Birth, Catalog, CollectionRecord, Failure, IndexSpec, IndexState, ReplicaPlacement, Reply, Reshard,
-    ReshardOutcome, ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement, placement,
+    ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement, placement,
 };
 
 impl Catalog {
@@ -50,7 +52,11 @@ impl Catalog {
             let message = "the collection was resharded since the proposer read the catalog";
             return Err(Error::new(Code::WRITE_CONFLICT, message));
         }
-        check_plan(self, &record, plan)?;
+        let mut groups = plan.groups(&record);
+        if groups.len() == 1 || !self.has(Feature::ParallelSplits) {
+            groups.clear();
+        }
+        check_plan(self, &record, plan, &groups)?;
         key_choice::check_plan(&record, plan)?;
         if changes_nothing(&record, plan) {
             if record.key_pattern != plan.key_pattern {
@@ -74,7 +80,7 @@ impl Catalog {
         let successor =
             (stamp.is_some() && self.is_worth_keeping(&record, occasion.time)).then_some(counters.collection);
         counters.collection = successor.map_or(counters.collection, CollectionId::next);
-        note_birth(&mut record, plan, has_buckets, successor);
+        note_birth(&mut record, plan, groups, has_buckets, successor);
         record.reshards += 1;
         let id = ReshardId(record.reshards);
         record.reshard = Some(Box::new(Reshard {
@@ -229,6 +235,7 @@ impl Catalog {
 fn note_birth(
     record: &mut CollectionRecord,
     plan: &ReshardPlan,
+    groups: Vec<ReshardGroup>,
     has_buckets: bool,
     collection: Option<CollectionId>,
 ) {
@@ -244,6 +251,7 @@ fn note_birth(
     record.births.push(Birth {
         since,
         sources,
+        groups,
         shard_key,
         indexes,
         options,
@@ -368,7 +376,12 @@ fn changes_nothing(record: &CollectionRecord, plan: &ReshardPlan) -> bool {
         && plan.options.as_ref().is_none_or(|options| *options == record.options)
 }
 
-fn check_plan(catalog: &Catalog, record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
+fn check_plan(
+    catalog: &Catalog,
+    record: &CollectionRecord,
+    plan: &ReshardPlan,
+    groups: &[ReshardGroup],
+) -> Result<()> {
     let refuse = |message: &str| Err(Error::new(Code::CANNOT_SPLIT, message));
     let shards = &record.shard_map.shards;
     let sources = sources(record, &plan.sources);
@@ -378,11 +391,16 @@ fn check_plan(catalog: &Catalog, record: &CollectionRecord, plan: &ReshardPlan) 
     if sources.len() != plan.sources.len() {
         return refuse("these shards do not exist any more");
     }
-    let Some(owned) = HashRange::join(sources.iter().map(|shard| shard.hashes)) else {
-        return refuse("only neighbours can be merged");
-    };
-    if HashRange::join(plan.targets.iter().copied()) != Some(owned) {
-        return refuse("the new shards must own the same hashes as the old ones");
+    if groups.is_empty() {
+        let Some(owned) = HashRange::join(sources.iter().map(|shard| shard.hashes)) else {
+            return refuse("only neighbours can be merged");
+        };
+        if HashRange::join(plan.targets.iter().copied()) != Some(owned) {
+            return refuse("the new shards must own the same hashes as the old ones");
+        }
+        if sources.len() > 1 && record.placement_key().is_some() && plan.only_splits(record) {
+            return refuse("several splits under a placement key need all nodes to run this release");
+        }
     }
     let changes_all = plan.shard_key != record.shard_key || plan.options.is_some();
     if changes_all && sources.len() != shards.len() {

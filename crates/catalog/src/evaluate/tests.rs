@@ -415,6 +415,29 @@ fn a_split_replaces_the_source_with_the_targets_when_it_is_copied() {
 }
 
 #[test]
+fn shards_that_are_no_neighbours_split_side_by_side_and_switch_together() {
+    let mut catalog = three_nodes();
+    begin(&mut catalog, &[100], 3).expect("begun");
+    finish(&mut catalog, &[100]);
+    let plan = ReshardPlan::of_splits(&record(&catalog), &[(ShardId(103), 3), (ShardId(101), 2)]);
+    let command = Command::BeginReshard { collection: CollectionId(1), reshards_seen: 1, plan };
+    let mut older = catalog.clone();
+    Arc::make_mut(&mut older.cluster).version = ClusterVersion(22);
+    assert_eq!(run(&mut older, &command).expect_err("refused").code, Code::CANNOT_SPLIT);
+    run(&mut catalog, &command).expect("begun");
+    let part =
+        |shard| record(&catalog).reshard_part(ShardId(shard)).map(|own| (own.sources, own.targets.len()));
+    assert_eq!(
+        [101, 102, 108].map(part),
+        [Some((vec![ShardId(101)], 2)), None, Some((vec![ShardId(103)], 3))]
+    );
+    finish(&mut catalog, &[101]);
+    assert_eq!(shards(&catalog), [101, 102, 103]);
+    finish(&mut catalog, &[101, 103]);
+    assert_eq!(shards(&catalog), [104, 105, 102, 106, 107, 108]);
+}
+
+#[test]
 fn only_adjacent_shards_can_be_merged() {
     let mut catalog = three_nodes();
     begin(&mut catalog, &[100], 4).expect("begun");

@@ -45,6 +45,15 @@ pub struct Reshard {
     pub stamp: Option<Stamp>,
 }
 
+/// Sources whose documents go only to the targets within their own hashes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReshardGroup {
+    /// The hashes that they own together.
+    pub hashes: HashRange,
+    /// The sources, in the order of the shard map.
+    pub sources: Vec<ShardId>,
+}
+
 /// The phase of a reshard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReshardPhase {
@@ -73,7 +82,7 @@ pub struct ReshardOutcome {
 /// The shards to replace, and their replacements.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReshardPlan {
-    /// Neighbouring shards in the order of the shard map. A new shard key needs all of them.
+    /// Shards in the order of the shard map. A new shard key needs all of them. Before cluster version 23, they must be neighbours.
     pub sources: Vec<ShardId>,
     /// The hash ranges of the targets, in order. Together, they equal those of the sources.
     pub targets: Vec<HashRange>,

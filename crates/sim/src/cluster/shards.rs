@@ -152,7 +152,7 @@ fn random_command(world: &World, choices: &ReshardChoices) -> ReshardCommand {
     if !choices.placements.is_empty() {
         match world.choose(8) {
             0..=3 => return ReshardCommand::Place(world.pick(choices.placements)),
-            4 => return ReshardCommand::Count(world.pick(&[2, 3, 5])),
+            4 => return ReshardCommand::Count(world.pick(&[2, 3, 4, 6])),
             _ => {}
         }
     }
