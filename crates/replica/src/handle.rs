@@ -25,6 +25,7 @@ use crate::inbox::{Control, InboxSender, Request};
 use crate::machine::{ReadView, StateMachine};
 use crate::membership::{MemberChange, Membership};
 use crate::metrics::count;
+use crate::pace::Bill;
 use crate::shared::{Shared, nanos};
 
 /// How long [`ReplicaHandle::changed`] takes on a replica that has ended.
@@ -283,7 +284,8 @@ impl<M: StateMachine> ReplicaHandle<M> {
     pub async fn write_internal(&self, command: M::Command) -> base::Result<M::Reply> {
         let (answer, answered) = oneshot::channel();
         // Only a full queue keeps the command in this future, which callers copy.
-        match self.owner.commands.try_send(Request { command, answer, deferral: None }) {
+        match self.owner.commands.try_send(Request { command, answer, deferral: None, bill: Bill::current() })
+        {
             Ok(()) => {}
             Err(TrySendError::Full(request)) => {
                 let sent = Box::pin(self.owner.commands.send(request)).await;

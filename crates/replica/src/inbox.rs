@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::machine::StateMachine;
 use crate::membership::{MemberChange, Membership};
+use crate::pace::Bill;
 use crate::shared::ReadLease;
 
 /// Commands evaluated in one turn at most.
@@ -26,6 +27,8 @@ pub(crate) struct Request<M: StateMachine> {
     pub(crate) command: M::Command,
     pub(crate) answer: Answer<M::Reply>,
     pub(crate) deferral: Option<Box<Deferral>>,
+    /// Where its CPU time counts, if it is background work.
+    pub(crate) bill: Option<Bill>,
 }
 
 /// What a command has once it was deferred (`owner::deferred`).

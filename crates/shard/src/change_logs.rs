@@ -15,6 +15,7 @@ use query::change_log::{self, ArchiveBatch, LogPage, TrimLimits};
 use query::evaluate::ShardCommand;
 use replica::activity::ChangeNumber;
 use replica::bugs::Bug;
+use replica::pace::Kind;
 
 /// The longest time for which a request for a report is held.
 const HOLD_MAX: Duration = Duration::from_secs(10);
@@ -155,6 +156,7 @@ impl LogReader {
     /// Adds records to the archive. Fails with `OutOfDiskSpace` (14031).
     pub(crate) async fn archive_here(&self, archive: &ShardHandle, batch: Box<ArchiveBatch>) -> Result<()> {
         archive.check_space(|| storage::Purpose::Background)?;
-        archive.write_internal(ShardCommand::Archive(batch)).await.map(drop)
+        let write = archive.write_internal(ShardCommand::Archive(batch));
+        self.cluster.host.scheduler().serve(Kind::Archive, write).await.map(drop)
     }
 }

@@ -22,6 +22,7 @@
 // What several jobs use.
 pub mod target;
 mod disk_space;
+mod pace;
 mod other_shards;
 pub mod views;
 pub mod executor;

@@ -9,6 +9,9 @@ use crate::OperationContext;
 /// Limit of the steps of a read on the serving threads: about half a millisecond.
 const SERVING_STEPS_MAX: u64 = 10_000;
 
+/// A slice costs at least as much as so many small operations.
+const SLICE_OPERATIONS: usize = 2;
+
 impl Cluster {
     /// Runs a task on the query threads, where it may compute for any time between two awaits.
     pub fn spawn_query(&self, task: BoxFuture<'static, ()>) {
@@ -37,6 +40,7 @@ impl Cluster {
     /// Called between two slices of a long operation. Yields, moves the operation to the query threads if necessary,
     /// and fails if it was cancelled or its deadline has passed.
     pub async fn yield_and_check_deadline(&self, cx: &OperationContext) -> Result<()> {
+        self.host.scheduler().count_work(|| SLICE_OPERATIONS);
         if cx.offload.is_serving() {
             self.offload(cx).await;
         } else {

@@ -22,6 +22,7 @@ use crate::inbox::Answers;
 use crate::machine::{EvaluateContext, StateMachine};
 use crate::metrics::count;
 use crate::overlay::{Overlay, OverlayReader};
+use crate::pace::write_cost;
 use crate::trace::Event;
 
 /// An entry of this size takes no further command. So only its last command can make it too large.
@@ -74,6 +75,7 @@ impl<M: StateMachine> Owner<M> {
             let (cx, mut batch) = (self.context_of(&draft), KvBatch::default());
             let mut misses =
                 request.deferral.as_mut().map_or_else(Misses::default, |own| std::mem::take(&mut own.misses));
+            let began = request.bill.as_ref().map(|_| self.context.scheduler.thread_time());
             let evaluated = catch_unwind(AssertUnwindSafe(|| {
                 let reply = misses.collect(|| {
                     if request.deferral.as_ref().is_some_and(|deferral| deferral.is_last()) {
@@ -84,6 +86,10 @@ impl<M: StateMachine> Owner<M> {
                 assert!(reply.is_err() || !misses.need_load(), "an evaluation has ignored a failed read");
                 reply
             }));
+            if let Some((bill, began)) = request.bill.as_ref().zip(began) {
+                let taken = self.context.scheduler.thread_time().saturating_sub(began);
+                bill.add(taken + write_cost(batch.ops.len(), batch.size_bytes()));
+            }
             if evaluated.is_ok() && misses.need_load() {
                 self.defer(request, misses, view.clone(), cx);
                 continue;

@@ -83,7 +83,7 @@ impl<M: StateMachine> Owner<M> {
         }
         if let Some(command) = idle_until.and_then(M::upkeep) {
             let (answer, _) = tokio::sync::oneshot::channel();
-            self.inbox.commands.waiting.push(Request { command, answer, deferral: None });
+            self.inbox.commands.waiting.push(Request { command, answer, deferral: None, bill: None });
         }
     }
 }

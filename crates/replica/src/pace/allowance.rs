@@ -62,9 +62,4 @@ impl Allowance {
     pub(super) fn cores(&self, share: f64) -> f64 {
         self.left.max(share * self.available)
     }
-
-    /// The most CPU seconds that one thread can have used in this time.
-    pub(super) fn cpu_s_within(&self, elapsed: Duration) -> f64 {
-        elapsed.as_secs_f64() * self.available.min(1.0)
-    }
 }

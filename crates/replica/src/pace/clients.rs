@@ -5,26 +5,20 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// Clients count as served from this many operations a second. The cluster's own operations are fewer.
+use super::bill::Bill;
+
+/// Clients count as served from this many small operations a second, or from heavy ones that cost as much. The cluster's own operations are fewer.
 const SERVED_PER_S: f64 = 50.0;
 const COUNT_MAX: u32 = 256;
-
-tokio::task_local! {
-    static IN_BACKGROUND: ();
-}
-
-/// Runs work whose operations are not those of clients.
-pub(super) fn uncounted<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    IN_BACKGROUND.scope((), work)
-}
 
 #[derive(Default)]
 pub(super) struct ClientOperations(AtomicU32);
 
 impl ClientOperations {
-    pub(super) fn count(&self) {
-        if self.0.load(Ordering::Relaxed) < COUNT_MAX && IN_BACKGROUND.try_with(|()| ()).is_err() {
-            self.0.fetch_add(1, Ordering::Relaxed);
+    #[inline]
+    pub(super) fn count(&self, operations: impl FnOnce() -> usize) {
+        if self.0.load(Ordering::Relaxed) < COUNT_MAX && Bill::current().is_none() {
+            self.0.fetch_add(operations().min(COUNT_MAX as usize) as u32, Ordering::Relaxed);
         }
     }
 

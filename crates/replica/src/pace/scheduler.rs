@@ -16,6 +16,7 @@ use super::clients::ClientOperations;
 use super::kind::{Kind, Priority};
 use super::ledger::{Account, Ledger};
 use super::progress::{Counter, TaskStatus};
+use super::throttle::Throttles;
 
 /// How often the allowance is decided. A waiting task asks again after this time.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -23,8 +24,8 @@ const PERIOD: Duration = Duration::from_millis(100);
 const MEMORY: Duration = Duration::from_secs(2);
 /// A timer would round a shorter wait up. It is added to the next one.
 const WAIT_MIN: Duration = Duration::from_millis(1);
-/// A step that has waited for an election must not stop its task for minutes.
-const AWAITED_MAX: Duration = Duration::from_secs(2);
+/// A step that has waited for an election must not make its task rest for minutes.
+const STEP_MAX: Duration = Duration::from_secs(2);
 /// The time of [`Priority::Idle`] costs so many times as much.
 const IDLE_PRICE: f64 = 10.0;
 /// It also rests so many times as long as its step took. That leaves the disk to clients that are too few to be noticed.
@@ -72,6 +73,7 @@ pub struct Totals {
 pub struct Scheduler {
     meter: OnceLock<Arc<dyn CpuMeter>>,
     operations: ClientOperations,
+    throttles: Throttles,
     state: Mutex<State>,
 }
 
@@ -84,9 +86,8 @@ pub(super) struct Record {
     shard: Option<ShardId>,
     pub(super) peer: Option<NodeId>,
     pub(super) priority: Priority,
-    /// The CPU time of the current step, and how long others have worked for it.
+    /// The CPU time of the current step.
     pub(super) computed: Duration,
-    pub(super) awaited: Duration,
     /// What is done, and the total.
     pub(super) progress: Option<(Counter, u64)>,
     pub(super) is_shown: bool,
@@ -135,7 +136,7 @@ impl Default for State {
 const LISTED: &str = "a task is listed until it is dropped";
 
 impl Scheduler {
-    /// Sets the meter, once. Without one, tasks get the guaranteed share of one core, and only what they wait for counts.
+    /// Sets the meter, once. Without one, tasks get the guaranteed share of one core, and only the estimates for their writes count.
     pub fn measure_with(&self, meter: Arc<dyn CpuMeter>) {
         self.meter.get_or_init(|| meter);
     }
@@ -185,17 +186,28 @@ impl Scheduler {
 
     /// Notes a read or a command of a client.
     pub(crate) fn count_operation(&self) {
-        self.operations.count();
+        self.operations.count(|| 1);
+    }
+
+    /// Notes that a client's operation does the work of so many small ones.
+    #[inline]
+    pub fn count_work(&self, operations: impl FnOnce() -> usize) {
+        self.operations.count(operations);
+    }
+
+    /// What delays the writers that outrun a copy.
+    pub fn throttles(&self) -> &Throttles {
+        &self.throttles
     }
 
     /// Notes an entry that a leader has sent. Its clients wait for this node too.
     pub(crate) fn count_entry(&self, bytes: usize) {
         if (1..=CLIENT_ENTRY_BYTES_MAX).contains(&bytes) {
-            self.operations.count();
+            self.count_operation();
         }
     }
 
-    pub(super) fn thread_time(&self) -> Duration {
+    pub(crate) fn thread_time(&self) -> Duration {
         self.meter.get().map_or(Duration::ZERO, |meter| meter.thread_time())
     }
 
@@ -208,7 +220,6 @@ impl Scheduler {
             peer: None,
             priority: kind.priority(),
             computed: Duration::ZERO,
-            awaited: Duration::ZERO,
             progress: None,
             is_shown: true,
             turn: state.now,
@@ -232,15 +243,14 @@ impl Scheduler {
     pub(super) fn end_step(&self, id: TaskId, bytes: u64) {
         let state = &mut *self.current();
         let task = state.tasks.get_mut(&id).expect(LISTED);
-        let (computed, awaited) = (std::mem::take(&mut task.computed), std::mem::take(&mut task.awaited));
-        let cpu_s = computed.as_secs_f64() + state.allowance.cpu_s_within(awaited.min(AWAITED_MAX));
+        let cpu_s = std::mem::take(&mut task.computed).as_secs_f64();
         // Urgent work counts like that of clients: other tasks cannot have its time.
         if task.priority != Priority::Urgent {
             state.counted_s += cpu_s;
         }
         let (price, rest_factor) =
             if task.priority == Priority::Idle { (IDLE_PRICE, IDLE_REST_FACTOR) } else { (1.0, 0) };
-        task.turn = state.now + (state.now - task.turn).min(AWAITED_MAX) * rest_factor;
+        task.turn = state.now + (state.now - task.turn).min(STEP_MAX) * rest_factor;
         state.time.charge(&mut task.time_account, task.priority, cpu_s * price);
         if task.kind.has_ceiling() && bytes > 0 {
             state.bytes.charge(&mut task.byte_account, task.priority, bytes as f64);

@@ -2,12 +2,13 @@
 //!
 //! Always holds: a task is in the status until its last clone is dropped, or it is hidden.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use base::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use super::clients::uncounted;
+use super::bill::{Bill, write_cost};
 use super::kind::{Kind, Priority};
 use super::progress::Counter;
 use super::scheduler::{Record, Scheduler, TaskId};
@@ -32,6 +33,15 @@ impl Scheduler {
     pub fn begin(self: &Arc<Self>, kind: Kind, shard: Option<ShardId>) -> Task {
         Task(Arc::new(Listing { scheduler: Arc::clone(self), id: self.add(kind, shard) }))
     }
+
+    /// Does one step of a task that may be another node's, and delays the result until this node has paid for it.
+    pub async fn serve<F: Future>(self: &Arc<Self>, kind: Kind, work: F) -> F::Output {
+        let task = self.begin(kind, None);
+        task.hide();
+        let result = task.wait_for(work).await;
+        task.pace(0).await;
+        result
+    }
 }
 
 impl Task {
@@ -44,17 +54,22 @@ impl Task {
         result
     }
 
-    /// Waits for work that owner loops or other threads do for this task, and counts its duration. Its reads and writes do not count as clients'.
-    /// The work must not wait for another task, or each would pay for the other's pauses.
+    /// Waits for work, and counts its CPU time on this thread and in this node's owner loops (`bill`). Its reads and writes do not count as
+    /// clients'. What other nodes do is free, unless they [`Scheduler::serve`] it.
     pub fn wait_for<F: Future>(&self, work: F) -> impl Future<Output = F::Output> {
+        let bill = Bill::default();
         // The future of an `async fn` would have room for `work` twice.
-        let work = Box::pin(uncounted(work));
+        let mut work = Box::pin(bill.clone().cover(work));
         async move {
-            let began = Instant::now();
-            let result = work.await;
-            self.with(|task| task.awaited += began.elapsed());
+            let result = poll_fn(|context| self.run(|| work.as_mut().poll(context))).await;
+            self.with(|task| task.computed += bill.total());
             result
         }
+    }
+
+    /// Counts what one replica needs for changes that the task sends to shards on any nodes.
+    pub fn add_writes(&self, keys: usize, bytes: usize) {
+        self.with(|task| task.computed += write_cost(keys, bytes));
     }
 
     /// Ends a step that has read or sent so many bytes, and waits until the next one may begin.
@@ -90,7 +105,7 @@ impl Task {
         self.with(|task| task.priority = priority);
     }
 
-    /// Its priority now.
+    /// Its current priority.
     pub fn priority(&self) -> Priority {
         self.with(|task| task.priority)
     }

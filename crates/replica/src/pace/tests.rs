@@ -7,7 +7,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CpuMeter, CpuUse, Kind, Limits, Priority, Scheduler, Task};
+use super::{Bill, CpuMeter, CpuUse, Kind, Limits, Priority, Scheduler, Task};
 
 const STEP: Duration = Duration::from_millis(4);
 const STEP_BYTES: u64 = 100_000;
@@ -124,6 +124,23 @@ async fn tasks_take_what_is_left_or_their_share() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_pays_for_the_work_of_owner_loops_and_not_for_their_queues() {
+    let node = Node::new(Load { cores: 0.5, ..SATURATED });
+    let (task, began, mut steps) = (node.task(Priority::Routine), Instant::now(), 0);
+    while began.elapsed() < RUN {
+        node.scheduler.count_work(|| 100);
+        let command = async {
+            sleep(5 * STEP).await;
+            Bill::current().expect("it works for a task").add(STEP);
+        };
+        task.wait_for(command).await;
+        task.pace(0).await;
+        steps += 1;
+    }
+    assert_near((STEP * steps).div_duration_f64(RUN), 0.1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_share_can_be_changed() {
     let node = Node::new(SATURATED);
     for (share_percent, expected) in [(5, 0.1), (40, 0.8), (100, 1.0)] {
@@ -178,6 +195,9 @@ async fn stalled_clients_are_not_gone_and_a_task_is_no_client() {
         (0..100).for_each(|_| node.scheduler.count_entry(entry_bytes));
         assert_eq!(has_clients_after(100).await, are_clients);
     }
+    assert!(!has_clients_after(3_000).await);
+    node.scheduler.count_work(|| 250);
+    assert!(has_clients_after(1_000).await, "one heavy operation is enough");
     // After an idle night, the operations may be those of the morning or of the evening before.
     operate();
     assert!(has_clients_after(8 * 3_600_000).await && !has_clients_after(100).await);

@@ -302,6 +302,9 @@ impl Participant {
             }
             _ => None,
         };
+        if let Some(changes) = &changes {
+            crate::pace::admit_changes(&self.cluster, cx, shard_ref, changes).await;
+        }
         let is_prepare = matches!(step, TransactionStep::Prepare(_));
         let is_last = matches!(step, TransactionStep::Commit(_) | TransactionStep::Resolve(_));
         let changes =

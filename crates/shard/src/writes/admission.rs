@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use base::limits::MULTI_WRITE_BATCH;
 use base::{MonoTime, Result};
+use cluster::resolve::ShardRef;
 use parking_lot::Mutex;
+use query::evaluate::Statement;
 
 use super::Writer;
 use super::statements::WriteContext;
@@ -73,8 +75,22 @@ impl Admission {
 }
 
 impl Writer {
-    /// Waits until a bulk write may go on.
-    pub(super) async fn admit(&self, context: &WriteContext<'_>, documents: usize) -> Result<()> {
+    /// Waits until a bulk write may go on, or any write to a shard that is being copied.
+    pub(super) async fn admit(
+        &self,
+        context: &WriteContext<'_>,
+        shard_ref: &ShardRef,
+        statements: &[Statement],
+        documents: usize,
+    ) -> Result<()> {
+        if shard_ref.record.reshard.is_some() {
+            crate::pace::admit_statements(&self.cluster, context.cx, shard_ref, statements, documents)
+                .await?;
+        }
+        if documents < BULK_DOCUMENTS {
+            return Ok(());
+        }
+        self.cluster.pulse.note_bulk(shard_ref.record.id);
         let (delays, now) = (self.cluster.pulse.delays_felt(), self.cluster.clock.monotonic());
         let wait = self.admission.wait(&context.namespace.database, documents, delays, now);
         if !wait.is_zero() {

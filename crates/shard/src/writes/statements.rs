@@ -567,10 +567,12 @@ impl Writer {
         prepared: Option<PreparedChanges>,
     ) -> Result<Vec<StatementResult>> {
         let documents = statements.iter().map(|statement| candidates(statement).len().max(1)).sum();
+        crate::pace::count_statements(&self.cluster, &statements, documents);
         // A transaction may hold locks, so it goes first.
-        if documents >= BULK_DOCUMENTS && context.cx.at.writes().is_none() {
-            self.cluster.pulse.note_bulk(shard_ref.record.id);
-            self.admit(context, documents).boxed().await?;
+        if (documents >= BULK_DOCUMENTS || shard_ref.record.reshard.is_some())
+            && context.cx.at.writes().is_none()
+        {
+            self.admit(context, shard_ref, &statements, documents).boxed().await?;
         }
         let request = WriteRequest {
             namespace: context.namespace.clone(),
