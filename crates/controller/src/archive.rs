@@ -1,12 +1,15 @@
 //! Moves the change log of an ended shard to the archive of its database: of the source of a reshard, or of a dropped collection.
+//! A large log of a source stays where it is, as long as it can (`in_place`).
 //!
 //! The node of the shard's primary does it, and the next one starts again. Always holds: the catalog records the end only when the
 //! log is final. The replicas are removed after that record, so a reader finds the events in them or in the archive, or learns that
 //! they are lost.
 
+mod in_place;
 mod replace;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use base::versions::Feature;
@@ -41,6 +44,7 @@ pub(crate) struct Archiver {
     client: Arc<ShardClient>,
     resolver: Arc<Resolver>,
     transfers: Arc<Transfers>,
+    vacates_small: AtomicBool,
 }
 
 impl Archiver {
@@ -57,6 +61,7 @@ impl Archiver {
             client: Arc::clone(client),
             resolver: Arc::clone(resolver),
             transfers: Arc::clone(transfers),
+            vacates_small: AtomicBool::new(false),
         }
     }
 
@@ -104,6 +109,9 @@ impl Archiver {
     }
 
     async fn archive(self: &Arc<Self>, collection: CollectionId, replica: &ShardHandle) -> Result<()> {
+        if self.leaves_in_place(replica).await? {
+            return Ok(());
+        }
         let (shard, (mut view, mut state)) = (replica.shard(), replica.read_internal().await?);
         let is_skipped = match state.prepared.is_empty() {
             true => self.cluster.has_bug(Bug::RemoveWithCommitRecord),
@@ -189,13 +197,15 @@ impl Archiver {
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         let task = self.cluster.host.scheduler().begin(Kind::Archive, Some(shard));
         loop {
-            let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));
+            let (cluster, view, reading) = (Arc::clone(&self.cluster), Arc::clone(&view), task.clone());
             let bytes_wanted = self.transfers.archive_bytes(self.ended_logs(collection));
             let read = |offload: offload::Offload| async move {
                 offload.leave(u64::MAX).await;
                 cluster.step(
                     holder,
-                    change_log::archive_batch(&view, log, shard, after, bytes_wanted).map_err(Failure::from),
+                    reading
+                        .run(|| change_log::archive_batch(&view, log, shard, after, bytes_wanted))
+                        .map_err(Failure::from),
                 )
             };
             let batch =

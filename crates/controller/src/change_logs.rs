@@ -172,12 +172,18 @@ impl ChangeLogs {
         let is_copied = |replica: &ShardHandle| {
             catalog.placement(replica.shard()).is_some_and(|(record, _)| catalog.is_outdated_archive(record))
         };
-        let sizes = replicas.iter().filter(|(replica, _)| !is_copied(replica)).map(|(_, logs)| logs.bytes);
-        let share = share_of(sizes.collect(), self.node_bytes_max(catalog));
+        let sizes = |is_vacated: bool| {
+            let own = replicas
+                .iter()
+                .filter(|(replica, _)| replica.state().is_vacated == is_vacated && !is_copied(replica));
+            Vec::from_iter(own.map(|(_, logs)| logs.bytes))
+        };
+        let (share, vacated_share) = shares_of(sizes(false), sizes(true), self.node_bytes_max(catalog));
         let shard_bytes_max = bytes_of(catalog, CHANGE_LOG_SHARD_MIB);
         let exceeding = |(replica, logs): &(ShardHandle, Measured)| {
             let (record, placement) = catalog.placement(replica.shard())?;
             let is_led = self.cluster.is_here(replica);
+            let share = if replica.state().is_vacated { vacated_share } else { share };
             let share = if is_copied(replica) { self.node_bytes_max(catalog) } else { share };
             let bytes_max = if is_led && !record.is_archive() { share.min(shard_bytes_max) } else { share };
             let is_due =
@@ -283,6 +289,14 @@ fn bytes_of(catalog: &Catalog, mebibytes: Number) -> u64 {
     u64::from(catalog.settings().number(mebibytes).unsigned_abs()) << 20
 }
 
+/// The most bytes for each of the logs in use, and for each of a vacated shard. The latter have the oldest events, so together they get
+/// only one share, like an archive.
+fn shares_of(mut sizes: Vec<u64>, vacated: Vec<u64>, bytes_max: u64) -> (u64, u64) {
+    sizes.push(vacated.iter().sum());
+    let share = share_of(sizes, bytes_max);
+    (share, share_of(vacated, share))
+}
+
 /// The most bytes that each log may keep, so that all have at most `bytes_max` together. Small ones keep everything.
 fn share_of(mut sizes: Vec<u64>, bytes_max: u64) -> u64 {
     sizes.sort_unstable();
@@ -311,5 +325,7 @@ mod tests {
         assert_eq!(share_of(vec![10, 30, 60], 100), u64::MAX);
         assert_eq!(share_of(vec![10, 30, 61], 100), 60);
         assert_eq!(share_of(vec![500, 10, 300], 100), 45);
+        assert_eq!(shares_of(vec![10, 10], vec![60, 60], 100), (80, 40));
+        assert_eq!(shares_of(vec![90], vec![60, 60], 100), (50, 25));
     }
 }

@@ -34,7 +34,9 @@ async fn round(cluster: Arc<Cluster>, deciding: oneshot::Sender<()>) {
         now: cluster.clock.monotonic(),
         unused: Duration::from_secs(catalog.settings().number(COLUMNS_UNUSED_SECONDS).unsigned_abs().into()),
         is_allowed: &|keyspace: KeyspaceName| {
-            catalog.settings().flag(COLUMNS_ENABLED) && store.contains(keyspace).unwrap_or(true)
+            catalog.settings().flag(COLUMNS_ENABLED)
+                && store.contains(keyspace).unwrap_or(true)
+                && cluster.host.shard(keyspace.shard).is_none_or(|replica| !replica.state().is_vacated)
         },
     });
     drop((catalog, deciding));

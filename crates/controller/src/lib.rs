@@ -146,6 +146,11 @@ impl Controller {
         self.reconciler.index_builds.use_tiny_runs();
     }
 
+    /// Lets replaced shards keep small change logs for a moment, as they keep large ones. For tests.
+    pub fn vacate_small_shards(&self) {
+        self.reconciler.archiver.vacate_small_shards();
+    }
+
     /// A controller without tasks. [`Controller::keep_reconciled`] must run in the background.
     pub fn new(
         cluster: &Arc<Cluster>,

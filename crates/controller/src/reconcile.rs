@@ -64,7 +64,7 @@ pub(crate) struct Reconciler {
     shards: Arc<ShardService>,
     disk_space: Arc<DiskSpace>,
     resolver: Arc<Resolver>,
-    archiver: Arc<Archiver>,
+    pub(crate) archiver: Arc<Archiver>,
     reshard_copies: Arc<ReshardCopies>,
     change_logs: Arc<ChangeLogs>,
     pub(crate) index_builds: Arc<IndexBuilds>,

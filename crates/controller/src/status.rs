@@ -96,6 +96,9 @@ impl Status {
             let mut status = replica_status(&replica, collection).await;
             status.insert("preparedTransactions", number(replica.state().prepared.len() as u64));
             status.insert("stagedTransactions", number(replica.state().staged.len() as u64));
+            if replica.state().is_vacated {
+                status.insert("vacated", true);
+            }
             if let Some(held) = held(&replica).await {
                 status.extend(held);
             }

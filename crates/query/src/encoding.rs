@@ -50,6 +50,20 @@ pub const TAG_COLUMNS: u8 = b'v';
 /// Tag of the index entries of its sources.
 pub const TAG_SOURCE: u8 = b'n';
 
+/// The tags that a vacated shard has deleted: those of documents, and of all that is derived from them.
+pub const VACATED_TAGS: [u8; 10] = [
+    TAG_BUCKET,
+    TAG_CHANGE,
+    TAG_DOCUMENT,
+    TAG_FORMER,
+    TAG_INDEX,
+    TAG_LOOSE,
+    TAG_SOURCE,
+    TAG_ORDER,
+    TAG_COLUMNS,
+    TAG_STRAYS,
+];
+
 /// Key of the shard's state.
 pub const STATE_KEY: &[u8] = b"mstate";
 /// Key of the shard's open transactions, if its state does not contain them.

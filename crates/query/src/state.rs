@@ -39,6 +39,9 @@ pub struct ShardState {
     pub shard_key: ShardKey,
     /// Whether the shard is sealed: it does not serve clients, because other shards are about to replace it, or it was dropped.
     pub sealed: bool,
+    /// Whether it was replaced, has deleted its documents and indexes, and stays only for its change log. Since cluster version 23.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_vacated: bool,
     /// The reshard for which the shard writes change notes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub noting: Option<ReshardId>,
@@ -263,6 +266,7 @@ impl ShardState {
             epoch,
             shard_key: ShardKey::on_id(),
             sealed: false,
+            is_vacated: false,
             noting: None,
             receiving: Vec::new(),
             origins: Arc::default(),
@@ -292,6 +296,11 @@ impl ShardState {
     /// Whether the shard is sealed because its collection was dropped.
     pub fn is_closed(&self) -> bool {
         self.sealed && self.noting.is_none()
+    }
+
+    /// Whether a reshard has sealed the shard, and no transaction needs it any more.
+    pub fn may_be_vacated(&self) -> bool {
+        self.sealed && self.noting.is_some() && self.is_settled() && !self.has_open_transactions()
     }
 
     /// Whether the shard takes part in transactions whose outcome some shard does not know, or has not written yet.

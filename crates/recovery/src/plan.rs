@@ -205,6 +205,10 @@ fn survivors<'a>(reports: &[&Report], catalog: &'a Catalog) -> Result<Vec<&'a No
 fn best_copies<'a>(reports: &[&'a Report], bug: InjectedBug) -> Copies<'a> {
     let mut best = Copies::new();
     for copy in reports.iter().flat_map(|report| &report.shards) {
+        // It stands for a removed replica, and not for a shard whose clients have deleted everything.
+        if copy.state.as_ref().is_some_and(|state| state.is_vacated) {
+            continue;
+        }
         let known = best.entry(copy.shard).or_insert(copy);
         let order = match (&copy.damage, &known.damage) {
             (None, None) if bug.is(Bug::RecoverFromLongestLog) => {

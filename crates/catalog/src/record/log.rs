@@ -1,6 +1,6 @@
 //! What the catalog knows of the change logs of a collection's shards.
 
-use base::ShardId;
+use base::{ShardId, Timestamp};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +72,15 @@ impl CollectionRecord {
                     || shard.members().next().is_some() && !self.log.archived.contains(&shard.shard))
         };
         all.filter(has_log).map(|(shard, _)| shard.shard)
+    }
+
+    /// Those of them that may have events from a time on. Replaced shards have none after the last switch, so that a reader of later
+    /// events does not depend on them.
+    pub fn shards_logging_at(&self, time: Timestamp) -> impl Iterator<Item = ShardId> {
+        let switched_ms = self.last_reshard.as_ref().and_then(|last| last.ended_ms);
+        let is_later =
+            self.state == CollectionState::Active && switched_ms.is_some_and(|ms| ms < time.millis());
+        self.logging_shards().take(if is_later { self.shard_map.shards.len() } else { usize::MAX })
     }
 
     /// Whether the replicas of an ended shard must stay, because its log is not archived yet.

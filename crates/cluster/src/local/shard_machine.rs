@@ -9,7 +9,7 @@ use base::{CollectionId, Epoch, Timestamp};
 use bytes::Bytes;
 use query::encoding::{
     STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX, TAG_PREPARED, TAG_RETRY, TAG_SOURCE,
-    TAG_STAGED, check_value, document_range,
+    TAG_STAGED, VACATED_TAGS, check_value, document_range,
 };
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
@@ -125,19 +125,19 @@ impl StateMachine for ShardMachine {
     }
 
     fn check(batch: &KvBatch) -> storage::Result<()> {
-        let ends_conversion = || {
-            let state = ShardState::new(CollectionId(0), Epoch(0)).after(|key| batch.last_write(key));
-            state.is_ok_and(|state| state.is_some_and(|state| state.has_buckets()))
-        };
+        let new_state =
+            || ShardState::new(CollectionId(0), Epoch(0)).after(|key| batch.last_write(key)).ok().flatten();
         let is_disposable = |range: &KeyRange| {
             [TAG_INDEX, TAG_SOURCE, TAG_CHANGE]
                 .into_iter()
                 .any(|tag| KeyRange::prefix(vec![tag]).covers(range))
-                || *range == document_range() && ends_conversion()
+                || *range == document_range() && new_state().is_some_and(|state| state.has_buckets())
+                || VACATED_TAGS.into_iter().any(|tag| *range == KeyRange::prefix(vec![tag]))
+                    && new_state().is_some_and(|state| state.is_vacated && state.sealed)
         };
         if !batch.deleted_ranges.iter().all(is_disposable) {
             return Err(storage::Fault::corruption(
-                "only index entries, change notes and converted measurements are deleted as ranges",
+                "only index entries, change notes, converted measurements and vacated shards are deleted as ranges",
             ));
         }
         batch.ops.iter().try_for_each(|op| {

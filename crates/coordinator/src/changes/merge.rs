@@ -291,8 +291,11 @@ fn sources(
         history.as_ref().is_none_or(|history| (history.is_wanted)(collection))
     };
     for collection in timeline.collections.values().filter(|collection| is_wanted(&history, collection)) {
-        for shard in
-            timeline.catalog.collection(collection.id).iter().flat_map(|record| record.logging_shards())
+        for shard in timeline
+            .catalog
+            .collection(collection.id)
+            .iter()
+            .flat_map(|record| record.shards_logging_at(from.time))
         {
             let Some(closed) = reports.closed(shard) else {
                 *until = from;

@@ -30,6 +30,7 @@ mod series;
 mod staging;
 mod transaction;
 mod unique;
+mod vacate;
 mod validation;
 mod verify;
 mod write;
@@ -132,6 +133,8 @@ pub enum ShardCommand {
         /// The maximum number of notes to remove, in a cluster that cannot delete ranges.
         limit: usize,
     },
+    /// Deletes all documents and index entries. The catalog must have replaced the shard.
+    Vacate,
     /// Removes the oldest records of change logs.
     TrimLogs(Vec<LogTrim>),
     /// To the archive: adds records to the log of an ended shard.
@@ -558,6 +561,7 @@ fn evaluate(
             Ok(Evaluation::refused(locks::busy()))
         }
         ShardCommand::Probe(probe) => probe::evaluate(state, records, cx, reader, probe),
+        ShardCommand::Vacate => Ok(vacate::evaluate(state, derived.count)),
         ShardCommand::PurgeNotes { limit } => notes::purge(state, cx, reader, *limit),
     }
 }

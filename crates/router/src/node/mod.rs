@@ -93,6 +93,7 @@ impl Router {
     /// Lets reshards copy small shards as they do large ones. For tests.
     pub fn copy_in_tiny_pieces(&self) {
         self.controller.reshard_copies.use_tiny_pieces();
+        self.controller.vacate_small_shards();
     }
 
     /// Whether this node relies on a promise that the catalog gets no further entry up to a time. For tests.

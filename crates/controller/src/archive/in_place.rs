@@ -1,0 +1,70 @@
+//! Leaves a large change log in the shard that a reshard has replaced (`docs/decisions/124-splits-side-by-side.md`).
+//!
+//! The shard is *vacated*: it deletes its documents and indexes, which frees their space for the next split. Readers find the log where
+//! it was, and it is trimmed like any other. Always holds: nobody moves or repairs such a shard. So its log goes to the archive as soon as
+//! one of its replicas would have to move, or is lost.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use base::Result;
+use base::versions::Feature;
+use catalog::{Catalog, CollectionState, ReplicaPlacement};
+use cluster::ShardHandle;
+use query::Failure;
+use query::change_log::{LogHead, LogId};
+use query::evaluate::ShardCommand;
+
+use super::Archiver;
+
+/// A smaller log is cheaper to copy than its Raft group is to keep.
+const LOG_BYTES_MIN: u64 = 32 * 1024 * 1024;
+/// How long such a log stays in tests.
+const SMALL_LOG_STAY: Duration = Duration::from_secs(1);
+
+impl Archiver {
+    /// Lets small logs stay in vacated shards for a moment. For tests.
+    pub(crate) fn vacate_small_shards(&self) {
+        self.vacates_small.store(true, Ordering::Relaxed);
+    }
+
+    /// Vacates an ended shard with a large log. Returns whether the log stays there for now. Wakes no shard that is vacated already.
+    pub(super) async fn leaves_in_place(&self, replica: &ShardHandle) -> Result<bool> {
+        let (shard, (view, state)) = (replica.shard(), replica.read_behind().await?);
+        let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
+        // It would keep the documents on the disk.
+        drop(view);
+        let (catalog, is_large) = (self.cluster.catalog_copy(), head.bytes >= LOG_BYTES_MIN);
+        // A dropped collection may have been in the middle of a reshard.
+        let is_replaced = catalog.placement(shard).is_some_and(|(record, _)| {
+            record.state == CollectionState::Active && record.retired.iter().any(|own| own.shard == shard)
+        });
+        if !catalog.has(Feature::ParallelSplits) || !is_replaced || !state.may_be_vacated() {
+            return Ok(false);
+        }
+        if !state.is_vacated && (is_large || self.vacates_small.load(Ordering::Relaxed)) {
+            replica.write_internal(ShardCommand::Vacate).await?;
+            if !is_large {
+                tokio::time::sleep(SMALL_LOG_STAY).await;
+            }
+        }
+        Ok(is_large && is_well_placed(&catalog, replica))
+    }
+}
+
+/// Whether a shard has all the voters that a serving one would have, on nodes on which they may stay.
+fn is_well_placed(catalog: &Catalog, replica: &ShardHandle) -> bool {
+    let Some((record, placement)) = catalog.placement(replica.shard()) else { return false };
+    let (policy, membership) = (catalog.policy_of(&record.namespace), replica.membership());
+    let may_stay = |placed: &ReplicaPlacement| {
+        membership.nodes.contains_key(&placed.replica)
+            && catalog
+                .node(placed.node)
+                .is_some_and(|node| node.takes_replicas() && policy.allows(&node.facts))
+    };
+    let wanted = catalog.replicas_under(&policy);
+    placement.leaving.is_empty()
+        && placement.replicas.len() == wanted
+        && placement.replicas.iter().all(may_stay)
+        && membership.voters.len() == catalog::placement::voters_among(wanted)
+}
