@@ -124,6 +124,11 @@ pub enum Command {
         /// The node.
         node: NodeId,
     },
+    /// The same for all of these nodes, or for none. So no replica moves from one of them to another. Since cluster version 23.
+    DrainNodes {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
     /// Cancels the drain of a node. Fails with `NodeNotFound` when it is not in the cluster.
     CancelDrain {
         /// The node.

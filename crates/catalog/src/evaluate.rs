@@ -99,6 +99,7 @@ impl Catalog {
             }
             Command::PlaceReplica { .. }
             | Command::DrainNode { .. }
+            | Command::DrainNodes { .. }
             | Command::CancelDrain { .. }
             | Command::RemoveNode { .. }
             | Command::MarkDead { .. }

@@ -41,6 +41,8 @@ pub(crate) enum Accepts {
     StringOrNumber,
     /// A string or a document.
     StringOrObject,
+    /// A string or an array.
+    StringOrArray,
     /// A string, a document or an array.
     StringObjectOrArray,
 }
@@ -59,6 +61,7 @@ impl Accepts {
             Accepts::Array => &[4],
             Accepts::StringOrNumber => &[2, 18, 16, 19, 1],
             Accepts::StringOrObject => &[2, 3],
+            Accepts::StringOrArray => &[2, 4],
             Accepts::StringObjectOrArray => &[2, 3, 4],
         }
     }

@@ -309,6 +309,24 @@ fn a_cluster_with_fewer_nodes_than_the_factor_may_shrink() {
 }
 
 #[test]
+fn nodes_drain_together_or_not_at_all_and_a_larger_cluster_needs_no_more_rounds() {
+    for count in [9, 27] {
+        let cluster = Cluster::new(3, &vec![None; count as usize]);
+        let shards = for_new_shards(&cluster.catalog, &Default::default(), 2 * count as usize);
+        let mut cluster = cluster.with_shards(&shards);
+        let keeping = |kept: u32| Command::DrainNodes { nodes: (kept + 1..=count).map(NodeId).collect() };
+        assert_eq!(cluster.refusal(&keeping(2)).code, Code::ILLEGAL_OPERATION);
+        cluster.run(&Command::SetBalancer { enabled: false });
+        cluster.run(&keeping(count / 3));
+        // Each remaining node gets twelve replicas, two at a time.
+        let actions = cluster.converge(9, |_, _, _, _| {}).concat();
+        let moves = actions.iter().filter(|action| matches!(action, Action::MoveReplica { .. }));
+        assert_eq!(moves.count(), 4 * count as usize, "each replica moves once");
+        assert_eq!(cluster.replica_counts().values().sum::<usize>(), 6 * count as usize);
+    }
+}
+
+#[test]
 fn a_drain_can_be_cancelled() {
     let mut cluster = grown(4);
     cluster.run(&Command::DrainNode { node: NodeId(1) });

@@ -24,11 +24,7 @@ pub(super) fn may_be_due(catalog: &Catalog) -> bool {
 
 pub(super) fn plan(model: &mut Model<'_>) -> Vec<Proposal> {
     let mut proposals = rebuild(model);
-    for node in 0..model.nodes.len() {
-        if model.nodes[node].is_draining() && !model.nodes[node].record.dead {
-            drain(model, node, &mut proposals);
-        }
-    }
+    drain(model, &mut proposals);
     proposals
 }
 
@@ -92,28 +88,48 @@ fn place_missing(model: &mut Model<'_>, shard: usize, node: usize) -> Proposal {
     Proposal { action: Action::PlaceReplica { shard, node }, reason }
 }
 
-/// Moves the node's replicas away, as many as may move at a time. It starts with those that can go to the nodes with
-/// the fewest replicas, so that none has to move again for the balance.
-fn drain(model: &mut Model<'_>, node: usize, proposals: &mut Vec<Proposal>) {
-    while !model.is_full(node) {
-        // Only one replica of each shard moves at a time. Its other nodes need not be reachable.
-        let hosted = model.nodes[node].hosted.iter().copied();
-        let settled = hosted.filter(|shard| model.shards[*shard].leaving.is_empty());
-        // Wait for the best node if it is busy.
-        let choices = settled.filter_map(|shard| Some((shard, model.best_node(shard, Some(node), true)?)));
-        let free = choices.filter(|(_, to)| !model.is_full(*to));
-        let rank =
-            |(shard, to): &(usize, usize)| (model.nodes[*to].replicas, model.shards[*shard].placement.shard);
-        let Some((shard, to)) = free.min_by_key(rank) else { break };
-        let why = format!("{} is being drained", model.name(node));
-        proposals.push(model.move_replica(shard, node, to, &why));
-    }
-    for shard in model.nodes[node].hosted.clone() {
-        let is_settled = model.shards[shard].leaving.is_empty();
-        if is_settled && !model.is_full(node) && model.best_node(shard, Some(node), true).is_none() {
-            proposals.extend(retire(model, shard, node));
+/// Moves replicas away from draining nodes, as many as may move at a time. The node with the most replicas goes first, so that all are
+/// empty at about the same time, and the last one does not limit the number of moves.
+fn drain(model: &mut Model<'_>, proposals: &mut Vec<Proposal>) {
+    let is_drained = |node: &usize| model.nodes[*node].is_draining() && !model.nodes[*node].record.dead;
+    let (draining, receivers) =
+        (Vec::from_iter((0..model.nodes.len()).filter(is_drained)), model.receivers());
+    let mean = model.nodes.iter().map(|node| node.replicas).sum::<usize>() / receivers.len().max(1);
+    let mut givers = draining.clone();
+    while receivers.iter().any(|node| !model.is_full(*node)) {
+        givers.retain(|node| !model.is_full(*node));
+        let Some(from) = givers.iter().copied().max_by_key(|node| model.nodes[*node].replicas) else { break };
+        match next_move(model, from, mean) {
+            Some((shard, to)) => {
+                let why = format!("{} is being drained", model.name(from));
+                proposals.push(model.move_replica(shard, from, to, &why));
+            }
+            None => givers.retain(|node| *node != from),
         }
     }
+    for node in draining {
+        for shard in model.nodes[node].hosted.clone() {
+            let is_settled = model.shards[shard].leaving.is_empty();
+            if is_settled && !model.is_full(node) && !receivers.iter().any(|to| model.can_take(shard, *to)) {
+                proposals.extend(retire(model, shard, node));
+            }
+        }
+    }
+}
+
+/// A shard of a draining node, and its new node. It starts with those that can go to the nodes with the fewest replicas, so that none
+/// has to move again for the balance. `mean` is the number of replicas of a node after all drains.
+fn next_move(model: &Model<'_>, from: usize, mean: usize) -> Option<(usize, usize)> {
+    // Only one replica of each shard moves at a time. Its other nodes need not be reachable.
+    let hosted = model.nodes[from].hosted.iter().copied();
+    let settled = hosted.filter(|shard| model.shards[*shard].leaving.is_empty());
+    let choices = settled.filter_map(|shard| {
+        let to = model.best_node(shard, Some(from), false).filter(|to| !model.is_full(*to))?;
+        // The best node is waited for if it is busy, unless this one must get more replicas anyway.
+        (model.nodes[to].replicas < mean || model.best_node(shard, Some(from), true) == Some(to))
+            .then_some((shard, to))
+    });
+    choices.min_by_key(|(shard, to)| (model.nodes[*to].replicas, model.shards[*shard].placement.shard))
 }
 
 /// Removes the replica without a replacement, if no other node can take it and enough replicas remain.

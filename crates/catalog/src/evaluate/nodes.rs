@@ -21,6 +21,7 @@ impl Catalog {
     pub(super) fn evaluate_nodes(&self, batch: &mut KvBatch, command: &Command) -> Result<Reply> {
         match command {
             Command::DrainNode { node } => self.drain_node(batch, *node)?,
+            Command::DrainNodes { nodes } => self.drain_nodes(batch, nodes)?,
             Command::CancelDrain { node } => self.change_node(batch, *node, |node| {
                 node.state = NodeState::InUse;
             })?,
@@ -69,6 +70,17 @@ impl Catalog {
         change(&mut after);
         if after != *before {
             put_node(batch, &after);
+        }
+        Ok(())
+    }
+
+    fn drain_nodes(&self, batch: &mut KvBatch, nodes: &[NodeId]) -> Result<()> {
+        let mut catalog = self.clone();
+        for node in nodes {
+            let mut own = KvBatch::default();
+            catalog.drain_node(&mut own, *node)?;
+            catalog.apply(&own).expect("an evaluated batch can be applied");
+            batch.append(own);
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! `psdb node`: shows, invites, drains and removes the nodes of a cluster, and changes its replication factor.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -70,14 +71,17 @@ enum Action {
         #[arg(long, requires = "replace")]
         force: bool,
     },
-    /// Move all replicas off a node, and wait until it can be removed.
-    #[command(after_help = "Examples:\n  psdb node drain n3\n  psdb node drain n3 --cancel")]
+    /// Move all replicas off nodes, and wait until they can be removed.
+    #[command(
+        after_help = "Examples:\n  psdb node drain n3\n  psdb node drain n4 n5 n6\n  psdb node drain n3 --cancel"
+    )]
     Drain {
         #[command(flatten)]
         target: Target,
-        /// The name of the node.
-        name: String,
-        /// Cancel the drain and keep using the node.
+        /// The names of the nodes.
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        /// Cancel the drain and keep using the nodes.
         #[arg(long)]
         cancel: bool,
     },
@@ -90,13 +94,14 @@ enum Action {
         /// The new factor, from 1 to 7. It takes 3 to keep serving without a node.
         factor: Option<u32>,
     },
-    /// Remove a drained or dead node from the cluster. It can be stopped then.
+    /// Remove drained or dead nodes from the cluster. They can be stopped then.
     #[command(after_help = "Examples:\n  psdb node remove n3 --uri 127.0.0.1:27017")]
     Remove {
         #[command(flatten)]
         target: Target,
-        /// The name of the node.
-        name: String,
+        /// The names of the nodes.
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
         /// Do not ask if fewer disks would acknowledge a write afterwards. Only a terminal is asked.
         #[arg(long)]
         yes: bool,
@@ -112,13 +117,23 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Action::Ca { target, replace, force } => {
             invite::authorities(&target.connect()?, replace, force).await
         }
-        Action::Drain { target, name, cancel: true } => {
-            ask(&target.connect()?, "cancelDrain", &name).await?;
-            output::say(format!("{name} is no longer being drained"))
+        Action::Drain { target, names, cancel: true } => {
+            let client = target.connect()?;
+            for name in distinct(names) {
+                ask(&client, "cancelDrain", &name).await?;
+                output::say(format!("{name} is no longer being drained"))?;
+            }
+            Ok(())
         }
-        Action::Drain { target, name, cancel: false } => drain(&target.connect()?, &name).await,
+        Action::Drain { target, names, cancel: false } => drain(&target.connect()?, &distinct(names)).await,
         Action::Replication { target, factor } => replication(&target.connect()?, factor).await,
-        Action::Remove { target, name, yes } => remove(&target.connect()?, &name, yes).await,
+        Action::Remove { target, names, yes } => {
+            let client = target.connect()?;
+            for name in distinct(names) {
+                remove(&client, &name, yes).await?;
+            }
+            Ok(())
+        }
     }
 }
 
@@ -141,21 +156,35 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn drain(client: &Client, name: &str) -> Result<(), Failure> {
-    let mut progress = ask(client, "drain", name).await?;
-    let bar = output::progress(Some(0), TEMPLATE).with_message(name.to_owned());
+fn distinct(mut names: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    names
+}
+
+async fn drain(client: &Client, names: &[String]) -> Result<(), Failure> {
+    match names {
+        // Earlier releases take no array.
+        [name] => ask(client, "drain", name).await?,
+        _ => client.run_command("admin", doc! { "psdbNode": 1, "drain": names }).await?,
+    };
+    let bar = output::progress(Some(0), TEMPLATE).with_message(names.join(", "));
     let mut stall = Stall::default();
     let mut empty_since: Option<Instant> = None;
     loop {
-        let (left, total) =
-            (execute::number(&progress, "replicas"), execute::number(&progress, "replicasTotal"));
+        let (mut left, mut total, mut votes) = (0, 0, false);
+        for name in names {
+            let progress = ask(client, "progress", name).await?;
+            if text(&progress, "state") != "draining" {
+                bar.finish_and_clear();
+                return Err(Failure::refused(format!("the drain of {name} was cancelled")));
+            }
+            left += execute::number(&progress, "replicas");
+            total += execute::number(&progress, "replicasTotal");
+            votes |= progress.get_bool("votesInCatalog").unwrap_or(false);
+        }
         bar.set_length(u64::try_from(total).unwrap_or(0));
         bar.set_position(u64::try_from(total - left).unwrap_or(0));
-        if text(&progress, "state") != "draining" {
-            bar.finish_and_clear();
-            return Err(Failure::refused(format!("the drain of {name} was cancelled")));
-        }
-        let votes = progress.get_bool("votesInCatalog").unwrap_or(false);
         if left == 0 {
             let since = empty_since.get_or_insert_with(Instant::now);
             // If no other node can take over its vote, the node keeps it, and it can still be removed.
@@ -165,10 +194,14 @@ async fn drain(client: &Client, name: &str) -> Result<(), Failure> {
         }
         stall.explain(client, left, &bar).await?;
         tokio::time::sleep(POLL).await;
-        progress = ask(client, "progress", name).await?;
     }
     bar.finish_and_clear();
-    output::say(format!("{name} is empty; remove it from the cluster with: psdb node remove {name}"))
+    let advice = if names.len() == 1 { "is empty; remove it" } else { "are empty; remove them" };
+    output::say(format!(
+        "{} {advice} from the cluster with: psdb node remove {}",
+        names.join(", "),
+        names.join(" ")
+    ))
 }
 
 async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure> {

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, NodeId, Result, ShardId};
 use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
 use cluster::OperationContext;
@@ -35,10 +36,22 @@ pub struct NodeProgress {
 }
 
 impl Nodes {
-    /// Starts to move a node's replicas to other nodes, and returns before they have moved. Fails with `NodeNotFound`
+    /// Starts to move the replicas of nodes to others, and returns before they have moved. Fails with `NodeNotFound`
     /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
-    pub async fn drain_node(&self, node: NodeId) -> Result<()> {
-        self.administer(Command::DrainNode { node }).await
+    pub async fn drain_nodes(&self, nodes: Vec<NodeId>) -> Result<()> {
+        if nodes.len() > 1 {
+            let (catalog, all) =
+                (self.cluster.catalog_now().await?, Command::DrainNodes { nodes: nodes.clone() });
+            if catalog.has(Feature::ParallelSplits) {
+                return self.administer(all).await;
+            }
+            // Older programs take one node at a time. None is drained if the last would be refused.
+            catalog.evaluate(&all)?;
+        }
+        for node in nodes {
+            self.administer(Command::DrainNode { node }).await?;
+        }
+        Ok(())
     }
 
     /// Cancels the drain of a node. Fails with `NodeNotFound`.

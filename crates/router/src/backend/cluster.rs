@@ -20,8 +20,8 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn set_balancer(&self, enabled: bool) -> BoxFuture<'_, Result<()>>;
     /// Returns a sentence for each change that the balancer would make.
     fn explain_balancer(&self) -> BoxFuture<'_, Result<Vec<String>>>;
-    /// `node` is the name of a node, as in the following methods.
-    fn drain_node<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
+    /// Nodes are given by their names, as in the following methods.
+    fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>>;
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>>;
@@ -63,8 +63,14 @@ impl ClusterBackend for Router {
         Box::pin(self.controller.balancer.explain())
     }
 
-    fn drain_node<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.controller.nodes.drain_node(self.cluster.node_named(node).await?).await })
+    fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut ids = Vec::new();
+            for name in std::collections::BTreeSet::from_iter(nodes) {
+                ids.push(self.cluster.node_named(name).await?);
+            }
+            self.controller.nodes.drain_nodes(ids).await
+        })
     }
 
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {

@@ -74,7 +74,7 @@ impl Router {
     /// Starts to move a node's replicas to other nodes, and returns before they have moved. Fails with `NodeNotFound`
     /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
     pub fn drain_node(&self, node: NodeId) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.nodes.drain_node(node))
+        Box::pin(self.controller.nodes.drain_nodes(vec![node]))
     }
 
     /// Cancels the drain of a node. Fails with `NodeNotFound`.

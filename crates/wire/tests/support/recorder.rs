@@ -485,8 +485,10 @@ impl ClusterBackend for Recorder {
         )
     }
 
-    fn drain_node<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.record(&OperationContext::default(), format!("drain {node}")) })
+    fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(
+            async move { self.record(&OperationContext::default(), format!("drain {}", nodes.join(", "))) },
+        )
     }
 
     fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>> {

@@ -2,6 +2,7 @@
 
 use base::{Code, Error, Result};
 use catalog::NodeState;
+use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
@@ -12,11 +13,11 @@ use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 /// The actions, and their [`OPTIONS`]. The value of an action is the name of a node, except that
-/// `invite` has the number of nodes that may join.
+/// `invite` has the number of nodes that may join, and `drain` may have several names.
 const FIELDS: &[Field] = &[
     field("authorities", Accepts::Bool),
     field("cancelDrain", Accepts::String),
-    field("drain", Accepts::String),
+    field("drain", Accepts::StringOrArray),
     field("expireAfterSeconds", Accepts::Integer),
     field("force", Accepts::Bool),
     field("invite", Accepts::Integer),
@@ -53,7 +54,13 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let node = call.fields.str(action).unwrap_or_default();
         let backend = &call.state.backend;
         match *action {
-            "drain" => backend.drain_node(node).await?,
+            "drain" => {
+ if let Some(names) = drained_names(call)? {
+ backend.drain_nodes(&names).await?;
+ return Ok(Reply::new().ok());
+ }
+ backend.drain_nodes(&[node.to_owned()]).await?;
+ }
             "cancelDrain" => backend.cancel_drain(node).await?,
             "remove" => {
                 backend.remove_node(&call.context, node).await?;
@@ -69,7 +76,15 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     .boxed()
 }
 
-/// The reply to every action except `remove`: the state of the node and the replicas that it still has.
+/// The names in `drain`, if that is an array.
+fn drained_names(call: &Call<'_>) -> Result<Option<Vec<String>>> {
+    let Some(Value::Array(names)) = call.fields.value("drain") else { return Ok(None) };
+    let names: Option<Vec<String>> = names.iter().map(|name| name.as_str().map(str::to_owned)).collect();
+    let wrong = || Error::bad_value("psdbNode: drain needs the names of one or more nodes");
+    names.filter(|names| !names.is_empty()).map(Some).ok_or_else(wrong)
+}
+
+/// The reply to every action on one node except `remove`: the state of the node and the replicas that it still has.
 async fn progress(call: &Call<'_>, node: &str) -> Result<Reply> {
     let progress = call.state.backend.node_progress(node).await?;
     let mut reply = Reply::new();
