@@ -228,8 +228,13 @@ fn settle(stored: &mut Stored, observed: &mut Observed) {
 fn observed(catalog: &Catalog) -> Observed {
     let load = |placed: &ShardPlacement| {
         let primary = placed.replicas.first().map(|first| first.node);
-        let load =
-            ShardLoad { bytes: 1 << 29, documents: 1_000_000, operations_per_s: 100, primary, learner: None };
+        let load = ShardLoad {
+            bytes: 1 << 29,
+            documents: 1_000_000,
+            operations_per_s: 100,
+            primary,
+            ..ShardLoad::default()
+        };
         (placed.shard, load)
     };
     let shards: BTreeMap<ShardId, ShardLoad> =

@@ -13,7 +13,7 @@
 //! moved.
 //!
 //! Each group of rules has its own file: `repair` (dead and draining nodes), `surplus` (a lowered factor), `spread` (zones, replicas, bytes),
-//! `primaries` (primaries, operations), `resize` (splits, merges). They work on a `model` of the cluster, to which each
+//! `primaries` (primaries, operations), `resize` (merges, and `split`). They work on a `model` of the cluster, to which each
 //! proposal is applied before the next one is made. The primaries of collections whose `work` scatters are an exception: they do not
 //! count for their nodes, and only `gather` transfers them. `slow` finds the slow nodes, and `preview` tells what a policy would move.
 
@@ -25,6 +25,7 @@ mod primaries;
 mod repair;
 mod resize;
 mod slow;
+mod split;
 mod spread;
 mod surplus;
 mod work;
@@ -33,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{CollectionId, NodeId, ReplicaId, ShardId};
 
-use crate::{Catalog, Command};
+use crate::{Catalog, CollectionRecord, Command};
 
 pub(crate) use model::Model;
 pub use preview::Preview;
@@ -45,6 +46,10 @@ pub use work::{Gathering, Work};
 pub struct ShardLoad {
     /// Size of its documents and index entries on one replica.
     pub bytes: u64,
+    /// The disk space that a reshard of it is expected to need for each replica.
+    pub copy_bytes: u64,
+    /// How fast `bytes` has grown lately.
+    pub growth_bytes_per_s: u64,
     /// Number of documents.
     pub documents: u64,
     /// Reads and writes per second, averaged over minutes.
@@ -62,6 +67,8 @@ pub struct Observed {
     pub shards: BTreeMap<ShardId, ShardLoad>,
     /// The reachable nodes. Other nodes get no replicas, and keep theirs unless a repair moves them.
     pub alive: BTreeSet<NodeId>,
+    /// The disk space that nodes have for copies.
+    pub room_bytes: BTreeMap<NodeId, u64>,
     /// Shards whose group differs from its placement, or that are being split or merged: the balancer ignores them.
     /// Shards with a leaving replica need not be listed.
     pub unsettled: BTreeSet<ShardId>,
@@ -113,7 +120,7 @@ pub enum Action {
         /// The node of the new primary.
         to: NodeId,
     },
-    /// Split a shard that is too large or too busy.
+    /// Split a shard that is too large or too busy. All splits of a collection in one plan form one reshard.
     Split {
         /// The shard.
         shard: ShardId,
@@ -184,9 +191,25 @@ pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
         if proposals.is_empty() && !model.is_moving() {
             proposals.extend(primaries::even_operations(&mut model));
         }
-        proposals.extend(resize::plan(&mut model));
+        proposals.extend(resize::plan(&mut model, observed));
     }
     proposals
+}
+
+/// The splits of a plan by their collections, each with its number of parts.
+pub fn split_batches<'c>(
+    catalog: &'c Catalog,
+    proposals: &[Proposal],
+) -> Vec<(&'c CollectionRecord, Vec<(ShardId, u32)>)> {
+    let mut batches = BTreeMap::new();
+    for proposal in proposals {
+        if let Action::Split { shard, into } = proposal.action
+            && let Some((record, _)) = catalog.placement(shard)
+        {
+            batches.entry(record.id).or_insert_with(|| (&**record, Vec::new())).1.push((shard, into));
+        }
+    }
+    batches.into_values().collect()
 }
 
 /// The part of [`plan`] that only depends on the catalog: it replaces missing replicas and those on dead nodes, and

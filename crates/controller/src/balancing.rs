@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{CollectionId, MonoTime, NodeId, Result, ShardId};
-use catalog::balance::{Action, Gathering, Observed, Proposal, ShardLoad, SlowWatch, Work, plan};
+use catalog::balance::{
+    Action, Gathering, Observed, Proposal, ShardLoad, SlowWatch, Work, plan, split_batches,
+};
 use catalog::{BalancerSettings, Catalog, Command, ReshardPlan};
 use cluster::Cluster;
 use cluster::resolve::name_of;
@@ -21,9 +23,10 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::disk_space::{DiskSpace, mark_space};
+use crate::disk_space::{DiskSpace, mark_space, reshard_bytes};
 use crate::loads::{Loads, ReportedShard, survey_loads};
 use crate::primaries::Primaries;
+use crate::shard_growth::ShardGrowth;
 use crate::transfer_pace::TransferPace;
 use crate::vitals::Counts;
 
@@ -53,6 +56,7 @@ struct Memory {
     vitals: BTreeMap<NodeId, (MonoTime, Counts)>,
     slow: SlowWatch,
     pace: TransferPace,
+    growth: ShardGrowth,
 }
 
 type WorkByNode = BTreeMap<NodeId, BTreeMap<CollectionId, Work>>;
@@ -203,7 +207,7 @@ impl Balancer {
             .extract_if(.., |transfer| from(transfer).is_some_and(|node| catalog.is_slow(node)))
             .collect();
         self.transfer(&catalog, &observed, urgent, Duration::ZERO).await;
-        for proposal in others {
+        for proposal in self.begin_splits(&catalog, others).await {
             self.carry_out(&catalog, &observed, proposal).await;
         }
         transfers.truncate(self.memory.lock().pace.allow(transfers.len(), latencies));
@@ -265,8 +269,8 @@ impl Balancer {
                     None => Ok(()),
                 }
             }
-            Action::Split { shard, into } => self.begin_reshard(catalog, &[shard], into as usize).await,
-            Action::Merge { shards } => self.begin_reshard(catalog, &shards, 1).await,
+            Action::Split { .. } => unreachable!("the splits of a collection begin together"),
+            Action::Merge { shards } => self.begin_merge(catalog, &shards).await,
             Action::ChangeKey { shards } => {
                 let Some((record, _)) = shards.first().and_then(|shard| catalog.placement(*shard)) else {
                     return Ok(());
@@ -287,14 +291,31 @@ impl Balancer {
         }
     }
 
-    async fn begin_reshard(&self, catalog: &Catalog, sources: &[ShardId], count: usize) -> Result<()> {
+    /// Begins one reshard for the splits of each collection. Returns the other proposals.
+    async fn begin_splits(&self, catalog: &Catalog, mut proposals: Vec<Proposal>) -> Vec<Proposal> {
+        let batches = split_batches(catalog, &proposals);
+        for Proposal { reason, .. } in
+            proposals.extract_if(.., |own| matches!(own.action, Action::Split { .. }))
+        {
+            tracing::info!(%reason, "the balancer acts");
+        }
+        for (record, splits) in batches {
+            let plan = ReshardPlan::of_splits(record, &splits);
+            let begin = Command::BeginReshard { collection: record.id, reshards_seen: record.reshards, plan };
+            if let Err(error) = self.cluster.change_catalog(begin).await {
+                tracing::info!(%error, "an action of the balancer failed");
+            }
+        }
+        proposals
+    }
+
+    async fn begin_merge(&self, catalog: &Catalog, sources: &[ShardId]) -> Result<()> {
         let Some((record, _)) = sources.first().and_then(|shard| catalog.placement(*shard)) else {
             return Ok(());
         };
         let mapped = record.shard_map.shards.iter().filter(|shard| sources.contains(&shard.shard));
         let Some(owned) = HashRange::join(mapped.map(|shard| shard.hashes)) else { return Ok(()) };
-        let targets = owned.split(count);
-        let plan = ReshardPlan::of_key(record, sources.to_vec(), targets);
+        let plan = ReshardPlan::of_key(record, sources.to_vec(), vec![owned]);
         let (collection, reshards_seen) = (record.id, record.reshards);
         self.cluster.change_catalog(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
     }
@@ -309,7 +330,11 @@ impl Balancer {
             if answer.has_room {
                 observed.alive.insert(node);
             }
-            for &ReportedShard { shard, load, is_settled, .. } in &answer.shards {
+            observed.room_bytes.insert(node, answer.room_bytes);
+            for &ReportedShard { shard, mut load, is_settled, stored_bytes, .. } in &answer.shards {
+                load.copy_bytes = reshard_bytes(stored_bytes, load.bytes);
+                load.growth_bytes_per_s =
+                    self.memory.lock().growth.note(shard, load.bytes, self.cluster.clock.monotonic());
                 let operations_per_s = self.mean_operations(shard, node, load.operations_per_s);
                 observed.shards.insert(shard, ShardLoad { operations_per_s, primary: Some(node), ..load });
                 led.insert(shard);
@@ -326,6 +351,7 @@ impl Balancer {
             .map(|placement| placement.shard);
         observed.unsettled.extend(all.filter(|shard| !led.contains(shard)));
         self.memory.lock().operations.retain(|(shard, _), _| led.contains(shard));
+        self.memory.lock().growth.retain(|shard| catalog.placement(shard).is_some());
         observed
     }
 

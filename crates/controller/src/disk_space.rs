@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, NodeId, ReshardId, Result, ShardId};
-use catalog::balance::{Action, Proposal};
+use catalog::balance::{Action, Proposal, split_batches};
 use catalog::{Catalog, Command, placement};
 use cluster::resolve::name_of;
 use cluster::{Cluster, ShardHandle};
@@ -22,6 +22,8 @@ use crate::loads::{Loads, survey_loads};
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
 /// How long the balancer leaves a collection alone after its reshard has run out of space.
 const RESHARD_BACKOFF: Duration = Duration::from_secs(600);
+/// Splits run side by side only if so many times their copies fit, because clients go on writing to sources and targets.
+const BATCH_MARGIN: u64 = 2;
 /// Most sentences in a node's report.
 const WAITING_MAX: usize = 4;
 
@@ -145,9 +147,33 @@ impl DiskSpace {
             postponed.insert(action.clone(), sentence);
             false
         });
+        limit_splits(catalog, loads, proposals);
         memory.postponed = postponed;
         memory.postponed.values().cloned().collect()
     }
+}
+
+/// Leaves splits to later plans until the remaining ones fit together. Each of them fits alone.
+fn limit_splits(catalog: &Catalog, loads: &Loads, proposals: &mut Vec<Proposal>) {
+    let (mut taken, mut kept) = (BTreeMap::<NodeId, u64>::new(), Vec::new());
+    for (_, mut splits) in split_batches(catalog, proposals) {
+        while !splits.is_empty() {
+            let sources = Vec::from_iter(splits.iter().map(|(shard, _)| *shard));
+            let mut needs =
+                reshard_needs(catalog, loads, &sources, splits.iter().map(|(_, into)| into).sum());
+            for (node, bytes) in &mut needs {
+                *bytes =
+                    bytes.saturating_mul(BATCH_MARGIN).saturating_add(taken.get(node).copied().unwrap_or(0));
+            }
+            if kept.len() + sources.len() == 1 || shortage(catalog, loads, needs.clone()).is_none() {
+                taken.extend(needs);
+                kept.extend(sources);
+                break;
+            }
+            splits.truncate(splits.len() * 3 / 4);
+        }
+    }
+    proposals.retain(|own| !matches!(own.action, Action::Split { shard, .. } if !kept.contains(&shard)));
 }
 
 /// Fails with `OutOfDiskSpace` (14031) if neither this node nor another one has room for new shards.

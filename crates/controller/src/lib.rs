@@ -62,6 +62,7 @@ pub mod compact;
 // Changes that the cluster makes by itself.
 mod expire;
 mod packing;
+mod shard_growth;
 mod transfer_pace;
 mod balancing;
 pub mod policies;

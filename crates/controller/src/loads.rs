@@ -137,8 +137,8 @@ fn loads_of(answer: &Document) -> ReportedNode {
             bytes: number(1)?,
             documents: number(2)?,
             operations_per_s: number(3)?,
-            primary: None,
             learner: number(7).and_then(|node| u32::try_from(node).ok()).map(NodeId),
+            ..ShardLoad::default()
         };
         Some(ReportedShard {
             shard: ShardId(number(0)?),

@@ -240,7 +240,7 @@ fn shards_that_are_too_large_or_too_busy_are_split() {
     let split = |shard, into| vec![Action::Split { shard: ShardId(shard), into }];
     assert_eq!(resized(&[(GIB, 0)]), []);
     assert_eq!(resized(&[(GIB + 1, 0)]), split(100, 2));
-    assert_eq!(resized(&[(GIB + 1, 0), (5 * GIB, 0)]), split(101, 8), "only the largest of a collection");
+    assert_eq!(resized(&[(GIB + 1, 0), (5 * GIB, 0)]), [split(101, 8), split(100, 2)].concat());
     assert_eq!(resized(&[(GIB, 50_000)]), split(100, 4));
 }
 

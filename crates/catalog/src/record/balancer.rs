@@ -64,9 +64,12 @@ impl BalancerSettings {
     /// The size above which a shard is split, if its collection has this many shards for this many nodes with data. Every read
     /// without the shard key asks all shards, so by default a collection gets no more of them than the cluster can use.
     pub fn split_bytes_of(&self, shards: usize, nodes: usize) -> u64 {
-        let is_default =
-            !self.has_own_split_bytes && self.split_bytes == BalancerSettings::default().split_bytes;
+        let is_default = self.has_default_split_bytes();
         self.split_bytes * if is_default && shards >= nodes { BalancerSettings::SPREAD_FACTOR } else { 1 }
+    }
+
+    pub(crate) fn has_default_split_bytes(&self) -> bool {
+        !self.has_own_split_bytes && self.split_bytes == BalancerSettings::default().split_bytes
     }
 
     /// Fails with `BadValue` (2) when a setting is out of range.

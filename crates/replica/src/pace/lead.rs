@@ -27,6 +27,7 @@ const LAG_S_UNIT: f64 = 2.0;
 pub struct CopyLead {
     task: Task,
     shard: ShardId,
+    batches: f64,
     /// When the copy last made progress.
     sampled: Instant,
     /// Sums in which older samples fade.
@@ -43,11 +44,14 @@ pub struct CopyLead {
 
 impl CopyLead {
     /// Begins to count the writes to a shard. From now on, it sets the priority of the task.
-    pub fn new(task: &Task, shard: ShardId) -> CopyLead {
+    ///
+    /// `batches` is the number of reshards like this one that the collection needs in turn. All of them together must be faster than its growth.
+    pub fn new(task: &Task, shard: ShardId, batches: usize) -> CopyLead {
         task.0.scheduler.throttles().0.lock().insert(shard, Throttle::default());
         CopyLead {
             task: task.clone(),
             shard,
+            batches: batches as f64,
             sampled: Instant::now(),
             seconds: 0.0,
             copied: 0.0,
@@ -73,7 +77,7 @@ impl CopyLead {
     /// Notes the changes of documents that were sent since the last call, and whether so few are left that the shard can be sealed.
     pub fn followed(&mut self, documents: usize, is_caught_up: bool) {
         if !self.with_throttle(|throttle| std::mem::replace(&mut throttle.is_following, true)) {
-            self.lag_s = 0.0;
+            (self.lag_s, self.batches) = (0.0, 1.0);
         }
         // The seal may come at any time now, and clients wait for what is left then.
         self.has_caught_up |= is_caught_up;
@@ -102,7 +106,7 @@ impl CopyLead {
             self.delay_s = units * units * lead * self.seconds / self.copied;
         }
         self.with_throttle(|throttle| throttle.delay = Some((self.delay_s, now)));
-        let is_outrun = excess > 0.0 || self.lag_s > 0.0;
+        let is_outrun = self.batches * lead * self.written > self.copied || self.lag_s > 0.0;
         self.outrun = is_outrun.then_some(now).or(self.outrun);
         is_outrun
     }
@@ -141,7 +145,7 @@ mod tests {
     /// in the second minute, and the longest wait of each.
     async fn beside_scan(batches: &[usize]) -> (usize, Vec<Duration>) {
         let (scheduler, began, total) = (Arc::new(Scheduler::default()), Instant::now(), Cell::new(0));
-        let mut lead = CopyLead::new(&scheduler.begin(Kind::Reshard, None), SHARD);
+        let mut lead = CopyLead::new(&scheduler.begin(Kind::Reshard, None), SHARD, 1);
         let scan = async {
             loop {
                 sleep(5 * STEP).await;
@@ -185,7 +189,7 @@ mod tests {
             tokio::time::timeout(STEP, update).await.is_err()
         };
         for is_stalled in [true, false] {
-            let mut lead = CopyLead::new(&task, SHARD);
+            let mut lead = CopyLead::new(&task, SHARD, 1);
             for _ in 0..50 {
                 is_delayed(SHARD).await;
                 sleep(STEP).await;
