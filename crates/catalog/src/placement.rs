@@ -130,11 +130,7 @@ pub fn next_step(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {
     // A leader does not remove itself. A voter that stays and is up to date takes over first.
     let stays =
         |voter: &&ReplicaId| now.caught_up.contains(voter) && votes.lost().all(|lost| lost != **voter);
-    // One on a draining node would have to hand over again.
-    let is_unfit = |voter: &&ReplicaId| {
-        wanted.placed.iter().any(|placed| placed.replica == **voter && wanted.unfit.contains(&placed.node))
-    };
-    if let Some(successor) = now.voters.iter().filter(stays).min_by_key(is_unfit) {
+    if let Some(successor) = now.voters.iter().find(stays) {
         return Some(Step::HandOver(*successor));
     }
     let votes = votes.without_losing(now.leader);
