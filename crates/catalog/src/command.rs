@@ -557,6 +557,18 @@ pub struct Sharding {
 /// The steps of a reshard. See `reshard`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ReshardStep {
+    /// The group of an unborn target has its voters. Since the cluster's version 23.
+    Born {
+        /// The target.
+        target: ShardId,
+    },
+    /// A new shard replaces an unborn target. Since the cluster's version 23.
+    Rebuild {
+        /// The target.
+        target: ShardId,
+        /// The node that builds the new shard. Without one, its documents pass through its Raft log.
+        builder: Option<NodeId>,
+    },
     /// A source has few changes left to copy.
     CaughtUp {
         /// The source.

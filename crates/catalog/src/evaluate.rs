@@ -20,6 +20,7 @@ mod revise;
 mod search_indexes;
 mod settings;
 mod trust;
+mod unborn;
 mod version;
 mod views;
 

@@ -514,6 +514,9 @@ pub struct ShardPlacement {
     pub cancels: u32,
     /// The version of the shard map in which it is or will be first used.
     pub since: Epoch,
+    /// Of an unborn target of a reshard: the replica that writes its tables, and begins its group alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub builder: Option<ReplicaId>,
 }
 
 /// A [`ShardPlacement`] as any program has stored it. Before clusters had versions, `first` and `last` stood for `hashes`.
@@ -530,19 +533,30 @@ struct StoredPlacement {
     cancels: u32,
     #[serde(default = "first_epoch")]
     since: Epoch,
+    builder: Option<ReplicaId>,
 }
 
 impl TryFrom<StoredPlacement> for ShardPlacement {
     type Error = &'static str;
 
     fn try_from(stored: StoredPlacement) -> Result<ShardPlacement, &'static str> {
-        let StoredPlacement { shard, hashes, first, last, replicas, leaving, cancels, since } = stored;
+        let StoredPlacement { shard, hashes, first, last, replicas, leaving, cancels, since, builder } = stored;
         let hashes = hashes.or_else(|| Some([first?, last?].into())).ok_or("a shard has no hash range")?;
-        Ok(ShardPlacement { shard, hashes, replicas, leaving, cancels, since })
+        Ok(ShardPlacement { shard, hashes, replicas, leaving, cancels, since, builder })
     }
 }
 
 impl ShardPlacement {
+    /// Whether it is a target of a reshard whose group does not exist yet, or lacks voters. Nothing may be written to it.
+    pub fn is_unborn(&self) -> bool {
+        self.builder.is_some()
+    }
+
+    /// The node of its builder, unless that replica was lost or has left.
+    pub fn builder_node(&self) -> Option<NodeId> {
+        self.members().find(|placed| Some(placed.replica) == self.builder).map(|placed| placed.node)
+    }
+
     /// The replicas that are members of its group or will be: those that are placed, and those that have not left yet.
     pub fn members(&self) -> impl Iterator<Item = &ReplicaPlacement> + Clone {
         self.replicas.iter().chain(&self.leaving)

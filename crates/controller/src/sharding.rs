@@ -499,6 +499,7 @@ fn whole_plan(record: &CollectionRecord, fields: Vec<String>, key: Document, cou
         shards_min: Some(count),
         token: 0,
         options: None,
+is_small: false,
     }
 }
 

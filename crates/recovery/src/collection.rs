@@ -90,6 +90,7 @@ fn end_reshard(record: &mut CollectionRecord, copies: &Copies<'_>, losses: &mut 
     replace(record, &reshard.sources, reshard.targets);
     record.shard_map.epoch = record.shard_map.epoch.next();
     (record.shard_key, record.key_pattern) = (reshard.shard_key, reshard.key_pattern);
+    record.adopt_derived_ids();
     record.shards_min = reshard.shards_min.unwrap_or(record.shards_min);
     if let Some(options) = reshard.options {
         record.options = options;

@@ -272,7 +272,7 @@ impl Planner<'_> {
             let (namespace, shard) = (record.namespace.clone(), placement.shard);
             let copy = self.copies.get(&shard).copied();
             self.losses.extend(losses_of(&namespace, shard, copy));
-            (placement.replicas, placement.leaving) = (Vec::new(), Vec::new());
+            (placement.replicas, placement.leaving, placement.builder) = (Vec::new(), Vec::new(), None);
             if self.purpose == Purpose::Read && copy.is_none_or(ShardCopy::is_unfilled) {
                 continue;
             }

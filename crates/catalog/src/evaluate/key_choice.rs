@@ -1,7 +1,7 @@
 //! Chooses placement keys, and keeps the choice in step with the reshards of a collection.
 //!
-//! Always holds: a collection has the index that keeps `_id` unique from before its first reshard to a placement key, until it neither
-//! has nor is about to get one.
+//! Always holds: a collection has the index that keeps `_id` unique while it has a placement key. The targets of the first reshard to
+//! such a key derive that index. Before cluster version 23, the sources build it first.
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
@@ -59,7 +59,8 @@ impl Catalog {
             true => record.shard_key.clone(),
             false => key_names(choice.path(), record.shard_map.epoch.next()),
         };
-        if choice.path().is_some() && record.placed_ids().is_none() {
+        let is_derived = self.has(Feature::IngestedTargets) && record.ids_to_derive(&key).is_some();
+        if choice.path().is_some() && record.placed_ids().is_none() && !is_derived {
             record
                 .indexes
                 .push((IndexSpec::placed_ids_index().with_id(record.next_index), IndexState::Building));
@@ -73,11 +74,14 @@ impl Catalog {
 }
 
 /// Fails with `CannotSplit` (147) if a plan would break a rule of placement keys.
-pub(super) fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
+pub(super) fn check_plan(catalog: &Catalog, record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
+    let derives_ids = catalog.has(Feature::IngestedTargets)
+        && record.pending_key() == Some(&plan.shard_key[..])
+        && record.ids_to_derive(&plan.shard_key).is_some();
     let is_split = plan.only_splits(record);
     let is_anew = plan.shard_key != record.shard_key
         && plan.targets.len() > 1
-        && record.placed_ids() == Some(IndexState::Ready);
+        && (derives_ids || record.placed_ids() == Some(IndexState::Ready));
     match is_split || is_anew || ShardKey::placement_in(&plan.shard_key).is_none() {
         true => Ok(()),
         false => Err(Error::new(Code::CANNOT_SPLIT, "the placement key of the collection has changed")),

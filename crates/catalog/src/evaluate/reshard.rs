@@ -5,6 +5,7 @@
 //! describes (`router`). Each step is one entry of the catalog:
 //!
 //! 1. `BeginReshard`: the targets are created and receive documents. The sources are copied and record their changes.
+//!    Targets that are built from tables report `Born` before they get any change (`unborn`).
 //! 2. `CaughtUp` from every source: few changes are left to copy. With the last one, the sources must be sealed.
 //! 3. `Complete` from every source: it is sealed and completely copied. With the last one, the targets replace the
 //!    sources in the shard map, and the sources are retired: their replicas are removed.
@@ -57,7 +58,7 @@ impl Catalog {
             groups.clear();
         }
         check_plan(self, &record, plan, &groups)?;
-        key_choice::check_plan(&record, plan)?;
+        key_choice::check_plan(self, &record, plan)?;
         if changes_nothing(&record, plan) {
             if record.key_pattern != plan.key_pattern {
                 key_choice::forget(&mut record);
@@ -71,8 +72,9 @@ impl Catalog {
         }
         let mut counters = self.counters;
         let policy = self.policy_of(&record.namespace);
-        let targets =
+        let mut targets =
             self.new_shards(&mut counters, &policy, record.shard_map.epoch.next(), &plan.targets)?;
+        self.choose_builders(&record, plan, &mut targets);
         super::implicit::drop_needless(self, &mut record);
         let has_buckets = self.uses_buckets(&record.options);
         let stamp =
@@ -167,6 +169,7 @@ impl Catalog {
                 replicas: replicas.collect(),
                 leaving: Vec::new(),
                 cancels: 0,
+builder: None,
                 since,
             }
         });
@@ -183,6 +186,8 @@ impl Catalog {
     ) -> Reply {
         let Some(mut record) = self.resharding(collection, id) else { return Reply::Done };
         match step {
+            ReshardStep::Born { target } => super::unborn::note_born(&mut record, *target),
+            ReshardStep::Rebuild { target, builder } => self.rebuild_target(batch, &mut record, *target, *builder),
             ReshardStep::CaughtUp { source } => caught_up(&mut record, *source),
             ReshardStep::Complete { source } => complete(&mut record, *source, time),
             ReshardStep::Abort { failure } => abort(&mut record, failure),
@@ -245,7 +250,7 @@ fn note_birth(
     let ready = |(spec, state): &(IndexSpec, IndexState)| {
         (*state == IndexState::Ready && spec.id != IndexId(0)).then(|| spec.clone())
     };
-    let indexes = record.indexes.iter().filter_map(ready).collect();
+    let indexes = record.indexes.iter().filter_map(ready).chain(record.ids_to_derive(&plan.shard_key)).collect();
     let (sources, shard_key) = (plan.sources.clone(), plan.shard_key.clone());
     let options = plan.options.as_ref().unwrap_or(&record.options).clone();
     record.births.push(Birth {
@@ -317,13 +322,14 @@ fn swap(record: &mut CollectionRecord, time: Timestamp) {
     let map = &mut record.shard_map;
     let is_source = |shard: &mut ShardPlacement| reshard.sources.contains(&shard.shard);
     record.retired.extend(map.shards.extract_if(.., is_source));
-    map.shards.extend(reshard.targets);
+    map.shards.extend(reshard.targets.into_iter().map(|target| ShardPlacement { builder: None, ..target }));
     map.shards.sort_by_key(|shard| shard.hashes.first);
     map.epoch = map.epoch.next();
     assert!(map.covers_every_hash_once(), "a reshard keeps every hash owned by exactly one shard");
     record.shards_min = reshard.shards_min.unwrap_or(record.shards_min);
     record.key_pattern = reshard.key_pattern;
     record.options = reshard.options.unwrap_or_else(|| std::mem::take(&mut record.options));
+    record.adopt_derived_ids();
     key_choice::forget_if_excluded(record);
     record.last_reshard = Some(ReshardOutcome {
         id: reshard.id,

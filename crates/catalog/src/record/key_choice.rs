@@ -7,6 +7,7 @@ use document::ShardKey;
 use serde::{Deserialize, Serialize};
 
 use super::{CollectionRecord, IndexState};
+use crate::IndexSpec;
 
 /// The key that a collection has or is about to get, although its clients see the key `_id`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -114,6 +115,22 @@ impl CollectionRecord {
             .iter()
             .find(|(spec, state)| spec.is_placed_ids_index() && state.is_live())
             .map(|(_, state)| *state)
+    }
+
+    /// That index, if the targets of a reshard to this key would have to derive it. They need no check for duplicates, because the
+    /// sources have the key `_id`. No other index can take its id during the reshard.
+    pub(crate) fn ids_to_derive(&self, key: &[String]) -> Option<IndexSpec> {
+        (ShardKey::placement_in(key).is_some() && self.shard_key == ["_id"] && self.placed_ids().is_none())
+            .then(|| IndexSpec::placed_ids_index().with_id(self.next_index))
+    }
+
+    /// Adds the index that its shards have derived, when they have just come into use.
+    pub fn adopt_derived_ids(&mut self) {
+        let birth = self.births.iter().find(|birth| birth.since == self.shard_map.epoch);
+        if let Some(spec) = birth.and_then(|birth| birth.indexes.iter().find(|spec| spec.id == self.next_index)) {
+            self.next_index = spec.id.next();
+            self.indexes.push((spec.clone(), IndexState::Ready));
+        }
     }
 
     /// Why it can have no placement key, as the rest of a sentence about it.

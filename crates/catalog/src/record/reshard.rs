@@ -100,6 +100,9 @@ pub struct ReshardPlan {
     /// New options of the collection. They need a plan for all of its shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<CollectionOptions>,
+    /// Whether the sources have so few documents that Raft entries carry them sooner than tables and snapshots would.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_small: bool,
 }
 
 impl ReshardPlan {
@@ -115,6 +118,7 @@ impl ReshardPlan {
             shards_min: None,
             token: 0,
             options: None,
+is_small: false,
         };
         if record.placement_key().is_some() && plan.sources.len() > 1 {
             let shards = &record.shard_map.shards;
@@ -133,7 +137,7 @@ impl ReshardPlan {
     pub fn of_pending_key(record: &CollectionRecord) -> Option<ReshardPlan> {
         let (shard_key, shards) = (record.pending_key()?.to_vec(), &record.shard_map.shards);
         let is_building = record.indexes.iter().any(|(_, state)| *state == IndexState::Building);
-        let has_ids = record.placed_ids().is_some() || ShardKey::placement_in(&shard_key).is_none();
+        let has_ids = record.placed_ids().is_some() || record.ids_to_derive(&shard_key).is_some() || ShardKey::placement_in(&shard_key).is_none();
         // Shards that were split around one large value become even again.
         let (sources, targets) =
             (shards.iter().map(|shard| shard.shard).collect(), HashRange::WHOLE.split(shards.len()));
