@@ -222,7 +222,10 @@ impl Feature {
             | Feature::ResumedSnapshots
             | Feature::JointBuilds
             | Feature::BackgroundPace => 22,
-            Feature::IngestedTargets | Feature::ParallelSplits | Feature::CpuLoad | Feature::SmoothSwitches => 23,
+            Feature::IngestedTargets
+            | Feature::ParallelSplits
+            | Feature::CpuLoad
+            | Feature::SmoothSwitches => 23,
         })
     }
 }

@@ -540,7 +540,8 @@ impl TryFrom<StoredPlacement> for ShardPlacement {
     type Error = &'static str;
 
     fn try_from(stored: StoredPlacement) -> Result<ShardPlacement, &'static str> {
-        let StoredPlacement { shard, hashes, first, last, replicas, leaving, cancels, since, builder } = stored;
+        let StoredPlacement { shard, hashes, first, last, replicas, leaving, cancels, since, builder } =
+            stored;
         let hashes = hashes.or_else(|| Some([first?, last?].into())).ok_or("a shard has no hash range")?;
         Ok(ShardPlacement { shard, hashes, replicas, leaving, cancels, since, builder })
     }

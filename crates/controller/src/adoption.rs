@@ -24,7 +24,8 @@ pub(crate) async fn await_reshard_end(
 }
 
 /// On return, all shards have adopted the collection's current revision and the current options of its indexes, and none
-/// uses an index that was dropped before. This includes shards that are about to come into use.
+/// uses an index that was dropped before. This includes shards that are about to come into use. An unborn
+/// target adopts all this after its birth (`copy_shard`).
 pub(crate) async fn await_shards(
     client: &ShardClient,
     cx: &OperationContext,
@@ -34,7 +35,8 @@ pub(crate) async fn await_shards(
         let catalog = client.cluster().catalog_now().await?;
         let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
         let Some(now) = now else { return Ok(()) };
-        let shards = now.kept_shards().map(|placement| ShardRef::of_placement(now, placement)).collect();
+        let born = now.kept_shards().filter(|placement| !placement.is_unborn());
+        let shards = born.map(|placement| ShardRef::of_placement(now, placement)).collect();
         client.ask_all(cx, shards, &Operation::Reconcile).await.map(drop)
     };
     let done = client.cluster().retry(cx, Retries::of_write(), attempt).await;

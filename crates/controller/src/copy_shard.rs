@@ -3,7 +3,8 @@
 //! `reconcile` starts the copy on the node of the source's primary. A new primary continues where the targets say
 //! that the previous one stopped. The steps are:
 //! 1. The source commits that it records its changes in notes.
-//! 2. Its documents are scanned and sent to the targets.
+//! 2. Its documents are scanned. Builders fetch them and write the targets' tables (`feed`, `build`). A target without a builder gets them
+//!    through its Raft log.
 //! 3. The changes are sent until few are left. Then this source is reported to the catalog as caught up.
 //! 4. When all sources have caught up, the catalog starts the sealing phase, and the source commits that it is sealed.
 //! 5. Transactions on several shards that the source takes part in are completed. The last changes are sent, and this source is reported to the catalog as complete.
@@ -11,7 +12,10 @@
 //! Always holds: each target has committed the whole scan before it receives changes, and those in order. A source is complete in the catalog only after every
 //! target has committed all of its documents.
 
+mod build;
 mod delivery;
+mod feed;
+mod queues;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -70,13 +74,15 @@ pub struct CopyCounts {
     pub sealed: DurationHistogram,
 }
 
-/// Runs a [`Copier`] for each source of a reshard that this node leads.
+/// Runs a [`Copier`] for each source of a reshard that this node leads, and builds the targets whose builders are here.
 pub struct ReshardCopies {
     cluster: Arc<Cluster>,
     client: Arc<ShardClient>,
     resolver: Arc<Resolver>,
     transfers: Arc<Transfers>,
     counts: CopyCounts,
+    feeds: feed::Feeds,
+    builds: build::Builds,
     /// See [`ReshardCopies::use_tiny_pieces`].
     has_tiny_pieces: AtomicBool,
 }
@@ -94,6 +100,8 @@ impl ReshardCopies {
             resolver: Arc::clone(resolver),
             transfers: Arc::clone(transfers),
             counts: CopyCounts::default(),
+            feeds: feed::Feeds::default(),
+            builds: build::Builds::default(),
             has_tiny_pieces: AtomicBool::new(false),
         }
     }
@@ -231,6 +239,7 @@ impl<'a> Copier<'a> {
             tokio::time::sleep(CONVERSION_WAIT).await;
             return Ok(None);
         }
+        let is_first = source.read_internal().await?.1.noting.is_none();
         source.write(ShardCommand::Configure(ConfigChange::Note(reshard.id))).await?;
         let (_, state) = source.read_internal().await?;
         let targets: Vec<ShardRef> =
@@ -247,6 +256,7 @@ impl<'a> Copier<'a> {
         let reached = Reached::default();
         let mut copier =
             Copier { copies, collection, reshard, source, targets, driver, copy, numbers, reached };
+        copier.feed_builders(is_first).await?;
         copier.ask_targets(&state).await?;
         Ok(Some(copier))
     }
@@ -254,6 +264,11 @@ impl<'a> Copier<'a> {
     /// Registers with every target, and continues where the target with the least progress stopped.
     async fn ask_targets(&mut self, state: &ShardState) -> Result<()> {
         let reached = self.begin_run(state).await?;
+        let may_be_built = self.copies.cluster.has(Feature::IngestedTargets)
+            && reached.iter().any(|reached| reached.all_scanned);
+        if may_be_built && !self.reshard.caught_up.contains(&self.source.shard()) {
+            self.update_definitions().await?;
+        }
         let least = reached.into_iter().filter(|reached| !reached.complete).min_by(|a, b| {
             (a.all_scanned, &a.scanned, a.followed).cmp(&(b.all_scanned, &b.scanned, b.followed))
         });

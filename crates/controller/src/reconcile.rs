@@ -9,6 +9,7 @@
 //! behind, and does nothing that a newer catalog could forbid. Ids are never reused. This distinguishes what the copy
 //! does not know yet from what the catalog has forgotten.
 
+mod births;
 mod group_steps;
 
 use std::collections::BTreeSet;
@@ -198,6 +199,7 @@ impl Reconciler {
         let mut pending = record.reshard.is_some();
         // First, so that the copy of a source finds its targets.
         for placement in record.kept_shards() {
+            self.reshard_copies.build_target(record, placement, || first_state(record, placement));
             self.start_replica(placement).await?;
         }
         for placement in record.kept_shards() {
@@ -219,6 +221,10 @@ impl Reconciler {
                 };
                 let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
                 pending |= self.step_group(&wanted, leaving, &replica).await?;
+                if placement.is_unborn() {
+                    self.report_birth(record, placement, wanted.quorum, &replica).await?;
+                    continue;
+                }
                 self.resolver.tend_areas(&replica);
                 self.shards.definitions.adopt_revision(record, &replica).await?;
                 self.index_builds.reconcile(record, &replica).await?;

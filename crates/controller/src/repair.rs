@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
-use catalog::{Catalog, CollectionState, Command, ShardPlacement};
+use catalog::{Catalog, CollectionState, Command, ReshardStep, ShardPlacement};
 use cluster::peer::{CopyReply, CopyRequest, GroupReport};
 use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
@@ -113,6 +113,12 @@ impl Repair {
                 continue;
             }
             let placement = kept_placement(&catalog, shard);
+            if let Some(rebuild) = rebuild_of_unborn(&catalog, shard) {
+                if is_current {
+                    self.cluster.change_catalog(rebuild).await?;
+                }
+                continue;
+            }
             let others = placement.map(|placement| self.other_nodes(placement)).unwrap_or_default();
             let prospect = prospect(damage, &others, catalog.cluster().version, &answers);
             if let Some(patience) = prospect.patience(is_current) {
@@ -196,6 +202,14 @@ fn kept_placement(catalog: &Catalog, shard: ShardId) -> Option<&ShardPlacement> 
     let (record, _) =
         catalog.placement(shard).filter(|(record, _)| record.state == CollectionState::Active)?;
     record.kept_shards().find(|placement| placement.shard == shard)
+}
+
+/// The command that replaces a whole shard, if that is an unborn target. It may have no other copy yet, but its sources have all its data.
+fn rebuild_of_unborn(catalog: &Catalog, shard: ShardId) -> Option<Command> {
+    let target = kept_placement(catalog, shard).filter(|target| target.is_unborn())?;
+    let (record, _) = catalog.placement(shard)?;
+    let step = ReshardStep::Rebuild { target: shard, builder: catalog.possible_builders(target).next() };
+    Some(Command::StepReshard { collection: record.id, reshard: record.reshard.as_ref()?.id, step })
 }
 
 /// `others` are the other nodes on which the catalog has replicas of the shard.

@@ -4,8 +4,10 @@
 //! does not wait. Always holds: a plan applies to the shards that the catalog has when the reshard begins.
 
 mod placement_keys;
+mod sizes;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use base::versions::Feature;
 use base::{Code, Error, Namespace, ReshardId, Result, ShardId};
@@ -101,6 +103,8 @@ pub struct Resharding {
     cluster: Arc<Cluster>,
     definitions: Arc<Definitions>,
     indexes: Arc<Indexes>,
+    /// See [`Resharding::build_small_targets`].
+    builds_small_targets: AtomicBool,
 }
 
 impl Resharding {
@@ -113,6 +117,7 @@ impl Resharding {
             cluster: Arc::clone(cluster),
             definitions: Arc::clone(definitions),
             indexes: Arc::clone(indexes),
+            builds_small_targets: AtomicBool::new(false),
         }
     }
 
@@ -393,13 +398,15 @@ impl Resharding {
     ) -> Result<()> {
         check_space_for_shards(&self.cluster)?;
         let record = self.cluster.existing_collection(namespace).await?;
+        let sizes = self.shard_sizes(&record).await;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(BALANCER_TOKEN + 1);
         let command = |catalog: &Catalog| {
             let now = catalog.collection(record.id);
             let now = now.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
             let (collection, reshards_seen) = (now.id, now.reshards);
-            let plan = ReshardPlan { token, ..plan(catalog, now)? };
+            let plan = plan(catalog, now)?;
+            let plan = ReshardPlan { token, is_small: sizes.is_small(&plan), ..plan };
             Ok(Command::BeginReshard { collection, reshards_seen, plan }.stamped(cx.stamp.as_ref()))
         };
         loop {
@@ -499,7 +506,7 @@ fn whole_plan(record: &CollectionRecord, fields: Vec<String>, key: Document, cou
         shards_min: Some(count),
         token: 0,
         options: None,
-is_small: false,
+        is_small: false,
     }
 }
 

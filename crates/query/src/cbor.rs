@@ -65,7 +65,7 @@ pub fn decode_ranked_key<C>(
 }
 
 /// Decodes the last key of a scan, which is empty before the first.
-pub(crate) fn decode_scanned_key<C>(
+pub fn decode_scanned_key<C>(
     decoder: &mut Decoder<'_>,
     context: &mut C,
 ) -> Result<Bytes, minicbor::decode::Error> {

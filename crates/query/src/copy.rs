@@ -5,6 +5,10 @@
 //! scan that began when the shard was already writing change notes, and after all of these notes in order, each target
 //! has what it owns as of the last view. A piece may be sent again if all later pieces are sent again too.
 
+mod seen;
+mod sorter;
+mod target;
+
 use std::collections::BTreeMap;
 
 use base::{SessionId, ShardId, Timestamp};
@@ -12,12 +16,18 @@ use bytes::Bytes;
 use document::{HashRange, ShardKey, key};
 use storage::{Direction, KeyRange, View};
 
+pub use self::seen::SeenChanges;
+pub use self::sorter::SortSpace;
+pub use self::target::{Page, TargetBuilder};
 use crate::Failure;
 use crate::encoding;
 use crate::evaluate::retried_number;
 use crate::series::{self, Lookup, Span};
 use crate::state::{Origin, Reached, ShardState};
 use crate::strays::{self, Former};
+
+/// A change that is not sent counts for so many bytes of a piece, which bounds the work for the piece.
+const SEEN_KEY_BYTES: usize = 64;
 
 /// Keys with their current values. `None` for keys that do not exist any more.
 pub type Pairs = Vec<(Bytes, Option<Bytes>)>;
@@ -41,6 +51,8 @@ pub struct Copy {
     /// For each session, a transaction number of which some source has a retry record. All targets get that one and then refuse older
     /// numbers, so the scan leaves their records out. Otherwise each target would get a record of each session from each source.
     pub newest: BTreeMap<SessionId, i64>,
+    /// The changes that all targets have from the scan.
+    pub seen: SeenChanges,
 }
 
 /// The maximum size of a piece.
@@ -80,6 +92,7 @@ impl Copy {
             split,
             passes_formers,
             newest: BTreeMap::new(),
+            seen: SeenChanges::default(),
         }
     }
 
@@ -139,6 +152,9 @@ impl Copy {
         for pair in view.scan(encoding::notes_after(reached.followed), Direction::Forward) {
             let (key, value) = pair?;
             let (commit, changed) = encoding::decode_note(&key, &value)?;
+            let (seen, changed): (Vec<_>, Vec<_>) =
+                changed.into_iter().partition(|key| self.seen.has(key, commit));
+            bytes += seen.len() * SEEN_KEY_BYTES;
             // The value is read from this view, so each key is sent only once.
             for key in changed.into_iter().filter(|key| sent.insert(key.clone())).collect::<Vec<_>>() {
                 match lookup.get(&view, &key)? {

@@ -6,6 +6,7 @@
 //! A key that is too long for the store is cut: it has its first bytes and the hash of all. An entry also has a payload: the types of
 //! the values in a plain index (`payload`), and otherwise what its kind stores.
 
+mod all;
 mod checkpoint;
 pub(crate) mod legacy;
 mod ordered;
@@ -24,6 +25,7 @@ use document::{Collation, DocRef, Value, key};
 use indexing::{Entry, VisitEntry};
 use smallvec::SmallVec;
 
+pub(crate) use all::AllEntries;
 pub use checkpoint::Checkpoint;
 pub(crate) use payload::Cover;
 pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece, Scanned};

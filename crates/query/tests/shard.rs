@@ -184,6 +184,7 @@ impl Shard {
 
     /// Builds all indexes again from one scan, and checks that they get the entries that writes have given them.
     pub(crate) fn check_runs(&mut self) {
+        crate::targets::check_entries(self);
         let (indexes, before, changed) =
             (self.state().indexes.clone(), self.view(), Arc::<ChangedDocuments>::default());
         let specs = indexes.iter().map(|index| index.spec.clone()).collect();

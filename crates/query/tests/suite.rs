@@ -18,6 +18,7 @@ mod scripts;
 mod series;
 mod series_reads;
 mod shard;
+mod targets;
 mod transactions;
 mod wildcards;
 // The parser for values in shell syntax and the script runner are shared with the `document` crate.

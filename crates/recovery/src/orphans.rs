@@ -84,7 +84,7 @@ pub(crate) fn adopt(
             replicas: Vec::new(),
             leaving: Vec::new(),
             cancels: 0,
-builder: None,
+            builder: None,
             since: epoch,
         };
         record.shard_map = ShardMap { epoch, shards: owners.into_iter().map(place).collect() };

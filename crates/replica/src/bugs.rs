@@ -227,6 +227,10 @@ pub enum Bug {
     PackedPairsNotCompared,
     /// An index build commits the checkpoint of a run before the entries of that run.
     CheckpointBeforeEntries,
+    /// A scan that continues that of an earlier primary skips the change notes which only its own views have seen.
+    LaterScanSkipsNotes,
+    /// A target that was built from tables takes writes before its group has its voters.
+    BornWithOneVoter,
     /// A run does not check the documents that its statements have left as they were.
     RunReadsNotChecked,
     /// A transaction that began before the log has no events.
@@ -259,7 +263,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 118] = [
+    pub const ALL: [(&'static str, Bug); 120] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -364,6 +368,8 @@ impl Bug {
         ("run-not-fenced", Bug::RunNotFenced),
         ("packed-pairs-not-compared", Bug::PackedPairsNotCompared),
         ("checkpoint-before-entries", Bug::CheckpointBeforeEntries),
+        ("later-scan-skips-notes", Bug::LaterScanSkipsNotes),
+        ("born-with-one-voter", Bug::BornWithOneVoter),
         ("run-reads-not-checked", Bug::RunReadsNotChecked),
         ("earlier-transaction-skipped", Bug::EarlierTransactionSkipped),
         ("write-after-drop-shown", Bug::WriteAfterDropShown),

@@ -10,6 +10,7 @@ pub(crate) mod flush;
 mod install;
 pub(crate) mod receiver;
 mod removals;
+pub(crate) mod seed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -326,7 +327,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.options.log_writer.fsyncs()
     }
 
-    /// Replicas for which this node is receiving a snapshot, each with its shard and the bytes of keys and values
+    /// Replicas for which this node is receiving a snapshot or building tables, each with its shard and the bytes of keys and values
     /// received so far.
     pub fn receiving(&self) -> Vec<(ShardId, ReplicaId, u64)> {
         let receiving = self.inner.context.receiving.lock();

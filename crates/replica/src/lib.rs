@@ -85,6 +85,7 @@ pub use fault::FaultLatch;
 pub use group::LEASE_MAX;
 pub use handle::ReplicaHandle;
 pub use host::receiver::SnapshotReceiver;
+pub use host::seed::SeedKeyspace;
 pub use host::{HostOf, ReplicaStatus};
 pub use host_context::{CompactionPolicy, HostOptions};
 pub use machine::{EvaluateContext, ReadView, StateMachine};

@@ -36,7 +36,7 @@ const INSTALLING_KEY: &str = "installing";
 pub(crate) const REMOVED_KEY: &str = "removed";
 /// When that list has this many bytes, the store is flushed, and the list begins again.
 const REMOVED_BYTES_MAX: usize = 1024;
-const INITIAL_TERM: Term = Term(1);
+pub(crate) const INITIAL_TERM: Term = Term(1);
 /// The kind of entries that change keys. The others change the membership.
 const NORMAL: u8 = 0;
 pub(crate) const FIRST_GENERATION: Generation = Generation(1);

@@ -149,6 +149,12 @@ pub(crate) fn router(
     if world.options.seed % 7 < 2 {
         router.copy_in_tiny_pieces();
     }
+    if (1..4).contains(&(world.options.seed % 7))
+        && world.options.bug.0.is_none()
+        && !matches!(world.options.kind(), Kind::Calls(_))
+    {
+        router.build_small_targets();
+    }
     router
 }
 

@@ -103,6 +103,9 @@ pub(crate) const AREA_BUGS: [Bug; 8] = [
 /// The bugs that only the scenario with a time series finds.
 pub(crate) const SERIES_BUGS: [Bug; 1] = [Bug::PackedPairsNotCompared];
 
+/// The bugs that only the scenarios of targets from tables find.
+pub(crate) const BIRTH_BUGS: [Bug; 2] = [Bug::LaterScanSkipsNotes, Bug::BornWithOneVoter];
+
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
 
@@ -139,7 +142,7 @@ impl Options {
                     Kind::Scenario
                 }
                 Bug::SwapUnchecked => Kind::Scenario,
-                _ if SERIES_BUGS.contains(&bug) => Kind::Scenario,
+                _ if SERIES_BUGS.contains(&bug) || BIRTH_BUGS.contains(&bug) => Kind::Scenario,
                 _ if KEY_BUGS.contains(&bug) => Kind::Keys,
                 _ if SEARCH_BUGS.contains(&bug) => Kind::Search,
                 _ if bug.is_of_clusters() => Kind::Cluster,

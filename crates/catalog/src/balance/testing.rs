@@ -238,7 +238,7 @@ fn collection(
             replicas: replicas.collect(),
             leaving: Vec::new(),
             cancels: 0,
-builder: None,
+            builder: None,
             since: Epoch(1),
         }
     });

@@ -169,7 +169,7 @@ impl Catalog {
                 replicas: replicas.collect(),
                 leaving: Vec::new(),
                 cancels: 0,
-builder: None,
+                builder: None,
                 since,
             }
         });
@@ -187,7 +187,9 @@ builder: None,
         let Some(mut record) = self.resharding(collection, id) else { return Reply::Done };
         match step {
             ReshardStep::Born { target } => super::unborn::note_born(&mut record, *target),
-            ReshardStep::Rebuild { target, builder } => self.rebuild_target(batch, &mut record, *target, *builder),
+            ReshardStep::Rebuild { target, builder } => {
+                self.rebuild_target(batch, &mut record, *target, *builder)
+            }
             ReshardStep::CaughtUp { source } => caught_up(&mut record, *source),
             ReshardStep::Complete { source } => complete(&mut record, *source, time),
             ReshardStep::Abort { failure } => abort(&mut record, failure),
@@ -250,7 +252,8 @@ fn note_birth(
     let ready = |(spec, state): &(IndexSpec, IndexState)| {
         (*state == IndexState::Ready && spec.id != IndexId(0)).then(|| spec.clone())
     };
-    let indexes = record.indexes.iter().filter_map(ready).chain(record.ids_to_derive(&plan.shard_key)).collect();
+    let indexes =
+        record.indexes.iter().filter_map(ready).chain(record.ids_to_derive(&plan.shard_key)).collect();
     let (sources, shard_key) = (plan.sources.clone(), plan.shard_key.clone());
     let options = plan.options.as_ref().unwrap_or(&record.options).clone();
     record.births.push(Birth {

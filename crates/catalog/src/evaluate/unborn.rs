@@ -16,9 +16,15 @@ use crate::{Catalog, CollectionRecord, ReplicaPlacement, ReshardPlan, ShardPlace
 
 impl Catalog {
     /// Gives new targets their builders, unless their documents must pass through their Raft logs.
-    pub(super) fn choose_builders(&self, record: &CollectionRecord, plan: &ReshardPlan, targets: &mut [ShardPlacement]) {
+    pub(super) fn choose_builders(
+        &self,
+        record: &CollectionRecord,
+        plan: &ReshardPlan,
+        targets: &mut [ShardPlacement],
+    ) {
         // Only an owner loop writes the order of a capped collection, and the buckets of a time series.
-        let is_plain = plan.options.is_none() && record.options.capped.is_none() && record.options.time_series.is_none();
+        let is_plain =
+            plan.options.is_none() && record.options.capped.is_none() && record.options.time_series.is_none();
         if !self.has(Feature::IngestedTargets) || !is_plain || plan.is_small {
             return;
         }
@@ -35,11 +41,18 @@ impl Catalog {
     }
 
     /// Retires an unborn target, and puts a new shard on the same nodes in its place.
-    pub(super) fn rebuild_target(&self, batch: &mut KvBatch, record: &mut CollectionRecord, shard: ShardId, builder: Option<NodeId>) {
+    pub(super) fn rebuild_target(
+        &self,
+        batch: &mut KvBatch,
+        record: &mut CollectionRecord,
+        shard: ShardId,
+        builder: Option<NodeId>,
+    ) {
         let Some(target) = unborn_target(record, shard) else { return };
         let mut counters = self.counters;
         let replicas = target.replicas.iter().map(|placed| new_replica(&mut counters, placed.node)).collect();
-        let mut new = ShardPlacement { shard: counters.shard, replicas, leaving: Vec::new(), cancels: 0, ..*target };
+        let mut new =
+            ShardPlacement { shard: counters.shard, replicas, leaving: Vec::new(), cancels: 0, ..*target };
         counters.shard = counters.shard.next();
         set_builder(&mut new, builder);
         let replaced = std::mem::replace(target, new);
@@ -89,12 +102,14 @@ mod tests {
 
     fn begin(catalog: &mut Catalog, plan: ReshardPlan) {
         let now = record(catalog);
-        run(catalog, &Command::BeginReshard { collection: now.id, reshards_seen: now.reshards, plan }).expect("begun");
+        run(catalog, &Command::BeginReshard { collection: now.id, reshards_seen: now.reshards, plan })
+            .expect("begun");
     }
 
     fn step(catalog: &mut Catalog, step: ReshardStep) {
         let now = record(catalog);
-        run(catalog, &Command::StepReshard { collection: now.id, reshard: ReshardId(now.reshards), step }).expect("stepped");
+        run(catalog, &Command::StepReshard { collection: now.id, reshard: ReshardId(now.reshards), step })
+            .expect("stepped");
     }
 
     fn finish(catalog: &mut Catalog) {
@@ -115,7 +130,9 @@ mod tests {
     #[test]
     fn small_reshards_and_older_clusters_have_founders_instead_of_builders() {
         let older = Versions::up_to(ClusterVersion(22));
-        for (versions, is_small, is_built) in [(SUPPORTED, false, true), (SUPPORTED, true, false), (older, false, false)] {
+        for (versions, is_small, is_built) in
+            [(SUPPORTED, false, true), (SUPPORTED, true, false), (older, false, false)]
+        {
             let target = first_target(&splitting(versions, is_small));
             assert_eq!((target.is_unborn(), target.replicas[0].founder), (is_built, !is_built));
         }
@@ -124,7 +141,8 @@ mod tests {
     #[test]
     fn a_target_is_replaced_once_and_only_while_it_is_unborn() {
         let mut catalog = splitting(SUPPORTED, false);
-        let rebuild = |target: &ShardPlacement| ReshardStep::Rebuild { target: target.shard, builder: Some(NodeId(1)) };
+        let rebuild =
+            |target: &ShardPlacement| ReshardStep::Rebuild { target: target.shard, builder: Some(NodeId(1)) };
         let old = first_target(&catalog);
         step(&mut catalog, rebuild(&old));
         let new = first_target(&catalog);
@@ -143,7 +161,8 @@ mod tests {
         finish(&mut catalog);
         let before = record(&catalog);
         let choice = KeyChoice { key: key_names(Some("user"), Epoch(0)), number: 1, ..KeyChoice::default() };
-        run(&mut catalog, &Command::ChooseKey { collection: before.id, choice, key_seen: None }).expect("chosen");
+        run(&mut catalog, &Command::ChooseKey { collection: before.id, choice, key_seen: None })
+            .expect("chosen");
         let plan = ReshardPlan::of_pending_key(&record(&catalog)).expect("no index is awaited");
         begin(&mut catalog, plan);
         let during = record(&catalog);

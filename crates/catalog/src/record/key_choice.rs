@@ -127,7 +127,9 @@ impl CollectionRecord {
     /// Adds the index that its shards have derived, when they have just come into use.
     pub fn adopt_derived_ids(&mut self) {
         let birth = self.births.iter().find(|birth| birth.since == self.shard_map.epoch);
-        if let Some(spec) = birth.and_then(|birth| birth.indexes.iter().find(|spec| spec.id == self.next_index)) {
+        if let Some(spec) =
+            birth.and_then(|birth| birth.indexes.iter().find(|spec| spec.id == self.next_index))
+        {
             self.next_index = spec.id.next();
             self.indexes.push((spec.clone(), IndexState::Ready));
         }

@@ -118,7 +118,7 @@ impl ReshardPlan {
             shards_min: None,
             token: 0,
             options: None,
-is_small: false,
+            is_small: false,
         };
         if record.placement_key().is_some() && plan.sources.len() > 1 {
             let shards = &record.shard_map.shards;
@@ -137,7 +137,9 @@ is_small: false,
     pub fn of_pending_key(record: &CollectionRecord) -> Option<ReshardPlan> {
         let (shard_key, shards) = (record.pending_key()?.to_vec(), &record.shard_map.shards);
         let is_building = record.indexes.iter().any(|(_, state)| *state == IndexState::Building);
-        let has_ids = record.placed_ids().is_some() || record.ids_to_derive(&shard_key).is_some() || ShardKey::placement_in(&shard_key).is_none();
+        let has_ids = record.placed_ids().is_some()
+            || record.ids_to_derive(&shard_key).is_some()
+            || ShardKey::placement_in(&shard_key).is_none();
         // Shards that were split around one large value become even again.
         let (sources, targets) =
             (shards.iter().map(|shard| shard.shard).collect(), HashRange::WHOLE.split(shards.len()));

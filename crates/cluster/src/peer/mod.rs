@@ -11,6 +11,7 @@ mod copies;
 mod directory;
 mod failures;
 mod health;
+mod reshards;
 mod search;
 
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub use self::directory::{
 };
 pub use self::failures::FailedWork;
 pub use self::health::{IndexOmissions, NodeReport, PrimaryReport, Quorum};
+pub use self::reshards::{SourcePage, SourcePageRequest};
 pub use self::search::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
@@ -179,6 +181,9 @@ pub enum PeerRequest {
     /// Asks for an error that the node has kept out of the catalog. Since the cluster's version 20.
     #[n(90)]
     WithheldError(#[n(0)] FailedWork),
+    /// Reads a source of a reshard for the builder of a target. Since the cluster's version 23.
+    #[n(100)]
+    SourcePage(#[n(0)] SourcePageRequest),
     /// Brings the node's copy of the catalog up to date, and asks for its index. Since the cluster's version 21.
     #[n(91)]
     RefreshCatalog,
@@ -456,6 +461,9 @@ pub enum PeerReply {
     /// To `Compact`: bytes.
     #[n(20)]
     Freed(#[n(0)] u64),
+    /// To `SourcePage`. `None` if the page is not ready yet.
+    #[n(100)]
+    SourcePage(#[n(0)] Option<Box<SourcePage>>),
     /// To `HoldTransaction` and `IsBuilding`.
     #[n(10)]
     Running(#[n(0)] bool),

@@ -110,7 +110,8 @@ pub(super) fn groups<'c>(
                 ReshardPhase::Copying => GroupRole::Future,
                 ReshardPhase::Sealing => GroupRole::Background,
             };
-            reshard.targets.iter().map(move |target| (target, role))
+            // No loss of an unborn target concerns clients: it is built again.
+            reshard.targets.iter().filter(|target| !target.is_unborn()).map(move |target| (target, role))
         });
         for (shard, role) in record.shard_map.shards.iter().map(|shard| (shard, role)).chain(targets) {
             all.push(judge(picture, running, shard.shard, Some(record), role, &shard.replicas));

@@ -79,10 +79,27 @@ fn reshard(picture: &Picture<'_>, record: &CollectionRecord) -> Option<Task> {
             true => format!("The reshard of {name} from {sources} into {targets} is paused"),
             false => format!("{name} is being resharded from {sources} into {targets}"),
         },
-        done: reshard.targets.iter().map(|target| documents(target.shard)).fold(0, u64::saturating_add),
+        done: reshard
+            .targets
+            .iter()
+            .map(|target| documents(target.shard).max(built(picture, reshard, target).unwrap_or(0)))
+            .fold(0, u64::saturating_add),
         total: reshard.sources.iter().copied().map(documents).fold(0, u64::saturating_add),
         details: doc! { "kind": "reshard", "collection": name, "phase": phase, "unit": "documents" },
     })
+}
+
+/// About how many documents the builder of a target has written. It reports only bytes.
+fn built(picture: &Picture<'_>, reshard: &catalog::Reshard, target: &ShardPlacement) -> Option<u64> {
+    let (_, bytes) =
+        picture.report(target.builder_node()?)?.receiving.iter().find(|(shard, _)| *shard == target.shard)?;
+    let source = reshard
+        .sources
+        .iter()
+        .filter_map(|source| picture.primary(*source))
+        .max_by_key(|source| source.documents)?;
+    let share = source.documents.saturating_mul(reshard.sources.len() as u64) / reshard.targets.len() as u64;
+    Some(bytes.checked_div(source.bytes.checked_div(source.documents)?)?.min(share))
 }
 
 /// The copy to a replica that does not vote yet, or that needs a snapshot to catch up.

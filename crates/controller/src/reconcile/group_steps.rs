@@ -116,10 +116,16 @@ impl Reconciler {
     /// The quorum that a group must reach and keep.
     pub(super) fn quorum(&self, catalog: &Catalog, shard: ShardId) -> QuorumFloor {
         if self.cluster.has_bug(Bug::DeadNodesLowerQuorum) {
-            QuorumFloor::default()
-        } else {
-            QuorumFloor::of(catalog, shard)
+            return QuorumFloor::default();
         }
+        let mut quorum = QuorumFloor::of(catalog, shard);
+        // A reshard must not wait until a silent node counts as dead.
+        if let Some((_, target)) = catalog.placement(shard).filter(|(_, placement)| placement.is_unborn()) {
+            let others =
+                target.replicas.iter().map(|placed| placed.node).filter(|node| *node != self.cluster.node);
+            quorum.absent.extend(others.filter(|node| self.cluster.peers.outage(*node).is_some()));
+        }
+        quorum
     }
 
     /// Transfers the leadership of the catalog to a voter that is not slow. Returns whether there is one.

@@ -64,7 +64,7 @@ impl Described {
                 .collect(),
             leaving: Vec::new(),
             cancels: 0,
-builder: None,
+            builder: None,
             since: Epoch(1),
         };
         let shards =

@@ -66,6 +66,7 @@ pub use evaluator::Evaluator;
 pub use locks::Undecided;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
+pub(crate) use receive::displaced_note;
 pub use receive::{BATCH_TOO_LARGE, Batch};
 pub use refusal::earlier_refusal;
 pub(crate) use retry::retried_number;

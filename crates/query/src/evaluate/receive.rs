@@ -12,8 +12,8 @@ use std::sync::Arc;
 use base::limits::ENTRY_BYTES_MAX;
 use base::{Code, Error, Namespace, ShardId, Timestamp};
 use bytes::Bytes;
-use document::DocBuf;
 use document::display::show_value;
+use document::{DocBuf, DocRef};
 use minicbor::{Decode, Encode};
 use storage::Fault;
 
@@ -186,11 +186,15 @@ fn put(
         return Err(Error::new(Code::INTERNAL_ERROR, message).into());
     }
     let old = scratch.get(key)?;
+    let is_unchanged = old.as_ref() == value;
     let old = old.map(|old| encoding::decode_document(key, &old)).transpose()?;
     let new = value.map(|new| encoding::decode_document(key, new).map_err(damaged)).transpose()?;
     if let Some(source) = shares_ids
         && !arbitrate(state, scratch, source, key, old.as_ref(), new.as_ref())?
     {
+        return Ok(());
+    }
+    if is_unchanged {
         return Ok(());
     }
     let commit = new.as_ref().map_or_else(Default::default, |new| new.commit);
@@ -237,7 +241,7 @@ fn arbitrate(
                 Some(own) if other.commit >= new.commit => own.hash,
                 _ => former_hash(reader, &source.shard_key, displaced)?,
             });
-            note.id = displaced.get("_id").map(|id| show_value(&id).to_string()).unwrap_or_default();
+            note.id = shown_id(displaced);
             other.commit < new.commit
         }
     };
@@ -274,6 +278,15 @@ impl Displaced {
             encoding::damaged(key, &format!("is not a note of displaced documents: {error}"))
         })
     }
+}
+
+fn shown_id(document: DocRef<'_>) -> String {
+    document.get("_id").map(|id| show_value(&id).to_string()).unwrap_or_default()
+}
+
+/// The stored note that the sources which own these hashes have other versions of a document.
+pub(crate) fn displaced_note(document: DocRef<'_>, hashes: Vec<u64>) -> base::Result<Bytes> {
+    Ok(encoding::encode_record(&base::cbor::encode(&Displaced { id: shown_id(document), hashes })?))
 }
 
 /// Fails with `DuplicateKey` (11000) if a source has a document that this shard does not have.

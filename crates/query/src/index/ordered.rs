@@ -88,7 +88,7 @@ impl OrderedKey {
     }
 
     /// Encodes the only key of a document. Returns false if a path has an array, or if a sparse index has no key.
-    fn encode_single(&self, spec: &IndexSpec, fields: &Fields<'_>, out: &mut Vec<u8>) -> bool {
+    pub(super) fn encode_single(&self, spec: &IndexSpec, fields: &Fields<'_>, out: &mut Vec<u8>) -> bool {
         out.clear();
         let mut has_key = !spec.options.sparse;
         for ((first, rest), (_, kind)) in self.paths.iter().zip(&spec.key) {

@@ -96,6 +96,11 @@ impl Router {
         self.controller.vacate_small_shards();
     }
 
+    /// Lets the reshards that this node begins build even small targets from tables. For tests.
+    pub fn build_small_targets(&self) {
+        self.controller.resharding.build_small_targets();
+    }
+
     /// Whether this node relies on a promise that the catalog gets no further entry up to a time. For tests.
     pub fn has_closed_catalog_ahead(&self, time: base::Timestamp) -> bool {
         self.cluster.closed_ahead.covers(time)

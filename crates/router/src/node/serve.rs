@@ -100,6 +100,12 @@ impl Router {
                 PeerRequest::Liveness { owners, wait_ms } => {
                     Ok(PeerReply::Liveness(self.cluster.liveness_here(&owners, wait_ms).await))
                 }
+                PeerRequest::SourcePage(request) => {
+                    match self.controller.reshard_copies.source_page(&request).await {
+                        Ok(page) => Ok(PeerReply::SourcePage(page.map(Box::new))),
+                        Err(error) => Err(PeerFailure::Refused { error, primary: None }),
+                    }
+                }
                 PeerRequest::IsBuilding(shard) => {
                     Ok(PeerReply::Running(self.cluster.is_building_here(shard)))
                 }

@@ -533,6 +533,12 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
+    requests.push(PeerRequest::SourcePage(router::peer::SourcePageRequest {
+        source: ShardId(3),
+        reshard: base::ReshardId(2),
+        hashes: document::HashRange::WHOLE,
+        after: key(),
+    }));
     requests.push(PeerRequest::ReadLeases { shards: vec![ShardId(3), ShardId(4)], entries_max: 9 });
     requests.push(PeerRequest::FollowerIndexUses(base::CollectionId(5)));
     let command = router::peer::CompactCommand { is_dry_run: true, unused_bytes_min: u64::MAX };
@@ -689,6 +695,11 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Status(everything())),
         Ok(PeerReply::Opened(true)),
         Ok(PeerReply::Freed(u64::MAX)),
+        Ok(PeerReply::SourcePage(None)),
+        Ok(PeerReply::SourcePage(Some(Box::new(router::peer::SourcePage {
+            page: query::copy::Page { pairs: vec![(key(), Some(key()))], reached: reached() },
+            priority: replica::pace::Priority::Urgent,
+        })))),
         Ok(PeerReply::Running(true)),
         Ok(PeerReply::Liveness(vec![Liveness::Active, Liveness::Idle, Liveness::Ended])),
         Ok(PeerReply::Promised),

@@ -138,6 +138,7 @@ impl Service for Recorder {
                 | PeerRequest::WallClock
                 | PeerRequest::RefreshCatalog
                 | PeerRequest::WithheldError(_)
+                | PeerRequest::SourcePage(_)
                 | PeerRequest::Report(_)
                 | PeerRequest::ReadLogs(_)
                 | PeerRequest::Copies(_)

@@ -42,6 +42,8 @@ pub(crate) struct Network {
     relays: Mutex<BTreeMap<(NodeId, NodeId), NodeId>>,
     /// Since when each node has known that it has no connection to another.
     outages: Mutex<BTreeMap<(NodeId, NodeId), Instant>>,
+    /// Whether nodes learn of outages although the run is no month.
+    reports_outages: Mutex<bool>,
     /// The node that gets no Raft messages of the catalog, but all others.
     without_catalog: Mutex<Option<NodeId>>,
     /// Directions with an additional delay, in milliseconds.
@@ -108,6 +110,10 @@ impl Network {
     /// Lets a node's copy of the catalog fall behind, until the next call.
     pub(crate) fn withhold_catalog_from(&self, node: Option<NodeId>) {
         *self.without_catalog.lock() = node;
+    }
+
+    pub(crate) fn report_outages(&self) {
+        *self.reports_outages.lock() = true;
     }
 
     /// Removes one block of each direction.
@@ -231,7 +237,7 @@ impl World {
     /// For how long a node has had no connection to another. Only the nodes of a month know that, because their health reports it. In
     /// other runs, nodes must cope with faults that they have not detected.
     pub(crate) fn outage(&self, from: NodeId, to: NodeId) -> Option<Duration> {
-        if self.options.kind() != Kind::Month {
+        if self.options.kind() != Kind::Month && !*self.network.reports_outages.lock() {
             return None;
         }
         let mut way = self.network.relay(from, to).into_iter().chain([to]);

@@ -4,6 +4,7 @@
 //! prepared transaction or a commit record, nor an area.
 
 mod areas;
+mod births;
 mod bystanders;
 mod commits;
 mod directories;
@@ -33,7 +34,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::check;
-use crate::options::{AREA_BUGS, SERIES_BUGS, STREAM_BUGS};
+use crate::options::{AREA_BUGS, BIRTH_BUGS, SERIES_BUGS, STREAM_BUGS};
 use crate::world::World;
 use fixture::Fixture;
 
@@ -166,6 +167,12 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     refusals::an_isolated_primary_is_asked_for_a_refusal,
 ];
 
+const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![
+    births::the_source_gets_another_primary_during_its_scan,
+    births::a_builder_stays_away,
+    births::nodes_crash_at_any_time,
+];
+
 const SERIES_SCENARIOS: &[(&str, Scenario)] =
     scenarios![series::it_is_converted_and_packed_during_crashes_and_splits];
 
@@ -174,6 +181,7 @@ pub const COUNT: usize = SCENARIOS.len()
     + STREAM_SCENARIOS.len()
     + OTHER_SCENARIOS.len()
     + AREA_SCENARIOS.len()
+    + BIRTH_SCENARIOS.len()
     + SERIES_SCENARIOS.len()
     + SWAP_SCENARIOS.len();
 
@@ -187,8 +195,10 @@ pub(crate) async fn run(world: &Arc<World>) {
             .chain(AREA_SCENARIOS)
             .chain(SERIES_SCENARIOS)
             .chain(SWAP_SCENARIOS)
+            .chain(BIRTH_SCENARIOS)
             .collect(),
         Some(replica::bugs::Bug::SwapUnchecked) => SWAP_SCENARIOS.iter().collect(),
+        Some(bug) if BIRTH_BUGS.contains(&bug) => BIRTH_SCENARIOS.iter().collect(),
         Some(bug) if SERIES_BUGS.contains(&bug) => SERIES_SCENARIOS.iter().collect(),
         Some(bug) if AREA_BUGS.contains(&bug) => AREA_SCENARIOS.iter().collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),

@@ -1,0 +1,132 @@
+//! The pages of one source that wait for the builders of its targets.
+//!
+//! Builders whose queues end at the same key share the next piece of the scan, so the source is usually read once. A full queue holds
+//! the others back, but only for a while: they then go on without it, and its builder later gets pieces of its own. So does a builder
+//! that begins again.
+//!
+//! Always holds: a builder gets only a page that begins at the key which it has named. A queue has at most [`PAGES_MAX`] pages.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use query::copy::{Page, Pairs};
+use query::state::Reached;
+use tokio::time::Instant;
+
+/// The page that was sent last, which a repeated request gets again, and the next two.
+const PAGES_MAX: usize = 3;
+/// How long a builder waits for one with a full queue.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct Queue {
+    /// Consecutive pages, each with the key after which it begins.
+    pages: VecDeque<(Bytes, Page)>,
+    /// The key after which the next page begins. `None` if the builder needs no further page.
+    end: Option<Bytes>,
+    /// Since when the builder has waited for that page.
+    starved_since: Option<Instant>,
+}
+
+impl Queue {
+    fn is_full(&self) -> bool {
+        self.pages.len() >= PAGES_MAX
+    }
+}
+
+/// One queue for each target, in their order.
+pub(super) struct Queues(Vec<Queue>);
+
+impl Queues {
+    /// `expected` says for each target whether its builder is about to ask for the first page.
+    pub(super) fn new(expected: impl Iterator<Item = bool>) -> Queues {
+        Queues(
+            expected
+                .map(|is_expected| Queue { end: is_expected.then(Bytes::new), ..Queue::default() })
+                .collect(),
+        )
+    }
+
+    /// Notes that a builder has all pages up to a key, and wants the next one.
+    pub(super) fn request(&mut self, target: usize, after: &Bytes, now: Instant) {
+        let queue = &mut self.0[target];
+        while queue.pages.pop_front_if(|(start, _)| start != after).is_some() {}
+        if queue.pages.is_empty() {
+            queue.end = Some(after.clone());
+            queue.starved_since.get_or_insert(now);
+        }
+    }
+
+    /// The page after a key, if it is ready.
+    pub(super) fn page(&self, target: usize, after: &Bytes) -> Option<Page> {
+        self.0[target].pages.iter().find(|(start, _)| start == after).map(|(_, page)| page.clone())
+    }
+
+    /// The key after which the scan should read a piece now. The builder that has waited longest goes first.
+    pub(super) fn due(&self, now: Instant) -> Option<Bytes> {
+        let mut held = Vec::from_iter(self.0.iter().filter(|queue| queue.is_full()).map(|queue| &queue.end));
+        held.dedup();
+        let is_due = |queue: &&Queue| {
+            queue.end.is_some()
+                && (!held.contains(&&queue.end)
+                    || queue.starved_since.is_some_and(|since| now - since >= PATIENCE))
+        };
+        self.0.iter().filter(is_due).min_by_key(|queue| queue.starved_since.unwrap_or(now))?.end.clone()
+    }
+
+    /// Adds the piece after a key to the queues that end there. Returns the bytes that they have taken.
+    pub(super) fn push(&mut self, after: &Bytes, pairs: Vec<Pairs>, reached: &Reached) -> u64 {
+        let mut bytes = 0;
+        for (queue, pairs) in self.0.iter_mut().zip(pairs) {
+            if queue.end.as_ref() == Some(after) && !queue.is_full() {
+                bytes += super::delivery::bytes_of(std::slice::from_ref(&pairs));
+                queue.pages.push_back((after.clone(), Page { pairs, reached: reached.clone() }));
+                queue.end = (!reached.all_scanned).then(|| reached.scanned.clone());
+                queue.starved_since = None;
+            }
+        }
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The key at the end of so many pieces.
+    fn key(pieces: usize) -> Bytes {
+        vec![b'd'; pieces].into()
+    }
+
+    /// Scans all pieces that are due, and returns their numbers.
+    fn scan(queues: &mut Queues, now: Instant) -> Vec<usize> {
+        Vec::from_iter(std::iter::from_fn(|| {
+            let after = queues.due(now)?;
+            let reached = Reached {
+                scanned: key(after.len() + 1),
+                all_scanned: after.len() == 5,
+                ..Reached::default()
+            };
+            queues.push(&after, vec![Pairs::new(); 3], &reached);
+            Some(after.len())
+        }))
+    }
+
+    #[test]
+    fn builders_share_pieces_until_one_has_waited_too_long() {
+        let (mut queues, now) = (Queues::new([true; 3].into_iter()), Instant::now());
+        assert_eq!(scan(&mut queues, now), [0, 1, 2]);
+        (0..3).for_each(|target| queues.request(target, &key(1), now));
+        assert_eq!(scan(&mut queues, now), [3]);
+        (0..2).for_each(|target| queues.request(target, &key(4), now));
+        assert!(scan(&mut queues, now).is_empty(), "the third queue is full");
+        let later = now + PATIENCE;
+        assert_eq!(scan(&mut queues, later), [4, 5]);
+        assert_eq!([0, 1, 2].map(|target| queues.page(target, &key(4)).is_some()), [true, true, false]);
+        queues.request(2, &key(2), later);
+        assert_eq!(scan(&mut queues, later), [4]);
+        queues.request(0, &key(0), later);
+        assert_eq!(scan(&mut queues, later), [0, 1, 2], "the first builder has begun again");
+    }
+}
