@@ -16,29 +16,41 @@
 //! `primaries` (primaries, operations), `resize` (merges, and `split`). They work on a `model` of the cluster, to which each
 //! proposal is applied before the next one is made. The primaries of collections whose `work` scatters are an exception: they do not
 //! count for their nodes, and only `gather` transfers them. `slow` finds the slow nodes, and `preview` tells what a policy would move.
+//!
+//! The `cpu` time of nodes and shards adds three things. `grow` splits collections for idle nodes and cores. While the cluster is loaded, `relieve`
+//! takes the place of the rules for the numbers and operations of primaries. And all numbers are balanced by the `weights` of the nodes.
 
+mod cpu;
 mod fit;
 mod gather;
+mod grow;
 mod model;
+mod outlook;
 mod preview;
 mod primaries;
+mod relieve;
 mod repair;
 mod resize;
 mod slow;
 mod split;
 mod spread;
 mod surplus;
+mod weights;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{CollectionId, NodeId, ReplicaId, ShardId};
 
-use crate::{Catalog, CollectionRecord, Command};
+use crate::{Catalog, CollectionRecord, Command, LoadSplit};
 
+pub use cpu::{CpuLoad, CpuReport, KeyAdvice, KeyQuestion, NodeCpu, ReplicaCpu};
+pub use grow::Findings;
 pub(crate) use model::Model;
+pub use outlook::{MoreNodes, MoveSpeed, NodeOutlook, Outlook};
 pub use preview::Preview;
 pub use slow::{SlowWatch, Vitals};
+pub use weights::{Disk, WeightWatch};
 pub use work::{Gathering, Work};
 
 /// The size and load of a shard, as reported by its primary.
@@ -78,6 +90,8 @@ pub struct Observed {
     pub gathered: Vec<CollectionId>,
     /// Collections whose primaries stayed together until a moment ago.
     pub spreading: BTreeSet<CollectionId>,
+    /// The CPU time of nodes and shards. It is empty before cluster version 23.
+    pub cpu: CpuLoad,
 }
 
 /// One change.
@@ -127,6 +141,15 @@ pub enum Action {
         /// The number of new shards, at least two.
         into: u32,
     },
+    /// Split a collection for idle nodes or cores.
+    SplitForLoad {
+        /// The collection.
+        collection: CollectionId,
+        /// The number of its shards, and the reason.
+        split: LoadSplit,
+        /// The path of the placement key that it gets in the same copy, and the reason for that.
+        key: Option<(String, String)>,
+    },
     /// Merge neighbours that are small enough for one shard.
     Merge {
         /// The shards, in the order of their hash ranges, at least two.
@@ -151,6 +174,9 @@ impl Action {
             Action::CancelMove { shard, replica } => {
                 Some(Command::CancelMove { shard, replica, cancels_seen: catalog.cancels(shard) })
             }
+            Action::SplitForLoad { collection, ref split, ref key } => {
+                Some(Command::SplitForLoad { collection, split: split.clone(), key: key.clone() })
+            }
             Action::TransferPrimary { .. }
             | Action::Split { .. }
             | Action::Merge { .. }
@@ -168,32 +194,63 @@ pub struct Proposal {
     pub reason: String,
 }
 
+/// A plan, with what the balancer has noticed on the way.
+pub struct Review {
+    /// The [`plan`].
+    pub proposals: Vec<Proposal>,
+    /// What stands in the way of splits for load.
+    pub findings: Findings,
+    backlog: outlook::Backlog,
+}
+
 /// The next changes, the most important first. All of them may run at the same time. Until they are done, the plan
 /// contains them again.
 pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
+    review(catalog, observed).proposals
+}
+
+/// Makes the [`plan`].
+pub fn review(catalog: &Catalog, observed: &Observed) -> Review {
     let mut model = Model::observed(catalog, observed);
     let mut proposals = repair::plan(&mut model);
     proposals.extend(surplus::plan(&mut model));
     proposals.extend(primaries::prefer(&mut model));
     let (apart, waits) = spread::improve_fit(&mut model);
     proposals.extend(apart);
+    let (splits, findings) = grow::plan(&mut model, &observed.cpu);
     if catalog.cluster().balancer.enabled {
         // Pending changes may affect the balance.
         if proposals.is_empty() && !waits {
             proposals.extend(spread::even_replicas(&mut model));
         }
         proposals.extend(gather::plan(&mut model, observed));
-        proposals.extend(primaries::even_primaries(&mut model));
+        if observed.cpu.is_loaded() {
+            let mut levels = relieve::Levels::of(&model, &observed.cpu);
+            proposals.extend(levels.transfer_primaries(&mut model));
+            // A split for load is about to change the levels.
+            let will_split = !splits.is_empty()
+                || model
+                    .shards
+                    .iter()
+                    .any(|shard| shard.is_held || shard.record.running_load_split().is_some());
+            if proposals.is_empty() && !model.is_moving() && !will_split {
+                proposals.extend(levels.move_replicas(&mut model));
+            }
+            levels.hold_heavy_shards(&mut model);
+        } else {
+            proposals.extend(primaries::even_primaries(&mut model));
+        }
         // The balance of load is only known once the other figures are balanced and no replica is moving.
         if proposals.is_empty() && !model.is_moving() {
             proposals.extend(spread::even_bytes(&mut model));
         }
-        if proposals.is_empty() && !model.is_moving() {
+        if proposals.is_empty() && !model.is_moving() && !observed.cpu.is_loaded() {
             proposals.extend(primaries::even_operations(&mut model));
         }
+        proposals.extend(splits);
         proposals.extend(resize::plan(&mut model, observed));
     }
-    proposals
+    Review { proposals, findings, backlog: outlook::Backlog::of(&model) }
 }
 
 /// The splits of a plan by their collections, each with its number of parts.

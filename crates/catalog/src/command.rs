@@ -167,6 +167,22 @@ pub enum Command {
         /// `None` if it is well again.
         slow: Option<crate::Slowness>,
     },
+    /// Sets the weights of nodes, in percent. Fails with `NodeNotFound` when one is not in the cluster. Since the cluster's version 23.
+    WeighNodes {
+        /// Each node with its weight.
+        weights: Vec<(NodeId, u32)>,
+    },
+    /// Starts to split a collection for its load, in place of an earlier such split that is still copying. Returns and fails like
+    /// [`Command::BeginReshard`]. Since the cluster's version 23.
+    SplitForLoad {
+        /// The collection.
+        collection: CollectionId,
+        /// The number of its shards, and the reason.
+        split: crate::LoadSplit,
+        /// The path of a placement key that the same copy applies, and the reason for that.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<(String, String)>,
+    },
     /// Chooses a placement key or `_id`, which a reshard must then apply. Fails with `IllegalOperation` (20) if the collection can have
     /// none, and with `WriteConflict` unless the choice has the next number. Since the cluster's version 18.
     ChooseKey {

@@ -10,6 +10,7 @@ mod index_rules;
 mod indexes;
 mod key_choice;
 mod legacy;
+mod load_split;
 mod log;
 mod nodes;
 mod rearrange;
@@ -107,6 +108,7 @@ impl Catalog {
             | Command::MarkAlive { .. }
             | Command::MarkSpace { .. }
             | Command::MarkSlow { .. }
+            | Command::WeighNodes { .. }
             | Command::SetReplicationFactor { .. }
             | Command::MoveReplica { .. }
             | Command::CancelMove { .. }
@@ -135,6 +137,9 @@ impl Catalog {
             }
             Command::BeginReshard { collection, reshards_seen, plan } => {
                 self.begin_reshard(&mut batch, *collection, *reshards_seen, plan, occasion)?
+            }
+            Command::SplitForLoad { collection, split, key } => {
+                self.split_for_load(&mut batch, *collection, split, key.as_ref(), occasion)?
             }
             Command::ChooseKey { collection, choice, key_seen } => {
                 self.choose_key(&mut batch, *collection, choice, key_seen.as_deref())?
@@ -363,6 +368,7 @@ impl Catalog {
             reshard: None,
             reshards: 0,
             last_reshard: None,
+            load_split: None,
             retired: Vec::new(),
             closed: Vec::new(),
             search_indexes: Vec::new(),

@@ -54,9 +54,9 @@ pub use options::{
 };
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
-    IndexFailure, IndexState, KeptDrop, KeyChoice, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId,
-    ReplicaPlacement, Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap,
-    ShardPlacement, SlowCause, Slowness,
+    IndexFailure, IndexState, KeptDrop, KeyChoice, LoadSplit, LogSwitch, NodeFacts, NodeRecord, NodeState,
+    RecoveryId, ReplicaPlacement, Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan, Revision,
+    ShardMap, ShardPlacement, SlowCause, Slowness,
 };
 pub use search_index::{SearchIndexKind, SearchIndexRecord};
 pub use settings::{SettingChange, Settings};

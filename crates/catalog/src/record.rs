@@ -8,11 +8,13 @@ mod balancer;
 mod groups;
 mod kept;
 mod key_choice;
+mod load_split;
 mod log;
 mod reshard;
 mod slowness;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use base::versions::{ClusterVersion, Versions};
 use base::{Code, CollectionId, Epoch, Error, IndexId, Namespace, NodeId, ReplicaId, ShardId, Timestamp};
@@ -29,6 +31,7 @@ pub use self::balancer::BalancerSettings;
 pub use self::kept::KeptDrop;
 pub use self::key_choice::KeyChoice;
 pub(crate) use self::key_choice::key_names;
+pub use self::load_split::LoadSplit;
 pub use self::log::{CollectionLog, LogSwitch};
 pub use self::reshard::{Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};
@@ -66,6 +69,9 @@ pub struct NodeRecord {
     /// Why the catalog's leader has marked it as slow. It then leads no group that another node can lead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow: Option<Slowness>,
+    /// Its share of the replicas, against that of the median node.
+    #[serde(default = "usual_weight", skip_serializing_if = "is_usual_weight")]
+    pub weight_percent: u32,
     /// Whether it has a certificate of the cluster's authority, and so accepts connections with TLS.
     #[serde(default, skip_serializing_if = "is_false")]
     pub certified: bool,
@@ -87,6 +93,9 @@ pub enum NodeState {
 }
 
 impl NodeRecord {
+    /// The weights that a node can have.
+    pub(crate) const WEIGHTS: RangeInclusive<u32> = 10..=1_000;
+
     /// Creates the record of a new node.
     pub fn new(id: NodeId, facts: NodeFacts, token: String) -> NodeRecord {
         NodeRecord {
@@ -99,6 +108,7 @@ impl NodeRecord {
             dead: false,
             lacks_space: false,
             slow: None,
+            weight_percent: usual_weight(),
             certified: false,
             given_up: false,
         }
@@ -214,6 +224,14 @@ fn first_version() -> ClusterVersion {
     ClusterVersion::FIRST
 }
 
+fn usual_weight() -> u32 {
+    100
+}
+
+fn is_usual_weight(weight: &u32) -> bool {
+    *weight == usual_weight()
+}
+
 fn yes() -> bool {
     true
 }
@@ -266,6 +284,9 @@ pub struct CollectionRecord {
     /// The number of shards that the user requested. Merges keep at least this many.
     #[serde(default)]
     pub shards_min: u32,
+    /// The last split for its load.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_split: Option<Box<LoadSplit>>,
     /// The shard key as the client wrote it; empty if no client has sharded the collection.
     #[serde(default)]
     pub key_pattern: Document,

@@ -11,12 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CollectionId, MonoTime, NodeId, Result, ShardId};
+use base::versions::Feature;
+use base::{Code, CollectionId, MonoTime, NodeId, Result, ShardId};
+use bson::{Document, doc};
 use catalog::balance::{
-    Action, Gathering, Observed, Proposal, ShardLoad, SlowWatch, Work, plan, split_batches,
+    Action, CpuLoad, Gathering, KeyAdvice, KeyQuestion, MoveSpeed, Observed, Outlook, Proposal, Review,
+    ShardLoad, SlowWatch, Vitals, WeightWatch, Work, review, split_batches,
 };
-use catalog::{BalancerSettings, Catalog, Command, ReshardPlan};
+use catalog::{BalancerSettings, Catalog, CollectionRecord, Command, ReshardPlan};
 use cluster::Cluster;
+use cluster::peer::{PeerReply, PeerRequest};
 use cluster::resolve::name_of;
 use document::HashRange;
 use futures::StreamExt;
@@ -24,7 +28,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::disk_space::{DiskSpace, mark_space, reshard_bytes};
-use crate::loads::{Loads, ReportedShard, survey_loads};
+use crate::loads::{Loads, ReportedShard, disks, survey_loads};
 use crate::primaries::Primaries;
 use crate::shard_growth::ShardGrowth;
 use crate::transfer_pace::TransferPace;
@@ -40,6 +44,8 @@ const TRANSFERS_AT_A_TIME: usize = 64;
 const MEASURED_MS_MIN: u64 = 500;
 /// The weight of the previous mean of operations per second in each round. Old load is forgotten within minutes.
 const MEAN_KEPT_PERCENT: u64 = 95;
+/// How long a node waits for the opinion of the catalog's leader, which may have to ask all nodes.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the balancer remembers between rounds. A new leader begins without it.
 #[derive(Default)]
@@ -57,6 +63,11 @@ struct Memory {
     slow: SlowWatch,
     pace: TransferPace,
     growth: ShardGrowth,
+    cpu: CpuLoad,
+    weights: WeightWatch,
+    speed: MoveSpeed,
+    /// That of the last round.
+    outlook: Option<Outlook>,
 }
 
 type WorkByNode = BTreeMap<NodeId, BTreeMap<CollectionId, Work>>;
@@ -72,17 +83,18 @@ impl Memory {
             if let Some((vitals, own)) =
                 before.and_then(|(then, before)| counts.since(&before, now.since(then)))
             {
-                round.insert(node, vitals);
+                let cores = loads[&node].cpu.as_ref().map(|cpu| cpu.node.cores);
+                round.insert(node, Vitals { cores, ..vitals });
                 latencies = [0, 1].map(|at| latencies[at].saturating_add(own[at]));
             }
         }
         (self.slow.observe(catalog, &round, LOOK_INTERVAL), latencies)
     }
 
-    /// Notes the work of each collection since the last round.
-    fn note_work(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) {
+    /// Notes the work and the CPU time of each collection since the last round. Returns the time since then.
+    fn note_work(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) -> Duration {
         let counted = loads.iter().map(|(node, answer)| (*node, answer.work.clone())).collect();
-        let Some((then, before)) = self.counted.replace((now, counted)) else { return };
+        let Some((then, before)) = self.counted.replace((now, counted)) else { return Duration::ZERO };
         let interval = now.since(then);
         let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(MEASURED_MS_MIN);
         // A restarted node counts from zero.
@@ -97,23 +109,45 @@ impl Memory {
                 self.gatherings.entry(*collection).or_default();
             }
         }
+        let reports = loads.iter().filter_map(|(node, answer)| Some((*node, answer.cpu.clone()?)));
+        self.cpu.observe(catalog, reports.collect(), &rates, interval);
         self.gatherings.retain(|collection, gathering| {
-            let shards =
-                catalog.collection(*collection).map_or(0, |record| record.shard_map.shards.len() as u64);
-            let rate = rates.get(collection).copied().unwrap_or_default();
-            gathering.observe(rate, interval, shards, catalog.cluster().balancer.split_operations_per_s);
+            let Some(record) = catalog.collection(*collection) else { return false };
+            let (shards, rate) =
+                (record.shard_map.shards.len() as u64, rates.get(collection).copied().unwrap_or_default());
+            // The setting is a guess of what one node carries, and the CPU time may have shown it wrong.
+            let needs_nodes = self.cpu.is_loaded() || record.load_split.is_some();
+            let load_max = if needs_nodes { 0 } else { catalog.cluster().balancer.split_operations_per_s };
+            gathering.observe(rate, interval, shards, load_max);
             shards > 1
         });
+        interval
     }
 
-    /// The collections that are gathered, or were a moment ago.
+    /// Notes the questions and the outlook of a round that took `interval`. Returns the command for new weights, if they are due.
+    fn note_review(
+        &mut self,
+        catalog: &Catalog,
+        loads: &Loads,
+        review: &Review,
+        interval: Duration,
+    ) -> Option<Command> {
+        review.findings.questions.iter().for_each(|question| self.cpu.ask(*question));
+        let copies = loads.values().filter_map(|answer| answer.copy_time_left);
+        let (disks, time_left) =
+            (disks(catalog, loads), copies.chain(self.speed.observe(review, interval)).max());
+        self.outlook = Some(Outlook::of(catalog, review, &self.cpu, &disks, time_left));
+        self.weights.observe(catalog, &self.cpu, &disks).filter(|_| catalog.cluster().balancer.enabled)
+    }
+
+    /// The collections that are gathered, or were a moment ago, and the CPU time.
     fn observed(&self) -> Observed {
         let ages =
             self.gatherings.iter().filter_map(|(id, gathering)| Some((gathering.gathered_for()?, *id)));
         let gathered = BTreeSet::from_iter(ages).into_iter().rev().map(|(_, id)| id).collect();
         let spreading =
             self.gatherings.iter().filter(|(_, gathering)| gathering.is_spreading()).map(|(id, _)| *id);
-        Observed { gathered, spreading: spreading.collect(), ..Observed::default() }
+        Observed { gathered, spreading: spreading.collect(), cpu: self.cpu.clone(), ..Observed::default() }
     }
 }
 
@@ -174,11 +208,75 @@ impl Balancer {
     }
 
     /// The changes that the balancer would make now, the most important first: a sentence for each change and its
-    /// reason. Only the catalog's leader knows the load of the shards.
+    /// reason. Only the catalog's leader knows the load of the shards, so it is asked first.
     pub async fn explain(&self) -> Result<Vec<String>> {
+        let answer = self.ask_leader(true).await.and_then(|mut answer| answer.remove("proposals"));
+        match answer.and_then(|proposals| bson::deserialize_from_bson(proposals).ok()) {
+            Some(proposals) => Ok(proposals),
+            None => self.explain_here().await,
+        }
+    }
+
+    /// The outlook of the last round. `None` if the catalog's leader does not answer, and before cluster version 23.
+    pub async fn outlook(&self) -> Option<Outlook> {
+        if self.cluster.has(Feature::CpuLoad) && self.cluster.is_here(&self.cluster.catalog_replica()) {
+            return Some(self.outlook_here().await);
+        }
+        bson::deserialize_from_document(self.ask_leader(false).await?).ok()
+    }
+
+    /// Answers [`PeerRequest::Balancer`].
+    pub fn serve(&self, explains: bool) -> BoxFuture<'_, Result<Document>> {
+        Box::pin(async move {
+            if !explains {
+                return Ok(self.outlook_here().await.to_document());
+            }
+            let proposals = self.explain_here().await?;
+            Ok(doc! { "proposals": proposals })
+        })
+    }
+
+    /// The collections whose split waits for advice on a placement key.
+    pub fn key_questions(&self) -> Vec<(Arc<CollectionRecord>, KeyQuestion)> {
+        let (catalog, questions) = (self.cluster.catalog_copy(), self.memory.lock().cpu.questions());
+        questions
+            .into_iter()
+            .filter_map(|question| Some((Arc::clone(catalog.collection(question.collection)?), question)))
+            .collect()
+    }
+
+    /// `None` means that no key would pay.
+    pub fn answer_key_question(&self, question: KeyQuestion, advice: Option<KeyAdvice>) {
+        self.memory.lock().cpu.answer(question, advice);
+    }
+
+    /// `None` also if this node leads the catalog.
+    async fn ask_leader(&self, explains: bool) -> Option<Document> {
+        let leader = self.cluster.catalog_replica().leader_node();
+        let leader =
+            leader.filter(|leader| *leader != self.cluster.node && self.cluster.has(Feature::CpuLoad))?;
+        match self.cluster.ask_node_within(leader, PeerRequest::Balancer { explains }, LEADER_TIMEOUT).await {
+            Ok(PeerReply::Status(answer)) => Some(answer),
+            _ => None,
+        }
+    }
+
+    /// Before its first round, a leader knows everything but the CPU time.
+    async fn outlook_here(&self) -> Outlook {
+        let known = self.memory.lock().outlook.clone();
+        if let Some(outlook) = known {
+            return outlook;
+        }
+        let catalog = self.cluster.catalog_copy();
+        let loads = survey_loads(&self.cluster, &catalog).await;
+        let observed = self.observe(&catalog, &loads);
+        Outlook::of(&catalog, &review(&catalog, &observed), &observed.cpu, &disks(&catalog, &loads), None)
+    }
+
+    async fn explain_here(&self) -> Result<Vec<String>> {
         let catalog = self.cluster.catalog_now().await?;
         let loads = survey_loads(&self.cluster, &catalog).await;
-        let mut proposals = plan(&catalog, &self.observe(&catalog, &loads));
+        let mut proposals = review(&catalog, &self.observe(&catalog, &loads)).proposals;
         let postponed = self.disk_space.postpone(&catalog, &loads, &mut proposals);
         Ok(proposals.into_iter().map(|proposal| proposal.reason).chain(postponed).collect())
     }
@@ -186,7 +284,7 @@ impl Balancer {
     async fn balance_once(&self) -> Result<()> {
         let catalog = self.cluster.catalog_copy();
         let loads = survey_loads(&self.cluster, &catalog).await;
-        self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
+        let interval = self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
         let observed = self.observe(&catalog, &loads);
         self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
         self.raise_version(&catalog).await?;
@@ -194,8 +292,14 @@ impl Balancer {
         let (marks, latencies) =
             self.memory.lock().note_vitals(&catalog, &loads, self.cluster.clock.monotonic());
         let catalog = if marks.is_empty() { catalog } else { self.mark_slow(&catalog, marks).await? };
-        let mut proposals = plan(&catalog, &observed);
-        self.disk_space.postpone(&catalog, &loads, &mut proposals);
+        let review = review(&catalog, &observed);
+        let weights = self.memory.lock().note_review(&catalog, &loads, &review, interval);
+        if let Some(command) = weights {
+            tracing::info!(?command, "the sizes of the nodes have changed");
+            // The next round plans with them.
+            return self.cluster.change_catalog(command).await.map(drop);
+        }
+        let proposals = self.within_space(&catalog, &loads, review.proposals);
         let from = |proposal: &Proposal| match proposal.action {
             Action::TransferPrimary { shard, .. } => observed.shards.get(&shard)?.primary,
             _ => None,
@@ -213,6 +317,22 @@ impl Balancer {
         transfers.truncate(self.memory.lock().pace.allow(transfers.len(), latencies));
         self.transfer(&catalog, &observed, transfers, TRANSFERS_TIME).await;
         Ok(())
+    }
+
+    /// The proposals for which the disks have room. A split for load that must wait gives way to the moves that may make room.
+    fn within_space(&self, catalog: &Catalog, loads: &Loads, mut proposals: Vec<Proposal>) -> Vec<Proposal> {
+        let split = |proposals: &[Proposal]| {
+            BTreeSet::from_iter(proposals.iter().filter_map(|own| split_for_load(&own.action)))
+        };
+        let wanted = split(&proposals);
+        self.disk_space.postpone(catalog, loads, &mut proposals);
+        for collection in wanted.difference(&split(&proposals)) {
+            self.memory
+                .lock()
+                .cpu
+                .back_off(*collection, "a node lacks the disk space for the copy".to_owned());
+        }
+        proposals
     }
 
     /// Returns the catalog with the marks.
@@ -253,8 +373,14 @@ impl Balancer {
 
     async fn carry_out(&self, catalog: &Catalog, observed: &Observed, Proposal { action, reason }: Proposal) {
         tracing::info!(%reason, "the balancer acts");
+        let split = split_for_load(&action);
         if let Err(error) = self.act(catalog, observed, action).await {
             tracing::info!(%error, "an action of the balancer failed");
+            let is_final =
+                [Code::CANNOT_SPLIT, Code::INVALID_OPTIONS, Code::OPERATION_FAILED].contains(&error.code);
+            if let Some(collection) = split.filter(|_| is_final) {
+                self.memory.lock().cpu.back_off(collection, error.message);
+            }
         }
     }
 
@@ -285,7 +411,8 @@ impl Balancer {
             Action::PlaceReplica { .. }
             | Action::MoveReplica { .. }
             | Action::RetireReplica { .. }
-            | Action::CancelMove { .. } => {
+            | Action::CancelMove { .. }
+            | Action::SplitForLoad { .. } => {
                 unreachable!("the catalog has commands for these")
             }
         }
@@ -411,5 +538,13 @@ impl Balancer {
         };
         tracing::info!(version = %to, "all nodes support a newer version of the cluster");
         self.cluster.change_catalog(Command::RaiseVersion { to }).await.map(drop)
+    }
+}
+
+/// The collection that an action splits for its load.
+fn split_for_load(action: &Action) -> Option<CollectionId> {
+    match action {
+        Action::SplitForLoad { collection, .. } => Some(*collection),
+        _ => None,
     }
 }

@@ -121,6 +121,11 @@ impl DiskSpace {
         proposals.retain(|Proposal { action, .. }| {
             let (kind, shard, why) = match action {
                 Action::Split { shard, into } => ("split", Some(shard), of_reshard(&[*shard], *into)),
+                Action::SplitForLoad { collection, split, .. } => {
+                    let Some(record) = catalog.collection(*collection) else { return true };
+                    let shards = || record.shard_map.shards.iter().map(|placed| &placed.shard);
+                    ("split", shards().next(), of_reshard(&Vec::from_iter(shards().copied()), split.shards))
+                }
                 Action::Merge { shards } => ("merge", shards.first(), of_reshard(shards, 1)),
                 Action::ChangeKey { shards } => {
                     ("new key", shards.first(), of_reshard(shards, shards.len() as u32))

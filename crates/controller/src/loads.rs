@@ -7,11 +7,12 @@ use base::versions::Feature;
 use base::{CollectionId, NodeId, ShardId};
 use bson::{Bson, Document, doc};
 use catalog::Catalog;
-use catalog::balance::{ShardLoad, Work};
+use catalog::balance::{CpuReport, Disk, ShardLoad, Work};
 use catalog::placement::voters_among;
 use cluster::peer::{PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
 use query::execute::collection_count;
+use replica::pace::Kind;
 use storage::Purpose;
 
 use crate::vitals::{self, Counts};
@@ -31,6 +32,9 @@ pub(crate) struct ReportedNode {
     /// What it has counted since it started.
     pub(crate) work: BTreeMap<CollectionId, Work>,
     pub(crate) vitals: Option<Counts>,
+    pub(crate) cpu: Option<CpuReport>,
+    /// The time that its slowest copy for a move or a reshard still needs.
+    pub(crate) copy_time_left: Option<Duration>,
 }
 
 pub(crate) struct ReportedShard {
@@ -63,6 +67,7 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 /// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
 /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
 /// collections, each as `[id, scattered, targeted, slices]`, and from version 17 on its `vitals`, and after a shard's fields the node of a learner.
+/// From version 23 on, work ends with `same keys, same filters`, and there may be its `cpu` and `copySecondsLeft`.
 pub async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog_copy();
     let mut shards = Vec::new();
@@ -94,15 +99,44 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
         cluster.work.read(&catalog),
     );
     if catalog.has(Feature::GatheredPrimaries) {
-        let each = work
-            .iter()
-            .map(|(id, work)| [id.get(), work.scattered, work.targeted, work.slices].map(long).to_vec());
+        let each = work.iter().map(|(id, work)| {
+            [id.get(), work.scattered, work.targeted, work.slices, work.same_keys, work.same_filters]
+                .map(long)
+                .to_vec()
+        });
         loads.insert("work", Vec::from_iter(each));
     }
     if catalog.has(Feature::SlowNodes) {
         loads.insert("vitals", vitals::counted_here(cluster));
     }
+    if catalog.has(Feature::CpuLoad) {
+        let cpu = cluster.host.cpu_report().and_then(|report| bson::serialize_to_bson(&report).ok());
+        loads.extend(cpu.map(|cpu| ("cpu".to_owned(), cpu)));
+        let tasks = cluster.host.scheduler().tasks().into_iter();
+        let copies = tasks.filter(|task| matches!(task.kind, Kind::Reshard | Kind::SnapshotSent));
+        loads.extend(
+            copies
+                .filter_map(|copy| copy.time_left)
+                .max()
+                .map(|time| ("copySecondsLeft".to_owned(), long(time.as_secs()))),
+        );
+    }
     loads
+}
+
+/// The disks of the nodes that have answered. Each replica counts with the size of its primary.
+pub(crate) fn disks(catalog: &Catalog, loads: &Loads) -> BTreeMap<NodeId, Disk> {
+    let empty =
+        loads.iter().map(|(node, answer)| (*node, Disk { stored_bytes: 0, room_bytes: answer.room_bytes }));
+    let mut disks = BTreeMap::from_iter(empty);
+    for led in loads.values().flat_map(|answer| &answer.shards) {
+        for replica in catalog.placement(led.shard).into_iter().flat_map(|(_, placed)| &placed.replicas) {
+            disks
+                .entry(replica.node)
+                .and_modify(|disk| disk.stored_bytes = disk.stored_bytes.saturating_add(led.stored_bytes));
+        }
+    }
+    disks
 }
 
 /// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
@@ -154,12 +188,26 @@ fn loads_of(answer: &Document) -> ReportedNode {
         shards: shards.iter().filter_map(load).collect(),
         work: answer.get_array("work").into_iter().flatten().filter_map(work_of).collect(),
         vitals: answer.get_document("vitals").ok().and_then(Counts::read),
+        cpu: answer.get("cpu").and_then(|cpu| bson::deserialize_from_bson(cpu.clone()).ok()),
+        copy_time_left: answer
+            .get_i64("copySecondsLeft")
+            .ok()
+            .map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
     }
 }
 
 fn work_of(collection: &Bson) -> Option<(CollectionId, Work)> {
     let number = |at: usize| u64::try_from(collection.as_array()?.get(at)?.as_i64()?).ok();
-    Some((CollectionId(number(0)?), Work { scattered: number(1)?, targeted: number(2)?, slices: number(3)? }))
+    Some((
+        CollectionId(number(0)?),
+        Work {
+            scattered: number(1)?,
+            targeted: number(2)?,
+            slices: number(3)?,
+            same_keys: number(4).unwrap_or(0),
+            same_filters: number(5).unwrap_or(0),
+        },
+    ))
 }
 
 fn long(value: u64) -> Bson {

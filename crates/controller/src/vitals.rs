@@ -77,6 +77,7 @@ impl Counts {
             fsync: mean(change(self.fsyncs, before.fsyncs)),
             lateness: mean(change(self.lateness, before.lateness)),
             cpu: self.cpu_us.saturating_sub(before.cpu_us) as f64 / interval.as_micros().max(1) as f64,
+            cores: None,
             round_trips: self.round_trips.clone(),
         };
         (self.boot == before.boot).then(|| (vitals, change(self.latencies, before.latencies)))

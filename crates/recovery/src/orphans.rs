@@ -151,6 +151,7 @@ fn new_record(catalog: &Catalog, state: &ShardState, definition: Option<&Definit
         reshard: None,
         reshards: 0,
         last_reshard: None,
+        load_split: None,
         retired: Vec::new(),
         closed: Vec::new(),
         search_indexes: Vec::new(),

@@ -22,6 +22,7 @@ use base::versions::ClusterVersion;
 use base::{Generation, HybridClock, LogIndex, NodeId, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use catalog::SharedMap;
+use catalog::balance::CpuReport;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, Progress, ReplicaLogState};
@@ -35,6 +36,7 @@ use crate::clock_bound;
 use crate::fault::FaultLatch;
 use crate::handle::ReplicaHandle;
 use crate::host_context::{HostContext, HostOptions};
+use crate::load::LoadMeter;
 use crate::machine::StateMachine;
 use crate::membership::Membership;
 use crate::metrics::HostMetrics;
@@ -315,6 +317,26 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// dropped do not count.
     pub fn operations(&self) -> u64 {
         self.inner.shards.load().values().map(|running| running.handle.operations()).sum()
+    }
+
+    /// Times the work of this node's replicas.
+    pub fn load_meter(&self) -> &LoadMeter {
+        &self.inner.context.load
+    }
+
+    /// Counts the CPU time of reads for the replica of a shard.
+    pub fn count_read_time(&self, shard: ShardId, time: std::time::Duration) {
+        self.with_shard(shard, |replica| replica.shared.times.add_read(time));
+    }
+
+    /// The recent CPU time of this node and its replicas. `None` without a meter, and at the first call.
+    pub fn cpu_report(&self) -> Option<CpuReport> {
+        self.load_meter().report(|period| {
+            let replicas = self.shards().into_iter();
+            replicas
+                .map(|own| own.shared.times.take(own.shard(), own.is_leader(), own.operations(), period))
+                .collect()
+        })
     }
 
     /// The scheduler of this node's background work.

@@ -16,6 +16,7 @@ use crate::activity::Activity;
 use crate::bugs::{Bug, InjectedBug};
 use crate::damage::Damages;
 use crate::fault::FaultLatch;
+use crate::load::LoadMeter;
 use crate::metrics::HostMetrics;
 use crate::pace::Scheduler;
 use crate::read_times::ReadTimes;
@@ -105,6 +106,7 @@ pub(crate) struct HostContext {
     pub(crate) disk: DiskBudget,
     pub(crate) metrics: Arc<HostMetrics>,
     pub(crate) scheduler: Arc<Scheduler>,
+    pub(crate) load: LoadMeter,
     pub(crate) latch: Arc<FaultLatch>,
     pub(crate) damages: Damages,
     /// When the node started. The ticks of all groups count from here.
@@ -141,6 +143,7 @@ impl HostContext {
             options,
             metrics: Arc::default(),
             scheduler: Arc::default(),
+            load: LoadMeter::default(),
             latch: Arc::default(),
             damages: Damages::default(),
             origin: Instant::now(),

@@ -41,6 +41,7 @@ pub mod bugs;
 mod fault;
 mod metrics;
 pub mod pace;
+pub mod load;
 
 // What a group replicates, and the state machines that give it a meaning.
 pub mod entry;

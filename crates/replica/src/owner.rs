@@ -221,7 +221,11 @@ impl<M: StateMachine> Owner<M> {
                 commands.receive_ready();
                 batching.gather(|| commands.receive_ready()).await;
             }
+            let timing = self.context.load.begin();
             self.turn()?;
+            if let Some(timing) = timing {
+                self.shared.times.add_turn(self.context.load.end(timing));
+            }
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ use self::lease::Lease;
 use self::read_lease::HeldLease;
 pub use self::read_lease::{READ_LEASE_MAX, ReadLease};
 use self::wanted_views::WantedViews;
+use crate::load::ReplicaTimes;
 use crate::membership::Membership;
 use crate::retention::KeptLog;
 
@@ -106,6 +107,8 @@ pub(crate) struct Shared<S> {
     pub(crate) operations: AtomicU64,
     /// The keys that these commands have changed.
     pub(crate) changed_keys: AtomicU64,
+    /// Its CPU time.
+    pub(crate) times: ReplicaTimes,
     /// Whether entries were applied since the store was last flushed.
     pub(crate) unflushed: AtomicBool,
     /// Whether the owner loop must be woken when entries were applied.
@@ -171,6 +174,7 @@ impl<S> Shared<S> {
             leader: AtomicU64::new(0),
             membership: ArcSwap::from_pointee(membership),
             operations: AtomicU64::new(0),
+            times: ReplicaTimes::default(),
             changed_keys: AtomicU64::new(0),
             unflushed: AtomicBool::new(true),
             awaits_applied: AtomicBool::new(true),

@@ -1,7 +1,8 @@
-//! How much CPU time this node has, and how much of it is idle, for the scheduler of background work.
+//! How much CPU time this node has, and how much of it is idle, for the scheduler of background work and for the balancer.
 //!
 //! Invariant: time is idle only if it is so on the cores that the process may use, and within the quota of each of its control groups. A core that
 //! waits for a disk is not idle, because background work needs that disk too. What cannot be read sets no limit.
+//! For the balancer, only the quotas count if there are any: clients take their part of a busy machine, whereas background work should not.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -18,11 +19,20 @@ const BOUNDS_KEPT: Duration = Duration::from_secs(2);
 
 /// The meter of the operating system. It reads nothing before its first sample.
 #[derive(Default)]
-pub(crate) struct SystemCpu(Mutex<Option<(Bounds, Reading)>>);
+pub(crate) struct SystemCpu {
+    last: Mutex<Option<(Bounds, Reading)>>,
+    trusts_quotas: bool,
+}
+
+impl SystemCpu {
+    pub(crate) fn for_balancer() -> SystemCpu {
+        SystemCpu { trusts_quotas: true, ..SystemCpu::default() }
+    }
+}
 
 impl CpuMeter for SystemCpu {
     fn sample(&self) -> CpuUse {
-        let (root, mut last) = (Path::new("/"), self.0.lock());
+        let (root, mut last) = (Path::new("/"), self.last.lock());
         let read = |bounds: &Bounds| bounds.read(root, Instant::now(), cpu_time(ClockId::ProcessCPUTime));
         let begin = || {
             let bounds = Bounds::find(root);
@@ -34,7 +44,7 @@ impl CpuMeter for SystemCpu {
             return CpuUse { cores, own: cores, idle: 0.0 };
         };
         let now = read(&bounds);
-        let used = bounds.use_between(&before, &now);
+        let used = bounds.use_between(&before, &now, self.trusts_quotas);
         *last = Some(if bounds.found.elapsed() < BOUNDS_KEPT { (bounds, now) } else { begin() });
         used
     }
@@ -109,12 +119,13 @@ impl Bounds {
         }
     }
 
-    fn use_between(&self, before: &Reading, now: &Reading) -> CpuUse {
+    fn use_between(&self, before: &Reading, now: &Reading, trusts_quotas: bool) -> CpuUse {
         let period = (now.time - before.time).max(Duration::from_micros(1));
         let in_cores =
             |(before, now): (Duration, Duration)| now.saturating_sub(before).div_duration_f64(period);
         let own = in_cores((before.process, now.process));
         let mut idle = match now.ticks.saturating_sub(before.ticks) {
+            _ if trusts_quotas && self.cores() < self.machine_cores => self.cores(),
             0 => self.machine_cores - own,
             ticks => {
                 self.machine_cores * now.idle_ticks.saturating_sub(before.idle_ticks) as f64 / ticks as f64
@@ -168,6 +179,10 @@ mod tests {
 
     /// The cores and the idle cores after a second in which the process has used a quarter of a core. A file has its content before and after a `|`.
     fn measured(groups: &str, allowed: &str, files: &[(&str, &str)]) -> (f64, f64) {
+        measured_by(&SystemCpu::default(), groups, allowed, files)
+    }
+
+    fn measured_by(meter: &SystemCpu, groups: &str, allowed: &str, files: &[(&str, &str)]) -> (f64, f64) {
         let root = tempfile::tempdir().expect("a temporary directory");
         let stat = "cpu  0 0 0 0\ncpu0 0 0 0 0\ncpu1 0 0 0 0\ncpu2 0 0 0 0|\
                     cpu  125 0 0 150 25\ncpu0 100 0 0 0\ncpu1 25 0 0 50 25 0 0 0 25\ncpu2 0 0 0 100";
@@ -190,7 +205,7 @@ mod tests {
         let before = bounds.read(root.path(), bounds.found, Duration::ZERO);
         write(true);
         let now = bounds.read(root.path(), bounds.found + Duration::from_secs(1), Duration::from_millis(250));
-        let used = bounds.use_between(&before, &now);
+        let used = bounds.use_between(&before, &now, meter.trusts_quotas);
         (used.cores, used.idle)
     }
 
@@ -210,6 +225,8 @@ mod tests {
         assert_eq!(measured("0::/a/b", "0-2", &files[..1]), (0.5, 0.25));
         assert_eq!(measured("0::/a/b", "0-2", &files), (0.5, 0.125));
         assert_eq!(measured("0::/a/b", "0", &files), (0.5, 0.0));
+        assert_eq!(measured_by(&SystemCpu::for_balancer(), "0::/a/b", "0", &files), (0.5, 0.125));
+        assert_eq!(measured_by(&SystemCpu::for_balancer(), "0::/", "0", &[]), (1.0, 0.0));
         let v1 = |quota| {
             [
                 ("cpu/a/cpu.cfs_quota_us", quota),

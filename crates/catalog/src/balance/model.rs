@@ -5,9 +5,12 @@
 //! `replicas` of a node equals the number of shards that list the node, and neither includes leaving replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
 use base::{CollectionId, NodeId, ShardId};
 
+use super::cpu::ShardCpu;
 use super::fit::{Fit, Misfit};
 use super::{Action, Observed, Proposal, ShardLoad};
 use crate::locality::Locality;
@@ -15,6 +18,19 @@ use crate::policy::Policy;
 use crate::{
     BalancerSettings, Catalog, CollectionRecord, CollectionState, NodeRecord, NodeState, ShardPlacement,
 };
+
+/// The shards of a split for load stay until their collection has had no work for this long. That covers a weekly peak.
+const LOAD_SPLIT_KEPT: Duration = Duration::from_hours(8 * 24);
+/// A collection is hot if one key has more of its work.
+const HOT: f64 = 0.6;
+
+/// By how much a node's share is smaller than that of the node with the highest weight. Rules even out the *levels* of nodes, which include this.
+#[derive(Clone, Copy, Default)]
+struct Offsets {
+    replicas: usize,
+    primaries: usize,
+    bytes: u64,
+}
 
 /// A node with its load.
 pub(crate) struct NodeLoad<'a> {
@@ -35,6 +51,7 @@ pub(crate) struct NodeLoad<'a> {
     pub(super) moves: u32,
     /// The shards with a replica on the node.
     pub(super) hosted: Vec<usize>,
+    offsets: Offsets,
 }
 
 /// A shard with its replicas.
@@ -42,6 +59,11 @@ pub(crate) struct Shard<'a> {
     pub(super) record: &'a CollectionRecord,
     pub(super) placement: &'a ShardPlacement,
     pub(super) load: ShardLoad,
+    pub(super) cpu: ShardCpu,
+    /// Whether its replicas must not move for the balance, because of its load.
+    pub(super) is_held: bool,
+    /// Whether most work of its collection goes to one document.
+    pub(super) has_hot_key: bool,
     /// Whether its primary has reported its size and load.
     pub(super) is_known: bool,
     /// The nodes of its replicas.
@@ -71,6 +93,8 @@ pub(crate) struct Model<'a> {
     pub(super) shards: Vec<Shard<'a>>,
     /// Collections that are being resharded.
     pub(super) resharding: BTreeSet<CollectionId>,
+    /// Collections that no longer need the shards of their split for load.
+    rested: BTreeSet<CollectionId>,
     positions: BTreeMap<ShardId, usize>,
     /// The policies of the shards. A model for new shards has only theirs.
     fits: Vec<Fit>,
@@ -107,6 +131,9 @@ impl<'a> Model<'a> {
             nodes: nodes(catalog, observed),
             shards: Vec::new(),
             resharding: observed.resharding.clone(),
+            rested: (observed.cpu.collections.iter())
+                .filter_map(|(id, demand)| (demand.quiet_for >= LOAD_SPLIT_KEPT).then_some(*id))
+                .collect(),
             positions: BTreeMap::new(),
             fits: Vec::new(),
             shared: Vec::new(),
@@ -136,7 +163,41 @@ impl<'a> Model<'a> {
                 model.add_shard((record, fit), placement, &of_node, observed);
             }
         }
+        model.set_offsets();
         model
+    }
+
+    /// The offsets follow from totals that no move and no transfer changes.
+    fn set_offsets(&mut self) {
+        let weights = || {
+            self.nodes
+                .iter()
+                .filter(|node| node.record.takes_replicas())
+                .map(|node| node.record.weight_percent)
+        };
+        let (highest, sum) = (weights().max().unwrap_or(0), f64::from(weights().sum::<u32>().max(1)));
+        let replicas: usize = self.nodes.iter().map(|node| node.replicas).sum();
+        let primaries = self.shards.iter().filter(|shard| !shard.is_pinned).count();
+        let bytes: u64 = self.nodes.iter().map(|node| node.bytes).sum();
+        for node in &mut self.nodes {
+            let part = f64::from(highest.saturating_sub(node.record.weight_percent)) / sum;
+            let [replicas, primaries] =
+                [replicas, primaries].map(|total| (total as f64 * part).round() as usize);
+            node.offsets = Offsets { replicas, primaries, bytes: (bytes as f64 * part) as u64 };
+        }
+    }
+
+    /// The positions of the shards in a collection's map.
+    pub(super) fn mapped_shards(&self, collection: CollectionId) -> Option<Range<usize>> {
+        let shards = &self.catalog.collection(collection)?.shard_map.shards;
+        let first = *self.positions.get(&shards.first()?.shard)?;
+        Some(first..first + shards.len())
+    }
+
+    /// The fewest shards that merges leave: those that the user has requested, or that the load has needed.
+    pub(super) fn shards_kept(&self, record: &CollectionRecord) -> usize {
+        let for_load = record.load_split.as_ref().filter(|_| !self.rested.contains(&record.id));
+        record.shards_min.max(for_load.map_or(1, |split| split.shards)) as usize
     }
 
     fn add_shard(
@@ -159,10 +220,14 @@ impl<'a> Model<'a> {
             is_target || reshard.sources.contains(&placement.shard)
         });
         let answers = |node: &usize| observed.alive.contains(&self.nodes[*node].record.id);
+        let demand = observed.cpu.collections.get(&record.id);
         let shard = Shard {
             record,
             placement,
             load,
+            cpu: demand.and_then(|demand| demand.shards.get(&placement.shard)).copied().unwrap_or_default(),
+            is_held: false,
+            has_hot_key: demand.is_some_and(|demand| demand.mix.hot_share() > HOT),
             is_known: known.is_some(),
             is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),
             is_busy: is_moving
@@ -273,8 +338,8 @@ impl<'a> Model<'a> {
                 self.misfit(shard, node, from),
                 carries.record.slow.is_some(),
                 is_late,
-                carries.replicas,
-                carries.bytes,
+                carries.replica_level(),
+                carries.byte_level(),
                 carries.record.id,
             )
         };
@@ -359,7 +424,7 @@ impl<'a> Model<'a> {
                 let misfit = (fit.misfit(*at, chosen.iter().copied()), carries.record.slow.is_some());
                 let shared: usize =
                     chosen.iter().map(|other| self.shared[at * self.nodes.len() + other]).sum();
-                (carries.handicap(), misfit, carries.replicas, shared, carries.record.id)
+                (carries.handicap(), misfit, carries.density(carries.replicas), shared, carries.record.id)
             };
             chosen.extend(free.min_by_key(rank));
         }
@@ -368,7 +433,7 @@ impl<'a> Model<'a> {
             (
                 carries.handicap(),
                 fit.primary_rank(chosen[*position]),
-                carries.first_replicas,
+                carries.density(carries.first_replicas),
                 carries.replicas,
                 *position,
             )
@@ -396,6 +461,12 @@ impl<'a> Model<'a> {
 
     pub(super) fn name(&self, node: usize) -> &'a str {
         &self.nodes[node].record.facts.name
+    }
+
+    /// Continues a comparison of two nodes, if their weights differ.
+    pub(super) fn weights_text(&self, one: usize, other: usize) -> String {
+        let [one, other] = [one, other].map(|node| self.nodes[node].record.weight_percent);
+        if one == other { String::new() } else { format!(", for weights of {one}% and {other}%") }
     }
 
     /// The name of a shard in messages to users.
@@ -426,12 +497,30 @@ fn nodes<'a>(catalog: &'a Catalog, observed: &Observed) -> Vec<NodeLoad<'a>> {
             operations: 0,
             moves: 0,
             hosted: Vec::new(),
+            offsets: Offsets::default(),
         })
     };
     Locality::of_all(catalog).into_iter().filter_map(node).collect()
 }
 
 impl NodeLoad<'_> {
+    pub(super) fn replica_level(&self) -> usize {
+        self.replicas + self.offsets.replicas
+    }
+
+    pub(super) fn primary_level(&self) -> usize {
+        self.primaries + self.offsets.primaries
+    }
+
+    pub(super) fn byte_level(&self) -> u64 {
+        self.bytes + self.offsets.bytes
+    }
+
+    /// Ranks nodes for one more of something while the total still grows, by the method of Sainte-Laguë.
+    fn density(&self, count: usize) -> u64 {
+        ((2 * count as u64 + 1) << 20) / u64::from(self.record.weight_percent.max(1))
+    }
+
     pub(super) fn is_draining(&self) -> bool {
         self.record.state == NodeState::Draining
     }

@@ -15,8 +15,12 @@ pub(super) fn prefer(model: &mut Model<'_>) -> Vec<Proposal> {
         let (held, fit) = (&model.shards[shard], model.fit(shard));
         let Some(from) = held.primary.filter(|_| held.leaving.is_empty()) else { continue };
         let suits = |to: &usize| fit.primary_rank(*to) < fit.primary_rank(from) && model.may_lead(shard, *to);
-        let to =
-            held.replicas.iter().copied().filter(suits).min_by_key(|to| (model.nodes[*to].primaries, *to));
+        let to = held
+            .replicas
+            .iter()
+            .copied()
+            .filter(suits)
+            .min_by_key(|to| (model.nodes[*to].primary_level(), *to));
         let why = match (to, model.nodes[from].record.slow) {
             (Some(_), Some(_)) => format!("{} is slow", model.name(from)),
             (Some(_), None) if held.is_settled => format!("its placement is {}", fit.policy),
@@ -44,7 +48,7 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
     // If a shard occurs on several paths, its role is transferred directly to the end of the last one.
     let mut reasons: BTreeMap<usize, (usize, String)> = BTreeMap::new();
     let mut sources = model.receivers();
-    let rank = |model: &Model<'_>, node: usize| (model.nodes[node].primaries, usize::MAX - node);
+    let rank = |model: &Model<'_>, node: usize| (model.nodes[node].primary_level(), usize::MAX - node);
     while let Some(from) = sources.iter().copied().max_by_key(|node| rank(model, *node)) {
         let Some(way) = transfer_path(model, &led, &collections, from, worth, detours) else {
             sources.retain(|node| *node != from);
@@ -52,12 +56,13 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
         };
         let last = way.last().map_or(from, |step| step.to);
         let why = format!(
-            "{} has {} {} and {} has {}",
+            "{} has {} {} and {} has {}{}",
             model.name(last),
             model.nodes[last].primaries,
             if model.nodes[last].primaries == 1 { "primary" } else { "primaries" },
             model.name(from),
-            model.nodes[from].primaries
+            model.nodes[from].primaries,
+            model.weights_text(last, from)
         );
         for step in way {
             led[step.from].retain(|shard| *shard != step.shard);
@@ -75,7 +80,7 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
 }
 
 /// For each node, the shards that it leads and can give away.
-fn led(model: &Model<'_>) -> Vec<Vec<usize>> {
+pub(super) fn led(model: &Model<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); model.nodes.len()];
     for (at, shard) in model.shards.iter().enumerate().filter(|(_, shard)| !shard.is_busy && !shard.is_pinned)
     {
@@ -126,13 +131,16 @@ fn transfer_path(
                 if detours {
                     waiting.push_back(next);
                 }
-                if best.is_none_or(|best| model.nodes[next].primaries < model.nodes[best].primaries) {
+                if best
+                    .is_none_or(|best| model.nodes[next].primary_level() < model.nodes[best].primary_level())
+                {
                     best = Some(next);
                 }
             }
         }
     }
-    let mut to = best.filter(|best| model.nodes[*best].primaries + worth <= model.nodes[from].primaries)?;
+    let mut to =
+        best.filter(|best| model.nodes[*best].primary_level() + worth <= model.nodes[from].primary_level())?;
     let mut way = Vec::new();
     while let Some((before, shard)) = came[to] {
         // Each shard has only one primary, so it occurs at most once on the path.
@@ -225,7 +233,7 @@ fn exchange_roles(
             .map(|shard| Weighed { shard, weight: model.shards[shard].load.operations_per_s })
             .collect::<Vec<_>>()
     };
-    let has_more = model.nodes[from].primaries > model.nodes[to].primaries;
+    let has_more = model.nodes[from].primary_level() > model.nodes[to].primary_level();
     Exchange::choose(&weighed(from, to), &weighed(to, from), difference, has_more)
 }
 

@@ -55,7 +55,7 @@ fn is_settled(model: &Model<'_>, shard: usize) -> bool {
 }
 
 fn merge(model: &Model<'_>, record: &CollectionRecord, shards: Range<usize>) -> Option<Proposal> {
-    let kept = usize::try_from(record.shards_min).unwrap_or(usize::MAX).max(1);
+    let kept = model.shards_kept(record);
     // Under a placement key, a merge would copy all shards. The shards of a restore are about to be filled.
     if shards.len() <= kept
         || record.placement_key().is_some()

@@ -1,7 +1,8 @@
 //! Finds the nodes that are much slower than their peers (`docs/decisions/091-slow-nodes.md`).
 //!
 //! Invariants: fewer than half of the nodes with data are slow. A node is compared only with peers that do about as much work, so a hot
-//! shard makes none slow. A mark needs several rounds in a row, and its end a probation that doubles with each relapse.
+//! shard makes none slow. A node that uses much of its own CPU is busy: its queues make it late and its round trips long.
+//! A mark needs several rounds in a row, and its end a probation that doubles with each relapse.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +17,12 @@ const ROUNDS: u32 = 3;
 /// A node is suspect if a time of its own exceeds this multiple of the usual one, plus the margin. A slow node stays so above half of that.
 const TIMES: u32 = 4;
 const MARGIN: Duration = Duration::from_millis(20);
-/// A peer does about as much work if it uses half of the node's CPU time, less this share of a core.
+/// A peer does about as much work if it uses half of the node's CPU time, less this share of a core, or of a smaller quota.
 const CPU_SLACK: f64 = 0.05;
+/// A node is busy if it uses this part of its cores. Under a quota, bursts make tasks wait long before the mean reaches it.
+const BUSY: f64 = 0.5;
+/// A node with so many times fewer cores than the median is starved, however busy it is.
+const STARVED_TIMES: f64 = 8.0;
 const PROBATION_MIN: Duration = Duration::from_secs(30);
 /// After twice this time without a mark, earlier relapses are forgotten.
 const PROBATION_MAX: Duration = Duration::from_secs(30 * 60);
@@ -31,8 +36,17 @@ pub struct Vitals {
     pub lateness: Option<Duration>,
     /// The cores that it has used.
     pub cpu: f64,
+    /// Its cores or its quota, if it reports them.
+    pub cores: Option<f64>,
     /// The round trips of its direct connections.
     pub round_trips: BTreeMap<NodeId, Duration>,
+}
+
+impl Vitals {
+    /// The part of its cores that it has used.
+    fn utilisation(&self) -> f64 {
+        self.cores.map_or(0.0, |cores| self.cpu / cores)
+    }
 }
 
 #[derive(Default)]
@@ -122,10 +136,21 @@ impl SlowWatch {
             let limit = usual.saturating_mul(TIMES).saturating_add(MARGIN) / strictness;
             (own >= limit).then(|| Slowness { cause, ms: ms(own), usual_ms: ms(usual) })
         };
+        let is_far_larger = |peer: &Vitals| peer.cores > own.cores.map(|cores| STARVED_TIMES * cores);
+        let is_starved = 2 * others().filter(|(_, peer)| is_far_larger(peer)).count() > others().count();
+        let is_busy = own.utilisation() >= BUSY && !is_starved;
+        let works_as_much = |peer: &Vitals| match is_busy {
+            // Its fsyncs end late too.
+            true => peer.utilisation() >= own.utilisation() - CPU_SLACK,
+            false => peer.cpu >= own.cpu / 2.0 - CPU_SLACK * own.cores.unwrap_or(1.0).min(1.0),
+        };
         let of_peers = |cause, measured: fn(&Vitals) -> Option<Duration>| {
-            let peers = others().filter(|(_, peer)| peer.cpu >= own.cpu / 2.0 - CPU_SLACK);
+            let peers = others().filter(|(_, peer)| works_as_much(peer));
             judge(cause, measured(own)?, upper_median(peers.filter_map(|(_, peer)| measured(peer)))?)
         };
+        if is_busy {
+            return of_peers(SlowCause::Disk, |vitals| vitals.fsync);
+        }
         // Links are compared with others of their kind: within a zone, or between two zones of a region. Regions may be far apart.
         let kind = |a: NodeId, b: NodeId| {
             let (a, b) = (localities.get(&a)?, localities.get(&b)?);
@@ -133,6 +158,7 @@ impl SlowWatch {
         };
         let usual = [false, true].map(|wanted| {
             let links = others()
+                .filter(|(_, peer)| works_as_much(peer))
                 .flat_map(|(from, peer)| peer.round_trips.iter().map(move |(to, time)| (from, *to, *time)));
             upper_median(
                 links

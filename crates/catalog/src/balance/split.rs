@@ -10,6 +10,7 @@ use std::ops::Range;
 use base::versions::Feature;
 
 use super::{Action, Model, Observed, Proposal};
+use crate::BalancerSettings;
 
 /// Most targets for each node of the cluster, because each needs memory while it is built. Then the most of one source.
 const TARGETS_PER_NODE_MAX: u64 = 16;
@@ -138,7 +139,11 @@ fn split_bytes(model: &Model<'_>, shard: usize, parts: u64) -> u64 {
 
 fn parts_for_operations(model: &Model<'_>, shard: usize) -> u64 {
     let load = model.shards[shard].load;
-    let is_divisible = load.documents >= SPLIT_DOCUMENTS_MIN;
+    // A limit that a client has set holds for any work.
+    let is_default =
+        model.settings.split_operations_per_s == BalancerSettings::default().split_operations_per_s;
+    let is_divisible =
+        load.documents >= SPLIT_DOCUMENTS_MIN && !(is_default && model.shards[shard].has_hot_key);
     if is_divisible { load.operations_per_s.div_ceil(model.settings.split_operations_per_s) } else { 1 }
 }
 

@@ -3,7 +3,10 @@
 //! Invariants: no move makes a replica fit worse than before. Balancing bytes neither worsens
 //! the balance of the numbers of replicas, nor moves such a number away from the mean.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+
+use base::CollectionId;
 
 use super::fit::Misfit;
 use super::primaries::{Exchange, Weighed};
@@ -103,11 +106,12 @@ pub(super) fn even_replicas(model: &mut Model<'_>) -> Vec<Proposal> {
     while let Some((shard, from, to)) = pairs.next_move(model) {
         let count = |node: usize| replicas_text(model.nodes[node].replicas);
         let why = format!(
-            "{} holds {} and {} holds {}",
+            "{} holds {} and {} holds {}{}",
             model.name(to),
             count(to),
             model.name(from),
-            model.nodes[from].replicas
+            model.nodes[from].replicas,
+            model.weights_text(to, from)
         );
         proposals.push(model.move_replica(shard, from, to, &why));
     }
@@ -140,7 +144,7 @@ impl Pairs {
     /// A shard with the nodes between which it moves: from the fullest to the emptiest. A busy node is waited for, but
     /// nodes on the same side of the mean need not wait with it, because their replicas would move in any case.
     fn next_move(&mut self, model: &Model<'_>) -> Option<(usize, usize, usize)> {
-        let count = |node: usize| model.nodes[node].replicas;
+        let count = |node: usize| model.nodes[node].replica_level();
         self.nodes.sort_by_key(|node| (count(*node), *node));
         let (low, high) = (*self.even.start(), *self.even.end());
         let mut waits_for_fuller = false;
@@ -176,20 +180,37 @@ impl Pairs {
 }
 
 /// The shards that can move from one node to another.
-fn movable<'m>(model: &'m Model<'_>, from: usize, to: usize) -> impl Iterator<Item = usize> + 'm {
+pub(super) fn movable<'m>(model: &'m Model<'_>, from: usize, to: usize) -> impl Iterator<Item = usize> + 'm {
     model.nodes[from].hosted.iter().copied().filter(move |&shard| {
         let is_wanted = model.nodes[to].record.slow.is_none() && model.can_take(shard, to);
-        !model.shards[shard].is_busy && is_wanted && model.keeps_fit(shard, from, to)
+        !model.shards[shard].is_busy
+            && !model.shards[shard].is_held
+            && is_wanted
+            && model.keeps_fit(shard, from, to)
     })
 }
 
-/// The shard whose move also gives the best balance of bytes. Avoids primaries, whose role would have to be
+/// The shard whose move also spreads its collection, and gives the best balance of bytes. Avoids primaries, whose role would have to be
 /// transferred.
 fn best_to_move(model: &Model<'_>, from: usize, to: usize) -> Option<usize> {
-    let wanted = model.nodes[from].bytes.saturating_sub(model.nodes[to].bytes) / 2;
+    let (giver, taker) = (&model.nodes[from], &model.nodes[to]);
+    // With shards of this size, the bytes are even when the numbers are. Larger ones would have to be exchanged afterwards.
+    let wanted = giver.byte_level().saturating_sub(taker.byte_level())
+        / (giver.replica_level() - taker.replica_level()) as u64;
+    let mut surplus: BTreeMap<CollectionId, i64> = BTreeMap::new();
+    for (node, sign) in [(giver, 1), (taker, -1)] {
+        node.hosted
+            .iter()
+            .for_each(|shard| *surplus.entry(model.shards[*shard].record.id).or_default() += sign);
+    }
     movable(model, from, to).min_by_key(|&shard| {
         let held = &model.shards[shard];
-        (held.primary == Some(from), held.load.bytes.abs_diff(wanted), held.placement.shard)
+        (
+            surplus[&held.record.id] <= 0,
+            held.primary == Some(from),
+            held.load.bytes.abs_diff(wanted),
+            held.placement.shard,
+        )
     })
 }
 
@@ -201,10 +222,10 @@ pub(super) fn even_bytes(model: &mut Model<'_>) -> Vec<Proposal> {
     let tolerated = (mean / 5).max(model.settings.split_bytes / 2);
     let even = even_count(model, &nodes);
     let mut proposals = Vec::new();
-    nodes.sort_by_key(|node| (model.nodes[*node].bytes, *node));
+    nodes.sort_by_key(|node| (model.nodes[*node].byte_level(), *node));
     for &from in nodes.iter().rev() {
         for &to in &nodes {
-            let difference = model.nodes[from].bytes.saturating_sub(model.nodes[to].bytes);
+            let difference = model.nodes[from].byte_level().saturating_sub(model.nodes[to].byte_level());
             if model.is_full(from) || difference <= tolerated {
                 break;
             }
@@ -218,7 +239,7 @@ pub(super) fn even_bytes(model: &mut Model<'_>) -> Vec<Proposal> {
 
 /// The number of replicas of each node when they differ by at most one.
 fn even_count(model: &Model<'_>, nodes: &[usize]) -> RangeInclusive<usize> {
-    let total: usize = nodes.iter().map(|node| model.nodes[*node].replicas).sum();
+    let total: usize = nodes.iter().map(|node| model.nodes[*node].replica_level()).sum();
     let count = nodes.len().max(1);
     total / count..=total.div_ceil(count)
 }
@@ -235,8 +256,13 @@ fn exchange_bytes(
         shards.map(|shard| Weighed { shard, weight: model.shards[shard].load.bytes }).collect::<Vec<_>>()
     };
     let (given, taken) = (weighed(from, to), weighed(to, from));
-    let (full, empty) = (model.nodes[from].replicas, model.nodes[to].replicas);
-    let why = format!("{} holds {difference} bytes more than {}", model.name(from), model.name(to));
+    let (full, empty) = (model.nodes[from].replica_level(), model.nodes[to].replica_level());
+    let why = format!(
+        "{} holds {difference} bytes more than {}{}",
+        model.name(from),
+        model.name(to),
+        model.weights_text(from, to)
+    );
     // Several one-way moves may affect a node. The next round must not have to reverse one.
     let for_nothing = full > empty && full > *even.start() && empty < *even.end();
     match Exchange::choose(&given, &taken, difference, for_nothing) {

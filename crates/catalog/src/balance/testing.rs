@@ -262,6 +262,7 @@ fn collection(
         reshard: None,
         reshards: 0,
         last_reshard: None,
+        load_split: None,
         retired: Vec::new(),
         closed: Vec::new(),
         search_indexes: Vec::new(),

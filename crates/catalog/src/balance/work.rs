@@ -1,4 +1,5 @@
-//! Decides from the recent work of a collection whether its primaries stay together (`docs/decisions/074-gathered-primaries.md`).
+//! The recent work of a collection: whether it would divide among more shards, and whether the primaries stay together for it
+//! (`docs/decisions/074-gathered-primaries.md`).
 //!
 //! Invariants: work that gathers a collection never spreads it. Each spreading doubles the time until the next gathering, so work
 //! that keeps changing causes ever fewer elections.
@@ -19,8 +20,12 @@ const SPREADING_TIME: Duration = Duration::from_secs(30);
 const SHARDS_PER_OPERATION: u64 = 4;
 /// A slice costs as much as this many targeted operations.
 const OPERATIONS_PER_SLICE: u64 = 8;
+/// The most CPU seconds that a scattered operation repeats in each shard. The rest of its time goes to documents, and divides.
+const SEEK_S_MAX: f64 = 500e-6;
+/// A collection with fewer operations a second has no clients.
+const SERVED_MIN: f64 = 0.1;
 
-/// The work of a collection with several shards.
+/// The work of a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
     /// Operations that ask all shards, however many there are.
@@ -29,6 +34,10 @@ pub struct Work {
     pub targeted: u64,
     /// Slices of long scans, each of about a thousand documents.
     pub slices: u64,
+    /// Targeted operations with the same key as the sample before them. Their share is the sum of the squares of the keys' shares.
+    pub same_keys: u64,
+    /// Scattered operations with the same filter as the sample before them.
+    pub same_filters: u64,
 }
 
 impl Work {
@@ -39,6 +48,8 @@ impl Work {
             scattered: combine(self.scattered, other.scattered),
             targeted: combine(self.targeted, other.targeted),
             slices: combine(self.slices, other.slices),
+            same_keys: combine(self.same_keys, other.same_keys),
+            same_filters: combine(self.same_filters, other.same_filters),
         }
     }
 
@@ -48,6 +59,51 @@ impl Work {
         scattered
             .saturating_add(self.targeted)
             .saturating_add(self.slices.saturating_mul(OPERATIONS_PER_SLICE))
+    }
+}
+
+/// The means of the [`Work`] of a second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Mix {
+    scattered: f64,
+    targeted: f64,
+    slices: f64,
+    same_keys: f64,
+    same_filters: f64,
+}
+
+impl Mix {
+    pub(super) fn add(&mut self, rate: Work, weight: f64) {
+        let blend = |mean: &mut f64, now: u64| *mean += (now as f64 - *mean) * weight;
+        blend(&mut self.scattered, rate.scattered);
+        blend(&mut self.targeted, rate.targeted);
+        blend(&mut self.slices, rate.slices);
+        blend(&mut self.same_keys, rate.same_keys);
+        blend(&mut self.same_filters, rate.same_filters);
+    }
+
+    /// In targeted operations. It is never zero.
+    fn total(&self) -> f64 {
+        (self.scattered + self.targeted + self.slices * OPERATIONS_PER_SLICE as f64).max(SERVED_MIN)
+    }
+
+    pub(super) fn has_clients(&self) -> bool {
+        self.total() > SERVED_MIN
+    }
+
+    /// At most this part of the work goes to the most frequent key.
+    pub(super) fn hot_share(&self) -> f64 {
+        (self.same_keys * self.targeted).sqrt() / self.total()
+    }
+
+    /// At most this part of the scattered operations has the most frequent filter.
+    pub(super) fn alike_share(&self) -> f64 {
+        (self.same_filters / self.scattered.max(SERVED_MIN)).sqrt()
+    }
+
+    /// The part of the work that each shard repeats, if a primary takes so many cores.
+    pub(super) fn scattered_share(&self, primary_cpu: f64) -> f64 {
+        self.scattered / self.total().max(primary_cpu / SEEK_S_MAX)
     }
 }
 
@@ -66,7 +122,7 @@ pub struct Gathering {
 impl Gathering {
     /// Notes the work for each second of an interval. A node carries `load_max` targeted operations a second.
     pub fn observe(&mut self, rate: Work, interval: Duration, shards: u64, load_max: u64) {
-        let (Work { scattered, targeted, slices }, load) = (rate, rate.load(shards));
+        let (Work { scattered, targeted, slices, .. }, load) = (rate, rate.load(shards));
         // Long scans are faster on many nodes, and their calls do not matter.
         let suits = scattered >= RATE_MIN.max(targeted / 2).max(slices / 8) && load <= load_max / 2;
         let harms = load > load_max || load >= 2 * RATE_MIN && scattered < (targeted / 8).max(slices / 32);
@@ -110,7 +166,12 @@ mod tests {
     /// Whether the collection is gathered after this many rounds.
     fn after(gathering: &mut Gathering, rounds: u32, [scattered, targeted, slices]: [u64; 3]) -> bool {
         for _ in 0..rounds {
-            gathering.observe(Work { scattered, targeted, slices }, Duration::from_secs(2), 12, 20_000);
+            gathering.observe(
+                Work { scattered, targeted, slices, ..Work::default() },
+                Duration::from_secs(2),
+                12,
+                20_000,
+            );
         }
         gathering.gathered_for().is_some()
     }

@@ -32,6 +32,11 @@ impl Catalog {
                 self.change_node(batch, *node, |node| node.lacks_space = *lacks_space)?
             }
             Command::MarkSlow { node, slow } => self.change_node(batch, *node, |node| node.slow = *slow)?,
+            Command::WeighNodes { weights } => {
+                for (node, weight) in weights {
+                    self.change_node(batch, *node, |node| node.weight_percent = *weight)?;
+                }
+            }
             Command::SetReplicationFactor { factor, changes_seen } => {
                 self.set_replication_factor(batch, *factor, *changes_seen)?
             }

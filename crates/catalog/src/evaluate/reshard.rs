@@ -64,6 +64,7 @@ impl Catalog {
                 key_choice::forget(&mut record);
             }
             record.key_pattern = plan.key_pattern.clone();
+            record.load_split.take_if(|_| plan.shards_min.is_some());
             record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
             super::implicit::drop_needless(self, &mut record);
             self.add_implicit_indexes(&mut record, IndexState::Building);
@@ -329,6 +330,9 @@ fn swap(record: &mut CollectionRecord, time: Timestamp) {
     map.shards.sort_by_key(|shard| shard.hashes.first);
     map.epoch = map.epoch.next();
     assert!(map.covers_every_hash_once(), "a reshard keeps every hash owned by exactly one shard");
+    record
+        .load_split
+        .take_if(|split| reshard.shards_min.is_some() || map.shards.len() < split.shards as usize);
     record.shards_min = reshard.shards_min.unwrap_or(record.shards_min);
     record.key_pattern = reshard.key_pattern;
     record.options = reshard.options.unwrap_or_else(|| std::mem::take(&mut record.options));

@@ -53,6 +53,9 @@ impl BalancerSettings {
     /// By default, how many times larger shards may grow once every node can lead one. It bounds the time of a rebuild.
     const SPREAD_FACTOR: u64 = 8;
 
+    /// So many shards are enough for that in a larger cluster. Otherwise new nodes would make large collections split and copy all their data.
+    const SPREAD_SHARDS: usize = 32;
+
     /// Those of a cluster that is founded with this version.
     pub fn first(version: ClusterVersion) -> BalancerSettings {
         BalancerSettings {
@@ -65,7 +68,12 @@ impl BalancerSettings {
     /// without the shard key asks all shards, so by default a collection gets no more of them than the cluster can use.
     pub fn split_bytes_of(&self, shards: usize, nodes: usize) -> u64 {
         let is_default = self.has_default_split_bytes();
-        self.split_bytes * if is_default && shards >= nodes { BalancerSettings::SPREAD_FACTOR } else { 1 }
+        self.split_bytes
+            * if is_default && shards >= nodes.min(BalancerSettings::SPREAD_SHARDS) {
+                BalancerSettings::SPREAD_FACTOR
+            } else {
+                1
+            }
     }
 
     pub(crate) fn has_default_split_bytes(&self) -> bool {

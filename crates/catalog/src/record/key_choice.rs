@@ -137,11 +137,29 @@ impl CollectionRecord {
 
     /// Why it can have no placement key, as the rest of a sentence about it.
     pub fn placement_obstacle(&self) -> Option<&'static str> {
+        self.lasting_obstacle()
+            .or_else(|| self.kept_shards().nth(1).is_none().then_some("has only one shard"))
+    }
+
+    /// Whether PSDB may choose its key, once it has several shards.
+    pub fn leaves_key_open(&self) -> bool {
+        let is_free = match &self.key_choice {
+            Some(choice) => {
+                !choice.is_pinned && (self.key_pattern.is_empty() || self.placement_key().is_some())
+            }
+            None => self.key_pattern.is_empty(),
+        };
+        // The inserts of a restore say nothing about the use of its collection.
+        is_free && !self.namespace.is_temporary() && self.lasting_obstacle().is_none()
+    }
+
+    /// An obstacle that no split removes.
+    fn lasting_obstacle(&self) -> Option<&'static str> {
         match () {
             () if self.moves_documents() => Some("has a shard key"),
             () if self.options.time_series.is_some() => Some("is a time series"),
             () if !self.collation().is_simple() => Some("has a collation"),
-            () if self.shard_map.shards.len() == 1 || self.is_archive() => Some("has only one shard"),
+            () if self.is_archive() => Some("has only one shard"),
             () => None,
         }
     }

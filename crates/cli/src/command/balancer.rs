@@ -96,9 +96,18 @@ fn status(answer: &Document) -> String {
 fn explained(answer: &Document) -> String {
     let sentences = |name| answer.get_array(name).into_iter().flatten().filter_map(Bson::as_str);
     let mut lines = Vec::from_iter(sentences("proposals"));
+    let outlook = answer.get_document("outlook").ok();
+    let notes = outlook.and_then(|outlook| outlook.get_array("notes").ok());
+    let is_waiting = outlook
+        .is_some_and(|outlook| outlook.get_str("moreNodes").is_ok_and(|more| more == "afterBalancing"));
     if lines.is_empty() {
-        lines.push("the balancer has nothing to do");
+        lines.push(if is_waiting {
+            "the balancer begins nothing now"
+        } else {
+            "the balancer has nothing to do"
+        });
     }
+    lines.extend(notes.into_iter().flatten().filter_map(Bson::as_str));
     lines.extend(sentences("keys").filter(|key| sentences("proposals").all(|proposal| proposal != *key)));
     lines.join("\n")
 }

@@ -91,6 +91,13 @@ pub enum PeerRequest {
     /// The load and size of the shards that the node leads, for the balancer.
     #[n(6)]
     Loads,
+    /// Asks the catalog's leader what its balancer thinks. The reply is a `Status`. Since the cluster's version 23.
+    #[n(110)]
+    Balancer {
+        /// Whether its `proposals` are wanted, which take a survey, or the outlook of its last round.
+        #[n(0)]
+        explains: bool,
+    },
     /// Asks the node of a shard's primary to transfer leadership to the replica on another node.
     #[n(7)]
     HandOver {

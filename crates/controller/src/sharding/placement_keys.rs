@@ -133,15 +133,5 @@ impl Resharding {
 
 /// Whether PSDB may choose its key now.
 fn is_open(record: &CollectionRecord) -> bool {
-    let is_free = match &record.key_choice {
-        Some(choice) => {
-            !choice.is_pinned && (record.key_pattern.is_empty() || record.placement_key().is_some())
-        }
-        None => record.key_pattern.is_empty(),
-    };
-    // The inserts of a restore say nothing about the use of its collection.
-    is_free
-        && !record.namespace.is_temporary()
-        && record.placement_obstacle().is_none()
-        && record.reshard.is_none()
+    record.leaves_key_open() && record.placement_obstacle().is_none() && record.reshard.is_none()
 }

@@ -42,7 +42,7 @@ pub(super) async fn find(
             Err(_) => return Ok(None),
         },
     };
-    reads.cluster.work.count(record, None, 1);
+    reads.cluster.work.count(record, Some(&scan.read), 1);
     if cx.reads.mode == ReadMode::Primary && reads.cluster.leads(&shard_ref) {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
         let outcome = reads.shards.scan(cx, &shard_ref, scan).await;

@@ -102,6 +102,7 @@ impl Described {
             reshard: None,
             reshards: 0,
             last_reshard: None,
+            load_split: None,
             retired: Vec::new(),
             closed: Vec::new(),
             search_indexes: Vec::new(),

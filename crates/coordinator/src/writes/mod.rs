@@ -80,6 +80,8 @@ impl Writes {
         if let Some(shard_ref) = self.cluster.led(&command.namespace) {
             command.use_default_collation(&shard_ref.record);
             sort_sources(cx, &mut command, &shard_ref.record);
+            let first = command.statements.first().and_then(WriteStatement::target);
+            self.cluster.work.count(&shard_ref.record, first, command.statements.len());
             let outcome = self.shards.write(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
                 return outcome;
@@ -114,6 +116,7 @@ impl Writes {
         if let Some(shard_ref) = self.cluster.led(&command.namespace) {
             let target = command.statement.target_mut();
             target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
+            self.cluster.work.count(&shard_ref.record, command.statement.target(), 1);
             let outcome = self.shards.find_and_modify(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
                 return outcome;

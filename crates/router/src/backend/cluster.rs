@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base::{Namespace, Result};
 use bson::Document;
+use catalog::balance::{KeyAdvice, KeyQuestion, Outlook};
 use catalog::{BalancerSettings, CollectionRecord, CollectionState, SettingChange, Settings, ViewRecord};
 use cluster::command::OperationContext;
 use controller::policies::{self, PlacementRequest};
@@ -20,6 +21,11 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn set_balancer(&self, enabled: bool) -> BoxFuture<'_, Result<()>>;
     /// Returns a sentence for each change that the balancer would make.
     fn explain_balancer(&self) -> BoxFuture<'_, Result<Vec<String>>>;
+    /// `None` if the catalog's leader does not answer, and before cluster version 23.
+    fn balancer_outlook(&self) -> BoxFuture<'_, Option<Outlook>>;
+    /// What the balancer on this node wants to know before it splits these collections.
+    fn key_questions(&self) -> Vec<(Arc<CollectionRecord>, KeyQuestion)>;
+    fn answer_key_question(&self, question: KeyQuestion, advice: Option<KeyAdvice>);
     /// Nodes are given by their names, as in the following methods.
     fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>>;
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
@@ -61,6 +67,18 @@ impl ClusterBackend for Router {
 
     fn explain_balancer(&self) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(self.controller.balancer.explain())
+    }
+
+    fn balancer_outlook(&self) -> BoxFuture<'_, Option<Outlook>> {
+        Box::pin(self.controller.balancer.outlook())
+    }
+
+    fn key_questions(&self) -> Vec<(Arc<CollectionRecord>, KeyQuestion)> {
+        self.controller.balancer.key_questions()
+    }
+
+    fn answer_key_question(&self, question: KeyQuestion, advice: Option<KeyAdvice>) {
+        self.controller.balancer.answer_key_question(question, advice);
     }
 
     fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>> {

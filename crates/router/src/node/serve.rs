@@ -142,6 +142,12 @@ impl Router {
                         .map(PeerReply::Freed)
                         .map_err(failed)
                 }
+                PeerRequest::Balancer { explains } => {
+                    let answer = self.controller.balancer.serve(explains).await;
+                    answer
+                        .map(PeerReply::Status)
+                        .map_err(|error| PeerFailure::Refused { error, primary: None })
+                }
                 PeerRequest::Loads => Ok(PeerReply::Status(loads_here(&self.cluster).await)),
                 PeerRequest::ClientOperations(request) => {
                     Ok(PeerReply::Status(self.cluster.serve_client_operations(&request)))

@@ -486,12 +486,24 @@ pub(super) fn requests() -> Vec<PeerRequest> {
             },
             key_seen: None,
         },
+        catalog::Command::WeighNodes { weights: vec![(base::NodeId(2), 200)] },
+        catalog::Command::SplitForLoad {
+            collection: base::CollectionId(7),
+            split: catalog::LoadSplit {
+                shards: 18,
+                nodes: 9,
+                reason: "it was busy".to_owned(),
+                reshard: base::ReshardId(2),
+            },
+            key: Some(("a.b".to_owned(), "it pays".to_owned())),
+        },
         catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },
     ];
     requests.extend(of_nodes.map(|command| PeerRequest::CatalogWrite(Box::new(command))));
     requests.push(PeerRequest::CatalogIndex);
     requests.push(PeerRequest::ShardIndex(ShardId(COUNTER_MAX)));
     requests.push(PeerRequest::Loads);
+    requests.push(PeerRequest::Balancer { explains: true });
     requests.push(PeerRequest::Status);
     requests.push(PeerRequest::ClientOperations(ClientRequest::List { idle: true }));
     requests.push(PeerRequest::ClientOperations(ClientRequest::Kill(COUNTER_MAX)));

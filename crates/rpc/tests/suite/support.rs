@@ -131,6 +131,7 @@ impl Service for Recorder {
                 | PeerRequest::ClientOperations(_)
                 | PeerRequest::Queued(_)
                 | PeerRequest::Loads
+                | PeerRequest::Balancer { .. }
                 | PeerRequest::ReadLeases { .. }
                 | PeerRequest::IsBuilding(_)
                 | PeerRequest::FollowerIndexUses(_)

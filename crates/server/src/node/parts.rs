@@ -134,6 +134,7 @@ impl Foundation {
         let start = move || Ok(runtime.block_on(Host::start_with_progress(options, progress))?);
         let host: Host = self.view.startup.run("opening the replicas", start).await?;
         host.scheduler().measure_with(Arc::new(SystemCpu::default()));
+        host.load_meter().measure_with(Arc::new(SystemCpu::for_balancer()));
         engines.store.pace_with(Box::new(Compactions(host.scheduler().clone())));
         let (identity, directory) = (place.identity.clone(), self.directory.clone());
         self.security.fence().start(witness, Arc::new(LocalNode { identity, directory, host: host.clone() }));

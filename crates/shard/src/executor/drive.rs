@@ -96,7 +96,7 @@ impl Executor {
             if read.wanted_columns().is_some() {
                 self.offer_columns(cx, members, read).boxed().await;
             }
-            let outcome = slice(read);
+            let outcome = self.timed(members, || slice(read));
             self.counters.count_examined(cx, read.take_examined());
             match self.views.step_of(members, outcome)? {
                 Progress::Paused => {
@@ -109,6 +109,19 @@ impl Executor {
                 }
             }
         }
+    }
+
+    /// Does a piece of a read, and counts its CPU time for its shards.
+    #[inline]
+    pub(crate) fn timed<T>(&self, members: &Members, work: impl FnOnce() -> T) -> T {
+        let host = &self.cluster.host;
+        let timing = host.load_meter().begin();
+        let result = work();
+        if let Some(timing) = timing {
+            let each = host.load_meter().end(timing) / (members.others.len() as u32 + 1);
+            members.shards().for_each(|shard| host.count_read_time(shard, each));
+        }
+        result
     }
 
     /// Passes all results of a read to `take`.

@@ -88,7 +88,10 @@ impl Reader {
         }
         loop {
             let was_serving = cx.offload.is_serving();
-            return match self.work_on(cx, &definition, &shards, &command.work).await {
+            let mut work = std::pin::pin!(self.work_on(cx, &definition, &shards, &command.work));
+            let outcome =
+                std::future::poll_fn(|task| self.executor.timed(&members, || work.as_mut().poll(task))).await;
+            return match outcome {
                 Ok(SearchReply::Page(page)) => {
                     Ok(SearchReply::Page(HitPage { others_applied: members.applied, ..page }))
                 }

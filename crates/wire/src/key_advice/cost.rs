@@ -2,6 +2,8 @@
 //!
 //! The unit is one request to a shard. Always holds: a key is taken only if it saves more than it must lose to be given up.
 
+use catalog::balance::KeyAdvice;
+
 use super::pattern::AccessPattern;
 use super::skew::Skew;
 use super::{Layout, frequent_fields, percent, share};
@@ -26,7 +28,9 @@ const VALUE_SHARE_MAX: f64 = 0.02;
 pub(super) struct Forecast {
     pub(super) path: String,
     operations: u64,
-    /// The reads that give it one value, and those of them that have met strays.
+    /// Those that ask all shards without it.
+    scattered: u64,
+    /// The reads, also those of writes, that give it one value, and those of them that have met strays.
     reads: u64,
     widened: u64,
     stray_writes: u64,
@@ -43,6 +47,7 @@ impl Forecast {
         let mut sum = Forecast {
             path,
             operations: 0,
+            scattered: 0,
             reads: 0,
             widened: 0,
             stray_writes: 0,
@@ -57,9 +62,13 @@ impl Forecast {
             let (without_key, with_key) = match () {
                 () if pattern.is_insert || is_by_id => (1.0, 1.0 + DIRECTORY),
                 () if is_by_unique_key => (1.0 + DIRECTORY, 1.0 + DIRECTORY),
-                () => (nodes, all_shards),
+                () => {
+                    sum.scattered += count;
+                    (nodes, all_shards)
+                }
             };
-            let with_key = match pattern.is_read && is_exact && !is_by_unique_key && pattern.fixes(&key) {
+            let keeps_key = pattern.is_read || !pattern.makes_strays(&key);
+            let with_key = match keeps_key && is_exact && !is_by_unique_key && pattern.fixes(&key) {
                 true => {
                     (sum.reads, sum.widened) = (sum.reads + count, sum.widened + pattern.totals.strays);
                     1.0 + all_shards * share(pattern.totals.strays, count)
@@ -93,6 +102,11 @@ impl Forecast {
 
     pub(super) fn saved_requests(&self) -> f64 {
         self.without_key - self.with_key
+    }
+
+    pub(super) fn advice(&self) -> KeyAdvice {
+        let targeted_percent = (100.0 * share(self.reads, self.scattered)) as u32;
+        KeyAdvice { path: self.path.clone(), reason: self.gain(), targeted_percent }
     }
 
     /// Why the key is taken.

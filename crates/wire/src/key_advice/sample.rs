@@ -1,4 +1,4 @@
-//! Draws random documents of a collection.
+//! Draws documents of a collection: random ones, or those at its ends.
 
 use base::{Namespace, Result};
 use bson::{Document, doc};
@@ -22,7 +22,40 @@ pub(crate) async fn sample(
     let stats = backend.collection_stats(cx, namespace.clone()).await?;
     let mean_bytes = stats.data_bytes.checked_div(stats.documents).unwrap_or(0).max(1);
     let size = (SAMPLED_BYTES / mean_bytes).clamp(DOCUMENTS_MIN, SAMPLED_MAX).cast_signed();
-    let pipeline = vec![doc! { "$sample": { "size": size } }.into(), doc! { "$project": projection }.into()];
+    read(
+        backend,
+        cx,
+        namespace,
+        vec![doc! { "$sample": { "size": size } }, doc! { "$project": projection }],
+        observe,
+    )
+    .await
+}
+
+/// The same for the documents with the lowest and the highest `_id`. It reads no others.
+pub(super) async fn sample_ends(
+    backend: &dyn Backend,
+    cx: &OperationContext,
+    (namespace, projection): (Namespace, Document),
+    observe: &mut (dyn FnMut(DocRef<'_>) + Send),
+) -> Result<()> {
+    for direction in [1, -1] {
+        let limit = doc! { "$limit": (SAMPLED_MAX / 2).cast_signed() };
+        let stages =
+            vec![doc! { "$sort": { "_id": direction } }, limit, doc! { "$project": projection.clone() }];
+        read(backend, cx, namespace.clone(), stages, observe).await?;
+    }
+    Ok(())
+}
+
+async fn read(
+    backend: &dyn Backend,
+    cx: &OperationContext,
+    namespace: Namespace,
+    stages: Vec<Document>,
+    observe: &mut (dyn FnMut(DocRef<'_>) + Send),
+) -> Result<()> {
+    let pipeline = stages.into_iter().map(Into::into).collect();
     let command = AggregateCommand {
         namespace,
         pipeline,

@@ -1,5 +1,5 @@
 //! Chooses placement keys by itself, and takes them back (`docs/decisions/095-placement-keys.md`). It works on the node of the catalog's
-//! leader.
+//! leader. It also tells the balancer which key a collection should get while it is split for its load.
 //!
 //! Always holds: after each key that a collection has given up, it waits twice as long for the next one.
 
@@ -9,12 +9,13 @@ use std::time::Duration;
 use base::{CollectionId, MonoTime, Result};
 use bson::doc;
 use catalog::CollectionRecord;
-use document::ShardKey;
+use catalog::balance::{KeyAdvice, KeyQuestion};
+use document::{DocRef, ShardKey};
 use router::{KeyRequest, OperationContext};
 
 use super::cost::{Forecast, misfit};
 use super::pattern::AccessPattern;
-use super::sample::sample;
+use super::sample::{sample, sample_ends};
 use super::skew::Skew;
 use super::{DOCUMENTS_MIN, Layout};
 use crate::monitor::workload;
@@ -38,6 +39,11 @@ const BACKOFF_MAX: Duration = Duration::from_hours(7 * 24);
 /// A shard with so many times fewer hashes than the mean was split around one value again and again.
 const NARROW: u64 = 12;
 
+/// The balancer asks after a load has lasted for longer than this period.
+const QUESTION_S: u32 = 60;
+/// A random sample reads all documents, which a busy node cannot afford for more than these.
+const SCANNED_MAX: u64 = 100_000;
+
 /// What is known of a collection since its last choice.
 struct Watched {
     choice: u32,
@@ -56,10 +62,37 @@ impl WireState {
         let mut watched = BTreeMap::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
+            for (record, question) in self.backend.key_questions() {
+                match self.advise_split(&record, question).await {
+                    Ok(advice) => self.backend.answer_key_question(question, advice),
+                    Err(error) => tracing::debug!(%error, "the key of a split could not be judged"),
+                }
+            }
             if let Err(error) = self.judge_keys(&mut watched).await {
                 tracing::debug!(%error, "placement keys could not be judged");
             }
         }
+    }
+
+    /// The key that would pay after a split. It need not earn a copy, because the split makes that anyway.
+    async fn advise_split(
+        &self,
+        record: &CollectionRecord,
+        question: KeyQuestion,
+    ) -> Result<Option<KeyAdvice>> {
+        if !wait_of(record, self.clock.wall_ms()).is_zero() {
+            return Ok(None);
+        }
+        let cx = &OperationContext::default();
+        let layout =
+            Layout { shards: question.shards.into(), nodes: question.nodes.into(), ..Layout::of(record) };
+        let (recent, _) = workload::collect(self, cx, Some(&record.namespace), QUESTION_S).await?;
+        let Some(best) = Forecast::best(&layout, &patterns_of(&recent, &layout)) else { return Ok(None) };
+        let misfit = self.sampled_misfit(cx, record, &layout, &best.path).await?;
+        if let Some(reason) = &misfit {
+            tracing::info!("{} is not placed by {}: {reason}", record.namespace, best.path);
+        }
+        Ok(misfit.is_none().then(|| best.advice()))
     }
 
     async fn judge_keys(&self, watched: &mut BTreeMap<CollectionId, Watched>) -> Result<()> {
@@ -209,6 +242,8 @@ impl WireState {
         }
     }
 
+    /// Of a large collection, the first and the last documents are looked at first. Neighbours are more alike than random documents, so only a
+    /// random sample can rule a key out.
     async fn sampled_misfit(
         &self,
         cx: &OperationContext,
@@ -216,13 +251,31 @@ impl WireState {
         layout: &Layout,
         path: &str,
     ) -> Result<Option<String>> {
+        let is_large =
+            self.backend.collection_stats(cx, record.namespace.clone()).await?.documents > SCANNED_MAX;
+        if is_large && self.misfit_in(cx, (record, layout), path, true).await?.is_none() {
+            return Ok(None);
+        }
+        self.misfit_in(cx, (record, layout), path, false).await
+    }
+
+    async fn misfit_in(
+        &self,
+        cx: &OperationContext,
+        (record, layout): (&CollectionRecord, &Layout),
+        path: &str,
+        only_ends: bool,
+    ) -> Result<Option<String>> {
         let (key, mut skew, mut sampled) = (ShardKey::new([path]), Skew::default(), 0);
         let wanted = (record.namespace.clone(), doc! { path.split('.').next().unwrap_or(path): 1 });
-        sample(self.backend.as_ref(), cx, wanted, &mut |document| {
+        let observe = &mut |document: DocRef<'_>| {
             skew.observe(&key, document);
             sampled += 1;
-        })
-        .await?;
+        };
+        match only_ends {
+            true => sample_ends(self.backend.as_ref(), cx, wanted, observe).await?,
+            false => sample(self.backend.as_ref(), cx, wanted, observe).await?,
+        }
         Ok(misfit(layout, path, (&skew, sampled), record.placement_key().is_some())
             .filter(|_| sampled >= DOCUMENTS_MIN))
     }

@@ -479,6 +479,16 @@ impl ClusterBackend for Recorder {
         Box::pin(async move { self.record(&OperationContext::default(), format!("balancer {enabled}")) })
     }
 
+    fn balancer_outlook(&self) -> BoxFuture<'_, Option<catalog::balance::Outlook>> {
+        Box::pin(async { None })
+    }
+
+    fn key_questions(&self) -> Vec<(Arc<catalog::CollectionRecord>, catalog::balance::KeyQuestion)> {
+        Vec::new()
+    }
+
+    fn answer_key_question(&self, _: catalog::balance::KeyQuestion, _: Option<catalog::balance::KeyAdvice>) {}
+
     fn explain_balancer(&self) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(
             async move { Ok(vec!["n2 has fewer replicas: shard 3 of a.b moves from n1 to n2".to_owned()]) },

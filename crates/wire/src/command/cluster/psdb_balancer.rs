@@ -56,6 +56,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             reply.strings("keys", backend.explain_keys().iter().map(String::as_str));
             reply.strings("proposals", backend.explain_balancer().await?.iter().map(String::as_str));
         }
+        if let Some(outlook) = backend.balancer_outlook().await {
+            reply.value("outlook", &outlook.to_document().into());
+        }
         Ok(reply.ok())
     }
     .boxed()
