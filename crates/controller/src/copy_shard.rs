@@ -5,7 +5,8 @@
 //! 1. The source commits that it records its changes in notes.
 //! 2. Its documents are scanned. Builders fetch them and write the targets' tables (`feed`, `build`). A target without a builder gets them
 //!    through its Raft log.
-//! 3. The changes are sent until few are left. Then this source is reported to the catalog as caught up.
+//! 3. The changes are sent until few are left. Then this source is reported to the catalog as caught up. Writers that outrun this step or the
+//!    scan are slowed (`replica::pace::CopyLead`).
 //! 4. When all sources have caught up, the catalog starts the sealing phase, and the source commits that it is sealed.
 //! 5. Transactions on several shards that the source takes part in are completed. The last changes are sent, and this source is reported to the catalog as complete.
 //!
@@ -38,7 +39,7 @@ use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use query::staged::Area;
 use query::state::{Driver, Reached, ShardState};
 use replica::bugs::Bug;
-use replica::pace::{Kind, Task};
+use replica::pace::{CopyLead, Kind, Task};
 use shard::client::ShardClient;
 use storage::{DiskReservation, Purpose};
 
@@ -311,31 +312,30 @@ impl<'a> Copier<'a> {
         {
             task.set_progress(0, documents);
         }
+        let mut lead = self.lead(&task);
         while !self.reached.all_scanned {
             if !self.should_continue() {
                 return Ok(());
             }
             if !self.reached.scanned.is_empty() && self.may_overlap() {
-                let reached = self.scan_overlapping(&task, &mut space).await?;
+                let reached = self.scan_overlapping(&task, &mut lead, &mut space).await?;
                 self.send(vec![Pairs::new(); self.targets.len()], reached).await?;
                 continue;
             }
-            let piece = self.scan_at_pace(&task, &self.reached, &mut space).await?;
-            task.wait_for(self.send(piece.pairs, piece.reached)).await?;
+            let piece = self.scan_at_pace(&task, &mut lead, &self.reached, &mut space).await?;
+            self.send(piece.pairs, piece.reached).await?;
         }
-        drop((space, task));
+        drop(space);
         // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
         let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
         loop {
-            let (piece, is_last) = self.changes().await?;
-            let notes = piece.examined;
-            if notes > TAIL_NOTES_MAX || !is_last || bytes_of(&piece.pairs) > TAIL_BYTES_MAX {
-                self.send(piece.pairs, piece.reached).await?;
-            }
+            let (notes, is_last) = self.follow_at_pace(&task, &mut lead).await?;
             // A sealed source would stop all its clients until such a commit is complete.
             let is_committing = self.source.state().staged.iter().any(Area::is_locking);
+            // A source that has caught up refuses large transactions, so it does not say so while other groups are still scanned.
             let is_awaited = is_committing
+                || self.now().is_some_and(|all| all.targets.iter().any(catalog::ShardPlacement::is_unborn))
                 || awaited.staged.iter().any(|area| self.source.state().area(&area.layer).is_some());
             match self.phase() {
                 None => return Ok(()),
@@ -357,6 +357,46 @@ impl<'a> Copier<'a> {
             }
         }
         self.finish().await
+    }
+
+    /// Keeps a task of this copy ahead of the source's writers.
+    fn lead(&self, task: &Task) -> CopyLead {
+        let (catalog, own) = (self.copies.cluster.catalog_copy(), self.source.state().hash_range);
+        let batches = catalog.collection(self.collection).and_then(|record| {
+            // The balancer splits the other shards of this width next. Its reshards have no token.
+            let all = record
+                .reshard
+                .as_ref()
+                .filter(|all| all.token == 0 && all.targets.len() > all.sources.len())?;
+            let widths = record.shard_map.shards.iter().map(|shard| shard.hashes.last - shard.hashes.first);
+            Some(
+                widths
+                    .filter(|width| *width / 3 > (own.last - own.first) / 4)
+                    .count()
+                    .div_ceil(all.sources.len()),
+            )
+        });
+        CopyLead::new(task, self.source.shard(), batches.unwrap_or(1).max(1))
+    }
+
+    /// Sends the next piece of changes, unless it can wait for the seal. Returns the number of its notes, and whether they were the last.
+    async fn follow_at_pace(&mut self, task: &Task, lead: &mut CopyLead) -> Result<(usize, bool)> {
+        let (piece, is_last) = task.wait_for(self.changes()).await?;
+        let (notes, mut sent) = (piece.examined, 0);
+        let is_caught_up = notes <= TAIL_NOTES_MAX && is_last;
+        if !is_caught_up || bytes_of(&piece.pairs) > TAIL_BYTES_MAX {
+            add_writes(task, &piece);
+            sent = piece.noted.max(notes);
+            self.send(piece.pairs, piece.reached).await?;
+        }
+        lead.followed(sent, is_caught_up);
+        // If an earlier primary has caught up, other sources may be sealed at any time.
+        if self.reshard.phase == ReshardPhase::Copying
+            && !self.reshard.caught_up.contains(&self.source.shard())
+        {
+            task.pace(0).await;
+        }
+        Ok((notes, is_last))
     }
 
     /// Whether searches would have to wait if the targets took over now.
@@ -446,6 +486,7 @@ impl<'a> Copier<'a> {
     async fn scan_at_pace(
         &self,
         task: &Task,
+        lead: &mut CopyLead,
         reached: &Reached,
         space: &mut DiskReservation,
     ) -> Result<Piece> {
@@ -460,6 +501,8 @@ impl<'a> Copier<'a> {
         let bytes = bytes_of(&piece.pairs);
         // It goes to the Raft log and to the store.
         space.give_back(2 * bytes);
+        add_writes(task, &piece);
+        lead.scanned(piece.examined, piece.reached.all_scanned);
         task.add_progress(piece.examined as u64);
         task.pace(bytes).await;
         Ok(piece)
@@ -480,7 +523,12 @@ impl<'a> Copier<'a> {
     }
 
     /// Scans while pieces may overlap. Returns how far, when the targets have committed all of them.
-    async fn scan_overlapping(&self, task: &Task, space: &mut DiskReservation) -> Result<Reached> {
+    async fn scan_overlapping(
+        &self,
+        task: &Task,
+        lead: &mut CopyLead,
+        space: &mut DiskReservation,
+    ) -> Result<Reached> {
         let (mut scanned, mut committed) = (self.reached.clone(), self.reached.clone());
         let mut under_way = FuturesOrdered::new();
         loop {
@@ -492,7 +540,7 @@ impl<'a> Copier<'a> {
                 && self.may_overlap()
                 && self.should_continue()
             {
-                let Piece { pairs, reached, .. } = self.scan_at_pace(task, &scanned, space).await?;
+                let Piece { pairs, reached, .. } = self.scan_at_pace(task, lead, &scanned, space).await?;
                 scanned = reached.clone();
                 under_way.push_back(self.send_unordered(pairs, committed.clone()).map_ok(|()| reached));
                 continue;
@@ -531,4 +579,9 @@ impl<'a> Copier<'a> {
     fn should_continue(&self) -> bool {
         self.now().is_some_and(|reshard| !reshard.paused) && self.source.term() == self.driver.term
     }
+}
+
+/// Lets a task pay for what the targets do with a piece.
+fn add_writes(task: &Task, piece: &Piece) {
+    task.add_writes(piece.pairs.iter().map(Vec::len).sum(), bytes_of(&piece.pairs) as usize);
 }

@@ -73,6 +73,8 @@ pub struct Piece {
     pub reached: Reached,
     /// The number of keys and change notes that were examined.
     pub examined: usize,
+    /// The changes of documents that these notes list, whether or not they are sent.
+    pub noted: usize,
 }
 
 impl Copy {
@@ -152,6 +154,7 @@ impl Copy {
         for pair in view.scan(encoding::notes_after(reached.followed), Direction::Forward) {
             let (key, value) = pair?;
             let (commit, changed) = encoding::decode_note(&key, &value)?;
+            piece.noted += changed.iter().filter(|key| key.first() == Some(&encoding::TAG_DOCUMENT)).count();
             let (seen, changed): (Vec<_>, Vec<_>) =
                 changed.into_iter().partition(|key| self.seen.has(key, commit));
             bytes += seen.len() * SEEN_KEY_BYTES;
@@ -182,7 +185,7 @@ impl Copy {
     }
 
     fn piece(&self, reached: &Reached) -> Piece {
-        Piece { pairs: vec![Vec::new(); self.targets.len()], reached: reached.clone(), examined: 0 }
+        Piece { pairs: vec![Vec::new(); self.targets.len()], reached: reached.clone(), examined: 0, noted: 0 }
     }
 
     /// The view, if it has records of where documents were that the targets need.

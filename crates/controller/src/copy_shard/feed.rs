@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use query::copy::{Copy, PieceSize, SeenChanges};
 use query::state::Reached;
 use replica::bugs::Bug;
-use replica::pace::{Kind, Task};
+use replica::pace::{CopyLead, Kind, Task};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -139,7 +139,7 @@ impl Copier<'_> {
 
     async fn scan_until_born(&mut self, feed: &Feed) -> Result<SeenChanges> {
         let (copy, mut seen) = (Arc::new(self.copy.clone()), SeenChanges::default());
-        let mut next_review = Instant::now();
+        let (mut lead, mut next_review) = (self.lead(&feed.task), Instant::now());
         loop {
             self.follow_targets()?;
             if !self.reshard.targets.iter().any(ShardPlacement::is_unborn) {
@@ -150,7 +150,7 @@ impl Copier<'_> {
             }
             let due = feed.queues.lock().due(Instant::now());
             match due {
-                Some(after) => seen = self.scan_piece(feed, &copy, after, seen).await?,
+                Some(after) => seen = self.scan_piece(feed, &copy, after, seen, &mut lead).await?,
                 None => drop(timeout(PENDING_INTERVAL, feed.requested.notified()).await),
             }
         }
@@ -180,6 +180,7 @@ impl Copier<'_> {
         copy: &Arc<Copy>,
         after: Bytes,
         mut seen: SeenChanges,
+        lead: &mut CopyLead,
     ) -> Result<SeenChanges> {
         let (cluster, view) = (&self.copies.cluster, self.source.read_internal().await?.0);
         let (copy, size, start) =
@@ -191,6 +192,7 @@ impl Copier<'_> {
         };
         let (piece, seen) =
             cluster.step(self.source.shard(), self.copies.compute(&feed.task, scan).await?)?;
+        lead.scanned(piece.examined, piece.reached.all_scanned);
         let bytes = feed.queues.lock().push(&after, cluster.pairs_to_copy(piece.pairs), &piece.reached);
         feed.scanned.notify_waiters();
         self.copies.counts.bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -22,6 +22,8 @@ const MEAN_S: f64 = 1.0;
 /// The lag that delays no writer, and the further lag at which a single writer would have just the allowed rate.
 const LAG_S_FREE: f64 = 2.0;
 const LAG_S_UNIT: f64 = 2.0;
+/// Once the copy has caught up, a delay fades over so many seconds. Otherwise writers would run away again just before the seal.
+const FADE_S: f64 = 10.0;
 
 /// Compares the copy of one shard with its writers. The leader of the shard has it while it copies.
 pub struct CopyLead {
@@ -63,13 +65,11 @@ impl CopyLead {
         }
     }
 
-    /// Notes the documents that were scanned since the last call.
-    pub fn scanned(&mut self, documents: usize) {
-        let is_urgent = match documents {
-            // The targets may be sorting their indexes, which is as urgent as the end of their scan was.
-            0 => self.outrun.is_some_and(|outrun| self.sampled - outrun < STALL),
-            _ => self.sample(documents, SCAN_LEAD, false),
-        };
+    /// Notes a piece of the scan.
+    pub fn scanned(&mut self, documents: usize, is_last: bool) {
+        let is_outrun = self.sample(documents, SCAN_LEAD, false);
+        // The targets sort their indexes with the last priority.
+        let is_urgent = is_outrun || is_last && self.outrun.is_some_and(|outrun| outrun.elapsed() < STALL);
         // An urgent scan would ignore the operator's ceiling.
         self.set_urgent(is_urgent && self.task.0.scheduler.limits().bytes_per_s_max.is_none());
     }
@@ -95,16 +95,13 @@ impl CopyLead {
         self.copied = (self.copied * kept + copied as f64).max(1.0);
         self.written = self.written * kept + written as f64;
         let excess = (lead * self.written / self.copied - 1.0).min(1.0);
-        if elapsed >= STALL {
-            (self.lag_s, self.delay_s) = (0.0, 0.0);
-        } else if is_caught_up {
-            // The copy has only the rate of its writers now, which says nothing about what it could do.
-            (self.lag_s, self.delay_s) = ((self.lag_s - elapsed_s).max(0.0), self.delay_s * kept);
-        } else {
-            self.lag_s = (self.lag_s + excess * elapsed_s.min(MEAN_S)).max(0.0);
-            let units = (self.lag_s - LAG_S_FREE).max(0.0) / LAG_S_UNIT;
-            self.delay_s = units * units * lead * self.seconds / self.copied;
-        }
+        self.lag_s = match is_caught_up || elapsed >= STALL {
+            true => 0.0,
+            false => (self.lag_s + excess * elapsed_s.min(MEAN_S)).max(0.0),
+        };
+        let units = (self.lag_s - LAG_S_FREE).max(0.0) / LAG_S_UNIT;
+        let fading_s = if self.has_caught_up { self.delay_s * FADE_S / (FADE_S + elapsed_s) } else { 0.0 };
+        self.delay_s = fading_s.max(units * units * lead * self.seconds / self.copied);
         self.with_throttle(|throttle| throttle.delay = Some((self.delay_s, now)));
         let is_outrun = self.batches * lead * self.written > self.copied || self.lag_s > 0.0;
         self.outrun = is_outrun.then_some(now).or(self.outrun);
@@ -149,7 +146,7 @@ mod tests {
         let scan = async {
             loop {
                 sleep(5 * STEP).await;
-                lead.scanned(15_000);
+                lead.scanned(15_000, false);
             }
         };
         let write = async |&documents: &usize| {
