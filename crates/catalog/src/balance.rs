@@ -283,6 +283,8 @@ mod bad_days;
 #[cfg(test)]
 mod examples;
 #[cfg(test)]
+mod loaded;
+#[cfg(test)]
 mod policies;
 #[cfg(test)]
 mod properties;

@@ -80,10 +80,12 @@ pub(super) fn plan(model: &mut Model<'_>, cpu: &CpuLoad) -> (Vec<Proposal>, Find
                 model.shards[shards].iter_mut().for_each(|shard| shard.is_busy = true);
             }
             Err((more_nodes, why)) => {
-                // A move would only delay the split.
-                model.shards[shards]
-                    .iter_mut()
-                    .for_each(|shard| shard.is_held = more_nodes == MoreNodes::AfterBalancing);
+                // A move would only delay the split. Right after a join, the nodes that make the split pay may be yet to come.
+                let may_split = more_nodes == MoreNodes::AfterBalancing
+                    || more_nodes != MoreNodes::NoHelp
+                        && cpu.members_for < MEMBERS_DUE
+                        && demand.strained_for >= MEMBERS_DUE;
+                model.shards[shards].iter_mut().for_each(|shard| shard.is_held = may_split);
                 findings.notes.push((more_nodes, format!("{strain}: {why}")));
             }
         }

@@ -236,6 +236,24 @@ fn a_node_is_slow_only_beside_peers_that_are_not() {
 }
 
 #[test]
+fn a_node_that_uses_up_its_quota_is_busy_unless_that_quota_is_tiny() {
+    let last = |cpu, cores_of_others| {
+        let vitals = |_, node| {
+            let (ms, cpu, cores) = if node == 1 { (90, cpu, 0.16) } else { (1, 0.09, cores_of_others) };
+            let round_trips = links(3, node, |a, b| if a.min(b) == 1 { 90 } else { 0 }).round_trips;
+            Vitals {
+                lateness: Some(Duration::from_millis(ms)),
+                cores: Some(cores),
+                round_trips,
+                ..disk(ms, cpu)
+            }
+        };
+        slow_nodes(&[""; 3], 9, vitals).pop().expect("nine rounds").len()
+    };
+    assert_eq!([last(0.16, 0.16), last(0.16, 0.64), last(0.16, 2.0), last(0.02, 0.16)], [0, 0, 1, 1]);
+}
+
+#[test]
 fn jitter_below_the_limit_does_not_keep_a_mark() {
     // Beside peers with 1 ms, the limit is 24 ms.
     for (ms, rounds_of_ten, stays) in [(15, 2, false), (15, 3, true), (30, 1, true)] {

@@ -280,6 +280,31 @@ fn new_cluster(factor: u32, nodes: usize, shards: usize, zoned: bool) -> Cluster
     cluster.with_shards(&placed)
 }
 
+#[test]
+fn added_nodes_get_little_more_than_their_share_of_unequal_shards() {
+    let mut cluster = new_cluster(3, 12, 200, true);
+    cluster
+        .loads
+        .values_mut()
+        .zip(0_u64..)
+        .for_each(|(load, at)| load.bytes = (1 + at / 4 * 7 % 10) * (100 << 20));
+    cluster.converge(ROUNDS_MAX, |_, _, _, _| {});
+    for zone in ZONES.repeat(2) {
+        cluster.add_node(3, Some(zone));
+    }
+    let mut moved = 0;
+    cluster.converge(ROUNDS_MAX, |_, before, _, proposal| {
+        if let Action::MoveReplica { shard, .. } = proposal.action {
+            moved += before.loads[&shard].bytes;
+        }
+    });
+    // A third of three replicas.
+    let needed: u64 = cluster.loads.values().map(|load| load.bytes).sum();
+    assert!((9 * needed..=12 * needed).contains(&(10 * moved)), "{moved} for {needed}");
+    let settings = cluster.catalog.cluster().balancer;
+    assert_eq!(settings.split_bytes_of(128, 150), settings.split_bytes_of(128, 100));
+}
+
 /// Whether the number of moves is at most a fifth above the necessary one, plus rounding.
 fn is_near(moves: usize, needed: usize, nodes: usize) -> bool {
     moves * 5 <= needed * 6 + nodes * 5

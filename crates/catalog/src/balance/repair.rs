@@ -94,7 +94,11 @@ fn drain(model: &mut Model<'_>, proposals: &mut Vec<Proposal>) {
     let is_drained = |node: &usize| model.nodes[*node].is_draining() && !model.nodes[*node].record.dead;
     let (draining, receivers) =
         (Vec::from_iter((0..model.nodes.len()).filter(is_drained)), model.receivers());
-    let mean = model.nodes.iter().map(|node| node.replicas).sum::<usize>() / receivers.len().max(1);
+    let levels = model
+        .nodes
+        .iter()
+        .map(|node| if node.accepts_replicas { node.replica_level() } else { node.replicas });
+    let mean = levels.sum::<usize>() / receivers.len().max(1);
     let mut givers = draining.clone();
     while receivers.iter().any(|node| !model.is_full(*node)) {
         givers.retain(|node| !model.is_full(*node));
@@ -118,7 +122,7 @@ fn drain(model: &mut Model<'_>, proposals: &mut Vec<Proposal>) {
 }
 
 /// A shard of a draining node, and its new node. It starts with those that can go to the nodes with the fewest replicas, so that none
-/// has to move again for the balance. `mean` is the number of replicas of a node after all drains.
+/// has to move again for the balance. `mean` is the level of a node after all drains.
 fn next_move(model: &Model<'_>, from: usize, mean: usize) -> Option<(usize, usize)> {
     // Only one replica of each shard moves at a time. Its other nodes need not be reachable.
     let hosted = model.nodes[from].hosted.iter().copied();
@@ -126,10 +130,10 @@ fn next_move(model: &Model<'_>, from: usize, mean: usize) -> Option<(usize, usiz
     let choices = settled.filter_map(|shard| {
         let to = model.best_node(shard, Some(from), false).filter(|to| !model.is_full(*to))?;
         // The best node is waited for if it is busy, unless this one must get more replicas anyway.
-        (model.nodes[to].replicas < mean || model.best_node(shard, Some(from), true) == Some(to))
+        (model.nodes[to].replica_level() < mean || model.best_node(shard, Some(from), true) == Some(to))
             .then_some((shard, to))
     });
-    choices.min_by_key(|(shard, to)| (model.nodes[*to].replicas, model.shards[*shard].placement.shard))
+    choices.min_by_key(|(shard, to)| (model.nodes[*to].replica_level(), model.shards[*shard].placement.shard))
 }
 
 /// Removes the replica without a replacement, if no other node can take it and enough replicas remain.

@@ -13,6 +13,7 @@ mod fixture;
 mod index_builds;
 mod key_directory;
 mod links;
+mod load;
 mod placement_keys;
 mod primaries;
 mod read_leases;
@@ -134,6 +135,7 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
 const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_has_caught_up,
     drops::a_source_is_dropped_when_it_is_sealed,
+    load::new_nodes_get_shards_and_a_key_in_one_copy,
     primaries::scattered_reads_gather_them_and_targeted_ones_spread_them,
     read_leases::a_holder_reads_between_writes_and_during_a_split,
     read_leases::a_holder_is_cut_off,

@@ -3,12 +3,15 @@
 //!
 //! `cargo run --release -p psdb-catalog --example many_shards`. Prints the best and the worst of several repetitions, in
 //! milliseconds, or in nanoseconds for lookups. The catalog has 30 nodes with 1,000 replicas each, 90 collections of
-//! 100 shards, and one of 1,000.
+//! 100 shards, and one of 1,000. With the argument `growth`, it runs the model in [`growth`] instead.
 
 #![expect(clippy::print_stdout, reason = "it prints measurements")]
 
+mod growth;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hint::black_box;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -53,8 +56,8 @@ impl Stored {
         batch
     }
 
-    fn join_nodes(&mut self) {
-        for number in 1..=NODES {
+    fn join_nodes(&mut self, numbers: RangeInclusive<u32>) {
+        for number in numbers {
             let node = facts(number);
             self.run(&match number {
                 1 => Command::Found { name: "large".to_owned(), replication_factor: 3, node },
@@ -77,7 +80,10 @@ impl Stored {
         });
         let record = Arc::clone(self.catalog.find(&namespace).expect("created"));
         let first = &record.shard_map.shards[0];
-        let plan = ReshardPlan::of_key(&record, vec![first.shard], first.hashes.split(shards));
+        let plan = ReshardPlan {
+            is_small: true,
+            ..ReshardPlan::of_key(&record, vec![first.shard], first.hashes.split(shards))
+        };
         let (collection, source) = (record.id, first.shard);
         self.run(&Command::BeginReshard { collection, reshards_seen: 0, plan: plan.to_stay(&record) });
         for step in [ReshardStep::CaughtUp { source }, ReshardStep::Complete { source }] {
@@ -90,8 +96,13 @@ impl Stored {
 }
 
 fn main() {
+    let mut arguments = std::env::args().skip(1);
+    if let Some(part) = arguments.next() {
+        assert_eq!(part, "growth", "there is no other argument");
+        return growth::run(arguments);
+    }
     let mut stored = Stored::default();
-    stored.join_nodes();
+    stored.join_nodes(1..=NODES);
     let began = Instant::now();
     (0..SMALL_COLLECTIONS).for_each(|number| stored.add_collection(number, SMALL_SHARDS));
     stored.add_collection(SMALL_COLLECTIONS, LARGE_SHARDS);
