@@ -56,7 +56,9 @@ impl WeightWatch {
             f64::from(node.weight_percent.max(*weight))
                 >= FACTOR_MIN * f64::from(node.weight_percent.min(*weight))
         });
-        self.wrong_rounds = if is_wrong { self.wrong_rounds.saturating_add(1) } else { 0 };
+        // The targets of a reshard take room before they report a size, so their disks seem smaller.
+        let counts = is_wrong && catalog.active().all(|record| record.reshard.is_none());
+        self.wrong_rounds = if counts { self.wrong_rounds.saturating_add(1) } else { 0 };
         (self.wrong_rounds >= ROUNDS)
             .then(|| Command::WeighNodes { weights: nodes.iter().map(|node| node.id).zip(weights).collect() })
     }
