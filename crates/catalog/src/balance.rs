@@ -227,12 +227,11 @@ pub fn review(catalog: &Catalog, observed: &Observed) -> Review {
         if observed.cpu.is_loaded() {
             let mut levels = relieve::Levels::of(&model, &observed.cpu);
             proposals.extend(levels.transfer_primaries(&mut model));
-            // A split for load is about to change the levels.
+            // A split for load is about to change the levels, or has just done so.
             let will_split = !splits.is_empty()
-                || model
-                    .shards
-                    .iter()
-                    .any(|shard| shard.is_held || shard.record.running_load_split().is_some());
+                || model.shards.iter().any(|shard| {
+                    shard.is_held || shard.is_warming_up || shard.record.running_load_split().is_some()
+                });
             if proposals.is_empty() && !model.is_moving() && !will_split {
                 proposals.extend(levels.move_replicas(&mut model));
             }

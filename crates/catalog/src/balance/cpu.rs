@@ -38,6 +38,8 @@ const PAUSE_MAX: Duration = Duration::from_mins(10);
 /// A collection is split after it has strained a node for this long, which a burst of a minute does not reach.
 pub(super) const STRAIN_DUE: Duration = Duration::from_secs(80);
 const STRAIN_MAX: Duration = Duration::from_secs(100);
+/// After a reshard, the new primaries fill the key directory. That distorts their times, and a transfer would begin it again.
+const WARM_UP: Duration = Duration::from_secs(30);
 /// How long a collection is left alone after its split has failed, unless the nodes change.
 const BACKOFF: Duration = Duration::from_mins(10);
 /// A split waits for the answer to a [`KeyQuestion`] for the first time. It asks again after the second.
@@ -150,6 +152,8 @@ pub(super) struct Demand {
     pub(super) key: Option<KeyInquiry>,
     /// For how long it is still left alone, and why, as a clause.
     pub(super) backoff: Option<(Duration, String)>,
+    /// For how long its last reshard still counts as recent.
+    pub(super) warm_up_left: Duration,
     last_reshard: Option<ReshardId>,
 }
 
@@ -167,6 +171,7 @@ impl Demand {
     /// Lets time pass, and notes the end of a reshard.
     fn advance(&mut self, record: &CollectionRecord, interval: Duration) {
         self.backoff = self.backoff.take().and_then(|(left, why)| Some((left.checked_sub(interval)?, why)));
+        self.warm_up_left = self.warm_up_left.saturating_sub(interval);
         self.key.take_if(|key| {
             key.age += interval;
             key.is_open &= key.age < ANSWER_TIMEOUT;
@@ -176,7 +181,7 @@ impl Demand {
             && self.last_reshard.replace(last.id) != Some(last.id)
             && record.reshard.is_none()
         {
-            (self.strained_for, self.key) = (Duration::ZERO, None);
+            (self.strained_for, self.key, self.warm_up_left) = (Duration::ZERO, None, WARM_UP);
             self.backoff =
                 last.failure.as_ref().map(|_| (BACKOFF, "its last reshard was aborted".to_owned()));
         }

@@ -62,6 +62,8 @@ pub(crate) struct Shard<'a> {
     pub(super) cpu: ShardCpu,
     /// Whether its replicas must not move for the balance, because of its load.
     pub(super) is_held: bool,
+    /// Whether its collection was resharded so recently that its CPU time is no reason to move it.
+    pub(super) is_warming_up: bool,
     /// Whether most work of its collection goes to one document.
     pub(super) has_hot_key: bool,
     /// Whether its primary has reported its size and load.
@@ -227,6 +229,7 @@ impl<'a> Model<'a> {
             load,
             cpu: demand.and_then(|demand| demand.shards.get(&placement.shard)).copied().unwrap_or_default(),
             is_held: false,
+            is_warming_up: demand.is_some_and(|demand| !demand.warm_up_left.is_zero()),
             has_hot_key: demand.is_some_and(|demand| demand.mix.hot_share() > HOT),
             is_known: known.is_some(),
             is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),

@@ -84,7 +84,9 @@ impl Levels {
             ratio((0..model.shards.len()).map(|shard| role(model, shard)).sum(), model.shards.len() as f64);
         let (mut led, mut stuck, mut proposals) = (led(model), BTreeSet::new(), Vec::new());
         for shards in &mut led {
-            shards.retain(|shard| role(model, *shard) > TRANSFERRED_MIN * mean_role);
+            shards.retain(|shard| {
+                !model.shards[*shard].is_warming_up && role(model, *shard) > TRANSFERRED_MIN * mean_role
+            });
         }
         while proposals.len() < TRANSFERS_MAX
             && let Some(from) =
