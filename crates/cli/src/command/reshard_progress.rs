@@ -75,7 +75,7 @@ pub(super) fn phase(reshard: &Document) -> String {
     }
 }
 
-/// The progress according to the primaries.
+/// The progress according to the primaries, and to the nodes that build targets.
 pub(super) fn progress(status: &Document, reshard: &Document) -> Progress {
     let sum = |list: &str, field: &str| -> i64 {
         let shards = reshard.get_array(list).into_iter().flatten().filter_map(Bson::as_i64);
@@ -84,12 +84,18 @@ pub(super) fn progress(status: &Document, reshard: &Document) -> Progress {
             .map(|(_, primary)| execute::number(primary, field))
             .sum()
     };
-    Progress {
-        documents: sum("targets", "documents"),
-        bytes: sum("targets", "bytes"),
-        documents_total: sum("sources", "documents"),
-        bytes_total: sum("sources", "bytes"),
-    }
+    let (bytes, documents_total, bytes_total) = (sum("targets", "bytes"), sum("sources", "documents"), sum("sources", "bytes"));
+    // A builder reports only bytes, which include those of keys and index entries.
+    let copies = documents(status, "nodes").flat_map(|node| documents(node, "receiving"));
+    let builds = copies.filter(|copy| is_target(reshard, copy) && primary_of(status, execute::number(copy, "shard")).is_none());
+    let built = builds.map(|build| execute::number(build, "bytes")).sum::<i64>().min(bytes_total - bytes).max(0);
+    let built_documents = (built as f64 * documents_total as f64 / bytes_total.max(1) as f64) as i64;
+    Progress { documents: sum("targets", "documents") + built_documents, bytes: bytes + built, documents_total, bytes_total }
+}
+
+/// Whether a copy that a node is `receiving` belongs to a target of the reshard.
+pub(super) fn is_target(reshard: &Document, copy: &Document) -> bool {
+    reshard.get_array("targets").is_ok_and(|targets| targets.contains(&execute::number(copy, "shard").into()))
 }
 
 #[cfg(test)]
@@ -97,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_the_sum_over_the_primaries() {
+    fn progress_is_the_sum_over_the_primaries_and_the_builders() {
         let replica = |shard: i64, role: &str, documents: i64| {
             doc! { "shard": shard, "role": role, "term": 1, "documents": documents, "bytes": documents * 10 }
         };
@@ -105,11 +111,12 @@ mod tests {
             "nodes": [
                 { "replicas": [replica(2, "primary", 100), replica(3, "secondary", 7), replica(4, "primary", 5)] },
                 { "replicas": [replica(2, "secondary", 90), replica(3, "primary", 30)] },
+                { "receiving": [{ "shard": 4_i64, "bytes": 40 }, { "shard": 5_i64, "bytes": 200 }, { "shard": 9_i64, "bytes": 7 }] },
             ],
-            "reshards": [{ "collection": "a.b", "phase": "copying", "sources": [2_i64], "targets": [3_i64, 4_i64] }],
+            "reshards": [{ "collection": "a.b", "phase": "copying", "sources": [2_i64], "targets": [3_i64, 4_i64, 5_i64] }],
         };
         let reshard = find_reshard(&status, "a.b").expect("the collection is being resharded");
-        let wanted = Progress { documents: 35, bytes: 350, documents_total: 100, bytes_total: 1000 };
+        let wanted = Progress { documents: 55, bytes: 550, documents_total: 100, bytes_total: 1000 };
         assert_eq!((progress(&status, reshard), phase(reshard).as_str()), (wanted, "copying"));
         assert!(find_reshard(&status, "a.c").is_none());
     }

@@ -179,7 +179,7 @@ impl Build {
         }
     }
 
-    /// Fetches the pages of a source, one ahead of their use. Ends early if the build is no longer wanted.
+    /// Fetches the pages of a source, one ahead of their use. Ends early if the build is no longer wanted, or the node stops.
     async fn fetch(&self, source: ShardId, pages: mpsc::Sender<SourcePage>) -> Option<()> {
         let mut request = SourcePageRequest {
             source,
@@ -207,6 +207,7 @@ impl Build {
                     request.after = reached.scanned;
                 }
                 Ok(None) => {}
+                Err(_) if self.copies.cluster.catalog_replica().is_stopped() => return None,
                 Err(reason) => {
                     nodes.pop();
                     if nodes.is_empty() {
