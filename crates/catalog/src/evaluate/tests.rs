@@ -422,7 +422,7 @@ fn shards_that_are_no_neighbours_split_side_by_side_and_switch_together() {
     let plan = ReshardPlan::of_splits(&record(&catalog), &[(ShardId(103), 3), (ShardId(101), 2)]);
     let command = Command::BeginReshard { collection: CollectionId(1), reshards_seen: 1, plan };
     let mut older = catalog.clone();
-    Arc::make_mut(&mut older.cluster).version = ClusterVersion(22);
+    Arc::make_mut(&mut older.cluster).version = ClusterVersion::new(22);
     assert_eq!(run(&mut older, &command).expect_err("refused").code, Code::CANNOT_SPLIT);
     run(&mut catalog, &command).expect("begun");
     let part =

@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn small_reshards_and_older_clusters_have_founders_instead_of_builders() {
-        let older = Versions::up_to(ClusterVersion(22));
+        let older = Versions::up_to(ClusterVersion::new(22));
         for (versions, is_small, is_built) in
             [(SUPPORTED, false, true), (SUPPORTED, true, false), (older, false, false)]
         {

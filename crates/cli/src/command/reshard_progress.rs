@@ -84,13 +84,22 @@ pub(super) fn progress(status: &Document, reshard: &Document) -> Progress {
             .map(|(_, primary)| execute::number(primary, field))
             .sum()
     };
-    let (bytes, documents_total, bytes_total) = (sum("targets", "bytes"), sum("sources", "documents"), sum("sources", "bytes"));
+    let (bytes, documents_total, bytes_total) =
+        (sum("targets", "bytes"), sum("sources", "documents"), sum("sources", "bytes"));
     // A builder reports only bytes, which include those of keys and index entries.
     let copies = documents(status, "nodes").flat_map(|node| documents(node, "receiving"));
-    let builds = copies.filter(|copy| is_target(reshard, copy) && primary_of(status, execute::number(copy, "shard")).is_none());
-    let built = builds.map(|build| execute::number(build, "bytes")).sum::<i64>().min(bytes_total - bytes).max(0);
+    let builds = copies.filter(|copy| {
+        is_target(reshard, copy) && primary_of(status, execute::number(copy, "shard")).is_none()
+    });
+    let built =
+        builds.map(|build| execute::number(build, "bytes")).sum::<i64>().min(bytes_total - bytes).max(0);
     let built_documents = (built as f64 * documents_total as f64 / bytes_total.max(1) as f64) as i64;
-    Progress { documents: sum("targets", "documents") + built_documents, bytes: bytes + built, documents_total, bytes_total }
+    Progress {
+        documents: sum("targets", "documents") + built_documents,
+        bytes: bytes + built,
+        documents_total,
+        bytes_total,
+    }
 }
 
 /// Whether a copy that a node is `receiving` belongs to a target of the reshard.

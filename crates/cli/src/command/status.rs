@@ -355,8 +355,10 @@ fn tasks(cluster: &Document, health: &Document) -> Vec<Task> {
         if node.get_bool("draining").unwrap_or(false) {
             tasks.push(drain(node));
         }
-        let is_move = |each: &&Document| !documents(cluster, "reshards").any(|reshard| reshard_progress::is_target(reshard, each));
-tasks.extend(documents(node, "receiving").filter(is_move).map(|each| copy(node, each)));
+        let is_move = |each: &&Document| {
+            !documents(cluster, "reshards").any(|reshard| reshard_progress::is_target(reshard, each))
+        };
+        tasks.extend(documents(node, "receiving").filter(is_move).map(|each| copy(node, each)));
     }
     tasks.extend(documents(health, "indexBuilds").map(|build| {
         let title = format!("The index {} of {} is being built", text(build, "index"), text(build, "ns"));
