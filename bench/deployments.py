@@ -6,6 +6,8 @@ They inherit the environment, so that a run can set variables for an allocator o
 import argparse
 import contextlib
 import os
+import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -35,6 +37,21 @@ def refuse_debug_build(server: Server, client: Client) -> None:
     if client.server_info().get("debug"):
         remedy = "Build it with `cargo build --release`." if isinstance(server, Node) else f"Use a release build: {INSTALL_MONGODB}"
         sys.exit(f"{server.program} is a debug build (buildInfo.debug), whose extra checks would distort every timing. {remedy}")
+
+
+def launcher(directory: Path, program: str, preamble: str) -> str:
+    """A script that runs a command of the shell, and then becomes the program."""
+    script = directory / "server"
+    script.write_text(f'#!/bin/sh -e\n{preamble}\nexec {shlex.quote(program)} "$@"\n')
+    script.chmod(0o700)
+    return str(script)
+
+
+def keep_logs(directory: Path, destination: Path) -> None:
+    """Copies the logs of the servers in a directory."""
+    destination.mkdir(parents=True, exist_ok=True)
+    for log in directory.glob("*.log"):
+        shutil.copy(log, destination)
 
 
 class Deployment:

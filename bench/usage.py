@@ -4,11 +4,13 @@ import collections
 import contextlib
 import os
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 MIB = 1 << 20
 WINDOW_S = 0.5
-IDLE_SHARE = 0.03
+# Of a core: for one process, and for each further one.
+IDLE_SHARE, FURTHER_IDLE_SHARE = 0.03, 0.015
 # Flushes and the last merges begin five seconds after the last write.
 QUIET_S = 6.5
 BUSY_S_MAX = 3600
@@ -28,19 +30,25 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime((~pid << 3) | 2)
 
 
-def await_idle(pid: int) -> float:
-    """Returns the CPU time up to the end of the last busy window."""
-    first = busy_until = previous = cpu_seconds(pid)
+def cpu_seconds_at_rest(pids: Sequence[int]) -> float:
+    """Waits until the processes are idle together. Returns their CPU time at the end of the last busy window."""
+    busy_until = previous = sum(map(cpu_seconds, pids))
     started = quiet_since = time.monotonic()
     while time.monotonic() < quiet_since + QUIET_S:
         time.sleep(WINDOW_S)
-        current = cpu_seconds(pid)
-        if current - previous > IDLE_SHARE * WINDOW_S:
+        current = sum(map(cpu_seconds, pids))
+        if current - previous > (IDLE_SHARE + FURTHER_IDLE_SHARE * (len(pids) - 1)) * WINDOW_S:
             busy_until, quiet_since = current, time.monotonic()
         if quiet_since > started + BUSY_S_MAX:
             raise TimeoutError("The server stays busy without clients.")
         previous = current
-    return busy_until - first
+    return busy_until
+
+
+def await_idle(pid: int) -> float:
+    """Returns the CPU time from now to the end of the last busy window."""
+    first = cpu_seconds(pid)
+    return cpu_seconds_at_rest([pid]) - first
 
 
 def memory_mib(pid: int) -> float:

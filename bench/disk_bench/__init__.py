@@ -7,4 +7,6 @@ slow_disk      rates and latencies while each read of a data file waits
 move           what the move of a replica costs, and what clients notice of it
 beyond_memory  CPU and bytes under a limit of memory
 absence        what a node costs that has missed writes
+split          the CPU time and the written bytes of a split
+fill           a long load beside splits, and a crash
 """

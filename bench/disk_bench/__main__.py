@@ -4,16 +4,18 @@ import argparse
 import tempfile
 from pathlib import Path
 
+from bench.deployments import keep_logs
 from bench.page.documents import Table
 from bench.scale_bench.options import parser_of, positive, program
 from bench.write_bench.table import progress
 
-from . import absence, beyond_memory, indexes, move, restore, slow_disk
+from . import absence, beyond_memory, fill, indexes, move, restore, slow_disk, split
 
 
 def parse_options() -> argparse.Namespace:
     parser, default = parser_of("bench/disks", __doc__), "(default: %(default)s)"
     parser.add_argument("--mongod", type=program, help="the server of MongoDB (default: measure only PSDB)")
+    parser.add_argument("--logs", type=Path, metavar="DIRECTORY", help="keeps the logs of the servers, also after a failure")
     parts = parser.add_subparsers(required=True)
     slow = parts.add_parser("slow-disk", help="each read of a data file waits; needs `cc`")
     slow.add_argument("--delay-us", type=positive, default=2000, help=f"of each read {default}")
@@ -35,13 +37,17 @@ def parse_options() -> argparse.Namespace:
     absence.add_options(parts.add_parser("absence", help="one of three nodes of PSDB misses writes; usually needs root"))
     indexes.add_options(parts.add_parser("indexes", help="one command builds nine indexes"))
     restore.add_options(parts.add_parser("restore", help="PSDB restores a backup with three indexes"))
+    split.add_options(parts.add_parser("split", help="three nodes of PSDB split a shard"))
+    fill.add_options(parts.add_parser("fill", help="PSDB is loaded far beyond its memory, splits meanwhile, and is killed; usually needs root"))
     options = parser.parse_args()
     if options.measure is restore.measure and options.mongod:
         parser.error("restore takes no --mongod; bench/backup compares with mongorestore")
     if options.measure is absence.measure and (options.mongod or options.missed_megabytes > options.megabytes):
         parser.error("absence takes no --mongod, and --missed-megabytes must not be above --megabytes")
-    if options.measure is move.measure and options.mongod:
-        parser.error("move takes no --mongod")
+    if options.measure in (move.measure, split.measure, fill.measure) and options.mongod:
+        parser.error("move, split and fill take no --mongod")
+    if options.measure is fill.measure and options.megabytes % len(fill.THIRDS):
+        parser.error("fill compares thirds, so --megabytes must be a multiple of 3")
     if options.directory and not options.directory.is_dir():
         parser.error(f"there is no directory {options.directory}")
     if "memory_mib" in options and options.memory_mib <= options.cache_mib:
@@ -54,7 +60,11 @@ def main() -> None:
     for name in ["PSDB", "MongoDB"] if options.mongod else ["PSDB"]:
         progress(name)
         with tempfile.TemporaryDirectory(dir=options.directory) as directory:
-            columns[name] = options.measure(options, name == "PSDB", Path(directory).resolve())
+            try:
+                columns[name] = options.measure(options, name == "PSDB", Path(directory).resolve())
+            finally:
+                if options.logs:
+                    keep_logs(Path(directory), options.logs)
         # A failure of the next server does not lose these.
         progress("; ".join(f"{row}: {value:,.3f}" for row, value in columns[name].items()))
     rows = [[row, *(f"{figures[row]:,.3f}" if row in figures else "" for figures in columns.values())] for row in columns["PSDB"]]

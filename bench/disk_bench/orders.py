@@ -81,15 +81,30 @@ class Orders(Accounts):
         head = {"_id": key, "user": self.user(key), "at": key, "reference": f"{key * SCATTER % 2**32:08X}", "total": total(key)}
         return bson.encode(head)[4:-1] + contents()[key % CONTENTS]
 
-    def load(self) -> None:
+    def insert_batch(self, first: int) -> tuple[int, float]:
+        """Returns its bytes and its seconds."""
         end = bson.encode({"n": 0})[4:]
-        for first in range(0, self.count, BATCH):
-            bodies = (self.constant_fields(key) + end for key in range(first, first + BATCH))
-            batch = [RawBSONDocument(int32(4 + len(body)) + body) for body in bodies]
-            began = time.monotonic()
-            self.collection.insert_many(batch, ordered=False)
-            self.longest_batch_s = max(self.longest_batch_s, time.monotonic() - began)
-            self.loaded_bytes += sum(len(each.raw) for each in batch)
+        bodies = (self.constant_fields(key) + end for key in range(first, first + BATCH))
+        batch = [RawBSONDocument(int32(4 + len(body)) + body) for body in bodies]
+        began = time.monotonic()
+        self.collection.insert_many(batch, ordered=False)
+        return sum(len(each.raw) for each in batch), time.monotonic() - began
+
+    def load(self) -> None:
+        for size, seconds in map(self.insert_batch, range(0, self.count, BATCH)):
+            self.loaded_bytes, self.longest_batch_s = self.loaded_bytes + size, max(self.longest_batch_s, seconds)
+
+    def check_complete(self) -> None:
+        """Reads all orders and all entries of their indexes, because a stored count would not show a loss."""
+        sums = {"count": {"$sum": 1}, "ids": {"$sum": "$_id"}, "bytes": {"$sum": {"$bsonSize": "$$ROOT"}}}
+        (found,) = self.collection.aggregate([{"$group": {"_id": None, **sums}}])
+        expected = {"_id": None, "count": self.count, "ids": self.count * (self.count - 1) // 2, "bytes": self.loaded_bytes}
+        queries: list[Document] = [{"reference": {"$gte": ""}}, {"user": {"$gte": 0}}]
+        for index, query in zip(INDEXES, queries, strict=True):
+            name = index.document["name"]
+            found[name], expected[name] = self.collection.count_documents(query, hint=name), self.count
+        if found != expected:
+            raise RuntimeError(f"Expected {expected}, but found {found}.")
 
     def check_reply(self, reply: bytes, keys: list[int]) -> None:
         places = [reply.find(self.constant_fields(key)) for key in keys]

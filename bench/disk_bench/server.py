@@ -3,7 +3,6 @@
 import argparse
 import contextlib
 import itertools
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -57,10 +56,8 @@ class Server:
 @contextlib.contextmanager
 def running(options: argparse.Namespace, is_psdb: bool, directory: Path, preamble: str, nodes: int = 1) -> Iterator[Server]:
     """`preamble` is a command of the shell that then becomes the server. So it applies from the first instruction, and to no client."""
-    launcher = directory / "server"
-    launcher.write_text(f'#!/bin/sh -e\n{preamble}\nexec {shlex.quote(options.psdb if is_psdb else options.mongod)} "$@"\n')
-    launcher.chmod(0o700)
-    programs = argparse.Namespace(psdb=str(launcher), mongod=str(launcher))
+    launcher = deployments.launcher(directory, options.psdb if is_psdb else options.mongod, preamble)
+    programs = argparse.Namespace(psdb=launcher, mongod=launcher)
     start = deployments.psdb if is_psdb else deployments.mongodb
     with start(programs, str(directory), nodes, options.cache_mib * usage.MIB) as deployment:
         if is_psdb:

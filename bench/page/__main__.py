@@ -100,6 +100,8 @@ def measure(name: str, programs: Programs) -> Measurement:
 def write(name: str, measurement: Measurement) -> None:
     table = RECIPES[name].table(*map(Output, measurement.outputs))
     page, readme = documents.with_table(PAGE.read_text(), name, measurement.origin, table), documents.with_headlines(README.read_text(), table)
+    if table.plot:
+        PAGE.with_name(f"{name}.svg").write_text((ROOT / table.plot).read_text())
     PAGE.write_text(page)
     README.write_text(readme)
     print(f"\n{table.markdown()}")

@@ -3,6 +3,7 @@
 import dataclasses
 import re
 from collections.abc import Sequence
+from pathlib import Path
 
 
 class MissingPlace(Exception):
@@ -15,6 +16,8 @@ class Table:
     rows: Sequence[Sequence[str]]
     # The README's rows that repeat a figure of this table, by their names.
     headlines: dict[str, str] = dataclasses.field(default_factory=dict)
+    # A plot over time that the benchmark has drawn. Its copy beside the page has the table's name.
+    plot: Path | None = None
 
     def markdown(self) -> str:
         def line(cells: Sequence[str]) -> str:
@@ -32,8 +35,9 @@ def replace_once(text: str, pattern: str, new: str, lack: str) -> str:
 
 def with_table(page: str, name: str, origin: str, table: Table) -> str:
     command = f"`bench/run {name}`"
-    pattern = rf"^{re.escape(command)}:.*\n(?:\n(?:\|.*\n)+)?"
-    return replace_once(page, pattern, f"{command}: {origin}\n\n{table.markdown()}", f"the page needs one line that begins with {command}:")
+    pattern = rf"^{re.escape(command)}:.*\n(?:\n(?:\|.*\n)+)?(?:\n!\[.*\n)?"
+    plot = f"\n![Throughput and p99 over time]({name}.svg)\n" if table.plot else ""
+    return replace_once(page, pattern, f"{command}: {origin}\n\n{table.markdown()}{plot}", f"the page needs one line that begins with {command}:")
 
 
 def with_headlines(readme: str, table: Table) -> str:

@@ -5,6 +5,7 @@ A table's function gets the output of each of its commands. The worst rows are f
 
 import dataclasses
 from collections.abc import Callable
+from pathlib import Path
 
 from .documents import Table
 from .output import Output, figure, number, rounded
@@ -210,19 +211,42 @@ def streams(output: Output) -> Table:
     return Table(["median, ms", "from the reply", "MongoDB", "from the request", "MongoDB"], rows)
 
 
-@measured_by("bench/capacity --program {psdb} --key none --only mix --seconds 3")
+def selected(output: Output, *names: str) -> Table:
+    return Table(output.rows[0], [row for name in names for row in output.rows_with(name)])
+
+
+@measured_by("bench/growth --program {psdb} join --workloads mix updates skewed --runs 3 --until-settled --output target/figures/scaling")
 def scaling(output: Output) -> Table:
-    *clusters, (_, rates, quotas, gain) = output.rows_with("the mix")
-    rounds = [sorted(map(number, cluster[2].split("/"))) for cluster in clusters]
-    (least, *_, most), (larger_least, *_, larger_most) = rounds
-    gains = f"{rounded(larger_least / most)} to {rounded(larger_most / least)}"
-    rows = [
-        ["operations a second", figure(rates), figure(rates, 1), figure(gain)],
-        ["its slowest and fastest round", *(f"{rounded(each[0])} to {rounded(each[-1])}" for each in rounds), gains],
-        ["% of the quotas used", figure(quotas), figure(quotas, 1), ""],
-    ]
-    headline = {"throughput of 18 nodes divided by that of six, after `psdb reshard --shards`": f"{gains} times"}
-    return Table(["", "6 nodes", "18 nodes", "gain"], rows, headline)
+    table = selected(output, "operations a second", "against", "p99", "s from the joins", "shards at the end", "failed operations")
+    gain, seconds = (output.cells(name)[0] for name in ("the end against before", "joins to the end"))
+    headline = {"throughput after three busy nodes have become nine, with nothing set": f"{figure(gain)} times, {figure(seconds)} s after the joins"}
+    return dataclasses.replace(table, headlines=headline, plot=Path("target/figures/scaling/mix-1-grown/plot.svg"))
+
+
+@measured_by("bench/growth --program {psdb} join --workloads hot idle on-off")
+def settling(output: Output) -> Table:
+    return selected(output, "reshards", "moved replicas", "changes of a primary", "last change", "failed operations")
+
+
+@measured_by("bench/growth --program {psdb} join --only by-hand --shrink")
+def shrinking(output: Output) -> Table:
+    return selected(output, "s to drain", "due meanwhile", "worst half minute", "p99", "failed operations")
+
+
+@measured_by("bench/growth --program {psdb} new-key")
+def new_key(output: Output) -> Table:
+    return Table(output.rows[0], output.rows[1:])
+
+
+@measured_by("bench/disks --program {psdb} split", "bench/disks --program {psdb} split --change-log")
+def split(plain: Output, logged: Output) -> Table:
+    rows = [[name, figure(value), figure(logged.cells(name)[0])] for name, value in plain.rows[1:]]
+    return Table(["", "without a change log", "with one"], rows)
+
+
+@measured_by("bench/disks --program {psdb} fill")
+def fill(output: Output) -> Table:
+    return Table(["", "PSDB"], [[name, figure(value)] for name, value in output.rows[1:]])
 
 
 @measured_by("{python} tests/faults/failover.py --program {psdb} --runs 10")

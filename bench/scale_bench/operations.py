@@ -81,12 +81,16 @@ def has_failed(reply: bytes) -> bool:
     return SUCCESS not in reply or b"writeErrors" in reply or b"writeConcernError" in reply
 
 
-def check_retryable(reply: bytes) -> None:
+def is_retryable(reply: bytes) -> bool:
     answer = bson.decode(reply[BODY_OFFSET:])
     errors = [answer, answer.get("writeConcernError", {}), *answer.get("writeErrors", [])]
     has_label = {"RetryableWriteError", "TransientTransactionError"} & set(answer.get("errorLabels", []))
-    if not has_label and not any(error.get("code") in RETRYABLE_CODES for error in errors):
-        raise RuntimeError(f"A command has failed: {answer}")
+    return bool(has_label) or any(error.get("code") in RETRYABLE_CODES for error in errors)
+
+
+def check_retryable(reply: bytes) -> None:
+    if not is_retryable(reply):
+        raise RuntimeError(f"A command has failed: {bson.decode(reply[BODY_OFFSET:])}")
 
 
 def check_result(request: bytes, reply: bytes, expected: bytes, times: int = 1) -> None:
@@ -168,10 +172,13 @@ class Accounts:
     def update_by_email(self, session: Session) -> Steps:
         return self.update(session, UPDATE_BY_EMAIL if self.has_global_indexes else UPDATE_MANY_BY_EMAIL, self.has_global_indexes)
 
+    def insert_request(self, session: Session) -> bytes:
+        return INSERT % (self.values(session, self.count) | {b"us": int32(next(self.keys) % self.users)})
+
     def insert(self, session: Session) -> Steps:
-        values = self.values(session, self.count) | {b"us": int32(next(self.keys) % self.users)}
+        request = self.insert_request(session)
         self.count += 1
-        return self.send(INSERT % values, INSERTED_ONE)
+        return self.send(request, INSERTED_ONE)
 
     def transaction(self, session: Session) -> Steps:
         # Sorted keys cannot deadlock.
