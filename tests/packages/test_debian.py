@@ -69,7 +69,8 @@ def test_a_driver_writes_within_a_minute_and_the_data_outlasts_the_package() -> 
 
 
 def test_the_demo_needs_no_checkout(installed: Root) -> None:
-    assert "acknowledged writes found" in installed.run("psdb", "demo", "--nodes", "3")
+    demo = installed.run("psdb", "demo", "--nodes", "3")
+    assert "acknowledged writes found" in demo and "n4 has taken over" in demo
 
 
 def test_the_files_are_in_their_places(installed: Root) -> None:

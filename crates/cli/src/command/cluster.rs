@@ -37,6 +37,10 @@ impl Cluster {
             cluster.start_node(place, name).await?;
         }
         if count > 1 {
+            // A node that an earlier demo has added has replicas too.
+            if directory.join(format!("n{}", count + 1)).is_dir() {
+                cluster.add().await?;
+            }
             let waited = cluster.wait_until_replicated().await?;
             output::say(format!("The cluster is complete after {:.1} s", waited.as_secs_f64()))?;
         }

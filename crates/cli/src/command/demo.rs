@@ -2,7 +2,7 @@
 //!
 //! It starts `psdb start` as child processes, as a user would, and loads the cities of the GeoNames gazetteer, which
 //! are part of the binary. It runs some queries in the shell's language, undoes a mistake, measures the performance, kills the node of a
-//! primary while a client writes (`chaos`), and stops.
+//! primary while a client writes (`chaos`), adds a node (`growth`), and stops.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -45,15 +45,15 @@ const SHARDED_FROM: u8 = 5;
 /// Number of shards of the cities in that case.
 const CITY_SHARDS: i32 = 12;
 
-/// Start a cluster, load 34,006 cities, run queries, measure, kill a node while a client writes, and stop.
+/// Start a cluster, load 34,006 cities, run queries, measure, kill a node while a client writes, add a node, and stop.
 #[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  psdb demo --nodes 3\n  psdb demo --nodes 5\n  psdb demo --regions\n  psdb demo --nodes 3 --keep --no-chaos\n  \
     psdb demo --keep --data ./demo-data"
 )]
 pub(super) struct Arguments {
-    /// Number of nodes. With three or more, data is replicated, and the node of a primary is killed and restarted. With
-    /// five or more, collections have several shards, and nodes join and leave while a client works.
+    /// Number of nodes. With three or more, data is replicated, the node of a primary is killed and restarted, and one
+    /// more node joins. With five or more, the cities have several shards, and a node also leaves while a client works.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
     /// Start a node in each of three regions, with simulated distances. Give a database a home, and let that region fail.
@@ -65,7 +65,7 @@ pub(super) struct Arguments {
     /// Keep the cluster running until Ctrl-C.
     #[arg(long)]
     keep: bool,
-    /// Do not kill a node.
+    /// Neither kill nor add a node.
     #[arg(long)]
     no_chaos: bool,
 }
@@ -90,11 +90,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         tour(&cluster).await
     };
     if outcome.is_ok() && !arguments.no_chaos {
-        outcome = match arguments.nodes {
-            0..=2 => Ok(()),
-            3..SHARDED_FROM => chaos::run(&mut cluster).await,
-            _ => growth::run(&mut cluster).await,
-        };
+        outcome = change_nodes(&mut cluster, arguments.nodes).await;
     }
     if outcome.is_ok() && !arguments.regions {
         outcome = output::say(what_next(&cluster.uri(DATABASE), arguments.keep));
@@ -105,6 +101,19 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     output::say("Stopping the database")?;
     let stopped = cluster.stop().await;
     outcome.and(stopped)
+}
+
+async fn change_nodes(cluster: &mut Cluster, nodes: u8) -> Result<(), Failure> {
+    match nodes {
+        0..=2 => Ok(()),
+        // An earlier demo in this directory has added its node.
+        3..SHARDED_FROM if cluster.len() > usize::from(nodes) => chaos::run(cluster).await,
+        3..SHARDED_FROM => {
+            chaos::run(cluster).await?;
+            growth::run(cluster, false).await
+        }
+        _ => growth::run(cluster, true).await,
+    }
 }
 
 /// Prints the address of a node's console, and waits for Ctrl-C.

@@ -1,5 +1,5 @@
-//! The second half of the demo with five nodes: a node joins, another leaves, a shard is split, and a node is killed,
-//! while a client writes and reads.
+//! The end of the demo: a node joins and takes over work, while a client writes and reads. In a large cluster, first a node
+//! leaves, a shard is split, and a node is killed.
 //!
 //! It checks that the client had no errors or wrong reads, and that every acknowledged write exists exactly once.
 
@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use bson::{Bson, Document, doc, rawdoc};
+use bson::{doc, rawdoc};
 use client::Client;
 
+use super::availability::documents;
 use super::cluster::Cluster;
 use crate::bench::latency;
 use crate::collection::Collection;
@@ -20,11 +21,13 @@ use crate::output;
 const DATABASE: &str = "demo";
 const COLLECTION: &str = "orders";
 /// Shards of the collection that the client writes.
-const SHARDS: i32 = 6;
+const SHARDS: i32 = 8;
 /// How long the client works before and after each step.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long draining a node may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the demo watches the balancer after a join.
+const BALANCE_WAIT_MAX: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(200);
 
 /// The results of the client.
@@ -40,7 +43,7 @@ struct ClientResults {
 
 /// Changes the cluster while a client writes and reads, and reports the client's results. Fails when an operation
 /// failed, a read was wrong, or an acknowledged write does not exist exactly once.
-pub(super) async fn run(cluster: &mut Cluster) -> Result<(), Failure> {
+pub(super) async fn run(cluster: &mut Cluster, is_large: bool) -> Result<(), Failure> {
     let client = connect(&cluster.uri(DATABASE))?;
     let orders = Collection::new(&client, DATABASE, COLLECTION);
     orders.drop().await?;
@@ -48,11 +51,20 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<(), Failure> {
     let shard =
         doc! { "shardCollection": &namespace, "key": { "_id": "hashed" }, "numInitialChunks": SHARDS };
     client.run_command("admin", shard).await?;
-    output::say(format!("\nThe cluster\n{}", node_table(cluster).await?))?;
+    output::say(format!(
+        "\nThe cluster, with a new collection of {SHARDS} shards\n{}",
+        node_table(cluster).await?
+    ))?;
     let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicI64::new(0));
     let worker = tokio::spawn(work(orders.clone(), stop.clone(), written.clone()));
-    let changed = change_cluster(cluster, &client, &namespace, &written).await;
+    let changed = async {
+        if is_large {
+            change_cluster(cluster, &client, &namespace, &written).await?;
+        }
+        add_node(cluster, &client).await
+    }
+    .await;
     stop.store(true, Ordering::Relaxed);
     let results = worker.await.map_err(Failure::refused)?;
     changed?;
@@ -68,13 +80,10 @@ async fn change_cluster(
 ) -> Result<(), Failure> {
     let so_far = || output::grouped(u64::try_from(written.load(Ordering::Relaxed)).unwrap_or_default());
     tokio::time::sleep(PAUSE).await;
-    let new = cluster.add().await?;
-    output::say(format!("\nAfter {} writes, {} joins the cluster", so_far(), cluster.name(new)))?;
-    tokio::time::sleep(PAUSE).await;
     let leaving = 1;
     let name = cluster.name(leaving).to_owned();
     output::say(format!(
-        "After {} writes, {name} is drained: its replicas move to the other nodes",
+        "\nAfter {} writes, {name} is drained: its replicas move to the other nodes",
         so_far()
     ))?;
     let drained = drain(client, &name).await?;
@@ -107,6 +116,35 @@ async fn change_cluster(
     tokio::time::sleep(PAUSE).await;
     let waited = cluster.wait_until_replicated().await?;
     output::say(format!("All replicas were up to date {:.1} s later", waited.as_secs_f64()))
+}
+
+/// Starts a node, and only watches what the balancer gives it.
+async fn add_node(cluster: &mut Cluster, client: &Client) -> Result<(), Failure> {
+    output::say("\nGrowth: one more node is started while a client works, and no command follows")?;
+    let new = cluster.add().await?;
+    let (name, started) = (cluster.name(new), Instant::now());
+    loop {
+        tokio::time::sleep(POLL).await;
+        let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await?;
+        let node = documents(&health, "nodes").find(|node| node.get_str("name").ok() == Some(name));
+        let [replicas, primaries] =
+            ["replicas", "primaries"].map(|field| node.map_or(0, |node| crate::execute::number(node, field)));
+        let is_balanced = health.get_document("outlook").and_then(|outlook| outlook.get_bool("isBalanced"));
+        // The outlook may still be that from before the join.
+        let is_done = primaries > 0 && is_balanced.unwrap_or(false);
+        if !is_done && started.elapsed() < BALANCE_WAIT_MAX {
+            continue;
+        }
+        if replicas == 0 {
+            return Err(Failure::refused(format!("the balancer has given {name} no replica")));
+        }
+        return output::say(format!(
+            "After {:.1} s, {name} has taken over {replicas} replicas, and executes the writes of {primaries} of the {} shards{}",
+            started.elapsed().as_secs_f64(),
+            crate::execute::number(&health, "shardCount"),
+            if is_done { "; the cluster is balanced" } else { "" },
+        ));
+    }
 }
 
 struct Drained {
@@ -203,16 +241,10 @@ async fn report(orders: &Collection, mut results: ClientResults) -> Result<(), F
 /// The nodes with the shards whose primaries and secondaries they have.
 async fn node_table(cluster: &Cluster) -> Result<String, Failure> {
     let status = cluster.status().await?;
-    let documents = |document: &Document, name: &str| -> Vec<Document> {
-        let array = document.get_array(name).cloned().unwrap_or_default();
-        array.iter().filter_map(Bson::as_document).cloned().collect()
-    };
-    let nodes = documents(&status, "nodes");
-    let rows = nodes.iter().map(|node| {
+    let rows = documents(&status, "nodes").map(|node| {
         let held = |role: &str| {
             let replicas = documents(node, "replicas");
-            let of_role =
-                replicas.iter().filter(|replica| replica.get_str("role").is_ok_and(|found| found == role));
+            let of_role = replicas.filter(|replica| replica.get_str("role").is_ok_and(|found| found == role));
             let shards = of_role.filter(|replica| replica.get_str("collection").is_ok());
             let names: Vec<String> =
                 shards.map(|replica| replica.get_i64("shard").unwrap_or_default().to_string()).collect();
