@@ -63,6 +63,8 @@ scenario("signing in over TLS shows the copies, and what production lacks", asyn
   await page.reload();
   await sees(panel(page, "Memory"), /\d [MG]iB/);
   await sees(panel(page, "CPU"), /^[\d.]+$/);
+  await sees(panel(page, "Capacity"), /Busy: \d+% of the CPU time/);
+  await sees(panel(page, "Capacity"), /Full: \d+% of the usable disk space/);
   await checkAccessibility();
 });
 

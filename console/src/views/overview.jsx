@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { byName, bytes, count, duration, number, time } from "../format.js";
 import { link } from "../route.js";
 import { Copyable, Empty, Panel, Table } from "../ui/parts.jsx";
+import { Capacity, outlookOfNode, percent } from "./cluster/capacity.jsx";
 import { NodeState } from "./cluster/picture.jsx";
 import { Tasks } from "./cluster/tasks.jsx";
 import { Metrics } from "./metrics.jsx";
@@ -80,6 +81,8 @@ const NODE_COLUMNS = [
   PLACE_COLUMN,
   { title: "Address", cell: (node) => node.listen },
   { title: "Version", cell: (node) => node.version ?? "–" },
+  { title: "Busy", kind: "number", cell: (/** @type {{busy?: ?number}} */ { busy }) => percent(busy) },
+  { title: "Full", kind: "number", cell: (/** @type {{full?: ?number}} */ { full }) => percent(full) },
   { title: "Documents", kind: "number", cell: (node) => bytes(node.dataBytes) },
   { title: "Disk free", kind: "number", cell: (node) => bytes(node.diskFreeBytes) },
   { title: "Up for", kind: "number", cell: (node) => duration(node.uptimeSeconds * 1000) },
@@ -159,13 +162,16 @@ export function Overview({ health, doctor }) {
       <Warnings nodes={health.nodes} />
       {health.level === "ok" && <Readiness doctor={doctor} />}
       <Recommendations recommendations={health.recommendations} />
+      <Capacity health={health} />
       <Tasks tasks={health.tasks} />
       <Metrics health={health} node={node} onNode={setNode} />
       <Panel title="Nodes">
         <Table
           label="Nodes"
           columns={NODE_COLUMNS.filter((column) => column !== PLACE_COLUMN || health.nodes.some(place))}
-          rows={health.nodes.toSorted((a, b) => a.up - b.up || byName(a, b))}
+          rows={health.nodes
+            .map((each) => ({ ...outlookOfNode(health.outlook, each.name), ...each }))
+            .toSorted((a, b) => a.up - b.up || byName(a, b))}
           size={10}
         />
       </Panel>

@@ -173,6 +173,11 @@ fn the_balancer_can_be_switched_off_and_on_and_explained() {
     let cluster = Cluster::start(1);
     assert!(cluster.ok(&["balancer", "status"]).starts_with("balancer        on\n"));
     assert_eq!(cluster.ok(&["balancer", "stop"]), "the balancer is off\n");
+    for command in [&["status"][..], &["balancer", "status"]] {
+        let page = cluster.ok(command);
+        assert!(page.contains("% of the usable disk space\n"), "{page}");
+        assert!(page.contains("unknown, because the balancer is off\n"), "{page}");
+    }
     assert!(cluster.ok(&["balancer", "status", "--json"]).starts_with("{\"enabled\":false,"));
     assert_eq!(cluster.ok(&["balancer", "start"]), "the balancer is on\n");
     assert_eq!(cluster.ok(&["balancer", "explain"]), "the balancer has nothing to do\n");

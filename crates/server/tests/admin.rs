@@ -141,6 +141,20 @@ async fn health_checks_are_served_and_unknown_paths_are_refused() {
     let mut node = TestNode::start(directory.path()).await;
     node.await_ready().await;
     assert_eq!(node.metrics().await["psdb_ready"].value(""), 1.0);
+    // A scrape does not wait for a late survey.
+    let outlook = async {
+        loop {
+            let page = node.metrics().await;
+            if page["psdb_cluster_balanced"].value("") > 0.0 {
+                return page;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let page = tokio::time::timeout(TIMEOUT, outlook).await.expect("an empty node is balanced");
+    assert!((0.0..=1.0).contains(&page["psdb_cluster_full_ratio"].value("")));
+    assert_eq!(page["psdb_cluster_balance_remaining_bytes"].value(""), 0.0);
+    assert!(page["psdb_cluster_balance_remaining_seconds"].value("").is_nan());
     let healthy = node.request("GET", "/healthz").await;
     assert_eq!((healthy.status, healthy.body.as_str()), (200, "ok\n"));
     let healthy = node.request("GET", "/healthz?verbose").await;
@@ -248,6 +262,7 @@ fn unit(name: &str) -> &'static str {
     match name.rsplit('_').next() {
         Some("seconds") => "seconds",
         Some("bytes") => "bytes",
+        Some("ratio") => "ratio",
         _ => "count",
     }
 }

@@ -15,6 +15,7 @@ import { KeyAdviceDialog } from "./key-advice.jsx";
 import { NodeFacts } from "./node.jsx";
 import { isAvailable, Legend, NodeState, Picture, SHARD_LEVELS, toneOf } from "./picture.jsx";
 import { Background } from "./background.jsx";
+import { Capacity } from "./capacity.jsx";
 import { Tasks } from "./tasks.jsx";
 
 const URGENCY = { unavailable: 0, degraded: 1, ok: 2 };
@@ -221,6 +222,7 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
         mayChange={(member) => hasMajority && (member.draining || member.dead || isMovable(member))}
         onNode={(node) => open(NodeDialog, { node })}
       />
+      {!node && <Capacity health={health} />}
       <Tasks tasks={health.tasks} onTask={hasMajority && onTask} />
       {single && may("serverStatus") && <Metrics key={node} health={health} node={node} />}
       {!node && (

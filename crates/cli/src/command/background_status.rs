@@ -48,13 +48,18 @@ fn row(node: &str, task: &Document) -> Vec<String> {
         Some(text("priority").to_owned()),
         number("percent").map(|percent| format!("{percent}%")).or(bytes.map(size::shown)),
         bytes.and(number("bytesPerSecond")).map(|rate| format!("{}/s", size::shown(rate))),
-        number("secondsLeft").map(|seconds| match seconds {
-            ..120 => format!("{seconds} s"),
-            120..7_200 => format!("{} min", seconds / 60),
-            _ => format!("{} h", seconds / 3_600),
-        }),
+        number("secondsLeft").map(time_left),
     ];
     cells.map(Option::unwrap_or_default).into()
+}
+
+/// An estimate, in one unit.
+pub(super) fn time_left(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3_600),
+    }
 }
 
 #[cfg(test)]

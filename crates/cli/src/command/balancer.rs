@@ -2,6 +2,7 @@
 
 use bson::{Bson, Document, doc};
 
+use super::outlook;
 use crate::connection::Target;
 use crate::execute;
 use crate::failure::Failure;
@@ -16,7 +17,7 @@ pub(super) struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Show whether the balancer is on, and its settings.
+    /// Show the balancer's settings, how busy and full each node is, and whether more nodes would help.
     #[command(after_help = "Examples:\n  psdb balancer status")]
     Status(Shown),
     /// Switch the balancer on.
@@ -81,6 +82,13 @@ async fn ask(target: &Target, command: Document) -> Result<Document, Failure> {
 }
 
 fn status(answer: &Document) -> String {
+    let Ok(outlook) = answer.get_document("outlook") else { return settings(answer) };
+    let lines =
+        outlook::lines(outlook, answer.get_bool("enabled").unwrap_or(false), "automatic keys  ".len());
+    [settings(answer), lines.join("\n"), outlook::nodes_table(outlook)].join("\n\n")
+}
+
+fn settings(answer: &Document) -> String {
     let count = |name| output::grouped(u64::try_from(execute::number(answer, name)).unwrap_or(0));
     format!(
         "balancer        {}\nsplits above    {} bytes or {} operations per second\nmoves per node  {} at a time\ndead after      {} seconds without an answer\nautomatic keys  {}",

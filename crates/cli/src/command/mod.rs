@@ -45,6 +45,7 @@ mod migrate;
 mod mongod;
 mod mongosh;
 mod node;
+mod outlook;
 mod output_file;
 mod password;
 mod placement;

@@ -9,7 +9,7 @@ use client::Client;
 
 pub(super) use super::availability::documents;
 use super::availability::{self, Copies, Outage};
-use super::{background_status, encryption, reshard_progress, stream_status};
+use super::{background_status, encryption, outlook, reshard_progress, stream_status};
 use crate::connection::{Target, database_names};
 use crate::execute;
 use crate::failure::Failure;
@@ -518,6 +518,13 @@ fn summary(server: &Document, cluster: &Document, health: &Document) -> String {
     if let Ok(survives) = health.get_document("survives") {
         let because = survives.get_str("because").map(|because| format!(": {because}")).unwrap_or_default();
         lines.push(format!("survives     {}{because}", text(survives, "summary")));
+    }
+    if let Ok(outlook) = health.get_document("outlook") {
+        lines.extend(outlook::lines(
+            outlook,
+            health.get_bool("balancer").unwrap_or(false),
+            "connections  ".len(),
+        ));
     }
     let placement = |placement: &Document| {
         format!(

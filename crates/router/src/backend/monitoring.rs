@@ -120,7 +120,19 @@ impl MonitoringBackend for Router {
     }
 
     fn health<'a>(&'a self, cx: &'a OperationContext, with_shards: bool) -> BoxFuture<'a, Result<Document>> {
-        Box::pin(self.controller.monitor.health(cx, with_shards))
+        Box::pin(async move {
+            // Side by side, so that a silent leader of the catalog delays the health no further.
+            let (health, outlook) = futures::join!(
+                self.controller.monitor.health(cx, with_shards),
+                self.controller.balancer.outlook()
+            );
+            let mut health = health?;
+            // A leader that has lost its majority may not have noticed yet, and balances nothing.
+            if let Some(outlook) = outlook.filter(|_| health.get_bool("hasMajority").unwrap_or(false)) {
+                health.insert("outlook", outlook.to_document());
+            }
+            Ok(health)
+        })
     }
 
     fn scrub<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Document>> {

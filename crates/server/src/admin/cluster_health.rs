@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bson::Document;
+use bson::{Bson, Document};
 use router::{ExecutionBackend, MonitoringBackend, OperationContext, Router, offload};
 use tokio::sync::{Notify, watch};
 
@@ -40,6 +40,27 @@ const COUNTS: [(&str, &str, &str); 7] = [
     ("psdb_cluster_nodes_silent", "silentNodes", "Nodes that do not answer this node."),
     ("psdb_cluster_nodes_full", "fullNodes", "Nodes whose disks have no room for writes."),
     ("psdb_cluster_links_broken", "brokenLinks", "Pairs of running nodes without a direct connection."),
+];
+
+/// The same for the fields of `outlook`.
+const OUTLOOK: [(&str, &str, &str); 5] = [
+    ("psdb_cluster_busy_ratio", "busy", "The part of their CPU time that the nodes use, from 0 to 1."),
+    ("psdb_cluster_full_ratio", "full", "The part of the usable disk space that replicas fill, from 0 to 1."),
+    (
+        "psdb_cluster_balanced",
+        "isBalanced",
+        "1 while nothing is being copied and the balancer plans no change, else 0.",
+    ),
+    (
+        "psdb_cluster_balance_remaining_bytes",
+        "bytesLeft",
+        "An estimate of the documents that the remaining moves and the running reshards copy.",
+    ),
+    (
+        "psdb_cluster_balance_remaining_seconds",
+        "secondsLeft",
+        "An estimate of the time until the cluster is balanced; NaN without copies of a known speed.",
+    ),
 ];
 
 /// The latest survey of the cluster, and the request for the next.
@@ -93,13 +114,19 @@ impl ClusterHealth {
         let health = latest.as_ref().map(|latest| &latest.health);
         let part = |name: &str| health?.get_document(name).ok();
         let mut gauge = |name, help, value: Option<f64>| out.gauge(name, help, value.unwrap_or(f64::NAN));
-        for (name, field, help) in COUNTS {
-            gauge(
-                name,
-                help,
-                part("counts").and_then(|counts| counts.get_i64(field).ok()).map(|count| count as f64),
-            );
+        for (figures, metrics) in [(part("counts"), COUNTS.as_slice()), (part("outlook"), OUTLOOK.as_slice())]
+        {
+            for &(name, field, help) in metrics {
+                gauge(name, help, figures.and_then(|figures| figure(figures.get(field)?)));
+            }
         }
+        gauge(
+            "psdb_cluster_more_nodes_help",
+            "1 while more nodes would help, because the nodes are busy or their disks are full, else 0.",
+            part("outlook")
+                .and_then(|outlook| outlook.get_str("moreNodes").ok())
+                .map(|verdict| f64::from(matches!(verdict, "forCpu" | "forSpace"))),
+        );
         gauge(
             "psdb_cluster_health_level",
             "The level of psdb status: 0 for ok, 1 for warning, 2 for critical.",
@@ -131,6 +158,14 @@ impl ClusterHealth {
             "domain",
             ["node", "zone", "region"].map(|domain| (domain, survived(domain).unwrap_or(f64::NAN))),
         );
+    }
+}
+
+fn figure(value: &Bson) -> Option<f64> {
+    match *value {
+        Bson::Boolean(holds) => Some(f64::from(holds)),
+        Bson::Int64(count) => Some(count as f64),
+        _ => value.as_f64(),
     }
 }
 
