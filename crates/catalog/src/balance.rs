@@ -150,6 +150,13 @@ pub enum Action {
         /// The path of the placement key that it gets in the same copy, and the reason for that.
         key: Option<(String, String)>,
     },
+    /// Replace all shards of a collection with a placement key by fewer.
+    MergeAll {
+        /// The shards, in the order of their hash ranges.
+        shards: Vec<ShardId>,
+        /// The first and the last hash of each new shard.
+        targets: Vec<(u64, u64)>,
+    },
     /// Merge neighbours that are small enough for one shard.
     Merge {
         /// The shards, in the order of their hash ranges, at least two.
@@ -180,6 +187,7 @@ impl Action {
             Action::TransferPrimary { .. }
             | Action::Split { .. }
             | Action::Merge { .. }
+            | Action::MergeAll { .. }
             | Action::ChangeKey { .. } => None,
         }
     }

@@ -396,7 +396,11 @@ impl Balancer {
                 }
             }
             Action::Split { .. } => unreachable!("the splits of a collection begin together"),
-            Action::Merge { shards } => self.begin_merge(catalog, &shards).await,
+            Action::Merge { shards } => self.begin_merge(catalog, &shards, None).await,
+            Action::MergeAll { shards, targets } => {
+                let targets = targets.into_iter().map(|(first, last)| HashRange { first, last }).collect();
+                self.begin_merge(catalog, &shards, Some(targets)).await
+            }
             Action::ChangeKey { shards } => {
                 let Some((record, _)) = shards.first().and_then(|shard| catalog.placement(*shard)) else {
                     return Ok(());
@@ -436,13 +440,19 @@ impl Balancer {
         proposals
     }
 
-    async fn begin_merge(&self, catalog: &Catalog, sources: &[ShardId]) -> Result<()> {
+    /// Without `targets`, the sources become one shard.
+    async fn begin_merge(
+        &self,
+        catalog: &Catalog,
+        sources: &[ShardId],
+        targets: Option<Vec<HashRange>>,
+    ) -> Result<()> {
         let Some((record, _)) = sources.first().and_then(|shard| catalog.placement(*shard)) else {
             return Ok(());
         };
         let mapped = record.shard_map.shards.iter().filter(|shard| sources.contains(&shard.shard));
         let Some(owned) = HashRange::join(mapped.map(|shard| shard.hashes)) else { return Ok(()) };
-        let plan = ReshardPlan::of_key(record, sources.to_vec(), vec![owned]);
+        let plan = ReshardPlan::of_key(record, sources.to_vec(), targets.unwrap_or_else(|| vec![owned]));
         let (collection, reshards_seen) = (record.id, record.reshards);
         self.cluster.change_catalog(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
     }

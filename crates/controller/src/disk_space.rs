@@ -127,6 +127,9 @@ impl DiskSpace {
                     ("split", shards().next(), of_reshard(&Vec::from_iter(shards().copied()), split.shards))
                 }
                 Action::Merge { shards } => ("merge", shards.first(), of_reshard(shards, 1)),
+                Action::MergeAll { shards, targets } => {
+                    ("merge", shards.first(), of_reshard(shards, targets.len() as u32))
+                }
                 Action::ChangeKey { shards } => {
                     ("new key", shards.first(), of_reshard(shards, shards.len() as u32))
                 }

@@ -263,6 +263,27 @@ fn neighbours_that_are_small_together_are_merged() {
 }
 
 #[test]
+fn under_a_placement_key_one_reshard_does_all_merges_if_that_pays() {
+    let merged = |sizes: [u64; 4], shards_min, is_pinned| {
+        let mut cluster = Cluster::new(1, &[None]).with_shards(&vec![nodes(&[1]); 4]);
+        cluster.loads.values_mut().zip(sizes).for_each(|(load, bytes)| load.bytes = bytes);
+        cluster.change_record(base::CollectionId(1), |record| {
+            let key = crate::record::key_names(Some("user"), base::Epoch(1));
+            (record.shard_key, record.shards_min) = (key.clone(), shards_min);
+            record.key_choice = Some(crate::KeyChoice { key, is_pinned, ..Default::default() });
+        });
+        cluster.plan().pop().map(|proposal| match proposal.action {
+            Action::MergeAll { targets, .. } => targets.len(),
+            other => panic!("{other:?}"),
+        })
+    };
+    assert_eq!(merged([GIB / 10; 4], 1, false), Some(2));
+    assert_eq!(merged([9, 9, GIB / 2, GIB / 2], 1, false), None);
+    assert_eq!([1, 3, 4].map(|shards_min| merged([9; 4], shards_min, false)), [Some(1), Some(3), None]);
+    assert_eq!(merged([9; 4], 1, true), Some(2));
+}
+
+#[test]
 fn the_requested_number_of_shards_is_kept_and_a_collection_has_only_one_reshard_at_a_time() {
     let mut cluster = Cluster::new(1, &[None]).with_shards(&vec![nodes(&[1]); 2]);
     cluster.loads.values_mut().for_each(|load| load.bytes = 1);

@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use document::HashRange;
+
 use super::split::Splitter;
 use super::{Action, Model, Observed, Proposal};
 use crate::{CollectionRecord, ReshardPlan};
@@ -54,29 +56,72 @@ fn is_settled(model: &Model<'_>, shard: usize) -> bool {
     !held.is_busy && held.is_known
 }
 
+/// Whether shards with these bytes and operations per second should be one.
+fn is_small(model: &Model<'_>, (bytes, operations): (u64, u64)) -> bool {
+    bytes < model.settings.split_bytes / MERGE_PART
+        && operations <= model.settings.split_operations_per_s / MERGE_PART
+}
+
+/// Under a placement key, any merge copies all shards. So one reshard does all merges, when they halve the number of shards, or when
+/// the whole collection is no larger than a merged shard.
+fn merge_all(
+    model: &Model<'_>,
+    record: &CollectionRecord,
+    shards: Range<usize>,
+    kept: usize,
+) -> Option<Proposal> {
+    (record.has_settled_placement() && shards.clone().all(|shard| is_settled(model, shard))).then_some(())?;
+    // A single shard has no placement key.
+    let kept = kept.max(if record.key_choice.as_ref()?.is_pinned { 2 } else { 1 });
+    let held = &model.shards[shards];
+    let mut parts = Vec::from_iter(
+        held.iter().map(|own| (own.placement.hashes, own.load.bytes, own.load.operations_per_s)),
+    );
+    // Each pass merges pairs, which keeps the parts even.
+    let mut before = usize::MAX;
+    while std::mem::replace(&mut before, parts.len()) > parts.len() {
+        let (mut count, mut has_merged) = (parts.len(), false);
+        parts.dedup_by(|upper, lower| {
+            let (bytes, operations) = (lower.1 + upper.1, lower.2 + upper.2);
+            has_merged = !has_merged && count > kept && is_small(model, (bytes, operations));
+            if has_merged {
+                *lower = (HashRange { last: upper.0.last, ..lower.0 }, bytes, operations);
+                count -= 1;
+            }
+            has_merged
+        });
+    }
+    let (count, into, bytes) = (held.len(), parts.len(), held.iter().map(|own| own.load.bytes).sum::<u64>());
+    (2 * into <= count || into < count && is_small(model, (bytes, 0))).then(|| Proposal {
+        action: Action::MergeAll {
+            shards: held.iter().map(|own| own.placement.shard).collect(),
+            targets: parts.iter().map(|(hashes, ..)| (hashes.first, hashes.last)).collect(),
+        },
+        reason: format!(
+            "the {count} shards of {} have {bytes} bytes together: they are merged into {into}",
+            record.namespace
+        ),
+    })
+}
+
 fn merge(model: &Model<'_>, record: &CollectionRecord, shards: Range<usize>) -> Option<Proposal> {
     let kept = model.shards_kept(record);
-    // Under a placement key, a merge would copy all shards. The shards of a restore are about to be filled.
-    if shards.len() <= kept
-        || record.placement_key().is_some()
-        || record.namespace.collection.starts_with(base::namespace::RESTORE_PREFIX)
-    {
+    // The shards of a restore are about to be filled.
+    if shards.len() <= kept || record.namespace.collection.starts_with(base::namespace::RESTORE_PREFIX) {
         return None;
+    }
+    if record.placement_key().is_some() {
+        return merge_all(model, record, shards, kept);
     }
     let together = |first: &usize| {
         let (one, other) = (model.shards[*first].load, model.shards[first + 1].load);
         (one.bytes + other.bytes, one.operations_per_s + other.operations_per_s)
     };
-    let is_small = |first: &usize| {
-        if !is_settled(model, *first) || !is_settled(model, first + 1) {
-            return false;
-        }
-        let (bytes, operations) = together(first);
-        bytes < model.settings.split_bytes / MERGE_PART
-            && operations <= model.settings.split_operations_per_s / MERGE_PART
+    let may_merge = |first: &usize| {
+        is_settled(model, *first) && is_settled(model, first + 1) && is_small(model, together(first))
     };
     let pairs = shards.start..shards.end - 1;
-    let first = pairs.filter(is_small).min_by_key(|first| (together(first), *first))?;
+    let first = pairs.filter(may_merge).min_by_key(|first| (together(first), *first))?;
     let (one, other) = (model.shards[first].placement.shard, model.shards[first + 1].placement.shard);
     let reason = format!(
         "shards {} and {} of {} have {} bytes together: they are merged",

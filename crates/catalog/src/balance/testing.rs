@@ -96,8 +96,16 @@ impl Cluster {
 
     /// Sets the number of shards that the user requested, as `shardCollection` does.
     pub(super) fn ask_for_shards(&mut self, collection: CollectionId, shards_min: u32) {
-        let record = self.catalog.collection(collection).expect("there");
-        let record = CollectionRecord { shards_min, ..record.as_ref().clone() };
+        self.change_record(collection, |record| record.shards_min = shards_min);
+    }
+
+    pub(super) fn change_record(
+        &mut self,
+        collection: CollectionId,
+        change: impl FnOnce(&mut CollectionRecord),
+    ) {
+        let mut record = self.catalog.collection(collection).expect("there").as_ref().clone();
+        change(&mut record);
         let mut batch = KvBatch::default();
         batch.put(collection_key(collection), encode(&record));
         self.catalog.apply(&batch).expect("applies");
