@@ -417,6 +417,12 @@ impl<'a> Copier<'a> {
     async fn finish(mut self) -> Result<()> {
         let sealed_at = self.copies.cluster.clock.monotonic();
         self.seal().await?;
+        self.copies
+            .client
+            .service()
+            .directory
+            .announce_seal(self.collection, self.reshard.id, &self.source)
+            .await;
         self.await_transactions().await?;
         let last = self.last_changes().await?;
         self.send(last.pairs, Reached { complete: true, ..last.reached }).await?;

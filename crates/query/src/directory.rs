@@ -26,7 +26,7 @@ pub const HINTED: IndexId = IndexId(0);
 /// Most keys of a filter.
 const KEYS_MAX: usize = 256;
 /// Most entries, and about the most bytes, that are scanned for one page.
-const PAGE_ENTRIES: usize = 8_192;
+const PAGE_ENTRIES: usize = 65_536;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 const _: () = assert!(

@@ -39,13 +39,20 @@ pub(crate) fn is_key(key: &[u8]) -> bool {
 /// Fails with [`Code::HAS_STRAYS`] if other shards may have documents with the values of these hashes.
 pub fn check_none(view: &dyn View, hashes: &[u64]) -> Result<(), Failure> {
     for hash in hashes {
-        if view.get(&note_key(*hash))?.is_some() {
-            return Err(
-                Error::new(Code::HAS_STRAYS, "other shards may have documents with this value").into()
-            );
+        if is_noted(&view, *hash)? {
+            return Err(refusal().into());
         }
     }
     Ok(())
+}
+
+pub(crate) fn is_noted(reader: &dyn Reader, hash: u64) -> storage::Result<bool> {
+    Ok(reader.get(&note_key(hash))?.is_some())
+}
+
+/// Tells the router to ask all shards.
+pub(crate) fn refusal() -> Error {
+    Error::new(Code::HAS_STRAYS, "other shards may have documents with this value")
 }
 
 /// The hashes of the values by which a document is a stray in a shard with these hashes.

@@ -430,6 +430,7 @@ pub(crate) fn request(ops: Vec<WriteOp>) -> WriteRequest {
         statements,
         ordered: true,
         fence: None,
+        placed: std::collections::BTreeMap::new(),
         tentative: None,
         failed_move: None,
         variables: Variables::default(),

@@ -135,6 +135,14 @@ pub enum Bug {
     UniqueCheckedAtSnapshot,
     /// A home of the key directory that leads again answers from the tables of its earlier term.
     TableOfEarlierTerm,
+    /// A new primary inherits a table of the key directory from an older term than the one before its own.
+    HeirSkipsTerm,
+    /// It inherits the table without the marks of sessions.
+    HeirWithoutSessions,
+    /// The key directory forgets the source of a reshard without scanning its targets.
+    SourceForgottenUnscanned,
+    /// The shard of a placement key executes a write alone, although it knows of strays.
+    HomeIgnoresStrays,
     /// The key directory answers for a snapshot that is older than its table.
     TableNewerThanSnapshot,
     /// A write that has registered its keys before a build of the key directory is committed after its scan.
@@ -263,7 +271,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 120] = [
+    pub const ALL: [(&'static str, Bug); 124] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -335,6 +343,10 @@ impl Bug {
         ("lagging-replica-read", Bug::LaggingReplicaRead),
         ("unique-checked-at-snapshot", Bug::UniqueCheckedAtSnapshot),
         ("table-of-earlier-term", Bug::TableOfEarlierTerm),
+        ("heir-skips-term", Bug::HeirSkipsTerm),
+        ("heir-without-sessions", Bug::HeirWithoutSessions),
+        ("source-forgotten-unscanned", Bug::SourceForgottenUnscanned),
+        ("home-ignores-strays", Bug::HomeIgnoresStrays),
         ("table-newer-than-snapshot", Bug::TableNewerThanSnapshot),
         ("reservation-outlives-barrier", Bug::ReservationOutlivesBarrier),
         ("build-without-prepared", Bug::BuildWithoutPrepared),
@@ -421,6 +433,10 @@ impl Bug {
                 | Bug::LaggingReplicaRead
                 | Bug::UniqueCheckedAtSnapshot
                 | Bug::TableOfEarlierTerm
+                | Bug::HeirSkipsTerm
+                | Bug::HeirWithoutSessions
+                | Bug::SourceForgottenUnscanned
+                | Bug::HomeIgnoresStrays
                 | Bug::TableNewerThanSnapshot
                 | Bug::ReservationOutlivesBarrier
                 | Bug::BuildWithoutPrepared

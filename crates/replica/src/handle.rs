@@ -80,6 +80,12 @@ impl<M: StateMachine> ReplicaHandle<M> {
         Term(self.shared.term.get())
     }
 
+    /// The term before this one and the node of its leader, if that leader has asked this replica to take over. It does not change
+    /// while this replica leads.
+    pub fn transferred_from(&self, term: Term) -> Option<(Term, NodeId)> {
+        self.shared.transfer.lock().filter(|(before, _)| before.get().checked_add(1) == Some(term.get()))
+    }
+
     /// Highest index known committed.
     pub fn commit_index(&self) -> LogIndex {
         self.shared.commit.index()

@@ -85,6 +85,8 @@ pub(crate) struct Shared<S> {
     pub(crate) durable: Mark,
     /// Current term.
     pub(crate) term: Mark,
+    /// The term and the node of the last leader that has asked this replica to take over.
+    pub(crate) transfer: Mutex<Option<(Term, base::NodeId)>>,
     /// The lease of this replica, if it leads.
     pub(crate) lease: Lease,
     /// The lease of this replica, if it follows.
@@ -165,6 +167,7 @@ impl<S> Shared<S> {
             logged: Mark::default(),
             durable: Mark::default(),
             term: Mark::new(term.get()),
+            transfer: Mutex::default(),
             lease: Lease::default(),
             read_lease: HeldLease::default(),
             announced: Mark::default(),

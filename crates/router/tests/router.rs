@@ -50,6 +50,8 @@ mod options;
 mod ordered;
 #[path = "router/pipelines.rs"]
 mod pipelines;
+#[path = "router/placed.rs"]
+mod placed;
 #[path = "router/plans.rs"]
 mod plans;
 #[path = "router/random.rs"]

@@ -144,6 +144,9 @@ pub(crate) fn router(
     // Calls are counted with the settings of a server.
     if !world.options.seed.is_multiple_of(3) && !matches!(world.options.kind(), Kind::Calls(_)) {
         router.use_directory_eagerly();
+        if world.options.seed % 11 == 3 {
+            router.limit_directory(2_000);
+        }
         router.build_in_tiny_runs();
     }
     if world.options.seed % 7 < 2 {

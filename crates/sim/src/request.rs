@@ -27,6 +27,7 @@ pub(crate) fn request(client: u8, txn: i64, op: WriteOp) -> WriteRequest {
         statements: Arc::new([Statement { stmt_id: 0, op }]),
         ordered: true,
         fence: None,
+        placed: std::collections::BTreeMap::new(),
         tentative: None,
         failed_move: None,
         variables: Variables::default(),

@@ -54,6 +54,13 @@ impl CollectionRecord {
         self.key_choice.as_ref().is_some_and(|choice| choice.key == self.shard_key && choice.path().is_some())
     }
 
+    /// Whether it has a placement key whose notes of strays nobody doubts. That stays so while another key is pending.
+    #[inline]
+    pub fn has_all_stray_notes(&self) -> bool {
+        let is_trusted = |choice: &KeyChoice| choice.key == self.shard_key || choice.may_revert;
+        self.placement_key().is_some() && self.key_choice.as_ref().is_some_and(is_trusted)
+    }
+
     /// The key that it has yet to get by a reshard.
     pub fn pending_key(&self) -> Option<&[String]> {
         self.key_choice.as_ref().map(|choice| &choice.key[..]).filter(|key| *key != self.shard_key)

@@ -66,18 +66,17 @@ impl Cluster {
             found = find(catalog);
             found.is_some()
         };
+        self.catalog_now().await?;
         self.await_condition(cx, &mut is_there).await?;
         Ok(found.expect("the wait ends when it is found"))
     }
 
     /// Not generic, so that the loop is compiled once.
-    async fn await_condition(
+    pub(super) async fn await_condition(
         &self,
         cx: &OperationContext,
         holds: &mut (dyn FnMut(&Catalog) -> bool + Send),
     ) -> Result<()> {
-        self.catalog_now().await?;
-
         loop {
             let replica = self.catalog_replica();
             let applied = replica.applied_index();

@@ -19,6 +19,8 @@ use crate::{OperationContext, ShardHandle};
 
 /// How long an attempt waits for [`Cluster::after_seal`].
 const SEAL_WAIT: Duration = Duration::from_secs(20);
+/// The same for [`Cluster::after_refusal`]. It is short, because the refusal may have had another reason.
+const REFUSED_WAIT: Duration = Duration::from_secs(2);
 /// How long a write concern waits for a node of the configuration file to join.
 const JOIN_WAIT: Duration = Duration::from_secs(30);
 
@@ -95,6 +97,24 @@ impl Cluster {
             async { tokio::time::timeout(SEAL_WAIT, self.await_catalog(cx, find)).await }.boxed().await;
         // The attempt reports what has gone wrong.
         waited.ok().and_then(Result::ok).unwrap_or(record)
+    }
+
+    /// Called when an attempt that was routed by `record` has failed. If a seal may be the reason, waits for the switch. The sources of
+    /// a reshard are often the busiest shards, and the retries of all their clients would prolong the seal.
+    pub async fn after_refusal(&self, cx: &OperationContext, record: &CollectionRecord, error: &Error) {
+        let mut is_over = |catalog: &Catalog| {
+            let now =
+                catalog.collection(record.id).filter(|now| now.shard_map.epoch == record.shard_map.epoch);
+            now.and_then(|now| now.reshard.as_ref())
+                .is_none_or(|reshard| reshard.phase != ReshardPhase::Sealing)
+        };
+        // A write that other shards have executed in part gets the second code.
+        let is_refused =
+            matches!(error.code, Code::STALE_CONFIG | Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE);
+        if is_refused && cx.at.chosen().is_none() {
+            // The caller reports a deadline that has passed.
+            let _ = tokio::time::timeout(REFUSED_WAIT, self.await_condition(cx, &mut is_over)).await;
+        }
     }
 
     /// The collection, with every definition that was acknowledged before. Fails with `NamespaceNotFound` (26), and with
@@ -257,12 +277,12 @@ pub fn shards_matching(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<S
     shard_key(record).hashes(filter).map_or_else(|| mapped_shards(record), |hashes| owners(record, hashes))
 }
 
-/// The shard that a placement key gives to all documents of a filter, and the hashes of their values. It must confirm that there are no
-/// strays (`query::strays`).
-pub fn placed_shard(record: &Arc<CollectionRecord>, filter: &Filter) -> Option<(ShardRef, Vec<u64>)> {
+/// The shards that a placement key gives to the documents of a filter, and the hashes of their values. They must confirm that there are no
+/// strays (`query::strays`). `None` for more than half of the shards, which is not worth the risk of a second round.
+pub fn placed_shards(record: &Arc<CollectionRecord>, filter: &Filter) -> Option<(Vec<ShardRef>, Vec<u64>)> {
     let hashes = record.has_settled_placement().then(|| shard_key(record).placed_hashes(filter))??;
-    let shard_ref = owner_of(record, *hashes.first()?);
-    hashes.iter().all(|hash| shard_ref.placement().hashes.contains(*hash)).then_some((shard_ref, hashes))
+    let shards = owners(record, hashes.clone());
+    (!hashes.is_empty() && 2 * shards.len() <= record.shard_map.shards.len()).then_some((shards, hashes))
 }
 
 fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<ShardRef> {

@@ -15,7 +15,7 @@ use query::directory::Keys;
 use query::read::ReadSpec;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::resolve::{placed_shard, shard_key, shards_matching};
+use super::resolve::{placed_shards, shard_key, shards_matching};
 
 /// One of this many operations is looked at. Those of a collection with one shard are cheaper, and only their means over many rounds matter.
 const SAMPLED: u64 = 16;
@@ -105,7 +105,7 @@ fn classify(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Option<(bool, u6
         shards => {
             shards_matching(record, &filter).len() == shards
                 && Keys::of_filter(record, &filter).is_none()
-                && placed_shard(record, &filter).is_none()
+                && placed_shards(record, &filter).is_none()
         }
     };
     let hash = hashes.map(|hashes| hashes.into_iter().fold(0, u64::wrapping_add));

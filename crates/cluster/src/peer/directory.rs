@@ -1,9 +1,11 @@
 //! The messages of the key directory (`docs/decisions/069-key-directory.md`). Since the cluster's version 12.
 
-use base::{BootId, Epoch, IndexId, RequestId, SessionId};
+use base::{BootId, Epoch, IndexId, NodeId, RequestId, SessionId, ShardId, Term};
 use bytes::Bytes;
-use catalog::CollectionRecord;
+use catalog::{CollectionRecord, ShardPlacement};
+use document::HashRange;
 use minicbor::{Decode, Encode};
+use replica::pace::Priority;
 
 /// A request to the primary of a shard, as the directory shard of some keys or as their location.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -12,7 +14,7 @@ pub enum DirectoryCommand {
     /// Which shards may have these keys?
     #[n(0)]
     Lookup(#[n(0)] KeyLookup),
-    /// Discards the tables that have another layout.
+    /// Discards the tables that have other indexes.
     #[n(1)]
     Revoke(#[n(0)] Layout),
     /// On return, each write that has registered keys or has got a fence before is in the store, or must begin again.
@@ -30,10 +32,16 @@ pub enum DirectoryCommand {
         /// Where the page begins. Empty for the first.
         #[cbor(n(2), with = "base::cbor::bytes")]
         from: Bytes,
+        /// That of the scan. `None` from older programs, which pace only their requests.
+        #[n(3)]
+        priority: Option<Priority>,
     },
     /// A page of the sessions that have retry records, and where it begins.
     #[n(4)]
     Sessions(#[cbor(n(0), with = "base::cbor::bytes")] Bytes),
+    /// Names a sealed source to a target that does not serve yet. Since the cluster's version 23.
+    #[n(5)]
+    Succeed(#[n(0)] Predecessor),
 }
 
 /// What a table depends on in the definition of its collection.
@@ -51,9 +59,14 @@ pub struct Layout {
 impl Layout {
     /// The current layout of a collection.
     pub fn of(record: &CollectionRecord) -> Layout {
-        let newest = record.shard_map.shards.iter().map(|placement| placement.since).max();
         let indexes = query::directory::indexes(record).map(|spec| spec.id).collect();
-        Layout { shards: newest.unwrap_or(record.shard_map.epoch), indexes }
+        Layout { shards: Layout::shards_of(record), indexes }
+    }
+
+    /// Only its [`Layout::shards`].
+    pub fn shards_of(record: &CollectionRecord) -> Epoch {
+        let newest = record.shard_map.shards.iter().map(|placement| placement.since).max();
+        newest.unwrap_or(record.shard_map.epoch)
     }
 }
 
@@ -115,7 +128,7 @@ pub enum DirectoryReply {
     /// To `Lookup`. `None` if any shard may have the keys.
     #[n(0)]
     Locations(#[n(0)] Option<Listing>),
-    /// To `Revoke` and `Barrier`.
+    /// To `Revoke`, `Barrier` and `Succeed`.
     #[n(1)]
     Done,
     /// To `Keys` and `Sessions`.
@@ -148,4 +161,80 @@ pub struct DirectoryPage {
     /// Where the next page begins. Empty after the last.
     #[cbor(n(2), with = "base::cbor::bytes")]
     pub rest: Bytes,
+}
+
+/// A shard, in a form that outlasts its shard map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(array)]
+pub struct Location {
+    /// Its id.
+    #[n(0)]
+    pub shard: ShardId,
+    /// Its hashes.
+    #[n(1)]
+    pub hashes: HashRange,
+}
+
+impl Location {
+    /// The shard of a placement.
+    pub fn of(placement: &ShardPlacement) -> Location {
+        Location { shard: placement.shard, hashes: placement.hashes }
+    }
+}
+
+/// A former leader of a directory shard, which may still have its tables.
+#[derive(Clone, Copy, Debug, Encode, Decode)]
+#[cbor(array)]
+pub struct Predecessor {
+    /// The shard.
+    #[n(0)]
+    pub location: Location,
+    /// The term in which it has led.
+    #[n(1)]
+    pub term: Term,
+    /// Its node.
+    #[n(2)]
+    pub node: NodeId,
+}
+
+/// Asks a [`Predecessor`] for a page of a table. From then on, it answers no lookups in its term.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct TableRequest {
+    /// Its shard.
+    #[n(0)]
+    pub shard: ShardId,
+    /// Its term.
+    #[n(1)]
+    pub term: Term,
+    /// The index of the table.
+    #[n(2)]
+    pub index: IndexId,
+    /// The indexes that the table's layout must have.
+    #[n(3)]
+    pub indexes: Vec<IndexId>,
+    /// The hashes that are still wanted.
+    #[n(4)]
+    pub hashes: Option<HashRange>,
+    /// The last session of the earlier pages.
+    #[n(5)]
+    pub sessions_after: Option<SessionId>,
+}
+
+/// The reply to a [`TableRequest`].
+#[derive(Clone, Debug, Default, Encode, Decode)]
+#[cbor(map)]
+pub struct TablePage {
+    /// The hashes of the keys that each location may have, as far as the table keeps their bits.
+    #[n(0)]
+    pub keys: Vec<(Location, Vec<u64>)>,
+    /// The first hash of the next page, if there is one.
+    #[n(1)]
+    pub rest: Option<u64>,
+    /// The first hash for which the table had no memory.
+    #[n(2)]
+    pub unknown_from: Option<u64>,
+    /// The next sessions with their highest transaction numbers. Empty after the last.
+    #[n(3)]
+    pub sessions: Vec<(SessionId, i64)>,
 }

@@ -30,7 +30,8 @@ pub use self::clients::{ClientRequest, SessionSelection};
 pub use self::compaction::{CompactCommand, CompactRequest};
 pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
 pub use self::directory::{
-    Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing,
+    Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing, Location,
+    Predecessor, TablePage, TableRequest,
 };
 pub use self::failures::FailedWork;
 pub use self::health::{IndexOmissions, NodeReport, PrimaryReport, Quorum};
@@ -173,6 +174,9 @@ pub enum PeerRequest {
     /// Asks for the node's wall clock. Since the cluster's version 11.
     #[n(23)]
     WallClock,
+    /// Asks for a table of the key directory that the node no longer answers from. Since the cluster's version 23.
+    #[n(45)]
+    DirectoryTable(#[n(0)] Box<TableRequest>),
     /// Whether the node's replica of a shard is still building a search index. Since the cluster's version 13.
     #[n(70)]
     IsBuilding(#[n(0)] ShardId),
@@ -483,6 +487,9 @@ pub enum PeerReply {
     /// Milliseconds since 1970.
     #[n(23)]
     WallClock(#[n(0)] i64),
+    /// `None` if the node does not have the table.
+    #[n(45)]
+    DirectoryTable(#[n(0)] Option<Box<TablePage>>),
     /// To `CatalogPosition`.
     #[n(72)]
     Position(#[n(0)] replica::Position),

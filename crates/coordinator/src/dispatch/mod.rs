@@ -151,6 +151,11 @@ impl Dispatcher {
                             replies.push(Reply { target, node, reply: Target::unwrap_reply(reply) })
                         }
                         Err(error) => match self.detour(cx, &target, kind, &error) {
+                            // These are all shards, also those that have replied.
+                            Some(instead) if error.code == Code::HAS_STRAYS => {
+                                (targets, replies) = (instead, Vec::new());
+                                break;
+                            }
                             Some(instead) => targets.extend(instead),
                             None => failed = Some(graver(failed, error)),
                         },
@@ -246,10 +251,13 @@ impl Dispatcher {
     ) -> Result<Option<T>> {
         let (cluster, attempt) = (self.cluster(), &attempt);
         let attempt = || async move {
-            match cluster.collection_for(cx, namespace).await? {
-                Some(record) => attempt(record).await.map(Some),
-                None => Ok(None),
-            }
+            let Some(record) = cluster.collection_for(cx, namespace).await? else { return Ok(None) };
+            let error = match attempt(Arc::clone(&record)).await {
+                Ok(done) => return Ok(Some(done)),
+                Err(error) => error,
+            };
+            cluster.after_refusal(cx, &record, &error).boxed().await;
+            Err(error)
         };
         cluster.retry(cx, Retries::of_read(), attempt).await.map_err(|error| unavailable(namespace, error))
     }

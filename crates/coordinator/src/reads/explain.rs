@@ -25,6 +25,7 @@ use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use super::{Reads, legacy};
 use crate::dispatch::{Located, Reply, Routed};
+use crate::route::writes::{Destination, destination, home_of};
 use crate::route::{Guarantee, Kind, Request};
 
 /// A read of a view is explained as the aggregation that it stands for.
@@ -179,12 +180,23 @@ async fn explain_on_shards(
     let Operation::Explain(command, verbosity) = operation else {
         unreachable!("{operation:?} explains nothing")
     };
-    let Routed { route, located, .. } =
-        dispatcher.route(cx, Request { takes_any: false, ..request_of(&record, &command)? }).await;
+    let mut request = Request { takes_any: false, ..request_of(&record, &command)? };
+    if let ExplainCommand::Write { statement, .. } = &command
+        && let Destination::Several(write) = destination(&record, statement)?
+        && let Some((shard, hash)) = home_of(&write, &dispatcher.topology(cx))
+    {
+        request = Request { placed: Some(vec![hash]), ..Request::of_shards(write.kind, vec![shard]) };
+    }
+    let Routed { route, located, .. } = dispatcher.route(cx, request).await;
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
     let operation = Operation::Explain(part_of(command.clone()), verbosity);
-    let placed = route.targets.first().and_then(|only| only.placed.clone());
+    let placed = route
+        .targets
+        .iter()
+        .map(|target| target.placed.clone())
+        .collect::<Option<Vec<_>>>()
+        .map(|each| each.concat());
     let request = Request { placed, ..Request::of_shards(Kind::Each, route.shards()) };
     let replies = dispatcher.scatter(cx, request, &|_| operation.clone()).await?;
     let (catalog, mut shards) = (reads.cluster.catalog_copy(), Vec::new());

@@ -361,7 +361,7 @@ impl Gather {
             let asked = self.parts_to_request();
             let calls = asked.iter().filter_map(|at| self.call(*at, size)).collect();
             let answers = self.dispatcher.client.attempt_all(cx, calls).await;
-            let (mut failed, mut detours) = (None, Vec::new());
+            let (mut failed, mut detours, mut all_shards) = (None, Vec::new(), None);
             for (at, answer) in asked.into_iter().zip(answers) {
                 let detour = |error| {
                     let part = self.parts.get(at).filter(|part| part.is_at_start())?;
@@ -372,6 +372,7 @@ impl Gather {
                     Ok((_, other)) => return Err(unexpected(&other)),
                     Err(error) if !is_lost(&error) => return Err(error),
                     Err(error) => match detour(&error) {
+                        Some(targets) if error.code == Code::HAS_STRAYS => all_shards = Some(targets),
                         Some(targets) => detours.push((at, targets)),
                         None => {
                             self.forget_cursor(at);
@@ -380,10 +381,14 @@ impl Gather {
                     },
                 }
             }
-            let has_detours = !detours.is_empty();
+            let has_detours = !detours.is_empty() || all_shards.is_some();
             for (at, targets) in detours.into_iter().rev() {
                 self.parts.remove(at);
                 self.parts.extend(targets.into_iter().map(Part::whole));
+            }
+            // Nothing was passed on yet, because one part had no reply.
+            if let Some(targets) = all_shards {
+                self.begin_again(targets);
             }
             if self.must_spill()? {
                 self.dispatcher.cluster().offload(cx).await;
@@ -450,10 +455,14 @@ impl Gather {
             None => Request::of_all(self.kind, &self.record),
         };
         let request = Request { may_look_up: false, may_lease: false, may_group: false, ..request };
+        self.begin_again(self.dispatcher.plan(cx, request).targets);
+        Ok(())
+    }
+
+    fn begin_again(&mut self, targets: Vec<Target>) {
         self.end();
         (self.has_begun, self.skip) = (false, self.scan.read.skip);
-        self.parts.extend(self.dispatcher.plan(cx, request).targets.into_iter().map(Part::whole));
-        Ok(())
+        self.parts.extend(targets.into_iter().map(Part::whole));
     }
 
     /// Called when the collection was dropped or renamed. If the read has found no documents yet, it starts again in the
@@ -623,7 +632,10 @@ impl Attempt for Refill<'_> {
     type Output = ();
 
     async fn attempt(&mut self) -> Result<()> {
-        self.gather.refill(self.cx, self.documents).await
+        let Err(error) = self.gather.refill(self.cx, self.documents).await else { return Ok(()) };
+        let Gather { dispatcher, record, .. } = &*self.gather;
+        dispatcher.cluster().after_refusal(self.cx, record, &error).boxed().await;
+        Err(error)
     }
 }
 

@@ -106,13 +106,9 @@ pub(crate) struct Listed {
 /// The route of a request.
 pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     let (record, guarantee) = (Arc::clone(request.record()), topology.guarantee());
-    let Request { kind, mut shards, keys, mut placed, takes_any, may_look_up, may_lease, may_group } =
+    let Request { kind, mut shards, keys, mut placed, takes_any, may_look_up, may_lease, may_group, .. } =
         request;
-    // The notes of a transaction's own strays are newer than its snapshot.
-    let is_other = |shard: &ShardPlacement| shards.iter().all(|asked| asked.shard != shard.shard);
-    let has_written_others =
-        || record.shard_map.shards.iter().any(|shard| is_other(shard) && topology.has_written(shard.shard));
-    if placed.take_if(|_| has_written_others()).is_some() {
+    if placed.take_if(|_| has_written_others(&record, &shards, topology)).is_some() {
         shards = mapped_shards(&record);
     }
     let has_union = shards.len() > 1 && has_union(&record, guarantee, topology);
@@ -147,8 +143,19 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
         _ => (None, Replica::Primary),
     };
     add_targets(&mut targets, shards, can_group, choose);
-    targets.first_mut().into_iter().for_each(|only| only.placed = placed.take());
+    if let Some(hashes) = placed {
+        for target in &mut targets {
+            let own = target.first.placement().hashes;
+            target.placed = Some(hashes.iter().copied().filter(|hash| own.contains(*hash)).collect());
+        }
+    }
     Route { record, kind, guarantee, targets, keys, looks_up, may_guess: looks_up && takes_any, wants_leases }
+}
+
+/// Whether a transaction may have made strays outside of these shards. Their notes are newer than its snapshot.
+fn has_written_others(record: &CollectionRecord, shards: &[ShardRef], topology: &impl Topology) -> bool {
+    let is_other = |shard: &ShardPlacement| shards.iter().all(|asked| asked.shard != shard.shard);
+    record.shard_map.shards.iter().any(|shard| topology.has_written(shard.shard) && is_other(shard))
 }
 
 /// Whether the shards of one node can be read as one (`query::union`).

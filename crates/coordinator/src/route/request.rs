@@ -1,7 +1,7 @@
 //! What an operation asks for, as far as its route depends on it.
 //!
 //! Always holds: a request has at least one shard, which reports an invalid operation, and all shards that may have its documents.
-//! The shard of a placement key checks that itself.
+//! The shards of a placement key check that themselves.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use base::Result;
 use base::versions::Feature;
 use catalog::CollectionRecord;
 use cluster::command::ReadSpec;
-use cluster::resolve::{ShardRef, mapped_shards, placed_shard, shards_matching, shards_of_plain_filter};
+use cluster::resolve::{ShardRef, mapped_shards, placed_shards, shards_matching, shards_of_plain_filter};
 use document::filter::Filter;
 use query::directory::{HINTED, Keys};
 
@@ -69,6 +69,8 @@ pub(crate) struct Request {
     pub(crate) keys: Option<Keys>,
     /// The hashes of the values of a placement key, if it has narrowed the shards.
     pub(crate) placed: Option<Vec<u64>>,
+    /// For a write: the hash of its one value of a placement key, if that shard is asked before the others (`writes::placed`).
+    pub(crate) home: Option<u64>,
     /// Whether it is a find to which one document with its key is the whole answer, even if the key's index has just been dropped.
     pub(crate) takes_any: bool,
     pub(crate) may_look_up: bool,
@@ -83,6 +85,7 @@ impl Request {
             shards,
             keys: None,
             placed: None,
+            home: None,
             takes_any: false,
             may_look_up: true,
             may_lease: true,
@@ -121,9 +124,10 @@ impl Request {
         // A read of one unique key must notice if that moves between shards, which it would not among strays.
         if is_read
             && keys.as_ref().is_none_or(|keys| keys.keys.len() > 1)
-            && let Some((shard, hashes)) = placed_shard(record, filter)
+            && let Some((shards, hashes)) = placed_shards(record, filter)
+            && (shards.len() == 1 || keys.is_none())
         {
-            return Ok(Request { placed: Some(hashes), ..Request::of_shards(kind, vec![shard]) });
+            return Ok(Request { placed: Some(hashes), ..Request::of_shards(kind, shards) });
         }
         // A hint leads to one document with an `_id`, and there may be others.
         let takes_any = |keys: &Keys| {

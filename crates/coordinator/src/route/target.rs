@@ -19,7 +19,7 @@ pub(crate) struct Target {
     /// Where the replicas are expected.
     pub(crate) node: Option<NodeId>,
     pub(crate) replica: Replica,
-    /// The hashes of the values of a placement key, if no other shard is asked.
+    /// The hashes of its values of a placement key, if only the shards of such values are asked.
     pub(crate) placed: Option<Vec<u64>>,
 }
 
@@ -134,6 +134,7 @@ fn first_read(operation: &mut Operation) -> Option<&mut ReadSpec> {
         }
         Operation::Distinct(distinct) => Some(&mut distinct.read),
         Operation::Explain(ExplainCommand::Read { read, .. }, _) => Some(read),
+        Operation::Explain(ExplainCommand::Write { statement, .. }, _) => statement.target_mut(),
         Operation::Explain(ExplainCommand::Aggregate(command), _) => Some(&mut command.read),
         _ => None,
     }

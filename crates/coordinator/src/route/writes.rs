@@ -5,20 +5,23 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::Result;
 use base::versions::Feature;
+use base::{Result, Timestamp};
 use catalog::{CollectionRecord, ShardPlacement};
 use cluster::command::{FindAndModifyCommand, UpdateSpec, WriteCommand, WriteStatement};
 use cluster::context::transaction::WriteBuffer;
 use cluster::peer::Operation;
 use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
-use document::DocBuf;
+use document::filter::Filter;
+use document::{DocBuf, EvalContext};
 use query::encoding::document_key;
 
-use super::{Kind, Request, Topology};
+use super::{Kind, Request, Topology, has_written_others};
 
 /// A transaction with a snapshot must save this many requests to pay for that, and for its two entries in each shard.
 pub(crate) const SAVED_REQUESTS_MIN: usize = 6;
+/// The steps that a route spends on the document of an upsert.
+const UPSERT_STEPS_MAX: u64 = 10_000;
 
 /// How a command is executed.
 pub(crate) enum WriteRoute<'a> {
@@ -52,6 +55,8 @@ pub(crate) struct Destinations<'a> {
     pub(crate) record: &'a Arc<CollectionRecord>,
     pub(crate) command: &'a WriteCommand,
     pub(crate) positions: Range<usize>,
+    /// Whether the schedule is [`Schedule::Batches`]. A batch searches all shards, so no other attempt at its statements may ask only one.
+    pub(crate) has_batches: bool,
 }
 
 /// The route of a write whose collation is filled in. Fails if the filter of a `findAndModify` is invalid.
@@ -86,7 +91,15 @@ pub(crate) fn schedule<'a>(
         (_, _, true) => Schedule::InOrder,
         (_, _, false) => Schedule::AtOnce,
     };
-    Ok(WriteRoute::Divided(schedule, Destinations { record, command, positions: 0..statements.len() }))
+    Ok(WriteRoute::Divided(
+        schedule,
+        Destinations {
+            record,
+            command,
+            positions: 0..statements.len(),
+            has_batches: schedule == Schedule::Batches,
+        },
+    ))
 }
 
 impl Iterator for Destinations<'_> {
@@ -94,7 +107,11 @@ impl Iterator for Destinations<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let at = self.positions.next()?;
-        Some((at, destination(self.record, self.command.statements.get(at)?)))
+        let mut found = destination(self.record, self.command.statements.get(at)?);
+        if let Ok(Destination::Several(request @ Request { kind: Kind::Probe, .. })) = &mut found {
+            request.home.take_if(|_| self.has_batches);
+        }
+        Some((at, found))
     }
 }
 
@@ -112,7 +129,12 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
         WriteStatement::Delete(target) => target,
     };
     let kind = if statement.is_multi() { Kind::WriteMany } else { Kind::Probe };
-    let mut request = Request::of_read(kind, record, target, None)?;
+    let filter =
+        record.has_all_stray_notes().then(|| target.parse_filter(&target.parse_variables())).transpose()?;
+    let mut request = Request::of_read(kind, record, target, filter.as_ref())?;
+    // A statement for all matches of a unique key has its own way to one shard.
+    let filter = filter.filter(|_| kind == Kind::Probe || request.keys.is_none());
+    request.home = filter.and_then(|filter| home_hash(record, statement, &filter));
     // An upsert with `$expr` must fail even if it matches, which only a probe shows.
     if request.keys.is_some() && statement.may_insert() {
         request.may_look_up &= !target.parse_filter(&target.parse_variables())?.has_expression();
@@ -121,6 +143,33 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
         1 => Destination::One(request.shards.remove(0)),
         _ => Destination::Several(request),
     })
+}
+
+/// The hash of the one value that a statement's filter gives to the placement key. It depends only on the statement and the key, so
+/// all attempts agree.
+fn home_hash(record: &CollectionRecord, statement: &WriteStatement, filter: &Filter) -> Option<u64> {
+    let key = shard_key(record);
+    // The values of variables can differ between attempts.
+    let [hash] = key.placed_hashes(filter).filter(|_| !filter.has_expression())?[..] else { return None };
+    match statement {
+        WriteStatement::Update(upsert) if upsert.upsert && !statement.is_multi() => {
+            upsert.target.variables.is_none().then_some(())?;
+            let update = upsert.parse_update(&upsert.target.parse_variables()).ok()?;
+            // A document with another value would be a stray from the start.
+            let context = EvalContext::new(bson::DateTime::from_millis(0), Timestamp::default());
+            context.steps.set_limit(Some(UPSERT_STEPS_MAX));
+            let document = update.upsert_document(filter, bson::Bson::Null, &context).ok()?;
+            key.hash(document.as_doc()).ok().filter(|own| *own == hash)
+        }
+        _ => Some(hash),
+    }
+}
+
+/// The shard that a write asks before the others, and the hash of its value of the placement key.
+pub(crate) fn home_of(request: &Request, topology: &impl Topology) -> Option<(ShardRef, u64)> {
+    let (hash, record) = (request.home.filter(|_| topology.has(Feature::SmoothSwitches))?, request.record());
+    let home = owner_of(record, hash);
+    (!has_written_others(record, std::slice::from_ref(&home), topology)).then_some((home, hash))
 }
 
 /// The shard in which a transaction has written the `_id` of a new document. Under a placement key, the document must take the place of the

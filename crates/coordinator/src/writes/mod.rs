@@ -2,7 +2,8 @@
 //!
 //! 1. Each attempt looks up the collection, and gets a schedule (`route::writes`).
 //! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered`). A single-document write without the shard key
-//!    needs a search in all shards (`seek`). Writes that want the same documents are serialized (`queued`).
+//!    needs a search in all shards (`seek`), unless a placement key names its shard (`placed`).
+//!    Writes that want the same documents are serialized (`queued`).
 //! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline.
 //! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
 //!
@@ -13,6 +14,7 @@
 mod reply;
 mod seek;
 mod duplicates;
+mod placed;
 mod statements;
 mod ordered;
 mod moves;
@@ -250,6 +252,11 @@ impl Writes {
                 self.dispatcher.client.attempt(cx, &shard, write).await
             }
             WriteRoute::Whole(Destination::Several(request)) => {
+                if let Some(reply) =
+                    placed::find_and_modify(&self.dispatcher, cx, &request, &write).boxed().await?
+                {
+                    return Ok(reply);
+                }
                 self.seeker.seek(cx, request, &write).boxed().await
             }
             WriteRoute::Divided(schedule, destinations) => self.divide(cx, schedule, destinations).await,
@@ -338,6 +345,7 @@ impl Attempt for WriteAttempts<'_> {
             None if is_refusal(&error) => {}
             None => self.tried = Some(record.id),
         }
+        cluster.after_refusal(cx, &record, &error).boxed().await;
         self.cx.is_first_attempt = false;
         Err(error)
     }

@@ -160,8 +160,12 @@ impl OrderedWrite<'_> {
     }
 
     async fn send_plainly(&self, positions: Range<usize>, reply: &mut WriteReply) -> Result<()> {
-        let destinations =
-            Destinations { record: &self.current_record(), command: self.sender.command, positions };
+        let destinations = Destinations {
+            record: &self.current_record(),
+            command: self.sender.command,
+            positions,
+            has_batches: true,
+        };
         self.sender.run_in_order(destinations, reply).boxed().await
     }
 

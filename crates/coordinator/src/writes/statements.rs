@@ -18,6 +18,7 @@ use shard::client::{ShardCall, unexpected};
 use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 
 use super::duplicates::Rivals;
+use super::placed::send_home;
 use super::reply::{merge, not_as_refused};
 use super::seek::Seeker;
 use super::seek::lost_upsert::LostUpserts;
@@ -127,7 +128,7 @@ impl Sender<'_> {
             rivals.note_results(record, reply.write_errors.get(errors..).unwrap_or_default());
         }
         if alone.len() > 1 && is_plain && self.dispatcher.cluster().has(Feature::JointCommands) {
-            return self.run_in_batches(alone, reply).boxed().await;
+            return self.run_jointly(alone, reply).boxed().await;
         }
         for (at, request) in alone {
             self.run_alone(at, request, reply).await?;
@@ -135,7 +136,21 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Executes unordered statements that may affect several shards. Consecutive ones share their search if they can (`seek::batch`).
+    /// Executes unordered statements that may affect several shards. Consecutive ones with a placement key go to their homes at once.
+    async fn run_jointly(&self, statements: Vec<(usize, Request)>, reply: &mut WriteReply) -> Result<()> {
+        let mut statements = statements.into_iter().peekable();
+        while let Some(has_home) = statements.peek().map(|(_, request)| request.home.is_some()) {
+            let is_alike = |(_, request): &(usize, Request)| request.home.is_some() == has_home;
+            let mut run = Vec::from_iter(std::iter::from_fn(|| statements.next_if(is_alike)));
+            if has_home {
+                send_home(self.dispatcher, self.cx, self.command, &mut run, reply).await?;
+            }
+            self.run_in_batches(run, reply).await?;
+        }
+        Ok(())
+    }
+
+    /// The same for statements that no home has executed. Consecutive ones share their search if they can (`seek::batch`).
     async fn run_in_batches(&self, statements: Vec<(usize, Request)>, reply: &mut WriteReply) -> Result<()> {
         self.dispatcher.cluster().offload(self.cx).await;
         let mut statements = statements.into_iter().peekable();
@@ -192,9 +207,12 @@ impl Sender<'_> {
     /// Executes a statement that may affect several shards.
     async fn run_alone(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
         let done = match request.kind {
-            Kind::Probe => {
-                self.seeker.seek_statement(self.cx, self.command, at, request, reply).boxed().await
-            }
+            Kind::Probe => match self.try_home(at, request, reply).await? {
+                Some(request) => {
+                    self.seeker.seek_statement(self.cx, self.command, at, request, reply).boxed().await
+                }
+                None => Ok(()),
+            },
             _ => self.run_everywhere(at, request, reply).boxed().await,
         };
         match done {
@@ -204,6 +222,16 @@ impl Sender<'_> {
             }
             done => done,
         }
+    }
+
+    /// Sends a statement to its home, if it has one. Returns its request if other shards must be asked.
+    async fn try_home(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<Option<Request>> {
+        if request.home.is_none() {
+            return Ok(Some(request));
+        }
+        let mut left = vec![(at, request)];
+        send_home(self.dispatcher, self.cx, self.command, &mut left, reply).boxed().await?;
+        Ok(left.pop().map(|(_, request)| request))
     }
 
     /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert. Begins again if
@@ -224,7 +252,9 @@ impl Sender<'_> {
 
     /// Sends the only statement of the command to those of these shards that may have its documents. A later attempt asks all of them,
     /// because a shard that has executed it may no longer have its keys.
-    async fn send_to_listed(&self, mut request: Request) -> Result<WriteReply> {
+    async fn send_to_listed(&self, request: Request) -> Result<WriteReply> {
+        let mut at_home = WriteReply::default();
+        let Some(mut request) = self.try_home(0, request, &mut at_home).await? else { return Ok(at_home) };
         request.may_look_up &= self.cx.is_first_attempt || self.cx.at.writes().is_some();
         let shard_refs = request.shards.clone();
         let (earlier, is_done) = self.send_along(&self.dispatcher.route(self.cx, request).await).await?;

@@ -162,6 +162,8 @@ pub struct WriteRequest {
     pub ordered: bool,
     /// The shard's reply to the probe, if the request is a statement for one document whose shard was unknown.
     pub fence: Option<Fence>,
+    /// The statements that go to no other shard unless there are strays, by their ids, with the hash of their value of the placement key.
+    pub placed: std::collections::BTreeMap<i32, u64>,
     /// A refusal after which the router searches again.
     pub tentative: Option<Tentative>,
     /// The error with which the only statement ends if it moves its document (`UpdateStatement::failed_move`).

@@ -33,6 +33,7 @@ use super::{
 use crate::encoding::{self, Count, StoredDocument};
 use crate::series::place;
 use crate::state::{Origin, ShardState};
+use crate::strays;
 
 pub(super) fn evaluate(
     state: &ShardState,
@@ -193,6 +194,17 @@ fn run_all(
         writer.eval.variables.collation = statement.op.collation();
         let past = remembered.as_ref().map(|known| known.past(writer.maintainer.state, stmt_id, is_multi));
         let Past { outcome: recorded, is_complete, after, elsewhere } = past.unwrap_or_default();
+        // For one document, a recorded outcome is the whole answer. For many, other shards may have further documents, and after a
+        // reshard the counts.
+        if let Some(hash) = request.placed.get(&stmt_id).filter(|_| is_multi || !is_complete)
+            && (!elsewhere.is_empty() || strays::is_noted(scratch.reader(), *hash)?)
+        {
+            results.push(StatementResult::unchanged(position, Err(strays::refusal())));
+            if request.ordered {
+                break;
+            }
+            continue;
+        }
         if let (Some(outcome), true) = (&recorded, is_complete) {
             let time = remembered.as_ref().filter(|_| writer.maintainer.state.log_switch.is_on());
             let time = time.map(|known| known.time());

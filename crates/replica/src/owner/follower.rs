@@ -41,9 +41,11 @@ impl Follower {
 impl<M: StateMachine> Owner<M> {
     /// A leader that transfers its leadership asks this replica to campaign. If this replica leads already, the request
     /// is outdated.
-    pub(super) fn receive_timeout_now(&mut self, message: Message) {
+    pub(super) fn receive_timeout_now(&mut self, from: base::NodeId, message: Message) {
         self.update_role();
         if let Some(follower) = self.role.follower_mut() {
+            let mut transfer = self.shared.transfer.lock();
+            *transfer = (*transfer).max(Some((base::Term(message.term), from)));
             follower.keep_timeout_now(message);
         }
     }

@@ -91,7 +91,7 @@ impl<M: StateMachine> Owner<M> {
         }
         self.wake_on_message(&message);
         if message.get_msg_type() == MessageType::MsgTimeoutNow {
-            return self.receive_timeout_now(message);
+            return self.receive_timeout_now(from, message);
         }
         let commit = LogIndex(message.commit);
         self.send_receipt(from, &message);

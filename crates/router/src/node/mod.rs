@@ -85,6 +85,11 @@ impl Router {
         self.shards.directory.set_eager();
     }
 
+    /// Gives the tables of the key directory only this much memory. For tests.
+    pub fn limit_directory(&self, bytes_max: usize) {
+        self.shards.directory.limit(bytes_max);
+    }
+
     /// Lets index builds scan small shards as they do large ones. For tests.
     pub fn build_in_tiny_runs(&self) {
         self.controller.use_tiny_runs();

@@ -106,6 +106,9 @@ impl Router {
                         Err(error) => Err(PeerFailure::Refused { error, primary: None }),
                     }
                 }
+                PeerRequest::DirectoryTable(request) => {
+                    Ok(PeerReply::DirectoryTable(self.shards.directory.hand_over(&request).map(Box::new)))
+                }
                 PeerRequest::IsBuilding(shard) => {
                     Ok(PeerReply::Running(self.cluster.is_building_here(shard)))
                 }

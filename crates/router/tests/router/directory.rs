@@ -11,7 +11,8 @@ use router::command::{
     WriteStatement,
 };
 use router::{
-    DefinitionBackend, MonitoringBackend, OperationContext, ReadBackend, TransactionBackend, WriteBackend,
+    DefinitionBackend, MonitoringBackend, OperationContext, ReadBackend, ShardSelector, ShardingBackend,
+    TransactionBackend, WriteBackend,
 };
 
 use crate::support::{Node, encode, insertion, matching, one, set, set_all, things, updating};
@@ -61,7 +62,7 @@ async fn await_named(node: &Node, read: ReadSpec, shards: usize) {
 }
 
 /// The number of shards that count a client's operation meanwhile.
-async fn reached(node: &Node, work: impl Future<Output = ()>) -> usize {
+pub(crate) async fn reached(node: &Node, work: impl Future<Output = ()>) -> usize {
     let catalog = node.host.catalog_state().expect("has a catalog");
     let shards = &catalog.find(&things()).expect("exists").shard_map.shards;
     let counts =
@@ -126,6 +127,53 @@ async fn it_comes_back_after_a_reshard_and_a_restart() {
     await_named(&node, one(doc! { "mail": 9 }), 1).await;
     let node = node.crash_and_reopen().await;
     await_named(&node, one(doc! { "mail": 9 }), 1).await;
+}
+
+async fn await_all_named(node: &Node) {
+    for mail in 0..30 {
+        await_named(node, one(doc! { "mail": mail }), 1).await;
+    }
+}
+
+async fn assert_all_found_and_taken(node: &Node) {
+    for mail in 0..30 {
+        assert_eq!(node.all(doc! { "mail": mail }).await.len(), 1);
+        assert_eq!(node.insert([doc! { "_id": 100 + mail, "mail": mail }]).await.n, 0);
+    }
+}
+
+#[tokio::test]
+async fn tables_outlast_a_split_and_a_merge() {
+    let node = users("_id").await;
+    node.router.split_shard(&node.cx, &things(), &ShardSelector::Hash(0), 3).await.expect("splits");
+    let hash = |mail: &i32| document::ShardKey::new(["mail"]).hash(DocRef::Tree(&doc! { "mail": mail }));
+    for mail in (0..30).filter(|mail| hash(mail).expect("no array") > u64::MAX / 5) {
+        let shards = named(&node, one(doc! { "mail": mail })).await;
+        assert!(matches!(shards, Some(1 | 3)), "an unchanged directory shard answers at once: {shards:?}");
+    }
+    await_all_named(&node).await;
+    let inherited = node.router.directory_metrics().inherited;
+    node.router.set_shard_count(&node.cx, &things(), 2_u32.into()).await.expect("merges");
+    await_all_named(&node).await;
+    assert!(0 < inherited && inherited < node.router.directory_metrics().inherited);
+    assert_all_found_and_taken(&node).await;
+}
+
+#[tokio::test]
+async fn it_answers_for_as_many_keys_as_fit_into_its_memory() {
+    let node = users("_id").await;
+    let bytes_max = node.router.directory_metrics().bytes * 2 / 3;
+    node.router.limit_directory(bytes_max);
+    let mut answered = 0;
+    for mail in 0..30 {
+        answered += named(&node, one(doc! { "mail": mail })).await.unwrap_or(0);
+    }
+    assert!((5..25).contains(&answered), "{answered}");
+    assert!(node.router.directory_metrics().bytes <= bytes_max);
+    node.router.limit_directory(usize::MAX);
+    await_all_named(&node).await;
+    node.router.limit_directory(bytes_max);
+    assert_all_found_and_taken(&node).await;
 }
 
 #[tokio::test]

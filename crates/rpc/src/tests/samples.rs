@@ -544,6 +544,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::RefreshCatalog);
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);
+    requests.push(directory::table_request());
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
     requests.push(PeerRequest::SourcePage(router::peer::SourcePageRequest {
         source: ShardId(3),
@@ -715,6 +716,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Running(true)),
         Ok(PeerReply::Liveness(vec![Liveness::Active, Liveness::Idle, Liveness::Ended])),
         Ok(PeerReply::Promised),
+        Ok(directory::table_page()),
         Ok(PeerReply::PromisedAfter(LogIndex(COUNTER_MAX))),
         Ok(PeerReply::Position(replica::Position {
             term: base::Term(3),

@@ -180,6 +180,11 @@ fn key_directory(out: &mut Exposition, directory: &router::DirectoryMetrics) {
         "Builds of the key directory that this node has completed.",
         directory.builds as f64,
     );
+    out.counter(
+        "psdb_key_directory_inherited_total",
+        "Tables of the key directory that this node has copied from a former primary, without a scan.",
+        directory.inherited as f64,
+    );
     out.gauge("psdb_key_directory_bytes", "Memory of the key directory.", directory.bytes as f64);
 }
 

@@ -1,9 +1,10 @@
 //! How a directory shard recognises the first attempt at a statement of a retryable write, which gets a *grant*: the right to the lowest ballot.
 //!
 //! A session's statements ascend, so a high-water mark is enough. Always holds: no grant is given for a statement that the directory shard
-//! has seen in a lookup, in a probe, or in a retry record during a build.
+//! or a predecessor has seen in a lookup, in a probe, or in a retry record during a build.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::time::Duration;
 
 use base::limits::SESSION_IDLE_MS_MAX;
@@ -61,7 +62,20 @@ impl FirstBallots {
         Some((mark, before))
     }
 
-    /// Notes a retry record.
+    pub(super) fn is_empty(&self) -> bool {
+        self.marks.is_empty()
+    }
+
+    /// The later sessions with their highest transaction numbers, in order. `None` if some have found no room.
+    pub(super) fn marks_after(
+        &self,
+        after: Option<SessionId>,
+    ) -> Option<impl Iterator<Item = (SessionId, i64)>> {
+        let marks = self.marks.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        self.overflowed.is_none().then(|| marks.map(|(session, mark)| (*session, mark.seen.0)))
+    }
+
+    /// Notes a retry record, or the mark of a predecessor.
     pub(super) fn note_executed(&mut self, session: SessionId, txn: i64, now: MonoTime) {
         self.raise(session, (txn, i32::MAX), now);
     }

@@ -5,7 +5,8 @@
 //!
 //! 1. A writer reserves its new keys, and then registers them at their directory shards. In the same step it learns whom to ask for them.
 //! 2. A reader looks its keys up, and asks only their locations (`lookup`).
-//! 3. A directory shard without a complete table answers "any shard" (`partition`), and its node builds one from the shards' indexes (`build`, `commands`).
+//! 3. A directory shard without a complete table answers "any shard" (`answer`). Its node copies the table of the previous leader or of a
+//!    reshard's source (`handover`), or else builds one from the shards' indexes (`build`, `commands`).
 //! 4. The first attempt at a write by a key needs no probes (`first_ballots`).
 //!
 //! Always holds: a complete table names every shard that has had a key since the table was completed, or can commit it without
@@ -13,11 +14,15 @@
 
 mod quota;
 mod entries;
+mod table;
 mod first_ballots;
+mod pages;
 mod partition;
-mod commands;
 mod lookup;
+mod handover;
 mod build;
+mod answer;
+mod commands;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +56,8 @@ pub struct DirectoryMetrics {
     pub unanswered: u64,
     /// Builds that it has completed.
     pub builds: u64,
+    /// Tables that it has copied from a predecessor instead.
+    pub inherited: u64,
     /// The memory in use.
     pub bytes: usize,
 }
@@ -62,7 +69,8 @@ pub struct Directory {
     views: Arc<Views>,
     partitions: Mutex<BTreeMap<ShardId, Partition>>,
     /// The indexes whose tables are being built, or were a moment ago.
-    building: Mutex<BTreeMap<(CollectionId, IndexId), build::Awaited>>,
+    building: Mutex<BTreeMap<(CollectionId, IndexId, build::Job), build::Awaited>>,
+    pages: pages::RecentPages,
     /// The collections in which this node has looked for hints since the last sweep.
     hinted: Mutex<BTreeSet<CollectionId>>,
     table_memory: Arc<Quota>,
@@ -72,6 +80,7 @@ pub struct Directory {
     answered: AtomicU64,
     unanswered: AtomicU64,
     builds: AtomicU64,
+    inherited: AtomicU64,
 }
 
 impl Directory {
@@ -86,6 +95,7 @@ impl Directory {
             views: Arc::clone(views),
             partitions: Mutex::default(),
             building: Mutex::default(),
+            pages: pages::RecentPages::default(),
             hinted: Mutex::default(),
             table_memory: Quota::new(TABLE_BYTES_MIN.max(cluster.memory.bytes_max().unwrap_or(0) / 4)),
             mark_memory: Quota::new(MARK_BYTES_MAX),
@@ -94,12 +104,19 @@ impl Directory {
             answered: AtomicU64::new(0),
             unanswered: AtomicU64::new(0),
             builds: AtomicU64::new(0),
+            inherited: AtomicU64::new(0),
         })
     }
 
     /// See `router::Router::use_directory_eagerly`.
     pub fn set_eager(&self) {
         self.is_eager.store(true, Ordering::Relaxed);
+    }
+
+    /// See `router::Router::limit_directory`.
+    pub fn limit(&self, bytes_max: usize) {
+        self.table_memory.set_bytes_max(bytes_max);
+        self.make_room();
     }
 
     /// Whether reads use it even where that does not pay.
@@ -113,6 +130,7 @@ impl Directory {
             answered: self.answered.load(Ordering::Relaxed),
             unanswered: self.unanswered.load(Ordering::Relaxed),
             builds: self.builds.load(Ordering::Relaxed),
+            inherited: self.inherited.load(Ordering::Relaxed),
             bytes: self.table_memory.used() + self.mark_memory.used(),
         }
     }
@@ -120,17 +138,7 @@ impl Directory {
     /// Frees what is no longer needed. Call it about once a minute.
     pub fn sweep(&self) {
         self.hinted.lock().clear();
-        self.forget_former_partitions();
-        let now = self.cluster.clock.monotonic();
-        for partition in self.partitions.lock().values_mut() {
-            if partition.first_ballots.expire(now) {
-                partition.tables.clear();
-            }
-        }
-    }
-
-    fn forget_former_partitions(&self) {
-        let term = |shard: ShardId| self.cluster.host.shard(shard).map(|replica| replica.term());
-        self.partitions.lock().retain(|shard, partition| term(*shard) == Some(partition.term));
+        self.pages.clear();
+        self.sweep_partitions();
     }
 }

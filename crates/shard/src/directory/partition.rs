@@ -1,74 +1,53 @@
-//! A shard's leader as the directory shard of keys: it answers lookups from its tables.
+//! What a shard's leader keeps as the directory shard of keys, in one term.
 //!
-//! Always holds: a table that cannot record a new key is discarded before the writer gets its answer.
+//! Always holds: a shard has one partition for a term. It exists before the first lookup of that term is answered. If it has
+//! predecessors, it also exists before the first probe. A closed partition records nothing, so it refuses all requests but those of heirs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use base::{Code, Error, IndexId, RequestId, Result, ShardId, Term, Timestamp};
-use cluster::peer::{Attempt, Intent, KeyLookup, Layout, Listing};
+use base::versions::Feature;
+use base::{Code, Epoch, Error, IndexId, Result, ShardId, Term};
+use cluster::ShardHandle;
+use cluster::peer::{Attempt, Layout, Location, Predecessor};
 use cluster::resolve::ShardRef;
-use cluster::{OperationContext, ShardHandle};
 use futures::FutureExt;
 use parking_lot::{MappedMutexGuard, MutexGuard};
-use query::directory::HINTED;
 use query::evaluate::{Ballot, Probe, ShardCommand};
-use query::execute::collection_count;
 use replica::bugs::Bug;
 use storage::View;
 
 use super::Directory;
-use super::entries::Entries;
 use super::first_ballots::FirstBallots;
+use super::quota::Quota;
+use super::table::Table;
 
-/// Most keys that are looked up on the threads that serve connections.
-const SERVING_KEYS_MAX: usize = 1_000;
-/// A table is built again when it has this many entries for each document of an average shard: most of its keys are gone.
-const ENTRIES_PER_DOCUMENT_MAX: u64 = 2;
-/// Hints come from a scan of all documents. It begins when the lookups without it have cost about as much: one for this many bytes.
-const BYTES_PER_MISS: u64 = 256 * 1024;
-
-/// What the leader of a shard knows in one term.
+/// See the module's comment.
 pub(super) struct Partition {
     pub(super) term: Term,
     pub(super) tables: BTreeMap<IndexId, Table>,
     pub(super) first_ballots: FirstBallots,
+    /// The last partitions before this one that have answered for its hashes, by their first hashes.
+    pub(super) predecessors: BTreeMap<u64, Predecessor>,
+    /// Whether an heir has asked for one of its tables.
+    pub(super) is_closed: bool,
+    /// Whether it was out of use at the last sweep.
+    pub(super) was_former: bool,
     /// The lookups of hints that found no table.
-    misses: u64,
+    pub(super) misses: u64,
 }
 
-/// The locations of the keys of one index.
-pub(super) struct Table {
-    pub(super) build: RequestId,
-    pub(super) layout: Layout,
-    pub(super) entries: Entries,
-    /// Since when it is complete.
-    pub(super) since: Option<Timestamp>,
-    /// The number of entries from which on it may be mostly garbage.
-    pub(super) review_at: usize,
-}
-
-impl Table {
-    /// Adds keys. Returns false if the table must be discarded.
-    fn register(&mut self, lookup: &KeyLookup, shard: u16, view: &dyn View) -> bool {
-        if self.layout != lookup.layout || !lookup.hashes.iter().all(|hash| self.entries.add(*hash, shard)) {
-            return false;
+impl Partition {
+    /// Opens the tables that a predecessor will fill. The partition must not have answered anything yet.
+    pub(super) fn add_predecessor(&mut self, own: &ShardRef, predecessor: Predecessor, memory: &Arc<Quota>) {
+        // The predecessor may know older shards.
+        let layout = Layout { shards: Epoch(0), ..Layout::of(&own.record) };
+        for index in &layout.indexes {
+            let mut table = Table::new(layout.clone(), own.placement().hashes, memory);
+            table.is_heir = true;
+            self.tables.insert(*index, table);
         }
-        let count = self.entries.count();
-        if count < self.review_at {
-            return true;
-        }
-        self.review_at = count + count / 4;
-        // The directory shard's own shard stands for the average. A table of hints can also lack most keys.
-        let documents = collection_count(view).map_or(0, |count| count.documents);
-        count as u64 <= documents * ENTRIES_PER_DOCUMENT_MAX
-            && (lookup.index != HINTED || documents <= 2 * count as u64)
-    }
-
-    fn list(&self, hashes: &[u64]) -> Listing {
-        let locations = |(at, hash): (usize, &u64)| self.entries.shards(*hash).map(move |shard| (at, shard));
-        Listing { build: self.build, locations: hashes.iter().enumerate().flat_map(locations).collect() }
+        self.predecessors.insert(predecessor.location.hashes.first, predecessor);
     }
 }
 
@@ -85,114 +64,99 @@ pub(super) fn changed(shard: ShardId) -> Error {
 
 impl Directory {
     /// Locks the state of a shard that this node leads in this term.
-    pub(super) fn partition(&self, shard: ShardId, term: Term) -> Result<MappedMutexGuard<'_, Partition>> {
-        let new = || Partition {
+    pub(super) fn partition(&self, own: &ShardRef, term: Term) -> Result<MappedMutexGuard<'_, Partition>> {
+        let mut partitions = self.partitions.lock();
+        match partitions.get_mut(&own.shard) {
+            Some(known) if known.term >= term => {}
+            Some(known) if self.cluster.has_bug(Bug::TableOfEarlierTerm) => {
+                (known.term, known.is_closed) = (term, false);
+            }
+            _ => drop(partitions.insert(own.shard, self.new_partition(own, term)?)),
+        }
+        MutexGuard::try_map(partitions, |partitions| {
+            partitions.get_mut(&own.shard).filter(|known| known.term == term && !known.is_closed)
+        })
+        .map_err(|_| changed(own.shard))
+    }
+
+    fn new_partition(&self, own: &ShardRef, term: Term) -> Result<Partition> {
+        let replica = self.cluster.shard_of(own)?;
+        // A sweep may have removed the partition of an earlier term.
+        if replica.term() != term {
+            return Err(changed(own.shard));
+        }
+        let mut partition = Partition {
             term,
             tables: BTreeMap::new(),
             first_ballots: FirstBallots::new(self.mark_memory.share()),
+            predecessors: BTreeMap::new(),
+            is_closed: false,
+            was_former: false,
             misses: 0,
         };
-        let mut partition =
-            MutexGuard::map(self.partitions.lock(), |partitions| partitions.entry(shard).or_insert_with(new));
-        if self.cluster.has_bug(Bug::TableOfEarlierTerm) {
-            partition.term = term;
-        }
-        if partition.term < term {
-            *partition = new();
-        }
-        if partition.term == term { Ok(partition) } else { Err(changed(shard)) }
-    }
-
-    /// Answers a lookup. `None` if any shard may have the keys.
-    pub(super) async fn answer(
-        self: &Arc<Self>,
-        cx: &OperationContext,
-        shard_ref: &ShardRef,
-        lookup: &KeyLookup,
-    ) -> Result<Option<Listing>> {
-        let replica = self.cluster.shard_of(shard_ref)?;
-        if lookup.hashes.len() > SERVING_KEYS_MAX {
-            self.cluster.offload(cx).await;
-        }
-        // A build waits for prepared transactions, which may be registering. And its table is too new for a snapshot.
-        if !matches!(lookup.intent, Intent::Register(_))
-            && cx.at.chosen().is_none()
-            && self.lacks_table(&replica, lookup)
+        if let Some((term, node)) = replica.transferred_from(term)
+            && self.cluster.has(Feature::SmoothSwitches)
         {
-            self.await_build(cx, &shard_ref.record, lookup.index).boxed().await;
+            let predecessor = Predecessor { location: Location::of(own.placement()), term, node };
+            partition.add_predecessor(own, predecessor, &self.table_memory);
         }
-        // Once the directory shard is closed, keys that it or its successors register are written after the time of the read.
-        if let Some(at) = cx.at.chosen() {
-            self.cluster.read_at(cx, &replica, at).boxed().await?;
-        } else if let Some(time) = cx.reads.cutoff.time() {
-            self.cluster.close_on(cx, self.cluster.node, shard_ref.shard, time).boxed().await?;
-        }
-        let (term, view) = serving(&replica).await?;
-        let mut partition = self.partition(shard_ref.shard, term)?;
-        let is_old_enough = |since| {
-            cx.at.time().is_none_or(|time| since <= time) || self.cluster.has_bug(Bug::TableNewerThanSnapshot)
-        };
-        let table = partition.tables.get(&lookup.index).filter(|table| table.layout == lookup.layout);
-        let is_missing = table.is_none();
-        let mut listing = table
-            .filter(|table| table.since.is_some_and(is_old_enough))
-            .map(|table| table.list(&lookup.hashes));
-        match &lookup.intent {
-            Intent::Read => {}
-            Intent::Register(shard) => {
-                if partition
-                    .tables
-                    .get_mut(&lookup.index)
-                    .is_some_and(|table| !table.register(lookup, *shard, view.as_ref()))
-                {
-                    partition.tables.remove(&lookup.index);
-                }
-            }
-            Intent::Claim(attempt) => {
-                let now = self.cluster.clock.monotonic();
-                listing = listing.filter(|_| {
-                    partition.first_ballots.claim(attempt, now)
-                        || self.cluster.has_bug(Bug::FirstBallotForRetry)
-                });
-            }
-        }
-        if lookup.index == HINTED {
-            partition.misses = if is_missing { partition.misses + 1 } else { 0 };
-        }
-        let misses = partition.misses;
-        drop(partition);
-        if is_missing && lookup.layout.indexes.contains(&lookup.index) {
-            let pays =
-                || collection_count(view.as_ref()).is_ok_and(|count| count.bytes / BYTES_PER_MISS < misses);
-            if lookup.index != HINTED || pays() {
-                self.start_build(shard_ref.record.id, lookup.index);
-            }
-        }
-        if listing.is_some() { &self.answered } else { &self.unanswered }.fetch_add(1, Ordering::Relaxed);
-        Ok(listing)
+        Ok(partition)
     }
 
-    /// Whether the replica leads, and could have a complete table for the lookup but has none.
-    fn lacks_table(&self, replica: &ShardHandle, lookup: &KeyLookup) -> bool {
-        let is_complete = |partition: &Partition| {
-            let table = partition.tables.get(&lookup.index);
-            partition.term == replica.term()
-                && table.is_some_and(|table| table.since.is_some() && table.layout == lookup.layout)
-        };
-        let has_table = self.partitions.lock().get(&replica.shard()).is_some_and(is_complete);
-        !has_table && lookup.layout.indexes.contains(&lookup.index) && self.cluster.is_here(replica)
+    /// Whether this node's replica is still in a term, and if so, whether it is sealed.
+    fn is_sealed_in(&self, shard: ShardId, term: Term) -> Option<bool> {
+        self.cluster
+            .host
+            .shard(shard)
+            .filter(|replica| replica.term() == term)
+            .map(|replica| replica.state().sealed)
     }
 
-    /// Discards those tables of a shard that fail a test.
-    pub(super) fn retain(&self, shard: ShardId, keeps: impl Fn(&Table) -> bool) {
-        if let Some(partition) = self.partitions.lock().get_mut(&shard) {
-            partition.tables.retain(|_, table| keeps(table));
+    /// Forgets idle sessions, and the tables that heirs have had since the last call to ask for.
+    pub(super) fn sweep_partitions(&self) {
+        let now = self.cluster.clock.monotonic();
+        self.partitions.lock().retain(|shard, partition| {
+            let is_sealed = self.is_sealed_in(*shard, partition.term);
+            let is_former = is_sealed != Some(false);
+            let is_over = std::mem::replace(&mut partition.was_former, is_former) && is_former;
+            if partition.first_ballots.expire(now) || is_over {
+                partition.tables.clear();
+            }
+            // A sealed shard can be reopened in the same term.
+            !is_over || is_sealed.is_some()
+        });
+    }
+
+    /// Truncates tables until they fit into their quota: first those that only heirs need, and then the largest.
+    pub(super) fn make_room(&self) {
+        while self.table_memory.is_exceeded() {
+            let mut partitions = self.partitions.lock();
+            let tables = partitions.iter_mut().flat_map(|(shard, partition)| {
+                let is_former = self.is_sealed_in(*shard, partition.term) != Some(false);
+                partition.tables.values_mut().map(move |table| (is_former, *shard, table))
+            });
+            let filled = tables.filter(|(_, _, table)| table.count() > 0);
+            let Some((is_former, shard, table)) =
+                filled.max_by_key(|(is_former, _, table)| (*is_former, table.count()))
+            else {
+                return;
+            };
+            if !is_former && table.records_all() {
+                tracing::warn!(
+                    %shard,
+                    "The key directory has no memory for some keys of an index, so operations by these keys ask all shards. \
+                     Add nodes, or start this one with a larger --request-memory"
+                );
+            }
+            table.shed();
         }
     }
 
     /// Notes a writer that does not know yet that the cluster has a directory. It asks every shard, so its directory shards too.
     pub(crate) fn note_unregistered(&self, shard: ShardId) {
-        self.retain(shard, |_| false);
+        if let Some(partition) = self.partitions.lock().get_mut(&shard) {
+            partition.tables.clear();
+        }
     }
 
     /// Called before a shard evaluates a probe. If another router has a grant, the prober's round may have begun before that was
@@ -206,13 +170,20 @@ impl Directory {
         };
         let (attempt, now) =
             (Attempt { session, txn, statements, router: ballot.boot }, self.cluster.clock.monotonic());
-        let met = self
-            .partitions
-            .lock()
-            .get_mut(&shard_ref.shard)
-            .and_then(|partition| partition.first_ballots.note_probe(&attempt, now));
+        let replica = self.cluster.shard_of(shard_ref)?;
+        let term = replica.term();
+        let exists = self.partitions.lock().get(&shard_ref.shard).is_some_and(|known| known.term == term);
+        // Any other table is opened later, and its build invalidates the fence of this probe.
+        if !exists && replica.transferred_from(term).is_none() {
+            return Ok(());
+        }
+        let met = {
+            let mut partition = self.partition(shard_ref, term)?;
+            let is_used = !partition.tables.is_empty() || !partition.first_ballots.is_empty();
+            is_used.then(|| partition.first_ballots.note_probe(&attempt, now)).flatten()
+        };
         if let Some(grant) = met {
-            self.cluster.shard_of(shard_ref)?.write_internal(ShardCommand::RenewFences).boxed().await?;
+            replica.write_internal(ShardCommand::RenewFences).boxed().await?;
             if let Some(partition) = self.partitions.lock().get_mut(&shard_ref.shard) {
                 partition.first_ballots.settle(session, grant);
             }

@@ -22,6 +22,7 @@ impl Writer {
         let statements = std::slice::from_ref(statement);
         let context = WriteContext {
             found,
+            placed: self.placed(statements, &|_| 0),
             ..WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, statements)
         };
         let projection = statement.target().map(|target| target.parse_projection(&context.variables));

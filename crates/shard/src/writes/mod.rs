@@ -12,6 +12,7 @@ pub mod expire;
 mod find_and_modify;
 mod lock_wait;
 mod prepare;
+mod results;
 mod run;
 pub mod searched;
 mod seek;

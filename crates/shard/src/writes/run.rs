@@ -145,6 +145,7 @@ impl Writer {
             statements: statements.into(),
             ordered: true,
             fence: None,
+            placed: std::collections::BTreeMap::new(),
             tentative: None,
             failed_move: None,
             variables: context.variables.clone(),

@@ -6,13 +6,14 @@
 //! majority.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
 use base::{Code, Error, Namespace, Reservation, Result};
 use catalog::IndexState;
-use cluster::command::{Found, StatementCount, WriteCommand, WriteReply, WriteStatement};
+use cluster::command::{Found, WriteCommand, WriteReply, WriteStatement};
 use cluster::resolve::ShardRef;
 use cluster::retry::{ends_command, is_refusal};
 use cluster::{Cluster, OperationContext, ShardHandle};
@@ -20,9 +21,10 @@ use document::{Collation, Variables};
 use futures::FutureExt;
 use query::evaluate::{
     Candidates, Outcome, PreparedChanges, ReturnDocument, ShardCommand, ShardReply, Statement,
-    StatementResult, WriteOp, WriteRequest, sum_outcomes,
+    StatementResult, WriteOp, WriteRequest,
 };
 use query::read::{ReadRequest, ReadSpec};
+use replica::bugs::Bug;
 
 use super::admission::BULK_DOCUMENTS;
 use super::searched::{Equalities, Searched, candidates};
@@ -55,6 +57,8 @@ pub struct WriteContext<'a> {
     pub(crate) is_begun: AtomicBool,
     /// For a single-document write without the shard key: the result of the coordinator's search in all shards.
     pub(crate) found: Option<&'a Found>,
+    /// See `WriteRequest::placed`.
+    pub(crate) placed: BTreeMap<i32, u64>,
     /// See `UpdateStatement::failed_move`.
     pub(crate) failed_move: Option<Code>,
     /// The memory of the keys of the documents that a statement has found.
@@ -63,7 +67,7 @@ pub struct WriteContext<'a> {
 
 /// A parsed statement.
 pub struct Prepared {
-    index: usize,
+    pub(super) index: usize,
     pub(crate) statement_id: i32,
     /// Bytes of its document or its filter.
     pub bytes: usize,
@@ -108,6 +112,7 @@ impl<'a> WriteContext<'a> {
             shard_ref,
             is_begun: AtomicBool::new(false),
             found: None,
+            placed: BTreeMap::new(),
             failed_move: match statements {
                 [WriteStatement::Update(only)] => only.failed_move.map(Code),
                 _ => None,
@@ -139,7 +144,8 @@ impl Writer {
             WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, &command.statements);
         // The first error aborts a transaction.
         let ordered = command.ordered || cx.at.writes().is_some() && command.tolerance.is_none();
-        let context = WriteContext { ordered, counts: command.counts, found, ..context };
+        let placed = self.placed(&command.statements, &|at| command.statement_id(at));
+        let context = WriteContext { ordered, counts: command.counts, found, placed, ..context };
         let shares_searches = command.statements.len() > 1 && found.is_none() && cx.at.writes().is_none();
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
             let ids = (index, command.statement_id(index));
@@ -151,6 +157,19 @@ impl Writer {
             Ok(prepared)
         });
         self.run(&context, prepared).await
+    }
+
+    /// The hashes of the statements that have come to this shard by a placement key, by their ids.
+    pub(crate) fn placed(
+        &self,
+        statements: &[WriteStatement],
+        id_at: &dyn Fn(usize) -> i32,
+    ) -> BTreeMap<i32, u64> {
+        let hash = |(at, statement): (usize, &WriteStatement)| {
+            statement.target()?.placed.as_ref()?.first().map(|hash| (id_at(at), *hash))
+        };
+        let placed = statements.iter().enumerate().filter_map(hash);
+        placed.filter(|_| !self.cluster.has_bug(Bug::HomeIgnoresStrays)).collect()
     }
 
     /// Executes statements for one document each, whose documents were searched in all shards. Fails with `WriteConflict` if one of
@@ -578,6 +597,10 @@ impl Writer {
             namespace: context.namespace.clone(),
             epoch: shard_ref.since,
             session: context.cx.retry_identity(),
+            placed: statements
+                .iter()
+                .filter_map(|own| Some((own.stmt_id, *context.placed.get(&own.stmt_id)?)))
+                .collect(),
             statements,
             ordered: context.ordered,
             fence: context.found.and_then(|found| found.fence),
@@ -676,7 +699,7 @@ pub enum Progress {
 }
 
 impl Progress {
-    fn after_error(ordered: bool) -> Progress {
+    pub(super) fn after_error(ordered: bool) -> Progress {
         if ordered { Progress::Stop } else { Progress::Continue }
     }
 
@@ -729,71 +752,4 @@ fn nothing_matched(statements: &[Statement]) -> Vec<StatementResult> {
     let result =
         |(statement, sent): (usize, &Statement)| StatementResult::unchanged(statement, Ok(outcome(&sent.op)));
     statements.iter().enumerate().map(result).collect()
-}
-
-impl WriteContext<'_> {
-    /// The result of a statement after another one of its requests. Outside of transactions, the shard has added the counts of the
-    /// earlier ones from its retry record.
-    fn add_up(&self, earlier: Option<StatementResult>, result: StatementResult) -> StatementResult {
-        match earlier.filter(|_| self.cx.at.writes().is_some()).map(|earlier| earlier.outcome) {
-            Some(Ok(earlier)) => {
-                StatementResult { outcome: result.outcome.map(|last| sum_outcomes(earlier, last)), ..result }
-            }
-            _ => result,
-        }
-    }
-
-    /// Adds the result of a statement that was sent with others to the reply.
-    pub fn report(&self, reply: &mut WriteReply, statement: &Prepared, result: StatementResult) -> Progress {
-        match self.collect(reply, statement.index, Some(statement.statement_id), result) {
-            true => Progress::after_error(self.ordered),
-            false => Progress::Continue,
-        }
-    }
-
-    /// Adds a statement's result to the reply. Returns whether the statement failed.
-    fn collect(
-        &self,
-        reply: &mut WriteReply,
-        at: usize,
-        stmt_id: Option<i32>,
-        result: StatementResult,
-    ) -> bool {
-        let (n, n_modified) = (reply.n, reply.n_modified);
-        let failed = collect(reply, at, stmt_id, result);
-        if self.counts && !failed {
-            let count = StatementCount { at, n: reply.n - n, n_modified: reply.n_modified - n_modified };
-            reply.counts.push(count);
-        }
-        failed
-    }
-}
-
-/// Adds a statement's result to the reply. Returns whether the statement failed.
-fn collect(reply: &mut WriteReply, index: usize, stmt_id: Option<i32>, result: StatementResult) -> bool {
-    if result.repeated {
-        reply.retried_statement_ids.extend(stmt_id);
-    }
-    match result.outcome {
-        Ok(Outcome::Inserted) => reply.n += 1,
-        Ok(Outcome::Updated { matched, modified, upserted, .. }) => {
-            reply.n += matched + u64::from(upserted.is_some());
-            reply.n_modified += modified;
-            reply.upserted.extend(upserted.map(|id| (index, id)));
-        }
-        Ok(Outcome::Deleted { deleted, .. }) => reply.n += deleted,
-        Ok(Outcome::LostCandidate) => {
-            reply.write_errors.push((index, upsert_collision()));
-            return true;
-        }
-        Ok(Outcome::Refused(code)) => {
-            reply.write_errors.push((index, query::evaluate::earlier_refusal(code)));
-            return true;
-        }
-        Err(error) => {
-            reply.write_errors.push((index, error));
-            return true;
-        }
-    }
-    false
 }

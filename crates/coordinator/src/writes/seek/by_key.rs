@@ -38,11 +38,12 @@ impl Seeker {
         cx: &OperationContext,
         route: &Route,
     ) -> Option<MutexGuard<'_, ()>> {
-        let shard = route.record.shard_map.owner(0).shard;
+        (route.looks_up && has_many_shards(&route.record) && cx.at.writes().is_none()).then_some(())?;
+        let shard = route.record.shard_map.shards.iter().max_by_key(|placement| placement.since)?.shard;
         let must_probe = || self.first_fence(self.fences.now(), shard).is_none();
-        if !(route.looks_up && has_many_shards(&route.record) && cx.at.writes().is_none() && must_probe()) {
-            return None;
-        }
+        must_probe().then_some(())?;
+        // This waits for a short build of the directory, whose barriers would invalidate the fences again.
+        self.dispatcher.look_up(cx, route, Intent::Read).await;
         let wait = cx.at_most(LINE_WAIT, self.cluster.clock.monotonic());
         Box::pin(tokio::time::timeout(wait, self.line.lock())).await.ok().filter(|_| must_probe())
     }

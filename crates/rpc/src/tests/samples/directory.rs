@@ -1,17 +1,20 @@
 //! Samples of the messages of the key directory.
 
 use base::cbor::COUNTER_MAX;
-use base::{BootId, Epoch, IndexId, RequestId, SessionId};
+use base::{BootId, Epoch, IndexId, NodeId, RequestId, SessionId, ShardId, Term};
+use document::HashRange;
+use replica::pace::Priority;
 use router::peer::{
-    Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing, Operation,
-    OperationReply,
+    Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing, Location,
+    Operation, OperationReply, PeerReply, PeerRequest, Predecessor, TablePage, TableRequest,
 };
 
 use super::key;
 
 const SESSION: SessionId = SessionId([9; 16]);
+const LOCATION: Location = Location { shard: ShardId(4), hashes: HashRange::WHOLE };
 
-pub(super) fn operations() -> [Operation; 7] {
+pub(super) fn operations() -> [Operation; 8] {
     let index = IndexId(3);
     let layout = || Layout { shards: Epoch(COUNTER_MAX), indexes: vec![index, IndexId(0)] };
     let lookup = |intent| {
@@ -24,8 +27,14 @@ pub(super) fn operations() -> [Operation; 7] {
         lookup(Intent::Claim(attempt)),
         DirectoryCommand::Revoke(layout()),
         DirectoryCommand::Barrier,
-        DirectoryCommand::Keys { index, ranges: vec![(5, u64::MAX)], from: key() },
+        DirectoryCommand::Keys {
+            index,
+            ranges: vec![(5, u64::MAX)],
+            from: key(),
+            priority: Some(Priority::Growth),
+        },
         DirectoryCommand::Sessions(key()),
+        DirectoryCommand::Succeed(Predecessor { location: LOCATION, term: Term(6), node: NodeId(2) }),
     ];
     commands.map(Operation::Directory)
 }
@@ -41,4 +50,24 @@ pub(super) fn replies() -> [OperationReply; 4] {
         DirectoryReply::Page(page),
     ];
     replies.map(OperationReply::Directory)
+}
+
+pub(super) fn table_request() -> PeerRequest {
+    PeerRequest::DirectoryTable(Box::new(TableRequest {
+        shard: LOCATION.shard,
+        term: Term(6),
+        index: IndexId(3),
+        indexes: vec![IndexId(3)],
+        hashes: Some(LOCATION.hashes),
+        sessions_after: Some(SESSION),
+    }))
+}
+
+pub(super) fn table_page() -> PeerReply {
+    PeerReply::DirectoryTable(Some(Box::new(TablePage {
+        keys: vec![(LOCATION, vec![0, 1 << 40])],
+        rest: Some(1 << 41),
+        unknown_from: Some(1 << 63),
+        sessions: vec![(SESSION, 4)],
+    })))
 }

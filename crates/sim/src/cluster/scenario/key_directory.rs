@@ -79,8 +79,14 @@ impl Hall<'_> {
         Ok(())
     }
 
+    /// The primary in between gets no lookup, so it has no table to hand over.
+    async fn lose_table(&self) -> Outcome {
+        self.fixture.move_primary(HALVES, 0, ANCHOR_NODE).await?;
+        self.fixture.move_primary(HALVES, 0, FIRST_NODE).await
+    }
+
     async fn rebuild(&self) -> Outcome {
-        self.fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
+        self.lose_table().await?;
         self.await_table().await
     }
 
@@ -121,7 +127,28 @@ pub(super) async fn a_key_is_registered_between_two_terms_of_its_directory_shard
     fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
     hall.insert(hall.right).await?;
     fixture.move_primary(HALVES, 0, PARTICIPANT_NODE).await?;
-    expect("the inserted duplicates", hall.insert(hall.left).await?, 0)
+    expect("the inserted duplicates", hall.insert(hall.left).await?, 0)?;
+
+    // The last primary's predecessor has only the table of an older term.
+    let other = Hall { seat: seats().nth(2).ok_or("no seat")?, ..hall };
+    hall.await_table().await?;
+    fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
+    hall.set(hall.right, doc! { "seat": other.seat }).await?;
+    fixture.move_primary(HALVES, 0, PARTICIPANT_NODE).await?;
+    fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
+    hall.await_table().await?;
+    expect("the duplicates after two transfers", other.insert(hall.left).await?, 0)?;
+
+    // The table is first inherited, then names the source, and then its target.
+    expect("the inserted documents", hall.insert(hall.left).await?, 1)?;
+    fixture.split(HALVES).await?;
+    for _ in 0..3 {
+        let taking =
+            update_statement(doc! { "side": hall.right }, doc! { "$set": { "seat": hall.seat } }, false);
+        expect("the duplicates after a split", fixture.write(HALVES, taking).await?.n_modified, 0)?;
+        sleep_ms(500).await;
+    }
+    Ok(())
 }
 
 pub(super) async fn a_snapshot_has_a_key_that_a_later_build_has_not_seen(fixture: &Fixture) -> Outcome {
@@ -150,16 +177,18 @@ pub(super) async fn a_build_meets_a_prepared_key(fixture: &Fixture) -> Outcome {
     transaction.write("later", increment()).await?;
     let gate = fixture.withhold_outcomes();
     transaction.commit().await?;
-    fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
+    hall.lose_table().await?;
     join!(hall.await_table(), open_after(gate, 1_000)).0?;
     hall.expect_found(OperationContext::default()).await
 }
 
-/// The new table does not name the shard with the retry record.
+/// Neither the new table nor its heir names the shard with the retry record.
 pub(super) async fn a_delete_is_retried_after_a_build(fixture: &Fixture) -> Outcome {
     let hall = Hall::occupied(fixture).await?;
     hall.delete_through(ROUTER).await?;
     hall.rebuild().await?;
+    fixture.move_primary(HALVES, 0, PARTICIPANT_NODE).await?;
+    hall.await_table().await?;
     hall.insert(hall.left).await?;
     hall.delete_through(OTHER_ROUTER).await?;
     fixture.expect(HALVES, &[0]).await

@@ -1,4 +1,4 @@
-//! Scenarios of placement keys (`docs/decisions/095-placement-keys.md`). Invariant: reads and cursors give what they give under `_id`.
+//! Scenarios of placement keys (`docs/decisions/095-placement-keys.md`). Invariant: reads, writes and cursors give what they give under `_id`.
 
 use std::collections::BTreeMap;
 
@@ -61,6 +61,20 @@ async fn check(fixture: &Fixture, cx: OperationContext, model: &Model) -> Outcom
     Ok(())
 }
 
+/// Writes by each user, with strays or without.
+async fn check_writes(fixture: &Fixture, model: &Model) -> Outcome {
+    for user in 0..USERS {
+        let counting = update_statement(doc! { "user": user }, doc! { "$inc": { "n": 1 } }, true);
+        let expected = model.values().filter(|users| users.contains(&user)).count() as u64;
+        expect(
+            &format!("the updated documents of user {user}"),
+            fixture.write(NOTES, counting).await?.n,
+            expected,
+        )?;
+    }
+    Ok(())
+}
+
 /// Gives a random document one or two other users.
 fn change(fixture: &Fixture, model: &mut Model) -> WriteStatement {
     let draw = |below: i32| fixture.world.pick(&Vec::from_iter(0..below));
@@ -90,7 +104,8 @@ pub(super) async fn strays_are_found_after_crashes_and_reshards(fixture: &Fixtur
 
         let mut reply = find(fixture, OperationContext::default(), ReadSpec::default(), Some(2)).await?;
         let mut seen = Vec::from_iter(ids(&reply));
-        fixture.split(NOTES).await?;
+        let (split, written) = futures::join!(fixture.split(NOTES), check_writes(fixture, &model));
+        split.and(written)?;
         check(fixture, OperationContext::default(), &model).await?;
         match world.chance(50) {
             true => place(fixture, "_id").await?,

@@ -1,0 +1,103 @@
+//! Writes whose filter gives the placement key one value (`docs/decisions/126-smooth-switches.md`).
+//!
+//! Every attempt at such a statement first goes to its *home shard*, the shard of the value. The home executes it like a write with a shard
+//! key, unless it has a note of strays. Only after that refusal does the router ask other shards.
+//!
+//! Always holds: a note is never removed. So after one refusal, the home executes no attempt at the statement without a ballot.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{Code, Result, ShardId};
+use cluster::OperationContext;
+use cluster::command::{WriteCommand, WriteReply, WriteStatement};
+use cluster::context::plan_statistics::PlanStage;
+use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::ShardRef;
+use cluster::retry::is_refusal;
+use shard::client::{ShardCall, unexpected};
+
+use super::reply::{merge, not_as_refused};
+use crate::dispatch::Dispatcher;
+use crate::route::Request;
+use crate::route::writes::home_of;
+
+/// Sends the statements at these positions to their homes, all at once. Leaves those that have none, or that it has refused.
+pub(super) async fn send_home(
+    dispatcher: &Dispatcher,
+    cx: &OperationContext,
+    command: &WriteCommand,
+    statements: &mut Vec<(usize, Request)>,
+    reply: &mut WriteReply,
+) -> Result<()> {
+    let mut parts = BTreeMap::<ShardId, (ShardRef, Vec<usize>, Vec<u64>)>::new();
+    for (at, request) in statements.iter_mut() {
+        // Such an upsert inserts only after it has matched nothing, and may do so elsewhere.
+        let is_later = command.statements.get(*at).is_some_and(|own| own.is_multi() && own.may_insert());
+        if let Some((home, hash)) = home_of(request, &dispatcher.topology(cx)).filter(|_| !is_later) {
+            let (_, positions, hashes) = parts.entry(home.shard).or_insert((home, Vec::new(), Vec::new()));
+            positions.push(*at);
+            hashes.push(hash);
+            request.home = None;
+        }
+    }
+    let mut calls = Vec::with_capacity(parts.len());
+    for (home, positions, hashes) in parts.values() {
+        let mut part = command.part(positions);
+        part.statements.iter_mut().zip(hashes).for_each(|(statement, hash)| mark(statement, *hash));
+        calls.push(ShardCall::new(home.clone(), Operation::Write(part)));
+    }
+    let (answers, mut done, mut failed) =
+        (dispatcher.client.attempt_all(cx, calls).await, BTreeSet::new(), None);
+    for ((_, positions, _), answer) in parts.into_values().zip(answers) {
+        match answer {
+            Ok((_, OperationReply::Write(mut part))) => {
+                done.extend(positions.iter().copied());
+                let refused = part.write_errors.extract_if(.., |(_, error)| error.code == Code::HAS_STRAYS);
+                for at in refused.filter_map(|(at, _)| positions.get(at)) {
+                    done.remove(at);
+                    note_strays(cx);
+                }
+                merge(reply, part, &positions);
+            }
+            Ok((_, other)) => return Err(unexpected(&other)),
+            // An error after which something may have been executed takes precedence over a refusal.
+            Err(error) => failed = failed.filter(|known| !is_refusal(known)).or(Some(error)),
+        }
+    }
+    statements.retain(|(at, _)| !done.contains(at));
+    failed.map_or(Ok(()), |error| Err(not_as_refused(error, reply)))
+}
+
+/// The same for a `findAndModify`. `None` if other shards must be asked.
+pub(super) async fn find_and_modify(
+    dispatcher: &Dispatcher,
+    cx: &OperationContext,
+    request: &Request,
+    write: &Operation,
+) -> Result<Option<OperationReply>> {
+    let (Some((home, hash)), Operation::FindAndModify(command)) =
+        (home_of(request, &dispatcher.topology(cx)), write)
+    else {
+        return Ok(None);
+    };
+    let mut command = command.clone();
+    mark(&mut command.statement, hash);
+    match dispatcher.client.attempt(cx, &home, Operation::FindAndModify(command)).await {
+        Err(error) if error.code == Code::HAS_STRAYS => {
+            note_strays(cx);
+            Ok(None)
+        }
+        done => done.map(Some),
+    }
+}
+
+fn mark(statement: &mut WriteStatement, hash: u64) {
+    if let Some(target) = statement.target_mut() {
+        target.placed = Some(vec![hash]);
+    }
+}
+
+/// The choice of keys counts what such a write has cost.
+fn note_strays(cx: &OperationContext) {
+    cx.offload.record(|plans| plans.add_stage(PlanStage::Strays));
+}

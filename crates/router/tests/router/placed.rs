@@ -1,0 +1,98 @@
+//! Writes and joins by a placement key: which shards they reach, and that strays and retries do not change their results.
+
+use base::SessionId;
+use bson::doc;
+use router::command::{UpdateStatement, WriteCommand, WriteStatement};
+use router::{
+    KeyRequest, OperationContext, ShardSelector, ShardingBackend, TransactionBackend, WriteBackend,
+};
+
+use crate::directory::reached;
+use crate::support::{Node, one, set, set_all, things, updating};
+
+/// Ten users with two documents each, in six shards.
+async fn placed() -> Node {
+    let node = Node::new().await;
+    node.insert((0..20).map(|id| doc! { "_id": id, "user": id % 10 })).await;
+    node.router.set_shard_count(&node.cx, &things(), 6_u32.into()).await.expect("splits");
+    let path = Some("user".to_owned());
+    let request =
+        KeyRequest { namespace: things(), path, reason: String::new(), is_pinned: true, judged: None };
+    node.router.choose_key(&node.cx, request).await.expect("places");
+    node
+}
+
+fn counting(user: i32) -> UpdateStatement {
+    set(doc! { "user": user }, doc! { "$inc": { "n": 1 } })
+}
+
+fn counting_all(user: i32) -> WriteStatement {
+    updating(set_all(doc! { "user": user }, doc! { "$inc": { "n": 1 } }))
+}
+
+fn deletion(user: i32) -> WriteStatement {
+    WriteStatement::Delete(Box::new(one(doc! { "user": user })))
+}
+
+/// Gives a user the documents 12 to 19, most of which become strays.
+fn giving(user: i32) -> WriteStatement {
+    updating(set_all(doc! { "_id": { "$gte": 12 } }, doc! { "$set": { "user": user } }))
+}
+
+#[tokio::test]
+async fn writes_and_joins_reach_only_the_shards_of_their_values() {
+    let node = placed().await;
+    let upsert = updating(UpdateStatement { upsert: true, ..counting(77) });
+    for (statement, n) in [
+        (updating(counting(1)), 1),
+        (updating(counting(-1)), 0),
+        (upsert, 1),
+        (counting_all(2), 2),
+        (deletion(3), 1),
+    ] {
+        let write = async { assert_eq!(node.write(vec![statement.clone()]).await.n, n) };
+        assert_eq!(reached(&node, write).await, 1, "{statement:?}");
+    }
+    node.insert_into("people", [4, 5, 6].map(|id| doc! { "_id": id })).await;
+    let join =
+        doc! { "$lookup": { "from": "things", "localField": "_id", "foreignField": "user", "as": "own" } };
+    let people = doc! { "$unionWith": { "coll": "people", "pipeline": [join, { "$unwind": "$own" }] } };
+    let rows = async || node.aggregate(vec![doc! { "$match": { "user": 4 } }, people.clone()]).await.len();
+    assert!(reached(&node, async { assert_eq!(rows().await, 2 + 6) }).await <= 3);
+    node.write(vec![giving(5)]).await;
+    assert_eq!(rows().await, 1 + 11);
+}
+
+#[tokio::test]
+async fn a_retry_has_no_effect_after_strays_and_a_split() {
+    let node = placed().await;
+    node.write(vec![giving(50)]).await;
+    let cx = OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
+    let delete = async || {
+        let command =
+            WriteCommand { ordered: false, ..WriteCommand::new(things(), [0, 50, 60].map(deletion).into()) };
+        let reply = node.router.write(&cx, command).await.expect("writes");
+        assert_eq!((reply.n, reply.write_errors.len(), node.all(doc! {}).await.len()), (2, 0, 18));
+    };
+    delete().await;
+    for user in [0, 60] {
+        node.write(vec![giving(user)]).await;
+        delete().await;
+        node.router.split_shard(&node.cx, &things(), &ShardSelector::Hash(0), 2).await.expect("splits");
+        delete().await;
+    }
+    assert_eq!(node.write(vec![counting_all(60)]).await.n, 7);
+}
+
+#[tokio::test]
+async fn a_transaction_writes_its_own_strays_and_earlier_ones() {
+    let node = placed().await;
+    for (number, statements, n) in
+        [(1, vec![giving(0), counting_all(0)], 8 + 10), (2, vec![counting_all(0)], 10)]
+    {
+        let (cx, reply) = node.begin(number, statements).await;
+        assert_eq!(reply.n, n);
+        node.router.commit_transaction(&cx, None).await.expect("commits");
+    }
+    assert_eq!(node.all(doc! { "n": 2 }).await.len(), 10);
+}
