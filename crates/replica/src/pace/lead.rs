@@ -1,10 +1,10 @@
 //! Keeps the copy of a shard ahead of the shard's writers, so that a reshard ends (`docs/decisions/124-splits-side-by-side.md`).
 //!
 //! The copy must handle a multiple of the documents that are written meanwhile. While it does not, its task is urgent. If that is not
-//! enough, it builds up a lag in seconds, and each written document waits (`throttle`). The wait grows with the square of the lag, so
-//! the lag stops growing where the writers, however many, have the rate that the copy allows.
+//! enough, it builds up a debt of documents, and each written document waits (`throttle`). The wait grows with the square of the debt, so
+//! the debt stops growing where the writers, however many, have the rate that the copy allows.
 //!
-//! Always holds: writers wait only after the copy has been too slow for [`LAG_S_FREE`].
+//! Always holds: writers wait only after the copy has been too slow for [`GRACE_S`].
 
 use base::ShardId;
 use tokio::time::Instant;
@@ -19,9 +19,13 @@ const SCAN_LEAD: f64 = 3.0;
 const FOLLOW_LEAD: f64 = 1.5;
 /// Rates are means over about so many seconds.
 const MEAN_S: f64 = 1.0;
-/// The lag that delays no writer, and the further lag at which a single writer would have just the allowed rate.
-const LAG_S_FREE: f64 = 2.0;
-const LAG_S_UNIT: f64 = 2.0;
+/// An urgent copy gets so many seconds to gain its lead.
+const GRACE_S: f64 = 2.0;
+/// With a debt of so many seconds of the copy, a single writer has just the allowed rate.
+const DEBT_UNIT_S: f64 = 2.0;
+/// A step counts as at most so many times as long as the one before, or as a short one. So one pause of the copy does not stop the writers.
+const STEP_RISE_MAX: f64 = 4.0;
+const SHORT_STEP_S: f64 = 0.125;
 /// Once the copy has caught up, a delay fades over so many seconds. Otherwise writers would run away again just before the seal.
 const FADE_S: f64 = 10.0;
 
@@ -30,13 +34,16 @@ pub struct CopyLead {
     task: Task,
     shard: ShardId,
     batches: f64,
-    /// When the copy last made progress.
+    /// When the copy last made progress, and how long that step counts.
     sampled: Instant,
+    step_s: f64,
     /// Sums in which older samples fade.
     seconds: f64,
     copied: f64,
     written: f64,
-    lag_s: f64,
+    /// For how long the copy has been too slow, and the documents that it has fallen short by since its grace.
+    slow_s: f64,
+    debt: f64,
     /// The wait for each document.
     delay_s: f64,
     /// When the copy was last too slow.
@@ -55,10 +62,12 @@ impl CopyLead {
             shard,
             batches: batches as f64,
             sampled: Instant::now(),
+            step_s: 0.0,
             seconds: 0.0,
             copied: 0.0,
             written: 0.0,
-            lag_s: 0.0,
+            slow_s: 0.0,
+            debt: 0.0,
             delay_s: 0.0,
             outrun: None,
             has_caught_up: false,
@@ -77,7 +86,7 @@ impl CopyLead {
     /// Notes the changes of documents that were sent since the last call, and whether so few are left that the shard can be sealed.
     pub fn followed(&mut self, documents: usize, is_caught_up: bool) {
         if !self.with_throttle(|throttle| std::mem::replace(&mut throttle.is_following, true)) {
-            (self.lag_s, self.batches) = (0.0, 1.0);
+            (self.slow_s, self.debt, self.batches) = (0.0, 0.0, 1.0);
         }
         // The seal may come at any time now, and clients wait for what is left then.
         self.has_caught_up |= is_caught_up;
@@ -90,20 +99,28 @@ impl CopyLead {
         let now = Instant::now();
         let elapsed = now - std::mem::replace(&mut self.sampled, now);
         let written = self.with_throttle(|throttle| std::mem::take(&mut throttle.written));
-        let (elapsed_s, kept) = (elapsed.as_secs_f64(), MEAN_S / (MEAN_S + elapsed.as_secs_f64()));
-        self.seconds = self.seconds * kept + elapsed_s;
+        let step_s = elapsed.as_secs_f64().min(STEP_RISE_MAX * self.step_s.max(SHORT_STEP_S));
+        let part = if elapsed.is_zero() { 1.0 } else { step_s / elapsed.as_secs_f64() };
+        let (written, kept) = (written as f64 * part, MEAN_S / (MEAN_S + step_s));
+        (self.step_s, self.seconds) = (step_s, self.seconds * kept + step_s);
         self.copied = (self.copied * kept + copied as f64).max(1.0);
-        self.written = self.written * kept + written as f64;
-        let excess = (lead * self.written / self.copied - 1.0).min(1.0);
-        self.lag_s = match is_caught_up || elapsed >= STALL {
-            true => 0.0,
-            false => (self.lag_s + excess * elapsed_s.min(MEAN_S)).max(0.0),
-        };
-        let units = (self.lag_s - LAG_S_FREE).max(0.0) / LAG_S_UNIT;
-        let fading_s = if self.has_caught_up { self.delay_s * FADE_S / (FADE_S + elapsed_s) } else { 0.0 };
-        self.delay_s = fading_s.max(units * units * lead * self.seconds / self.copied);
+        self.written = self.written * kept + written;
+        if is_caught_up {
+            (self.slow_s, self.debt) = (0.0, 0.0);
+        } else if self.slow_s >= GRACE_S {
+            // Not from the means: they follow late, and the delay would overshoot.
+            self.debt = (self.debt + lead * written - copied as f64).max(0.0);
+        }
+        if !is_caught_up {
+            let is_slow = self.debt > 0.0 || lead * self.written > self.copied;
+            self.slow_s = (self.slow_s + if is_slow { step_s } else { -step_s }).clamp(0.0, 2.0 * GRACE_S);
+        }
+        let document_s = self.seconds / self.copied;
+        let units = self.debt * document_s / DEBT_UNIT_S;
+        let fading_s = if self.has_caught_up { self.delay_s * FADE_S / (FADE_S + step_s) } else { 0.0 };
+        self.delay_s = fading_s.max(units * units * lead * document_s);
         self.with_throttle(|throttle| throttle.delay = Some((self.delay_s, now)));
-        let is_outrun = self.batches * lead * self.written > self.copied || self.lag_s > 0.0;
+        let is_outrun = self.batches * lead * self.written > self.copied || self.slow_s > 0.0;
         self.outrun = is_outrun.then_some(now).or(self.outrun);
         is_outrun
     }
