@@ -29,6 +29,10 @@ impl<K> Default for Running<K> {
 }
 
 impl<K: Ord + Clone> Running<K> {
+    pub(crate) fn count(&self) -> usize {
+        self.keys.lock().len()
+    }
+
     /// Adds tasks to the list. `None` if one of them is already running.
     pub(crate) fn begin(&self, keys: Vec<K>) -> Option<Guard<K>> {
         let mut running = self.keys.lock();

@@ -135,7 +135,7 @@ impl Build {
             state.clone(),
             &source_key,
             &hashes.ok_or_else(ended)?,
-            self.sort_space(&catalog),
+            SortSpace { memory_bytes: self.sort_bytes(), spill: cluster.spill },
         );
         drop(catalog);
         let keyspace =
@@ -165,18 +165,11 @@ impl Build {
         (target.builder_node() == Some(self.copies.cluster.node)).then_some(record.as_ref())
     }
 
-    fn sort_space(&self, catalog: &Catalog) -> SortSpace {
-        let cluster = &self.copies.cluster;
-        let targets = catalog
-            .active()
-            .filter_map(|record| record.reshard.as_ref())
-            .flat_map(|reshard| &reshard.targets);
-        let builds = targets.filter(|target| target.builder_node() == Some(cluster.node)).count();
-        let share = (NODE_SORT_BYTES / builds.max(1)).clamp(SORT_BYTES_MIN, SORT_BYTES_MAX);
-        SortSpace {
-            memory_bytes: if self.copies.has_tiny_pieces() { TINY_SORT_BYTES } else { share },
-            spill: cluster.spill,
-        }
+    /// Its share of the memory for sorts. Reshards of other collections may begin or end meanwhile.
+    fn sort_bytes(&self) -> usize {
+        let share =
+            (NODE_SORT_BYTES / self.copies.builds.running.count()).clamp(SORT_BYTES_MIN, SORT_BYTES_MAX);
+        if self.copies.has_tiny_pieces() { TINY_SORT_BYTES } else { share }
     }
 
     /// Fetches the pages of a source, one ahead of their use. Ends early if the build is no longer wanted, or the node stops.
@@ -240,6 +233,7 @@ impl Build {
             let SourcePage { page, priority } = pages[source].recv().await.ok_or_else(ended)?;
             priorities[source] = priority;
             self.task.set_priority(priorities.iter().copied().fold(priority, Priority::max));
+            output.builder.set_sort_memory(self.sort_bytes());
             (output, _) = self.step(output, move |builder| builder.add(source, page).map(Some)).await?;
         }
         let _merge = self.copies.builds.merges.acquire().await;

@@ -1,6 +1,6 @@
 //! An external merge sort of pairs by their keys, for everything of a target that does not arrive in order.
 //!
-//! Pairs collect in one buffer. A full buffer is sorted and becomes a run in a temporary file. At the end, the runs are merged.
+//! Pairs collect in one buffer. A full buffer is sorted and becomes a compressed run in a temporary file. At the end, the runs are merged.
 //!
 //! Always holds: each key is returned once, and the memory does not grow with the number of pairs. Pairs that fit the buffer never
 //! reach the disk.
@@ -11,10 +11,11 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use base::{Code, Error, Result, SpillArea, SpillFile};
 use bytes::{Buf, Bytes};
+use lz4_flex::block::{compress_prepend_size, decompress_size_prepended};
 use storage::KvBatch;
 use storage::kv::KeyHead;
 
-/// A run consists of records of about this size, each with many pairs.
+/// A run consists of records of about this size, each with many pairs and compressed by itself.
 const RECORD_BYTES: usize = 16 << 10;
 /// The most runs in one merge. Each takes the memory of a record and of its file's buffer.
 const RUNS_MAX: usize = 128;
@@ -48,6 +49,11 @@ impl Sorter {
         Sorter { space, buffer: Vec::new(), slots: Vec::new(), runs: VecDeque::new(), merge: None }
     }
 
+    /// Changes the size of the buffer, from the next pair on.
+    pub(super) fn set_memory(&mut self, bytes: usize) {
+        self.space.memory_bytes = bytes;
+    }
+
     /// Adds a pair. Fails with `OutOfDiskSpace` (14031) if the temporary files have no room.
     pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         let start = self.buffer.len();
@@ -69,10 +75,11 @@ impl Sorter {
             head.cmp(other).then_with(|| part(a[0], a[1]).cmp(part(b[0], b[1])))
         });
         let mut run = RunWriter::new(spill)?;
-        for (_, [key, value, end]) in self.slots.drain(..) {
+        for (_, [key, value, end]) in std::mem::take(&mut self.slots) {
             run.push(part(key, value), part(value, end))?;
         }
-        self.buffer.clear();
+        // The next run may have less memory.
+        self.buffer = Vec::new();
         self.runs.push_back(run.finish()?);
         Ok(())
     }
@@ -100,7 +107,6 @@ impl Sorter {
         if !self.slots.is_empty() {
             self.end_run(None)?;
         }
-        (self.buffer, self.slots) = (Vec::new(), Vec::new());
         let (count, longer) = match self.runs.len().saturating_sub(RUNS_MAX) {
             0 => (self.runs.len(), None),
             surplus => (RUNS_MAX.min(surplus + 1), Some(RunWriter::new(self.space.spill)?)),
@@ -144,7 +150,7 @@ impl RunWriter {
 
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if self.record.len() >= RECORD_BYTES {
-            self.file.append(&self.record)?;
+            self.file.append(&compress_prepend_size(&self.record))?;
             self.record.clear();
         }
         self.record
@@ -156,7 +162,7 @@ impl RunWriter {
 
     /// The run must have a pair.
     fn finish(mut self) -> Result<Box<dyn SpillFile>> {
-        self.file.append(&self.record)?;
+        self.file.append(&compress_prepend_size(&self.record))?;
         self.file.finish()?;
         Ok(self.file)
     }
@@ -179,14 +185,16 @@ struct RunReader {
 
 impl RunReader {
     fn read(&mut self, run: usize) -> Result<Option<Next>> {
+        let damaged = || Error::new(Code::INTERNAL_ERROR, "a temporary file of a reshard is damaged");
         if self.rest.is_empty() {
             let Some(record) = self.file.next_record()? else { return Ok(None) };
-            self.rest = record.into();
+            // The file has checked the record against its checksum.
+            self.rest = decompress_size_prepended(&record).map_err(|_| damaged())?.into();
         }
         let lengths =
             (self.rest.len() >= LENGTHS_BYTES).then(|| [(); 2].map(|()| self.rest.get_u32_le() as usize));
         let Some([key, value]) = lengths.filter(|[key, value]| key + value <= self.rest.len()) else {
-            return Err(Error::new(Code::INTERNAL_ERROR, "a temporary file of a reshard is damaged"));
+            return Err(damaged());
         };
         let (key, value) = (self.rest.split_to(key), self.rest.split_to(value));
         Ok(Some(Next { head: KeyHead::of(&key), key, run, value }))
@@ -255,5 +263,21 @@ mod tests {
             }
             assert!(returned == expected, "with {memory_bytes} bytes");
         }
+    }
+
+    #[test]
+    fn a_sort_that_must_share_its_memory_frees_it_and_compresses_the_run() {
+        let mut sorter = Sorter::new(SortSpace { memory_bytes: 1 << 20, spill: None });
+        for number in 0..2_000 {
+            sorter
+                .push(format!("a head that all keys share {number:05}").as_bytes(), b"value")
+                .expect("in memory");
+        }
+        let plain_bytes = sorter.buffer.len();
+        sorter.set_memory(1_000);
+        sorter.push(b"last", b"").expect("in memory");
+        assert!(sorter.buffer.capacity() + sorter.slots.capacity() < 1_000);
+        let records = std::iter::from_fn(|| sorter.runs[0].next_record().expect("in memory"));
+        assert!(records.map(|record| record.len()).sum::<usize>() < plain_bytes / 2);
     }
 }

@@ -87,6 +87,11 @@ impl TargetBuilder {
         }
     }
 
+    /// Changes [`SortSpace::memory_bytes`].
+    pub fn set_sort_memory(&mut self, bytes: usize) {
+        self.sorter.set_memory(bytes);
+    }
+
     /// The position of the source whose next page is needed. `None` after the last page of all.
     pub fn wanted(&self) -> Option<usize> {
         let open = self.inputs.iter().enumerate().filter(|(_, input)| !input.reached.all_scanned);
