@@ -54,6 +54,20 @@ fn nodes_with_moving_replicas_get_no_other_moves() {
 }
 
 #[test]
+fn unborn_targets_do_not_count_as_moves() {
+    let mut cluster = grown(8);
+    let record = cluster.catalog.active().next().expect("created");
+    let plan = crate::ReshardPlan::of_splits(record, &[(ShardId(100), 16)]);
+    let (collection, reshards_seen) = (record.id, record.reshards);
+    cluster.run(&Command::BeginReshard { collection, reshards_seen, plan });
+    let mut observed = cluster.observed();
+    let shards = cluster.catalog.active().flat_map(|record| record.kept_shards());
+    observed.unsettled.extend(shards.filter(|shard| shard.is_unborn()).map(|shard| shard.shard));
+    assert_eq!(observed.unsettled.len(), 16);
+    assert!(!super::Model::observed(&cluster.catalog, &observed).is_moving());
+}
+
+#[test]
 fn a_balancer_that_is_off_still_rebuilds_replicas_and_drains_nodes() {
     let mut cluster = grown(8);
     cluster.run(&Command::SetBalancer { enabled: false });

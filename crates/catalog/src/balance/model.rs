@@ -258,7 +258,8 @@ impl<'a> Model<'a> {
             self.nodes[primary].primaries += usize::from(!shard.is_pinned);
             self.nodes[primary].operations += load.operations_per_s;
         }
-        if is_moving {
+        // An unborn target is unsettled for as long as its reshard scans or is paused. Repairs and other moves must not wait for that.
+        if is_moving && !placement.is_unborn() {
             // The arriving replica is the newest one.
             let newest = placement.replicas.iter().max_by_key(|placed| placed.replica);
             let arriving = newest.and_then(|placed| at(&placed.node));

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use catalog::{Catalog, CollectionRecord, CollectionState, Command, ReshardStep, ShardPlacement};
 use cluster::peer::{PeerReply, PeerRequest, SourcePage, SourcePageRequest};
 use document::ShardKey;
-use futures::future::{Either, join_all, select};
+use futures::future::{Either, join, join_all, select};
 use query::copy::{SortSpace, TargetBuilder};
 use query::state::ShardState;
 use replica::SeedKeyspace;
@@ -40,6 +40,8 @@ const MERGES_MAX: usize = 4;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after no node of a source has answered as its primary.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a build looks for replicas of its target that are leaving.
+const MOVES_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The builds of this node, and what they share.
 pub(super) struct Builds {
@@ -147,9 +149,10 @@ impl Build {
             pages.push(receiver);
         }
         let writing = Box::pin(self.write(Box::new(Output { builder, keyspace, state }), pages));
-        let keyspace = match select(writing, Box::pin(join_all(fetches))).await {
+        let beside = Box::pin(join(join_all(fetches), self.follow_moves()));
+        let keyspace = match select(writing, beside).await {
             Either::Left((written, _)) => written?,
-            Either::Right((_, writing)) => writing.await?,
+            Either::Right(_) => return Err(ended()),
         };
         cluster.host.found_group(keyspace, cluster.node).await?;
         tracing::info!(shard = %self.target.shard, "a new shard was built from tables");
@@ -163,6 +166,37 @@ impl Build {
         let target =
             record.reshard.as_ref()?.targets.iter().find(|target| target.shard == self.target.shard)?;
         (target.builder_node() == Some(self.copies.cluster.node)).then_some(record.as_ref())
+    }
+
+    /// Ends the moves of the target's replicas, which would otherwise wait for its first leader. It must stop before the group is
+    /// founded. Returns when the build is no longer wanted.
+    async fn follow_moves(&self) -> Option<()> {
+        let (cluster, shard) = (&self.copies.cluster, self.target.shard);
+        loop {
+            tokio::time::sleep(MOVES_INTERVAL).await;
+            let catalog = cluster.catalog_copy();
+            let is_paused = self.record(&catalog)?.reshard.as_ref()?.paused;
+            let (_, target) = catalog.placement(shard)?;
+            for placed in &target.leaving {
+                let command = if Some(placed.replica) != target.builder {
+                    Command::ReplicaLeft { shard, replica: placed.replica, cancels_seen: target.cancels }
+                } else if is_paused {
+                    self.rebuild(catalog.possible_builders(target).next())
+                } else {
+                    // It keeps its work, and leaves after the birth.
+                    continue;
+                };
+                if let Err(error) = cluster.change_catalog(command).await {
+                    tracing::debug!(%error, "a replica of a new shard has not left yet");
+                }
+            }
+        }
+    }
+
+    /// The command that replaces the target.
+    fn rebuild(&self, builder: Option<NodeId>) -> Command {
+        let step = ReshardStep::Rebuild { target: self.target.shard, builder };
+        Command::StepReshard { collection: self.collection, reshard: self.reshard, step }
     }
 
     /// Its share of the memory for sorts. Reshards of other collections may begin or end meanwhile.
@@ -273,9 +307,7 @@ impl Build {
         let cluster = &self.copies.cluster;
         if error.code == Code::OUT_OF_DISK_SPACE {
             tracing::warn!(%error, "a new shard has no room to sort its indexes, and gets its documents through its Raft log");
-            let step = ReshardStep::Rebuild { target: self.target.shard, builder: None };
-            let command = Command::StepReshard { collection: self.collection, reshard: self.reshard, step };
-            return cluster.change_catalog(command).await.map(drop);
+            return cluster.change_catalog(self.rebuild(None)).await.map(drop);
         }
         // After the drop of an index, the sources accept documents that it refuses. The next build leaves that index out.
         let catalog = cluster.catalog_now().await?;

@@ -12,8 +12,10 @@ use router::peer::PeerRequest;
 use router::{ShardSelector, ShardingBackend};
 
 use super::Outcome;
-use super::fixture::{ANCHOR_NODE, Fixture, PARTICIPANT, expect, increment, insertion};
+use super::fixture::{ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, expect, increment, insertion};
+use crate::boot;
 use crate::cluster::client::namespace;
+use crate::cluster::{check, nodes};
 use crate::faults::{self, Ending};
 use crate::world::gates::{Effect, Gate};
 use crate::world::sleep_ms;
@@ -134,4 +136,32 @@ pub(super) async fn nodes_crash_at_any_time(fixture: &Fixture) -> Outcome {
     split.and(written)?;
     fixture.await_replicas().await?;
     fixture.expect(PARTICIPANT, &[4; DOCUMENTS]).await
+}
+
+/// The node builds one target and has replicas of the others. None of them has a group that could let it go.
+pub(super) async fn a_builder_is_drained_during_a_pause(fixture: &Fixture) -> Outcome {
+    prepare(fixture).await?;
+    let (world, pages) = (&fixture.world, hold_pages(fixture));
+    let pause = |paused| {
+        fixture.command(move |router, cx| async move {
+            router.pause_reshard(&cx, &namespace(PARTICIPANT), paused).await
+        })
+    };
+    let (split, drained) = join!(split(fixture), async move {
+        pages.reached().await;
+        pause(true).await?;
+        let machine = OTHER_ROUTER.get() + 1;
+        nodes::join_with(world, machine, boot::facts(machine)).await;
+        fixture.command(|router, _| async move { router.drain_node(ANCHOR_NODE).await }).await?;
+        let left = || {
+            let count = check::catalog(world).map(|catalog| catalog.replicas_on(ANCHOR_NODE).count());
+            (count != Some(0)).then(|| format!("the drained node has {count:?} replicas"))
+        };
+        check::await_none(60, left).await?;
+        drop(pages);
+        fixture.write(PARTICIPANT, increment()).await?;
+        pause(false).await
+    });
+    drained.and(split)?;
+    fixture.expect(PARTICIPANT, &[1; DOCUMENTS]).await
 }

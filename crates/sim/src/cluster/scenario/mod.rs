@@ -173,6 +173,7 @@ const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![
     births::the_source_gets_another_primary_during_its_scan,
     births::a_builder_stays_away,
     births::nodes_crash_at_any_time,
+    births::a_builder_is_drained_during_a_pause,
 ];
 
 const SERIES_SCENARIOS: &[(&str, Scenario)] =
