@@ -13,6 +13,7 @@
 //! Always holds: each target has committed the whole scan before it receives changes, and those in order. A source is complete in the catalog only after every
 //! target has committed all of its documents.
 
+mod birth_pace;
 mod build;
 mod delivery;
 mod feed;

@@ -184,6 +184,8 @@ pub(crate) fn check_entries(shard: &Shard) {
         built.apply(&rest);
     }
     built.forget();
+    let count = pairs(query::encoding::TAG_DOCUMENT).len() as u64;
+    assert_eq!(builder.rest_progress(), (count, count));
     assert_eq!(contents(&built), pairs(query::encoding::TAG_INDEX));
     assert_eq!(built.state().indexes, shard.state().indexes);
 }

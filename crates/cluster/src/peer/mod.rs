@@ -35,7 +35,7 @@ pub use self::directory::{
 };
 pub use self::failures::FailedWork;
 pub use self::health::{IndexOmissions, NodeReport, PrimaryReport, Quorum};
-pub use self::reshards::{SourcePage, SourcePageRequest};
+pub use self::reshards::{BirthProgressRequest, SourcePage, SourcePageRequest};
 pub use self::search::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
@@ -195,6 +195,9 @@ pub enum PeerRequest {
     /// Reads a source of a reshard for the builder of a target. Since the cluster's version 23.
     #[n(100)]
     SourcePage(#[n(0)] SourcePageRequest),
+    /// Asks how far the node is with the targets that it builds, after their scan. Since the cluster's version 23.
+    #[n(101)]
+    BirthProgress(#[n(0)] BirthProgressRequest),
     /// Brings the node's copy of the catalog up to date, and asks for its index. Since the cluster's version 21.
     #[n(91)]
     RefreshCatalog,
@@ -475,6 +478,9 @@ pub enum PeerReply {
     /// To `SourcePage`. `None` if the page is not ready yet.
     #[n(100)]
     SourcePage(#[n(0)] Option<Box<SourcePage>>),
+    /// To `BirthProgress`, in the order of its targets: the documents that the running sort or snapshots have passed together.
+    #[n(101)]
+    BirthProgress(#[n(0)] Vec<u64>),
     /// To `HoldTransaction` and `IsBuilding`.
     #[n(10)]
     Running(#[n(0)] bool),

@@ -38,3 +38,15 @@ pub struct SourcePage {
     #[n(1)]
     pub priority: Priority,
 }
+
+/// What the primary of a source asks the node of some builders, while clients insert.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct BirthProgressRequest {
+    /// The targets.
+    #[n(0)]
+    pub targets: Vec<ShardId>,
+    /// Whether the inserts outrun their sorts and snapshots.
+    #[n(1)]
+    pub is_urgent: bool,
+}

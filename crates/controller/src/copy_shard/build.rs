@@ -274,6 +274,8 @@ impl Build {
         let mut has_more = true;
         while has_more {
             (output, has_more) = self.step(output, TargetBuilder::rest).await?;
+            let (done, total) = output.builder.rest_progress();
+            self.task.set_progress(done, total);
         }
         Ok(output.keyspace)
     }

@@ -25,6 +25,7 @@ use replica::pace::{CopyLead, Kind, Task};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::birth_pace::BirthPace;
 use super::queues::Queues;
 use super::{Copier, ReshardCopies, TINY_PIECE_KEYS};
 use crate::background::PENDING_INTERVAL;
@@ -140,6 +141,7 @@ impl Copier<'_> {
     async fn scan_until_born(&mut self, feed: &Feed) -> Result<SeenChanges> {
         let (copy, mut seen) = (Arc::new(self.copy.clone()), SeenChanges::default());
         let (mut lead, mut next_review) = (self.lead(&feed.task), Instant::now());
+        let mut births = BirthPace::default();
         loop {
             self.follow_targets()?;
             if !self.reshard.targets.iter().any(ShardPlacement::is_unborn) {
@@ -147,6 +149,9 @@ impl Copier<'_> {
             }
             if Instant::now() >= next_review && self.replace_silent_builders().await {
                 next_review = Instant::now() + SILENCE_MAX;
+            }
+            if feed.queues.lock().is_scanned() {
+                births.follow(self.copies, &self.reshard, &mut lead).await;
             }
             let due = feed.queues.lock().due(Instant::now());
             match due {

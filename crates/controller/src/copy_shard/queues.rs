@@ -75,6 +75,11 @@ impl Queues {
         self.0.iter().filter(is_due).min_by_key(|queue| queue.starved_since.unwrap_or(now))?.end.clone()
     }
 
+    /// Whether no builder needs a further piece.
+    pub(super) fn is_scanned(&self) -> bool {
+        self.0.iter().all(|queue| queue.end.is_none())
+    }
+
     /// Adds the piece after a key to the queues that end there. Returns the bytes that they have taken.
     pub(super) fn push(&mut self, after: &Bytes, pairs: Vec<Pairs>, reached: &Reached) -> u64 {
         let mut bytes = 0;

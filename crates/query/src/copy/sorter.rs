@@ -42,11 +42,22 @@ pub(super) struct Sorter {
     runs: VecDeque<Box<dyn SpillFile>>,
     /// The running merge, with the run that it writes unless it is the last merge.
     merge: Option<(Merge, Option<RunWriter>)>,
+    /// Numbers of pairs.
+    added: usize,
+    returned: usize,
 }
 
 impl Sorter {
     pub(super) fn new(space: SortSpace) -> Sorter {
-        Sorter { space, buffer: Vec::new(), slots: Vec::new(), runs: VecDeque::new(), merge: None }
+        Sorter {
+            space,
+            buffer: Vec::new(),
+            slots: Vec::new(),
+            runs: VecDeque::new(),
+            merge: None,
+            added: 0,
+            returned: 0,
+        }
     }
 
     /// Changes the size of the buffer, from the next pair on.
@@ -56,6 +67,7 @@ impl Sorter {
 
     /// Adds a pair. Fails with `OutOfDiskSpace` (14031) if the temporary files have no room.
     pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.added += 1;
         let start = self.buffer.len();
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
@@ -91,6 +103,7 @@ impl Sorter {
         let pairs = merge.take(STEP_BYTES)?;
         let Some(mut longer) = longer else {
             self.merge = Some((merge, None));
+            self.returned += pairs.ops.len();
             return Ok((!pairs.is_empty()).then_some(pairs));
         };
         for op in &pairs.ops {
@@ -101,6 +114,11 @@ impl Sorter {
             false => self.merge = Some((merge, Some(longer))),
         }
         Ok(Some(KvBatch::default()))
+    }
+
+    /// The part of its pairs that it has returned.
+    pub(super) fn part_returned(&self) -> f64 {
+        self.returned as f64 / self.added.max(1) as f64
     }
 
     fn begin_merge(&mut self) -> Result<(Merge, Option<RunWriter>)> {

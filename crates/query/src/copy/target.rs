@@ -172,6 +172,11 @@ impl TargetBuilder {
         self.sorter.step()
     }
 
+    /// For about how many documents [`TargetBuilder::rest`] has returned the keys, and the number of all documents.
+    pub fn rest_progress(&self) -> (u64, u64) {
+        ((self.count.documents as f64 * self.sorter.part_returned()) as u64, self.count.documents)
+    }
+
     fn after_scans(&self, mut state: ShardState) -> ShardState {
         state.receiving.iter_mut().for_each(|source| source.reached.all_scanned = true);
         state.has_rich_entries = !state.indexes.is_empty();

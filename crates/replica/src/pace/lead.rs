@@ -77,10 +77,34 @@ impl CopyLead {
     /// Notes a piece of the scan.
     pub fn scanned(&mut self, documents: usize, is_last: bool) {
         let is_outrun = self.sample(documents, SCAN_LEAD, false);
+        if is_last {
+            // The sorts and snapshots may be slower, and the same debt would then stop the writers.
+            self.debt = 0.0;
+        }
         // The targets sort their indexes with the last priority.
         let is_urgent = is_outrun || is_last && self.outrun.is_some_and(|outrun| outrun.elapsed() < STALL);
         // An urgent scan would ignore the operator's ceiling.
         self.set_urgent(is_urgent && self.task.0.scheduler.limits().bytes_per_s_max.is_none());
+    }
+
+    /// Whether documents were written since the last progress, or their writers may be waiting.
+    pub fn has_writers(&self) -> bool {
+        self.slow_s > 0.0 || self.with_throttle(|throttle| throttle.written > 0)
+    }
+
+    /// Notes for how many documents the targets have sorted their indexes and sent their snapshots, after the scan. Returns whether
+    /// that work should be urgent.
+    pub fn built(&mut self, documents: usize) -> bool {
+        let is_outrun = if documents > 0 {
+            self.sample(documents, SCAN_LEAD, false)
+        } else {
+            // Slower writers would not help, but the snapshots may be waiting behind those of moves.
+            let written = self.with_throttle(|throttle| throttle.written) as f64;
+            self.slow_s > 0.0 || self.sampled.elapsed() >= STALL && SCAN_LEAD * written > self.copied
+        };
+        // After an urgent scan, each further insert would have to pass through the targets' Raft logs.
+        (is_outrun || self.task.priority() == Priority::Urgent)
+            && self.task.0.scheduler.limits().bytes_per_s_max.is_none()
     }
 
     /// Notes the changes of documents that were sent since the last call, and whether so few are left that the shard can be sealed.
@@ -216,6 +240,34 @@ mod tests {
                 false => drop(lead),
             }
             assert!(!is_delayed(SHARD).await);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn inserts_that_outrun_a_birth_hurry_it_and_wait_only_while_it_advances() {
+        for (built, is_hurried, is_delayed) in [(10_000, false, false), (100, true, true), (0, true, false)] {
+            let scheduler = Arc::new(Scheduler::default());
+            let mut lead = CopyLead::new(&scheduler.begin(Kind::Reshard, Some(SHARD)), SHARD, 1);
+            let [birth, other] =
+                [SHARD.next(), SHARD].map(|shard| scheduler.begin(Kind::SnapshotSent, Some(shard)));
+            let mut has_waited = false;
+            for _ in 0..60 {
+                let insert =
+                    scheduler.throttles().admit(SHARD, Written { documents: 1_000, inserted: 1_000 });
+                has_waited = tokio::time::timeout(STEP, insert).await.is_err();
+                sleep(STEP).await;
+                if lead.has_writers() && lead.built(built) {
+                    scheduler.hurry_target(SHARD.next(), STEP);
+                }
+            }
+            assert_eq!(
+                (birth.priority() == Priority::Urgent, has_waited),
+                (is_hurried, is_delayed),
+                "{built}"
+            );
+            assert_eq!(other.priority(), Priority::Growth);
+            sleep(STEP).await;
+            assert_eq!(birth.priority(), Priority::Growth);
         }
     }
 }

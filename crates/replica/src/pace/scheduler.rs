@@ -85,7 +85,9 @@ pub(super) struct Record {
     kind: Kind,
     shard: Option<ShardId>,
     pub(super) peer: Option<NodeId>,
-    pub(super) priority: Priority,
+    pub(super) own_priority: Priority,
+    /// See [`Scheduler::hurry_target`].
+    urgent_until: Option<Instant>,
     /// The CPU time of the current step.
     pub(super) computed: Duration,
     /// What is done, and the total.
@@ -96,6 +98,16 @@ pub(super) struct Record {
     bytes: Counter,
     time_account: Account,
     byte_account: Account,
+}
+
+impl Record {
+    pub(super) fn priority(&self) -> Priority {
+        if self.urgent_until.is_some_and(|until| Instant::now() < until) {
+            Priority::Urgent
+        } else {
+            self.own_priority
+        }
+    }
 }
 
 struct State {
@@ -164,7 +176,7 @@ impl Scheduler {
         let (state, now) = (self.state.lock(), Instant::now());
         let status = |task: &Record| TaskStatus {
             kind: task.kind,
-            priority: task.priority,
+            priority: task.priority(),
             shard: task.shard,
             peer: task.peer,
             bytes: task.bytes.value,
@@ -177,6 +189,15 @@ impl Scheduler {
             time_left: task.progress.as_ref().and_then(|(done, total)| done.time_to(*total, now)),
         };
         state.tasks.values().filter(|task| task.is_shown).map(status).collect()
+    }
+
+    /// Makes the running build and snapshots of a reshard's target urgent for a while. Any of its sources may ask for that.
+    pub fn hurry_target(&self, target: ShardId, duration: Duration) {
+        for task in self.state.lock().tasks.values_mut() {
+            if task.shard == Some(target) && matches!(task.kind, Kind::Reshard | Kind::SnapshotSent) {
+                task.urgent_until = Some(Instant::now() + duration);
+            }
+        }
     }
 
     /// What the tasks of a kind have done.
@@ -218,7 +239,8 @@ impl Scheduler {
             kind,
             shard,
             peer: None,
-            priority: kind.priority(),
+            own_priority: kind.priority(),
+            urgent_until: None,
             computed: Duration::ZERO,
             progress: None,
             is_shown: true,
@@ -243,17 +265,18 @@ impl Scheduler {
     pub(super) fn end_step(&self, id: TaskId, bytes: u64) {
         let state = &mut *self.current();
         let task = state.tasks.get_mut(&id).expect(LISTED);
+        let priority = task.priority();
         let cpu_s = std::mem::take(&mut task.computed).as_secs_f64();
         // Urgent work counts like that of clients: other tasks cannot have its time.
-        if task.priority != Priority::Urgent {
+        if priority != Priority::Urgent {
             state.counted_s += cpu_s;
         }
         let (price, rest_factor) =
-            if task.priority == Priority::Idle { (IDLE_PRICE, IDLE_REST_FACTOR) } else { (1.0, 0) };
+            if priority == Priority::Idle { (IDLE_PRICE, IDLE_REST_FACTOR) } else { (1.0, 0) };
         task.turn = state.now + (state.now - task.turn).min(STEP_MAX) * rest_factor;
-        state.time.charge(&mut task.time_account, task.priority, cpu_s * price);
+        state.time.charge(&mut task.time_account, priority, cpu_s * price);
         if task.kind.has_ceiling() && bytes > 0 {
-            state.bytes.charge(&mut task.byte_account, task.priority, bytes as f64);
+            state.bytes.charge(&mut task.byte_account, priority, bytes as f64);
         }
         task.bytes.set(task.bytes.value + bytes, state.now);
         state.totals.entry(task.kind).or_default().bytes += bytes;
@@ -266,7 +289,7 @@ impl Scheduler {
         let wait_s = state.time.wait_s(&task.time_account).max(state.bytes.wait_s(&task.byte_account));
         let pause = Duration::try_from_secs_f64(wait_s)
             .map_or(PERIOD, |wait| wait.max(task.turn - state.now).min(PERIOD));
-        if pause < WAIT_MIN || task.priority == Priority::Urgent {
+        if pause < WAIT_MIN || task.priority() == Priority::Urgent {
             task.turn = state.now;
             return None;
         }

@@ -102,12 +102,12 @@ impl Task {
 
     /// Changes the priority from the next step on. [`Priority::Urgent`] also ends the current pause.
     pub fn set_priority(&self, priority: Priority) {
-        self.with(|task| task.priority = priority);
+        self.with(|task| task.own_priority = priority);
     }
 
     /// Its current priority.
     pub fn priority(&self) -> Priority {
-        self.with(|task| task.priority)
+        self.with(|task| task.priority())
     }
 
     /// Takes a task that has ended out of the status.

@@ -109,6 +109,9 @@ impl Router {
                 PeerRequest::DirectoryTable(request) => {
                     Ok(PeerReply::DirectoryTable(self.shards.directory.hand_over(&request).map(Box::new)))
                 }
+                PeerRequest::BirthProgress(request) => Ok(PeerReply::BirthProgress(
+                    self.controller.reshard_copies.birth_progress(&request).await,
+                )),
                 PeerRequest::IsBuilding(shard) => {
                     Ok(PeerReply::Running(self.cluster.is_building_here(shard)))
                 }

@@ -546,6 +546,8 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::WallClock);
     requests.push(directory::table_request());
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
+    let births = router::peer::BirthProgressRequest { targets: vec![ShardId(3)], is_urgent: true };
+    requests.push(PeerRequest::BirthProgress(births));
     requests.push(PeerRequest::SourcePage(router::peer::SourcePageRequest {
         source: ShardId(3),
         reshard: base::ReshardId(2),
@@ -708,6 +710,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Status(everything())),
         Ok(PeerReply::Opened(true)),
         Ok(PeerReply::Freed(u64::MAX)),
+        Ok(PeerReply::BirthProgress(vec![0, u64::MAX])),
         Ok(PeerReply::SourcePage(None)),
         Ok(PeerReply::SourcePage(Some(Box::new(router::peer::SourcePage {
             page: query::copy::Page { pairs: vec![(key(), Some(key()))], reached: reached() },

@@ -140,6 +140,7 @@ impl Service for Recorder {
                 | PeerRequest::RefreshCatalog
                 | PeerRequest::WithheldError(_)
                 | PeerRequest::SourcePage(_)
+                | PeerRequest::BirthProgress(_)
                 | PeerRequest::DirectoryTable(_)
                 | PeerRequest::Report(_)
                 | PeerRequest::ReadLogs(_)
