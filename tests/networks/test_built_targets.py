@@ -8,9 +8,13 @@ import pytest
 from pymongo.errors import DuplicateKeyError
 
 from tests.harness import Cluster, Processes, until
+from tests.harness.links import LinkedCluster
+from tests.harness.processes import ENVIRONMENT
 
 DOCUMENTS = 6000
 BUILT = "a new shard was built from tables"
+SEALED = "a shard is sealed for its reshard"
+COPIED = "a shard was copied to its targets"
 
 
 def test_built_targets_have_every_write_and_index_after_kills(tmp_path: Path) -> None:
@@ -57,3 +61,48 @@ def test_built_targets_have_every_write_and_index_after_kills(tmp_path: Path) ->
             for taken in ({"_id": 1, "number": -1}, {"_id": -1, "number": 1}):
                 with pytest.raises(DuplicateKeyError):
                     orders.insert_one({**taken, "user": user})
+
+
+def test_a_split_ends_with_every_write_after_a_kill_of_the_sealed_primary(tmp_path: Path) -> None:
+    with (
+        ThreadPoolExecutor(2) as threads,
+        Processes(tmp_path, {**ENVIRONMENT, "PSDB_LOG": "info"}) as processes,
+        LinkedCluster(processes, os.environ["PSDB_PROGRAM"], [""] * 3) as cluster,
+    ):
+        client, victim = cluster.nodes[0].connect(), cluster.nodes[2]
+        client.admin.command("balancerStop")
+        # After the seal, two commits are left. They now take long enough for a kill.
+        cluster.set_round_trip([victim], cluster.nodes[:2], 0.04)
+
+        def logged(line: str) -> int:
+            return processes.log(victim.name).count(line)
+
+        def split(orders) -> bool:
+            """Returns whether the kill has come before the source was complete."""
+            orders.create_index("n")
+            orders.insert_many({"_id": n, "n": 0, "pad": bytes(10_000)} for n in range(500))
+            client.admin.command("moveChunk", orders.full_name, find={"_id": 0}, to=victim.name)
+            sealed, copied = logged(SEALED), logged(COPIED)
+            work = threads.submit(client.admin.command, "psdbReshard", orders.full_name, shards=2)
+
+            def write() -> int:
+                count = 0
+                while not work.done():
+                    assert orders.update_one({"_id": count % 500}, {"$inc": {"n": 1}}).modified_count == 1
+                    count += 1
+                return count
+
+            writes = threads.submit(write)
+            until(lambda: logged(SEALED) > sealed or work.done(), "the seal", 0.002)
+            victim.kill()
+            was_sealed = logged(SEALED) > sealed and logged(COPIED) == copied
+            until(work.done, "the end of the split without the node")
+            work.result()
+            victim.start()
+            expected = {n: len(range(n, writes.result(), 500)) for n in range(500)}
+            assert {order["_id"]: order["n"] for order in orders.find({}, {"n": 1}, hint="n_1")} == expected
+            assert client.shop.command("validate", orders.name)["valid"]
+            return was_sealed
+
+        assert any(split(client.shop[f"orders{attempt}"]) for attempt in range(5))
+        assert any(BUILT in processes.log(node.name) for node in cluster.nodes)

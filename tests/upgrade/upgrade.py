@@ -21,6 +21,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(HERE), "faults"))
 from campaign import NAMESPACE, Round, collect, start_clients
 from cluster import Cluster, await_complete, connect, status
 from follower import Follower
+from paused_reshard import RESHARDS_VERSION, PausedReshard
 from series import SeriesClient
 from shards import chunks, shard_collection, violations
 
@@ -130,6 +131,7 @@ def run(cluster, options, directory):
     shard_collection(client, NAMESPACE)
     result = Round("upgrade", 0, upgrade, 0)
     transactions = status(client)["version"] >= TRANSACTIONS_VERSION
+    reshard = PausedReshard(client) if status(client)["version"] >= RESHARDS_VERSION else None
     series = SeriesClient(client, status(client)["version"]) if transactions else None
     clients = start_clients(cluster, None, directory, "upgrade", options.seconds, None, transactions=transactions)
     upgrade(cluster, os.path.abspath(options.new), client)
@@ -137,6 +139,7 @@ def run(cluster, options, directory):
     collect(clients, result)
     await_complete(client, cluster.replicas_wanted())
     version, result.violations = await_version(client)
+    result.violations += reshard.violations() if reshard else []
     result.violations += violations(client, NAMESPACE) + (series.violations() if series else [])
     if not is_covered:
         result.violations.append("the clients ended before the upgrade: use more --seconds")

@@ -418,6 +418,7 @@ impl<'a> Copier<'a> {
     async fn finish(mut self) -> Result<()> {
         let sealed_at = self.copies.cluster.clock.monotonic();
         self.seal().await?;
+        tracing::info!(source = %self.source.shard(), "a shard is sealed for its reshard");
         self.copies
             .client
             .service()
