@@ -227,3 +227,15 @@ def test_a_preview_finds_the_writes_that_have_no_events(scene):
     scene.db.command("collMod", "a", psdbChangeLog=True)
     assert scene.undo(partial=True, removeAnyway=True)[0] != "all"
     assert scene.contents()["a"][1:] == [{"_id": 1, "v": 7}]
+
+
+def test_a_repeated_forced_undo_still_sees_the_delete_of_a_transaction_that_it_has_overwritten(scene):
+    db = scene.db
+    db.a.insert_one({"_id": 101, "m": 6611})
+    db.b.insert_one({"_id": 102, "m": 3745})
+    scene.begin()
+    scene.transaction((db.a.insert_one, {"_id": 103, "m": 3745}), (db.b.delete_one, {"_id": 102}))
+    db.a.update_one({"_id": 101}, {"$inc": {"m": -2084}})
+    scene.end()
+    scene.transaction((db.a.delete_one, {"_id": 103}), (db.a.update_one, {"_id": 101}, {"$inc": {"m": 3745}}))
+    assert scene.undo(force=True) == ("part", ["deleted", "laterWrite", "transaction"])

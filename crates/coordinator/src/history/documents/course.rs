@@ -174,8 +174,12 @@ impl Course {
     /// An undo has no event for a field in which its transactions had cancelled out. So these transactions are tried as undos of each other.
     fn remainder(&mut self, rulings: &Rulings) -> Option<Remainder> {
         let is_undo = |write: &Write| write.source.origin != Origin::Client;
-        let is_undone =
-            |write: &Write| write.source.unit.is_some_and(|unit| rulings.undone.contains_key(&unit));
+        let is_undone = |write: &Write| match write.source.unit.and_then(|unit| rulings.undone.get(&unit)) {
+            // A forced run overwrites only a part of another transaction, and never its deletes.
+            Some(true) => write.is_chosen() || !matches!(write.acts[..], [Act::Delete(_)]),
+            Some(false) => true,
+            None => false,
+        };
         let mut left = cancel::remainder(std::mem::take(&mut self.writes), is_undo)?;
         if left.writes.iter().any(is_undone) {
             let further = cancel::remainder(left.writes.iter().rev().cloned().collect(), is_undone)?;
