@@ -21,7 +21,7 @@ fn check_document_key(key: &Bytes) -> Result<()> {
 }
 
 /// Checks that this is the key of a document, of a retry record, or of what a placement key needs. No other keys of a shard are copied.
-fn check_copied_key(key: &Bytes) -> Result<()> {
+pub(crate) fn check_copied_key(key: &Bytes) -> Result<()> {
     match key.first() {
         Some(&TAG_RETRY) if parse_retry_key(key).is_ok() => Ok(()),
         Some(&TAG_RETRY) => {

@@ -5,6 +5,7 @@
 //! scan that began when the shard was already writing change notes, and after all of these notes in order, each target
 //! has what it owns as of the last view. A piece may be sent again if all later pieces are sent again too.
 
+mod packed;
 mod seen;
 mod sorter;
 mod target;
@@ -13,9 +14,10 @@ use std::collections::BTreeMap;
 
 use base::{SessionId, ShardId, Timestamp};
 use bytes::Bytes;
-use document::{HashRange, ShardKey, key};
+use document::{DocRef, HashRange, RawDoc, ShardKey, key};
 use storage::{Direction, KeyRange, View};
 
+pub use self::packed::PackedPairs;
 pub use self::seen::SeenChanges;
 pub use self::sorter::SortSpace;
 pub use self::target::{Page, TargetBuilder};
@@ -31,6 +33,30 @@ const SEEN_KEY_BYTES: usize = 64;
 
 /// Keys with their current values. `None` for keys that do not exist any more.
 pub type Pairs = Vec<(Bytes, Option<Bytes>)>;
+
+/// Collects the keys of a piece for one target.
+trait Outbox {
+    /// Whether it copies keys and values into a page, for a thread that may block.
+    const IS_PAGE: bool;
+
+    fn add(&mut self, key: &Bytes, value: Option<&Bytes>);
+}
+
+impl Outbox for Pairs {
+    const IS_PAGE: bool = false;
+
+    fn add(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        self.push((key.clone(), value.cloned()));
+    }
+}
+
+impl Outbox for Vec<u8> {
+    const IS_PAGE: bool = true;
+
+    fn add(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        packed::push(self, key, value.expect("a scan deletes nothing"));
+    }
+}
 
 /// How a shard is copied to its targets.
 #[derive(Clone, Debug)]
@@ -66,9 +92,9 @@ pub struct PieceSize {
 
 /// A piece of the copy: the keys for each target, in the order of the targets.
 #[derive(Debug)]
-pub struct Piece {
+pub struct Piece<P = Pairs> {
     /// The keys and values for each target.
-    pub pairs: Vec<Pairs>,
+    pub pairs: Vec<P>,
     /// The progress of the copy after this piece.
     pub reached: Reached,
     /// The number of keys and change notes that were examined.
@@ -115,22 +141,54 @@ impl Copy {
     /// The next piece of the scan. Fails with `ShardKeyNotFound` (61) if a document has an array in a field of the
     /// shard key.
     pub fn scan(&self, view: &dyn View, reached: &Reached, size: PieceSize) -> Result<Piece, Failure> {
-        let mut piece = self.piece(reached);
-        let mut bytes = 0;
+        self.scan_into(self.piece(reached), view, size)
+    }
+
+    /// The same for the builders of targets. Blocks on disk.
+    pub fn scan_pages(
+        &self,
+        view: &dyn View,
+        reached: &Reached,
+        size: PieceSize,
+    ) -> Result<Piece<PackedPairs>, Failure> {
+        // Hashes divide a piece almost evenly.
+        let page_bytes = size.bytes_wanted / self.targets.len() / 4 * 5;
+        let pairs = self.targets.iter().map(|_| Vec::<u8>::with_capacity(page_bytes)).collect();
+        let empty = Piece { pairs, reached: reached.clone(), examined: 0, noted: 0 };
+        let Piece { pairs, mut reached, examined, noted } = self.scan_into(empty, view, size)?;
+        // The key itself would keep its block in memory.
+        reached.scanned = Bytes::copy_from_slice(&reached.scanned);
+        Ok(Piece {
+            pairs: pairs.into_iter().map(|page| PackedPairs(page.into())).collect(),
+            reached,
+            examined,
+            noted,
+        })
+    }
+
+    fn scan_into<O: Outbox>(
+        &self,
+        mut piece: Piece<O>,
+        view: &dyn View,
+        size: PieceSize,
+    ) -> Result<Piece<O>, Failure> {
+        let (after, mut bytes) = (piece.reached.scanned.clone(), 0);
         let documents = if self.has_buckets { encoding::TAG_LOOSE } else { encoding::TAG_DOCUMENT };
         let formers = self.formers(view)?;
         for tag in [documents, encoding::TAG_RETRY, encoding::TAG_STRAYS] {
-            let Some(range) = rest_of(tag, &reached.scanned) else { continue };
+            let Some(range) = rest_of(tag, &after) else { continue };
             let pairs: Box<dyn Iterator<Item = _>> = match tag {
                 encoding::TAG_LOOSE => {
                     let rest = series::measurements(view, Span { start: range.start, ..Span::ALL });
                     Box::new(rest.map(|row| row.map(|row| row.to_pair())))
                 }
+                _ if O::IS_PAGE => view.scan_once(range),
                 _ => view.scan(range, Direction::Forward),
             };
             for pair in pairs {
                 let (key, value) = pair?;
-                bytes += value.len();
+                let copies = if tag == documents { 1 } else { self.targets.len() };
+                bytes += if O::IS_PAGE { copies * (key.len() + value.len()) } else { value.len() };
                 piece.reached.scanned = series::place::of_address(&key).unwrap_or_else(|| key.clone());
                 if tag != encoding::TAG_RETRY || !self.is_superseded(&key, &value)? {
                     piece.examined += 1;
@@ -199,7 +257,7 @@ impl Copy {
     /// go to all targets.
     fn put(
         &self,
-        pairs: &mut [Pairs],
+        pairs: &mut [impl Outbox],
         (key, value): (Bytes, Bytes),
         formers: Option<&dyn View>,
         may_have_moved: bool,
@@ -211,32 +269,33 @@ impl Copy {
             _ => Some(self.taken_key(key.clone())?),
         };
         if let Some(key) = for_all {
-            pairs.iter_mut().for_each(|pairs| pairs.push((key.clone(), Some(value.clone()))));
+            pairs.iter_mut().for_each(|pairs| pairs.add(&key, Some(&value)));
             return Ok(());
         }
-        let document = encoding::decode_document(&key, &value)?.document;
-        let hash = match (self.shard_key.hash(document.as_doc())?, self.split) {
+        let document = DocRef::Raw(RawDoc::new(encoding::document_bytes(&key, &value, false)?));
+        let hash = match (self.shard_key.hash(document)?, self.split) {
             (hash, Some(source)) if !source.contains(hash) => {
                 source.first + key::hash(&key) % (source.last - source.first).max(1)
             }
             (hash, _) => hash,
         };
         let own = self.targets.iter().find(|range| range.contains(hash));
-        let strays = own
-            .map(|own| strays::values_outside(&self.shard_key, *own, document.as_doc()))
-            .unwrap_or_default();
+        let strays =
+            own.map(|own| strays::values_outside(&self.shard_key, *own, document)).unwrap_or_default();
         for (range, pairs) in self.targets.iter().zip(pairs) {
             if range.contains(hash) {
-                pairs.push((key.clone(), Some(value.clone())));
+                pairs.add(&key, Some(&value));
                 if let Some(view) = formers {
                     let key = Former::key(&key);
-                    pairs.extend(view.get(&key)?.map(|former| (key, Some(former))));
+                    view.get(&key)?.inspect(|former| pairs.add(&key, Some(former)));
                 }
                 continue;
             }
-            pairs.extend(may_have_moved.then(|| (key.clone(), None)));
+            if may_have_moved {
+                pairs.add(&key, None);
+            }
             let notes = strays.iter().filter(|hash| range.contains(**hash)).map(|hash| strays::note(*hash));
-            pairs.extend(notes.map(|(key, value)| (key, Some(value))));
+            notes.for_each(|(key, value)| pairs.add(&key, Some(&value)));
         }
         Ok(())
     }

@@ -34,7 +34,8 @@ fn build(
     let (mut reached, mut all) = (vec![Reached::default(); sources.len()], KvBatch::default());
     while let Some(at) = builder.wanted() {
         let view = sources[at].view();
-        let mut piece = copies[at].scan(view.as_ref(), &reached[at], SMALL).expect("no arrays in the key");
+        let mut piece =
+            copies[at].scan_pages(view.as_ref(), &reached[at], SMALL).expect("no arrays in the key");
         copies[at].seen.add(view.as_ref(), &reached[at].scanned, &piece.reached).expect("reads");
         reached[at] = piece.reached.clone();
         all.append(
@@ -168,8 +169,7 @@ pub(crate) fn check_entries(shard: &Shard) {
         state.indexes.iter().map(|index| query::state::ShardIndex::new(index.spec.clone(), index.state));
     state.indexes = Vec::from_iter(unmarked).into();
     let pairs = |tag: u8| Vec::from_iter(contents(shard).into_iter().filter(|(key, _)| key[0] == tag));
-    let documents =
-        pairs(query::encoding::TAG_DOCUMENT).into_iter().map(|(key, value)| (key, Some(value))).collect();
+    let documents = pairs(query::encoding::TAG_DOCUMENT).into_iter().collect();
     let mut builder = TargetBuilder::new(
         state,
         &ShardKey::on_id(),

@@ -45,6 +45,7 @@ mod output;
 mod pacing;
 mod policy;
 mod prefetch;
+mod read_ahead;
 mod read_buffers;
 mod reclaim;
 mod recompress;

@@ -225,6 +225,11 @@ pub trait View: Send + Sync + 'static {
     /// The keys of `range` with their values.
     fn scan(&self, range: KeyRange, direction: Direction) -> Scan;
 
+    /// The same, forward, for a long scan that nobody repeats. It leaves the cache to other readers. Blocks on disk.
+    fn scan_once(&self, range: KeyRange) -> Scan {
+        self.scan(range, Direction::Forward)
+    }
+
     /// The keyspace's applied index as of this view, which is also that of a snapshot made from it.
     fn applied_index(&self) -> Result<LogIndex>;
 

@@ -31,12 +31,12 @@ pub struct SourcePageRequest {
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct SourcePage {
-    /// Its keys and values.
-    #[n(0)]
-    pub page: Page,
     /// The priority of the scan, which the builder takes over.
-    #[n(1)]
+    #[n(0)]
     pub priority: Priority,
+    /// Its keys and values.
+    #[n(1)]
+    pub page: Page,
 }
 
 /// What the primary of a source asks the node of some builders, while clients insert.

@@ -37,7 +37,7 @@ const PAGE_BYTES: usize = 256 << 10;
 const NODE_PIECES_BYTES: usize = 8 << 20;
 const PIECE_BYTES_MIN: usize = 32 << 10;
 const PIECE_BYTES_MAX: usize = 2 << 20;
-/// About the memory of a pair beside its value.
+/// About the memory of a pair beside its value, in a builder.
 const PAIR_BYTES: usize = 128;
 /// How long a request waits for its page.
 const POLL_MAX: Duration = Duration::from_secs(2);
@@ -191,14 +191,14 @@ impl Copier<'_> {
         let (copy, size, start) =
             (Arc::clone(copy), self.piece_size(), Reached { scanned: after.clone(), ..Reached::default() });
         let scan = move || {
-            let piece = copy.scan(view.as_ref(), &start, size)?;
+            let piece = copy.scan_pages(view.as_ref(), &start, size)?;
             seen.add(view.as_ref(), &start.scanned, &piece.reached)?;
             Ok((piece, seen))
         };
         let (piece, seen) =
             cluster.step(self.source.shard(), self.copies.compute(&feed.task, scan).await?)?;
         lead.scanned(piece.examined, piece.reached.all_scanned);
-        let bytes = feed.queues.lock().push(&after, cluster.pairs_to_copy(piece.pairs), &piece.reached);
+        let bytes = feed.queues.lock().push(&after, piece.pairs, &piece.reached);
         feed.scanned.notify_waiters();
         self.copies.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
         feed.task.add_progress(piece.examined as u64);

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use query::copy::{Page, Pairs};
+use query::copy::{PackedPairs, Page};
 use query::state::Reached;
 use tokio::time::Instant;
 
@@ -81,11 +81,11 @@ impl Queues {
     }
 
     /// Adds the piece after a key to the queues that end there. Returns the bytes that they have taken.
-    pub(super) fn push(&mut self, after: &Bytes, pairs: Vec<Pairs>, reached: &Reached) -> u64 {
+    pub(super) fn push(&mut self, after: &Bytes, pairs: Vec<PackedPairs>, reached: &Reached) -> u64 {
         let mut bytes = 0;
         for (queue, pairs) in self.0.iter_mut().zip(pairs) {
             if queue.end.as_ref() == Some(after) && !queue.is_full() {
-                bytes += super::delivery::bytes_of(std::slice::from_ref(&pairs));
+                bytes += pairs.size_bytes() as u64;
                 queue.pages.push_back((after.clone(), Page { pairs, reached: reached.clone() }));
                 queue.end = (!reached.all_scanned).then(|| reached.scanned.clone());
                 queue.starved_since = None;
@@ -113,7 +113,7 @@ mod tests {
                 all_scanned: after.len() == 5,
                 ..Reached::default()
             };
-            queues.push(&after, vec![Pairs::new(); 3], &reached);
+            queues.push(&after, vec![PackedPairs::default(); 3], &reached);
             Some(after.len())
         }))
     }

@@ -10,10 +10,12 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 
 use base::{Code, Error, Result, SpillArea, SpillFile};
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use lz4_flex::block::{compress_prepend_size, decompress_size_prepended};
 use storage::KvBatch;
 use storage::kv::KeyHead;
+
+use super::packed::{self, PackedPairs};
 
 /// A run consists of records of about this size, each with many pairs and compressed by itself.
 const RECORD_BYTES: usize = 16 << 10;
@@ -21,8 +23,6 @@ const RECORD_BYTES: usize = 16 << 10;
 const RUNS_MAX: usize = 128;
 /// The size of the pairs in one step of a merge.
 const STEP_BYTES: usize = 256 << 10;
-/// The lengths of a key and of its value, which precede them.
-const LENGTHS_BYTES: usize = 8;
 
 /// Where a sort keeps its pairs.
 #[derive(Clone, Copy, Debug)]
@@ -171,10 +171,7 @@ impl RunWriter {
             self.file.append(&compress_prepend_size(&self.record))?;
             self.record.clear();
         }
-        self.record
-            .extend_from_slice([key, value].map(|part| (part.len() as u32).to_le_bytes()).as_flattened());
-        self.record.extend_from_slice(key);
-        self.record.extend_from_slice(value);
+        packed::push(&mut self.record, key, value);
         Ok(())
     }
 
@@ -198,23 +195,18 @@ struct Next {
 struct RunReader {
     file: Box<dyn SpillFile>,
     /// What is left of the current record.
-    rest: Bytes,
+    rest: PackedPairs,
 }
 
 impl RunReader {
     fn read(&mut self, run: usize) -> Result<Option<Next>> {
         let damaged = || Error::new(Code::INTERNAL_ERROR, "a temporary file of a reshard is damaged");
-        if self.rest.is_empty() {
+        if self.rest.size_bytes() == 0 {
             let Some(record) = self.file.next_record()? else { return Ok(None) };
             // The file has checked the record against its checksum.
-            self.rest = decompress_size_prepended(&record).map_err(|_| damaged())?.into();
+            self.rest.0 = decompress_size_prepended(&record).map_err(|_| damaged())?.into();
         }
-        let lengths =
-            (self.rest.len() >= LENGTHS_BYTES).then(|| [(); 2].map(|()| self.rest.get_u32_le() as usize));
-        let Some([key, value]) = lengths.filter(|[key, value]| key + value <= self.rest.len()) else {
-            return Err(damaged());
-        };
-        let (key, value) = (self.rest.split_to(key), self.rest.split_to(value));
+        let (key, value) = self.rest.pop().ok_or_else(damaged)?;
         Ok(Some(Next { head: KeyHead::of(&key), key, run, value }))
     }
 }
@@ -226,7 +218,7 @@ struct Merge {
 
 impl Merge {
     fn new(files: impl Iterator<Item = Box<dyn SpillFile>>) -> Result<Merge> {
-        let mut runs = Vec::from_iter(files.map(|file| RunReader { file, rest: Bytes::new() }));
+        let mut runs = Vec::from_iter(files.map(|file| RunReader { file, rest: PackedPairs::default() }));
         let mut heap = BinaryHeap::new();
         for (run, reader) in runs.iter_mut().enumerate() {
             heap.extend(reader.read(run)?.map(Reverse));

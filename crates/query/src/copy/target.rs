@@ -16,7 +16,7 @@ use document::{HashRange, RawDoc, ShardKey};
 use minicbor::{Decode, Encode};
 use storage::{Fault, KvBatch};
 
-use super::Pairs;
+use super::packed::PackedPairs;
 use super::sorter::{SortSpace, Sorter};
 use crate::encoding::{self, COUNT_KEY, Count, TAG_DOCUMENT};
 use crate::evaluate::displaced_note;
@@ -28,16 +28,12 @@ use crate::strays::Former;
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 #[cbor(map)]
 pub struct Page {
-    /// Keys with their values. Those of documents ascend.
-    #[cbor(
-        n(0),
-        encode_with = "base::cbor::bytes::encode",
-        decode_with = "crate::cbor::decode_copied_pairs"
-    )]
-    pub pairs: Pairs,
     /// The progress of the scan after this page.
-    #[n(1)]
+    #[n(0)]
     pub reached: Reached,
+    /// Keys with their values. Those of documents ascend. They end their message, whose buffer then grows only once.
+    #[n(1)]
+    pub pairs: PackedPairs,
 }
 
 /// A stored document, with the first hash of its source.
@@ -100,11 +96,10 @@ impl TargetBuilder {
 
     /// Takes the page that was wanted, and returns the next documents. Fails if an index refuses a document, and with `OutOfDiskSpace`
     /// (14031) if the temporary files have no room.
-    pub fn add(&mut self, position: usize, page: Page) -> Result<KvBatch> {
+    pub fn add(&mut self, position: usize, mut page: Page) -> Result<KvBatch> {
         let input = &mut self.inputs[position];
         input.reached = page.reached;
-        for (key, value) in page.pairs {
-            let value = value.unwrap_or_default();
+        while let Some((key, value)) = page.pairs.pop() {
             if key.first() == Some(&TAG_DOCUMENT) {
                 input.waiting.push_back(Version { key, value, source: input.hashes.first });
             } else {
@@ -120,7 +115,7 @@ impl TargetBuilder {
             ready.extend(waiting.drain(..count));
         }
         ready.sort_by(|a, b| a.key.cmp(&b.key));
-        let mut documents = KvBatch::default();
+        let mut documents = KvBatch::from(Vec::with_capacity(ready.len()));
         for versions in ready.chunk_by_mut(|a, b| a.key == b.key) {
             let kept = self.arbitrate(versions)?;
             self.derive(kept)?;

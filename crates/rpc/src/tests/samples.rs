@@ -713,7 +713,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::BirthProgress(vec![0, u64::MAX])),
         Ok(PeerReply::SourcePage(None)),
         Ok(PeerReply::SourcePage(Some(Box::new(router::peer::SourcePage {
-            page: query::copy::Page { pairs: vec![(key(), Some(key()))], reached: reached() },
+            page: query::copy::Page { pairs: [(key(), key())].into_iter().collect(), reached: reached() },
             priority: replica::pace::Priority::Urgent,
         })))),
         Ok(PeerReply::Running(true)),

@@ -15,6 +15,7 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 
 use super::file::FileNumber;
+use super::read_buffers::ReadBuffers;
 use crate::encryption::{ENVELOPE_BYTES, Key, Location};
 use crate::{Compressor, KeyRange, Keyring, codec};
 
@@ -347,6 +348,19 @@ impl<'p> Packed<'p> {
         buffer.resize(u32::from_le_bytes(*self.body.first_chunk()?) as usize, 0);
         let length = lz4::block::decompress_to_buffer(&self.body, None, &mut buffer).ok()?;
         (length == buffer.len()).then(|| buffer.into())
+    }
+
+    /// The same in one of several buffers.
+    pub(super) fn unpack_in(self, buffers: &mut ReadBuffers) -> Option<Bytes> {
+        if self.kind != LZ4 {
+            return self.unpack();
+        }
+        let decompress = |buffer: &mut [u8]| match lz4::block::decompress_to_buffer(&self.body, None, buffer)
+        {
+            Ok(length) if length == buffer.len() => Ok(()),
+            _ => Err(()),
+        };
+        buffers.fill(u32::from_le_bytes(*self.body.first_chunk()?) as usize, decompress).ok()
     }
 
     pub(super) fn compressor(&self) -> Compressor {

@@ -194,6 +194,11 @@ impl TableFile {
         self.files.cache.get(Content::Data, self.place(extent.offset), true)
     }
 
+    /// Whether the cache has a block. That does not count as a use of the block.
+    pub(super) fn is_cached(&self, extent: Extent) -> bool {
+        self.files.cache.get(Content::Data, self.place(extent.offset), false).is_some()
+    }
+
     /// The plain bytes of a block. `keep` says whether they go to the cache.
     pub(super) fn read(self: &Arc<Self>, content: Content, extent: Extent, keep: bool) -> Result<Bytes> {
         let place = self.place(extent.offset);

@@ -72,6 +72,16 @@ impl Merge {
         }
     }
 
+    /// For a forward merge that nobody repeats: see `read_ahead`.
+    pub(super) fn reading_ahead(mut self) -> Merge {
+        for source in &mut self.sources {
+            if let Source::Run(cursor) = source {
+                cursor.ahead = Some(Box::default());
+            }
+        }
+        self
+    }
+
     pub(super) fn seek(&mut self, range: KeyRange, direction: Direction) {
         self.current = None;
         self.heads.clear();

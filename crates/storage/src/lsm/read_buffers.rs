@@ -1,9 +1,7 @@
-//! The buffers into which an `export` reads. Its blocks are slices of them, so no block is copied. A buffer is used again once its
+//! The buffers into which an `export` or a `read_ahead` reads. Their blocks are slices of them, so no block is copied. A buffer is used again once its
 //! slices are gone, which spares allocating and zeroing another.
 
 use bytes::{Bytes, BytesMut};
-
-use crate::Result;
 
 /// About as many as are on their way to the network.
 const KEPT_MAX: usize = 6;
@@ -15,7 +13,11 @@ pub(super) struct ReadBuffers(Vec<Bytes>);
 
 impl ReadBuffers {
     /// So many bytes, all of which `read` must overwrite.
-    pub(super) fn fill(&mut self, bytes: usize, read: impl FnOnce(&mut [u8]) -> Result<()>) -> Result<Bytes> {
+    pub(super) fn fill<E>(
+        &mut self,
+        bytes: usize,
+        read: impl FnOnce(&mut [u8]) -> Result<(), E>,
+    ) -> Result<Bytes, E> {
         let free = self.0.iter().rposition(Bytes::is_unique).map(|position| self.0.remove(position));
         let mut buffer =
             free.filter(|free| free.len() >= bytes).map_or_else(|| BytesMut::zeroed(bytes), BytesMut::from);
@@ -33,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_is_used_again_only_after_its_last_slice() -> Result<()> {
+    fn a_buffer_is_used_again_only_after_its_last_slice() -> Result<(), ()> {
         let mut buffers = ReadBuffers::default();
         let mut replace = |bytes, old, new| {
             buffers.fill(bytes, |buffer| {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::block::{Block, Entry, Packed};
+use super::read_ahead::ReadAhead;
 use super::read_buffers::ReadBuffers;
 use super::run::Run;
 use super::table::Table;
@@ -16,6 +17,8 @@ pub(super) struct RunCursor {
     run: Run,
     /// Whether blocks go to the cache.
     keep: bool,
+    /// If present, it reads all blocks of a range but the first.
+    pub(super) ahead: Option<Box<ReadAhead>>,
     reach: Reach,
     /// The position of a table in the run, and the table's index.
     table: Option<usize>,
@@ -45,6 +48,7 @@ impl RunCursor {
         RunCursor {
             run,
             keep,
+            ahead: None,
             reach: Reach::None,
             table: None,
             index: Block::default(),
@@ -210,7 +214,10 @@ impl RunCursor {
             return Ok(false);
         };
         if self.position != Some(position) {
-            self.block = table.data(&self.index, position, self.keep)?;
+            self.block = match &mut self.ahead {
+                Some(ahead) if reach == Reach::Next => ahead.block(table, &self.index, position)?,
+                _ => table.data(&self.index, position, self.keep)?,
+            };
             (self.position, self.seen_ahead) = (Some(position), 0..0);
         }
         // A scan that has left one block will probably read all of the next.

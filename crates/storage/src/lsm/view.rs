@@ -46,6 +46,20 @@ impl LsmView {
         Merge::new(&version.memtables, &version.layers, *sequence, true)
     }
 
+    #[inline]
+    fn scan_with(&self, mut merge: Merge, range: KeyRange, direction: Direction) -> Scan {
+        merge.seek(range, direction);
+        let mut view = Some((self.keyspace.clone(), self.current.clone()));
+        Box::new(std::iter::from_fn(move || {
+            let (keyspace, current) = view.as_ref()?;
+            match live::advance(&mut merge, keyspace, current) {
+                Ok(()) => merge.entry().and_then(|(key, value)| Some(Ok((key, value?)))),
+                // The scan ends: older runs would show what the damaged one has replaced.
+                Err(fault) => Some(Err(view.take()?.0.note(fault))),
+            }
+        }))
+    }
+
     /// The value of a key, which is `None` for a tombstone. `None` if no memtable has an entry of the key.
     #[inline]
     fn in_memory(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
@@ -75,17 +89,11 @@ impl View for LsmView {
     }
 
     fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
-        let mut merge = self.merge();
-        merge.seek(range, direction);
-        let mut view = Some((self.keyspace.clone(), self.current.clone()));
-        Box::new(std::iter::from_fn(move || {
-            let (keyspace, current) = view.as_ref()?;
-            match live::advance(&mut merge, keyspace, current) {
-                Ok(()) => merge.entry().and_then(|(key, value)| Some(Ok((key, value?)))),
-                // The scan ends: older runs would show what the damaged one has replaced.
-                Err(fault) => Some(Err(view.take()?.0.note(fault))),
-            }
-        }))
+        self.scan_with(self.merge(), range, direction)
+    }
+
+    fn scan_once(&self, range: KeyRange) -> Scan {
+        self.scan_with(self.merge().reading_ahead(), range, Direction::Forward)
     }
 
     fn stored_blocks(&self, start: &Bytes, block_bytes: usize) -> Option<BlockScan> {

@@ -58,8 +58,14 @@ fn blocks(store: &LsmStore, start: &Bytes) -> Result<Vec<ExportedBlock>> {
     export(&*store.view(NAME)?, start, BLOCK_BYTES).collect()
 }
 
+/// Also checks that a scan which reads ahead finds the same.
 fn pairs(store: &LsmStore) -> Result<Vec<(Bytes, Bytes)>> {
-    store.view(NAME)?.scan(KeyRange::prefix(""), Direction::Forward).collect()
+    let (view, all) = (store.view(NAME)?, KeyRange::prefix(""));
+    // The copies free each buffer for a later block.
+    let copy = |(key, value): (Bytes, Bytes)| (key.to_vec().into(), value.to_vec().into());
+    let once = view.scan_once(all.clone()).map(|pair| pair.map(copy)).collect::<Result<Vec<_>>>()?;
+    assert!(once == view.scan(all, Direction::Forward).collect::<Result<Vec<_>>>()?);
+    Ok(once)
 }
 
 fn copy<'b>(
