@@ -26,6 +26,7 @@ const ALONE_MS: u64 = 7_000;
 const AWAY_MS: u64 = 40_000;
 
 async fn prepare(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
     fixture.world.network.report_outages();
     for (node, _) in fixture.world.processes() {
         let configure = |router: Arc<router::Router>| async move {
@@ -134,6 +135,8 @@ pub(super) async fn nodes_crash_at_any_time(fixture: &Fixture) -> Outcome {
         Outcome::Ok(())
     });
     split.and(written)?;
+    let leaderless = || check::catalog(world).is_none().then(|| "the catalog has no leader".to_owned());
+    check::await_none(60, leaderless).await?;
     fixture.await_replicas().await?;
     fixture.expect(PARTICIPANT, &[4; DOCUMENTS]).await
 }
