@@ -60,9 +60,13 @@ impl Writer {
             Error::new(Code::INTERNAL_ERROR, "a write without the shard key has no identity")
         })?;
         let probe = Probe { session, txn, stmt_ids: Arc::clone(stmt_ids), ballot };
-        self.directory.note_probe(shard_ref, &probe).await?;
         loop {
-            match self.cluster.shard_of(shard_ref)?.write(ShardCommand::Probe(probe.clone())).await {
+            let replica = self.cluster.shard_of(shard_ref)?;
+            let term = replica.term();
+            self.directory.note_probe(shard_ref, &probe).await?;
+            match replica.write(ShardCommand::Probe(probe.clone())).await {
+                // The key directory must know the probe in the term of its fence. An inherited table has no barrier to renew that fence.
+                Ok(ShardReply::Probed(_)) if replica.term() != term => {}
                 Ok(ShardReply::Probed(reply)) => return Ok(reply),
                 Ok(other) => unreachable!("a shard replied to a probe with {other:?}"),
                 // Another attempt has prepared one of the statements.
