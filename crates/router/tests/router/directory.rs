@@ -160,6 +160,21 @@ async fn tables_outlast_a_split_and_a_merge() {
 }
 
 #[tokio::test]
+async fn the_second_sweep_frees_the_tables_of_replaced_shards() {
+    let node = users("_id").await;
+    let bytes = node.router.directory_metrics().bytes;
+    let sweep = || {
+        node.router.expire_cursors();
+        node.router.directory_metrics().bytes
+    };
+    assert_eq!([sweep(), sweep()], [bytes; 2]);
+    node.router.set_shard_count(&node.cx, &things(), 2_u32.into()).await.expect("merges");
+    assert_eq!([sweep(), sweep()], [bytes, 0]);
+    await_all_named(&node).await;
+    assert_all_found_and_taken(&node).await;
+}
+
+#[tokio::test]
 async fn it_answers_for_as_many_keys_as_fit_into_its_memory() {
     let node = users("_id").await;
     let bytes_max = node.router.directory_metrics().bytes * 2 / 3;

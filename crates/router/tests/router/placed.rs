@@ -2,7 +2,7 @@
 
 use base::SessionId;
 use bson::doc;
-use router::command::{UpdateStatement, WriteCommand, WriteStatement};
+use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand, WriteStatement};
 use router::{
     KeyRequest, OperationContext, ShardSelector, ShardingBackend, TransactionBackend, WriteBackend,
 };
@@ -53,6 +53,11 @@ async fn writes_and_joins_reach_only_the_shards_of_their_values() {
         let write = async { assert_eq!(node.write(vec![statement.clone()]).await.n, n) };
         assert_eq!(reached(&node, write).await, 1, "{statement:?}");
     }
+    let command =
+        FindAndModifyCommand { namespace: things(), statement: updating(counting(1)), return_new: true };
+    let modify =
+        async { assert_eq!(node.router.find_and_modify(&node.cx, command).await.expect("writes").n, 1) };
+    assert_eq!(reached(&node, modify).await, 1);
     node.insert_into("people", [4, 5, 6].map(|id| doc! { "_id": id })).await;
     let join =
         doc! { "$lookup": { "from": "things", "localField": "_id", "foreignField": "user", "as": "own" } };
@@ -82,6 +87,20 @@ async fn a_retry_has_no_effect_after_strays_and_a_split() {
         delete().await;
     }
     assert_eq!(node.write(vec![counting_all(60)]).await.n, 7);
+}
+
+#[tokio::test]
+async fn a_retry_has_no_effect_after_a_merge_has_removed_the_strays() {
+    let node = placed().await;
+    node.write(vec![giving(5)]).await;
+    let cx = OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
+    for shards in [6_u32, 2, 4] {
+        node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
+        let statements = vec![deletion(0), deletion(5), counting_all(1), counting_all(5)];
+        let reply = node.router.write(&cx, WriteCommand::new(things(), statements)).await.expect("writes");
+        let left = (node.all(doc! {}).await.len(), node.all(doc! { "n": 1 }).await.len());
+        assert_eq!((reply.n, left), (2 + 10, (18, 10)), "{shards} shards");
+    }
 }
 
 #[tokio::test]

@@ -1,18 +1,27 @@
 //! Scenarios of the key directory. Invariants: a read by a unique key finds the document that has it, no other one gets the key, and
 //! a write by the key takes effect once.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use base::SessionId;
 use bson::{Document, doc};
 use document::{DocRef, ShardKey};
 use futures::join;
+use parking_lot::Mutex;
+use replica::pace::Priority;
 use router::command::{FindCommand, IndexSelector, ReadSpec, WriteStatement};
 use router::peer::{DirectoryCommand, Operation};
-use router::{DefinitionBackend, FIRST_NODE, MonitoringBackend, OperationContext, ReadBackend};
+use router::{
+    DefinitionBackend, FIRST_NODE, MonitoringBackend, OperationContext, ReadBackend, ShardSelector,
+    ShardingBackend,
+};
 
 use super::Outcome;
 use super::fixture::{
     ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT_NODE, ROUTER, expect, increment, insertion, open_after,
 };
+use super::reshards::hold_switch;
 use super::statements::{HALVES, create_halves, seated};
 use crate::cluster::client::{encode, namespace, update_statement};
 use crate::world::gates::Effect;
@@ -149,6 +158,46 @@ pub(super) async fn a_key_is_registered_between_two_terms_of_its_directory_shard
         sleep_ms(500).await;
     }
     Ok(())
+}
+
+/// Clients wait for the switch without polling. Afterwards, only a table that was lost needs a scan that does not wait for them.
+pub(super) async fn splits_and_transfers_cost_few_requests(fixture: &Fixture) -> Outcome {
+    let hall = Hall::occupied(fixture).await?;
+    let seen = Arc::new(Mutex::new((0, BTreeSet::new())));
+    let noted = Arc::clone(&seen);
+    let _watch = fixture.gate(Effect::Hold, move |_, operation| {
+        let (attempts, scans) = &mut *noted.lock();
+        match operation {
+            Operation::Write(_) | Operation::Scan(_) => *attempts += 1,
+            Operation::Directory(DirectoryCommand::Keys { priority, .. }) => scans.extend(*priority),
+            _ => {}
+        }
+        false
+    });
+    let scans = || Vec::from_iter(std::mem::take(&mut seen.lock().1));
+
+    let (sealed, right) = (hold_switch(fixture), ShardSelector::Hash(u64::MAX));
+    let split = fixture
+        .command(|router, cx| async move { router.split_shard(&cx, &namespace(HALVES), &right, 2).await });
+    let (split, served) = join!(split, async {
+        sealed.reached().await;
+        sleep_ms(100).await;
+        let count = async {
+            open_after(sealed, 1_000).await;
+            expect("the requests of a write to one shard and a read of both", seen.lock().0, 3)
+        };
+        let (written, read, counted) =
+            join!(hall.set(hall.right, doc! { "paid": true }), fixture.expect(HALVES, &[0]), count);
+        written.and(read).and(counted)
+    });
+    split.and(served)?;
+
+    fixture.move_primary(HALVES, u64::MAX, ANCHOR_NODE).await?;
+    fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
+    hall.await_table().await?;
+    expect("the scans after a split and a transfer", scans(), vec![Priority::Growth])?;
+    hall.rebuild().await?;
+    expect("the scans for a new table", scans(), vec![Priority::Urgent])
 }
 
 pub(super) async fn a_snapshot_has_a_key_that_a_later_build_has_not_seen(fixture: &Fixture) -> Outcome {

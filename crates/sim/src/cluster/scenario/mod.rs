@@ -135,6 +135,7 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
 const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_has_caught_up,
     drops::a_source_is_dropped_when_it_is_sealed,
+    key_directory::splits_and_transfers_cost_few_requests,
     load::new_nodes_get_shards_and_a_key_in_one_copy,
     primaries::scattered_reads_gather_them_and_targeted_ones_spread_them,
     read_leases::a_holder_reads_between_writes_and_during_a_split,
