@@ -20,9 +20,9 @@ const DEFAULTS: [(&str, f64); 12] = [
     ("stored-per-byte", 0.58),
     ("cores", 16.0),
     ("background-share", 0.2),
-    ("sender-cpu-s", 6.2),
-    ("receiver-cpu-s", 7.5),
-    ("move-s", 9.3),
+    ("sender-cpu-s", 2.8),
+    ("receiver-cpu-s", 5.7),
+    ("move-s", 8.8),
     ("link-s", 0.8),
     ("moves-per-node", 2.0),
 ];

@@ -30,6 +30,8 @@ const NOTABLE: f64 = 0.01;
 /// The periods of the means.
 const NODE_PERIOD: Duration = Duration::from_secs(6);
 const SHARD_PERIOD: Duration = Duration::from_secs(20);
+/// The times by which shards are compared have a period that is so many times longer, because a round has few samples of each shard.
+const COMPARED_PERIODS: f64 = 3.0;
 /// A saturated node misses a round now and then. Its last report counts for this long.
 const REPORT_KEPT: Duration = Duration::from_secs(10);
 /// The balancer follows CPU time once nodes have differed for the first time, and until the cluster has paused for the second.
@@ -195,7 +197,8 @@ impl Demand {
             let before = self.shards.get(&placed.shard).copied().unwrap_or_else(part);
             let mut now = round.shards.get(&placed.shard).copied().unwrap_or_default();
             now.follower /= (placed.replicas.len().max(2) - 1) as f64;
-            (placed.shard, before.zip(now, |before, now| before + (now - before) * weight))
+            let blend = |weight: f64| before.zip(now, |before, now| before + (now - before) * weight);
+            (placed.shard, ShardCpu { owner: blend(weight).owner, ..blend(weight / COMPARED_PERIODS) })
         };
         self.shards = record.shard_map.shards.iter().map(mean).collect();
     }

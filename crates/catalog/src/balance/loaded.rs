@@ -1,6 +1,7 @@
 //! The balancer in a closed loop with clients that saturate the busiest node. A round is two seconds.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 use base::{Code, CollectionId, Namespace, NodeId};
@@ -37,6 +38,8 @@ struct Rig {
     work: Work,
     /// How busy the clients keep the busiest node.
     demand: f64,
+    /// The time of a replica in a round is wrong by up to this part.
+    noise: f64,
     /// Whether all nodes see the same idle time.
     is_one_machine: bool,
     has_good_key: bool,
@@ -77,6 +80,7 @@ impl Rig {
             weights: WeightWatch::default(),
             work,
             demand: 1.0,
+            noise: 0.0,
             is_one_machine: false,
             has_good_key: true,
             now_s: 0,
@@ -173,8 +177,13 @@ impl Rig {
     }
 
     fn balance(&mut self) {
-        let (catalog, reports) =
+        let (catalog, mut reports) =
             (self.cluster.catalog.clone(), self.reports(self.demand * self.throughput()));
+        let mut random = DefaultHasher::new();
+        for replica in reports.values_mut().flat_map(|report| &mut report.replicas) {
+            random.write_u64(self.now_s);
+            replica.total *= 1.0 + self.noise * (2.0 * random.finish() as f64 / u64::MAX as f64 - 1.0);
+        }
         let work =
             catalog.active().map(|record| (record.id, record.placement_key().map_or(self.work, |_| BY_ID)));
         self.cpu.observe(&catalog, reports, &work.collect(), ROUND);
@@ -262,6 +271,17 @@ fn late_nodes_replace_a_running_split_and_keep_its_key() {
     assert_eq!(rig.splits(), [(80, 10), (128, 18)]);
     assert!(rig.first().has_settled_placement());
     rig.check_settled(0.9);
+}
+
+#[test]
+fn the_noise_of_the_samples_moves_nothing() {
+    let mut rig = Rig::new(1, BY_ID);
+    rig.join(6, QUOTA, 0);
+    rig.run(300);
+    let known = rig.actions.len();
+    rig.noise = 0.7;
+    rig.run(600);
+    assert_eq!(rig.actions[known..], []);
 }
 
 #[test]

@@ -11,6 +11,8 @@ use super::primaries::{led, transfer};
 use super::spread::movable;
 use super::{Model, Proposal};
 
+/// A node keeps its primaries until its level exceeds the mean by this part, which is several times the noise of a level.
+const EXCESS_MIN: f64 = 0.1;
 /// The margins, as parts of a level. A move costs more than a transfer.
 const TRANSFER_MARGIN: f64 = 0.07;
 const MOVE_MARGIN: f64 = 0.12;
@@ -89,8 +91,7 @@ impl Levels {
             });
         }
         while proposals.len() < TRANSFERS_MAX
-            && let Some(from) =
-                self.above_mean(TRANSFER_MARGIN / 2.0).into_iter().rfind(|node| !stuck.contains(node))
+            && let Some(from) = self.above_mean(EXCESS_MIN).into_iter().rfind(|node| !stuck.contains(node))
         {
             let Some(chain) = self.best_chain(model, &led, from) else {
                 stuck.insert(from);
