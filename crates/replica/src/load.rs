@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::pace::{CpuMeter, CpuUse};
 
 /// One of this many pieces of work is timed.
-const SAMPLED: u32 = 16;
+const SAMPLED: u32 = 8;
 /// 2^64 divided by the golden ratio. Its multiples fall into step with no cycle of the work.
 const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 /// What an operation counts besides its timed work: for its request, its view and its plan.

@@ -32,6 +32,8 @@ const NODE_PERIOD: Duration = Duration::from_secs(6);
 const SHARD_PERIOD: Duration = Duration::from_secs(20);
 /// The times by which shards are compared have a period that is so many times longer, because a round has few samples of each shard.
 const COMPARED_PERIODS: f64 = 3.0;
+/// A shard's time may differ by this part from its share of the collection's time without counting as different.
+const DEVIATION_MIN: f64 = 0.35;
 /// A saturated node misses a round now and then. Its last report counts for this long.
 const REPORT_KEPT: Duration = Duration::from_secs(10);
 /// The balancer follows CPU time once nodes have differed for the first time, and until the cluster has paused for the second.
@@ -40,7 +42,7 @@ const PAUSE_MAX: Duration = Duration::from_mins(10);
 /// A collection is split after it has strained a node for this long, which a burst of a minute does not reach.
 pub(super) const STRAIN_DUE: Duration = Duration::from_secs(80);
 const STRAIN_MAX: Duration = Duration::from_secs(100);
-/// After a reshard, the new primaries fill the key directory. That distorts their times, and a transfer would begin it again.
+/// After a reshard, the new primaries fill the key directory. That distorts their times, and a transfer or a move would delay it.
 const WARM_UP: Duration = Duration::from_secs(30);
 /// How long a collection is left alone after its split has failed, unless the nodes change.
 const BACKOFF: Duration = Duration::from_mins(10);
@@ -143,7 +145,9 @@ pub(super) struct KeyInquiry {
 /// What is known of a collection that works, or was split for its load.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Demand {
-    pub(super) shards: BTreeMap<ShardId, ShardCpu>,
+    shards: BTreeMap<ShardId, ShardCpu>,
+    /// Their sum.
+    pub(super) cpu: ShardCpu,
     pub(super) mix: Mix,
     /// The busy node for which it is a reason, or the node of its busy owner loop.
     pub(super) strains: Option<NodeId>,
@@ -160,14 +164,18 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    /// The sum of its shards.
-    pub(super) fn cpu(&self) -> ShardCpu {
-        self.shards.values().fold(ShardCpu::default(), |sum, shard| sum.zip(*shard, |a, b| a + b))
+    /// The time that a shard would take on any node. Hashes spread work evenly, so small differences come from the samples, or from the
+    /// nodes: an overloaded node works in larger batches, which makes its shards seem light.
+    pub(super) fn shard_cpu(&self, placed: &ShardPlacement) -> Option<ShardCpu> {
+        Some(self.shards.get(&placed.shard)?.zip(self.cpu, |measured, whole| {
+            let share = whole * width(placed);
+            share.max(measured - DEVIATION_MIN * share).min(measured + DEVIATION_MIN * share)
+        }))
     }
 
     /// Whether the owner loops of its shards are busy on average. Hashes spread work evenly, so a single busy loop has a hot document.
     pub(super) fn has_busy_loops(&self) -> bool {
-        ratio(self.cpu().owner, self.shards.len() as f64) >= BUSY
+        ratio(self.cpu.owner, self.shards.len() as f64) >= BUSY
     }
 
     /// Lets time pass, and notes the end of a reshard.
@@ -191,7 +199,7 @@ impl Demand {
 
     /// Adds a round with this weight to the means. A new shard begins with its part of the collection's time.
     fn add(&mut self, record: &CollectionRecord, round: &Round, weight: f64) {
-        let whole = self.cpu();
+        let whole = self.cpu;
         let mean = |placed: &ShardPlacement| {
             let part = || whole.zip(whole, |time, _| time * width(placed));
             let before = self.shards.get(&placed.shard).copied().unwrap_or_else(part);
@@ -201,6 +209,7 @@ impl Demand {
             (placed.shard, ShardCpu { owner: blend(weight).owner, ..blend(weight / COMPARED_PERIODS) })
         };
         self.shards = record.shard_map.shards.iter().map(mean).collect();
+        self.cpu = self.shards.values().fold(ShardCpu::default(), |sum, shard| sum.zip(*shard, |a, b| a + b));
     }
 }
 

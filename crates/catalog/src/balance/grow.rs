@@ -55,7 +55,7 @@ type Objection = (MoreNodes, String);
 pub(super) fn plan(model: &mut Model<'_>, cpu: &CpuLoad) -> (Vec<Proposal>, Findings) {
     let (mut proposals, mut findings) = (Vec::new(), Findings::default());
     let followers = model.catalog.replicas_wanted().saturating_sub(1) as f64;
-    let time = |demand: &Demand| demand.cpu().primary + followers * demand.cpu().follower;
+    let time = |demand: &Demand| demand.cpu.primary + followers * demand.cpu.follower;
     let all: f64 = cpu.collections.values().map(time).sum();
     let mut strained = Vec::from_iter(cpu.collections.iter().filter_map(|(collection, demand)| {
         Some((demand.strains?, ratio(time(demand), all), demand, model.mapped_shards(*collection)?))
@@ -181,7 +181,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
             shards,
             nodes: self.nodes.len() as u32,
             reason: format!(
-                "it had {} of the cluster's work, and could not use the {idle} of the CPU time that were idle",
+                "it had {} of the cluster's work, and could not use the {idle} of the CPU time that was idle",
                 percent(self.share)
             ),
             reshard: ReshardId(self.record.reshards + 1),
@@ -193,7 +193,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
                 key: advice.map(|advice| (advice.path.clone(), advice.reason.clone())),
             },
             reason: format!(
-                "{strain}, while {idle} of the CPU time are idle: it is split into {shards} shards{by_key}"
+                "{strain}, while {idle} of the CPU time is idle: it is split into {shards} shards{by_key}"
             ),
         })
     }
@@ -216,6 +216,9 @@ impl<'c, 'a> Candidate<'c, 'a> {
                 "it has too few documents"
             }
             Some((_, why)) => why,
+            None if self.cpu.is_loaded() && !self.demand.warm_up_left.is_zero() => {
+                return Err(waits("its new shards will be balanced once they have warmed up"));
+            }
             None => return Ok(()),
         };
         Err((MoreNodes::NoHelp, format!("it is not split, because {why}")))
@@ -234,7 +237,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
     fn wanted(&self) -> u32 {
         let for_nodes = SHARDS_OF_A_NODE * self.nodes.len() as f64 * self.share;
         // When the nodes are saturated, each loop is then half busy.
-        let for_cores = (2.0 * self.demand.cpu().owner * self.headroom).min(self.cores);
+        let for_cores = (2.0 * self.demand.cpu.owner * self.headroom).min(self.cores);
         let wanted = if self.demand.has_busy_loops() { for_nodes.max(for_cores) } else { for_nodes };
         let most =
             (TARGETS_OF_A_SOURCE_MAX * self.shards.len()).min(TARGETS_OF_A_NODE_MAX * self.nodes.len());
@@ -243,7 +246,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
 
     /// The part of its work that each shard would repeat.
     fn scattered(&self) -> f64 {
-        self.demand.mix.scattered_share(self.demand.cpu().primary / self.shards.len() as f64)
+        self.demand.mix.scattered_share(self.demand.cpu.primary / self.shards.len() as f64)
     }
 
     /// `targeted` is the part of the scattered operations that a new key sends to one shard.

@@ -248,6 +248,7 @@ fn nodes_that_join_one_by_one_cause_one_split_with_the_key() {
         rig.join(6, QUOTA, 10);
         assert_eq!((rig.outlook.more_nodes, rig.outlook.is_balanced), (MoreNodes::AfterBalancing, false));
         rig.run(300);
+        assert!(rig.actions[1].0 >= 192 + COPY_S + 30, "new shards warm up: {:?}", rig.actions);
         // The round at 172 s is the first with the last node.
         assert_eq!((rig.splits(), rig.actions[0].0), (vec![(192, 18)], 192));
         assert_eq!((rig.first().placement_key(), rig.first().has_settled_placement()), (key, key.is_some()));

@@ -227,7 +227,7 @@ impl<'a> Model<'a> {
             record,
             placement,
             load,
-            cpu: demand.and_then(|demand| demand.shards.get(&placement.shard)).copied().unwrap_or_default(),
+            cpu: demand.and_then(|demand| demand.shard_cpu(placement)).unwrap_or_default(),
             is_held: false,
             is_warming_up: demand.is_some_and(|demand| !demand.warm_up_left.is_zero()),
             has_hot_key: demand.is_some_and(|demand| demand.mix.hot_share() > HOT),

@@ -174,7 +174,10 @@ impl Outlook {
             nodes: nodes.collect(),
             is_balanced,
             bytes_left: backlog.moved_bytes + backlog.resharded_bytes,
-            seconds_left: time_left.filter(|_| !is_balanced).map(|time| time.as_secs().min(u32::MAX.into())),
+            // A reshard whose scan has ended still builds its targets, and nobody knows for how long.
+            seconds_left: time_left
+                .filter(|time| !is_balanced && !time.is_zero())
+                .map(|time| time.as_secs().min(u32::MAX.into())),
             notes: notes.iter().take(NOTES_MAX).map(|(_, note)| note.clone()).chain(splits).collect(),
             ..Outlook::default()
         };
@@ -219,10 +222,7 @@ impl Outlook {
             ),
             (Some(_), _) => (
                 MoreNodes::NoHelp,
-                format!(
-                    "more nodes would not help: {} of the CPU time are idle already",
-                    percent(1.0 - busy)
-                ),
+                format!("more nodes would not help: {} of the CPU time is idle already", percent(1.0 - busy)),
             ),
             (None, Some(node)) => (
                 MoreNodes::NoHelp,

@@ -12,7 +12,7 @@ use super::spread::movable;
 use super::{Model, Proposal};
 
 /// A node keeps its primaries until its level exceeds the mean by this part, which is several times the noise of a level.
-const EXCESS_MIN: f64 = 0.1;
+const EXCESS_MIN: f64 = 0.08;
 /// The margins, as parts of a level. A move costs more than a transfer.
 const TRANSFER_MARGIN: f64 = 0.07;
 const MOVE_MARGIN: f64 = 0.12;
@@ -23,8 +23,8 @@ const CHAIN_MAX: usize = 4;
 const TRANSFERRED_MIN: f64 = 0.1;
 /// A move must take this part of its node's time.
 const MOVED_MIN: f64 = 0.02;
-/// A follower with a read lease can have as much work as its primary. The primary's role still counts with this part of its time.
-const ROLE_MIN: f64 = 0.1;
+/// A primary's role counts with at least this part of its time. Its messages are not timed, and it has more than twice those of a follower.
+const ROLE_MIN: f64 = 0.6;
 
 /// The CPU time of the nodes of a model, by their positions.
 pub(super) struct Levels {
