@@ -40,6 +40,8 @@ struct Rig {
     demand: f64,
     /// The time of a replica in a round is wrong by up to this part.
     noise: f64,
+    /// Whether the replicas of each node measure the same sum, as they do when batches grow with the work.
+    is_elastic: bool,
     /// Whether all nodes see the same idle time.
     is_one_machine: bool,
     has_good_key: bool,
@@ -81,6 +83,7 @@ impl Rig {
             work,
             demand: 1.0,
             noise: 0.0,
+            is_elastic: false,
             is_one_machine: false,
             has_good_key: true,
             now_s: 0,
@@ -179,6 +182,10 @@ impl Rig {
     fn balance(&mut self) {
         let (catalog, mut reports) =
             (self.cluster.catalog.clone(), self.reports(self.demand * self.throughput()));
+        for CpuReport { node, replicas } in reports.values_mut().filter(|_| self.is_elastic) {
+            let sum: f64 = replicas.iter().map(|replica| replica.total).sum();
+            replicas.iter_mut().for_each(|replica| replica.total *= MEASURED * node.cores / sum);
+        }
         let mut random = DefaultHasher::new();
         for replica in reports.values_mut().flat_map(|report| &mut report.replicas) {
             random.write_u64(self.now_s);
@@ -275,14 +282,25 @@ fn late_nodes_replace_a_running_split_and_keep_its_key() {
 }
 
 #[test]
-fn the_noise_of_the_samples_moves_nothing() {
+fn noise_moves_nothing_and_larger_batches_hide_no_surplus() {
     let mut rig = Rig::new(1, BY_ID);
     rig.join(6, QUOTA, 0);
     rig.run(300);
     let known = rig.actions.len();
     rig.noise = 0.7;
-    rig.run(600);
+    rig.run(300);
     assert_eq!(rig.actions[known..], []);
+
+    (rig.noise, rig.is_elastic) = (0.0, true);
+    rig.cluster.run(&Command::SetBalancer { enabled: false });
+    let placed = rig.first().shard_map.shards[0].clone();
+    let primary = rig.cluster.loads[&placed.shard].primary;
+    let to = placed.replicas.iter().map(|own| own.node).find(|node| Some(*node) != primary).expect("three");
+    rig.cluster.carry_out(&Action::TransferPrimary { shard: placed.shard, to });
+    rig.run(200);
+    rig.cluster.run(&Command::SetBalancer { enabled: true });
+    rig.run(4);
+    assert!(rig.cluster.primary_counts().values().all(|count| *count == 2), "{:?}", rig.actions);
 }
 
 #[test]
@@ -329,7 +347,8 @@ fn nothing_is_done_that_would_not_help() {
     }
     let mut rig = Rig::new(1, BY_ID);
     rig.join(6, QUOTA, 0);
-    rig.check_settled(0.0);
+    rig.come_and_go();
+    assert_eq!(rig.actions, []);
 }
 
 #[test]
