@@ -21,6 +21,8 @@ use super::Archiver;
 const LOG_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// How long such a log stays in tests.
 const SMALL_LOG_STAY: Duration = Duration::from_secs(1);
+/// For so long after its start, the removal of a collection's history may be waiting for the logs of replaced shards to be archived.
+const FORGETTING_MS_MAX: i64 = 60 * 60 * 1000;
 
 impl Archiver {
     /// Lets small logs stay in vacated shards for a moment. For tests.
@@ -48,7 +50,12 @@ impl Archiver {
                 tokio::time::sleep(SMALL_LOG_STAY).await;
             }
         }
-        Ok(is_large && is_well_placed(&catalog, replica))
+        // That removal empties the log, unless it has later events.
+        let is_awaited = catalog.forgotten(state.collection).is_some_and(|forgotten| {
+            head.newest.is_some_and(|newest| newest.time > forgotten.until)
+                && self.cluster.clock.now().millis() - forgotten.until.millis() < FORGETTING_MS_MAX
+        });
+        Ok(is_large && !is_awaited && is_well_placed(&catalog, replica))
     }
 }
 

@@ -22,6 +22,10 @@ pub(crate) async fn read_stored(
 ) -> Result<Vec<DocBuf>> {
     cluster.offload(cx).await;
     let (view, state) = cluster.shard_of(shard_ref)?.read_internal().await?;
+    // An empty page would tell an undo that it has seen all documents.
+    if state.is_vacated {
+        return Err(Error::new(Code::STALE_CONFIG, "a reshard has replaced the shard"));
+    }
     // The records of an anchor do not count: their writes are stored, and a dropped shard keeps them.
     let is_pending = !state.prepared.is_empty() || state.staged.iter().any(|area| area.committed().is_some());
     if settled && is_pending {
