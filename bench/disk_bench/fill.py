@@ -29,6 +29,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--memory-mib", type=positive, default=1024, help=f"with the page cache {default}")
     parser.add_argument("--cache-mib", type=positive, default=256, help=f"the server's own cache {default}")
     parser.add_argument("--split-mib", type=positive, help="the balancer's splitBytes, so that a small run has splits too (default: not set)")
+    parser.add_argument("--log-mib", type=positive, help="changeLogNodeMiB, so that a small run trims its change logs too (default: not set)")
     parser.add_argument("--control-group", type=Path, help="the parent of the server's group (default: the group of this process)")
     parser.add_argument("--directory", type=Path, help="has the data during the run (default: that of temporary files)")
 
@@ -92,5 +93,7 @@ def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figu
         server.client.admin.command("balancerStart")
         if options.split_mib:
             server.client.admin.command("psdbBalancer", splitBytes=options.split_mib * usage.MIB)
+        if options.log_mib:
+            server.client.admin.command("setParameter", changeLogNodeMiB=options.log_mib)
         server.orders.collection.create_indexes(INDEXES)
         return load(server) | crash(server)
