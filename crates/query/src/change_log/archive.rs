@@ -3,11 +3,13 @@
 //! Always holds: batches may be repeated, delayed or lost. The archived log then has its events without a gap, or says that it has
 //! lost the earlier ones.
 
+use std::sync::Arc;
+
 use base::limits::ENTRY_BYTES_MAX;
 use base::{EventPosition, ShardId};
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use storage::{Direction, KvBatch, Result};
+use storage::{Direction, KvBatch, Result, View};
 
 use super::{LogHead, LogId, Record, position_of};
 use crate::encoding;
@@ -60,7 +62,7 @@ fn decode_record<C>(
 /// The batch of a shard's log that follows an event, or its first one. `log` is where the reader has it.
 /// From `bytes_wanted` on, it takes no further record.
 pub fn archive_batch(
-    reader: &dyn Reader,
+    reader: &Arc<dyn View>,
     log: LogId,
     shard: ShardId,
     after: Option<EventPosition>,
@@ -69,7 +71,7 @@ pub fn archive_batch(
     let head = LogHead::read(reader, log)?;
     let after = after.max(head.trimmed);
     let (mut records, mut bytes) = (Vec::new(), 0);
-    for pair in reader.scan(log.range(after.map_or(head.start(), EventPosition::next)), Direction::Forward) {
+    for pair in reader.scan_once(log.range(after.map_or(head.start(), EventPosition::next))) {
         let (key, value) = pair?;
         if bytes >= bytes_wanted {
             return Ok(ArchiveBatch { shard, after, records, is_last: false });

@@ -3,9 +3,11 @@
 //! They are found on a read view, so that the owner loop only deletes keys. Always holds: the entry that deletes records also
 //! raises [`LogHead::trimmed`], and a repeated or outdated [`LogTrim`] has no effect.
 
+use std::sync::Arc;
+
 use base::{EventPosition, ShardId, Timestamp};
 use minicbor::{Decode, Encode};
-use storage::{Direction, KeyRange, KvBatch, Result};
+use storage::{Direction, KeyRange, KvBatch, Result, View};
 
 use super::{HEAD_KEY, LogHead, LogId, position_of};
 use crate::reader::Reader;
@@ -65,7 +67,7 @@ pub fn heads(reader: &dyn Reader) -> Result<Vec<(LogId, LogHead)>> {
 }
 
 /// What to remove in one entry, and whether the logs are within the limits then.
-pub fn plan_trim(reader: &dyn Reader, limits: TrimLimits) -> Result<(Vec<LogTrim>, bool)> {
+pub fn plan_trim(reader: &Arc<dyn View>, limits: TrimLimits) -> Result<(Vec<LogTrim>, bool)> {
     let mut heads = heads(reader)?;
     heads.retain(|(log, _)| limits.only.is_none_or(|only| *log == LogId::Archived(only)));
     heads.sort_by_key(|(_, head)| head.oldest);
@@ -77,7 +79,7 @@ pub fn plan_trim(reader: &dyn Reader, limits: TrimLimits) -> Result<(Vec<LogTrim
             continue;
         }
         let mut trim = LogTrim { log, seen, records: Vec::new(), bytes: 0, next: None, is_expired };
-        for pair in reader.scan(log.range(seen.start()), Direction::Forward) {
+        for pair in reader.scan_once(log.range(seen.start())) {
             let (key, value) = pair?;
             let (position, size) = (position_of(&key)?, value.len() as u64);
             if excess == 0 && position.time > limits.until
