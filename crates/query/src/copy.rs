@@ -141,21 +141,22 @@ impl Copy {
     /// The next piece of the scan. Fails with `ShardKeyNotFound` (61) if a document has an array in a field of the
     /// shard key.
     pub fn scan(&self, view: &dyn View, reached: &Reached, size: PieceSize) -> Result<Piece, Failure> {
-        self.scan_into(self.piece(reached), view, size)
+        self.scan_into(self.piece(reached), view, None, size)
     }
 
-    /// The same for the builders of targets. Blocks on disk.
+    /// The same for the builders of targets, up to the key `through` at most. Blocks on disk.
     pub fn scan_pages(
         &self,
         view: &dyn View,
         reached: &Reached,
+        through: Option<&Bytes>,
         size: PieceSize,
     ) -> Result<Piece<PackedPairs>, Failure> {
         // Hashes divide a piece almost evenly.
         let page_bytes = size.bytes_wanted / self.targets.len() / 4 * 5;
         let pairs = self.targets.iter().map(|_| Vec::<u8>::with_capacity(page_bytes)).collect();
         let empty = Piece { pairs, reached: reached.clone(), examined: 0, noted: 0 };
-        let Piece { pairs, mut reached, examined, noted } = self.scan_into(empty, view, size)?;
+        let Piece { pairs, mut reached, examined, noted } = self.scan_into(empty, view, through, size)?;
         // The key itself would keep its block in memory.
         reached.scanned = Bytes::copy_from_slice(&reached.scanned);
         Ok(Piece {
@@ -170,6 +171,7 @@ impl Copy {
         &self,
         mut piece: Piece<O>,
         view: &dyn View,
+        through: Option<&Bytes>,
         size: PieceSize,
     ) -> Result<Piece<O>, Failure> {
         let (after, mut bytes) = (piece.reached.scanned.clone(), 0);
@@ -187,6 +189,10 @@ impl Copy {
             };
             for pair in pairs {
                 let (key, value) = pair?;
+                if let Some(through) = through.filter(|through| key > **through) {
+                    piece.reached.scanned = through.clone();
+                    return Ok(piece);
+                }
                 let copies = if tag == documents { 1 } else { self.targets.len() };
                 bytes += if O::IS_PAGE { copies * (key.len() + value.len()) } else { value.len() };
                 piece.reached.scanned = series::place::of_address(&key).unwrap_or_else(|| key.clone());

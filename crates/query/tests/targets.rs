@@ -35,7 +35,7 @@ fn build(
     while let Some(at) = builder.wanted() {
         let view = sources[at].view();
         let mut piece =
-            copies[at].scan_pages(view.as_ref(), &reached[at], SMALL).expect("no arrays in the key");
+            copies[at].scan_pages(view.as_ref(), &reached[at], None, SMALL).expect("no arrays in the key");
         copies[at].seen.add(view.as_ref(), &reached[at].scanned, &piece.reached).expect("reads");
         reached[at] = piece.reached.clone();
         all.append(
@@ -160,6 +160,21 @@ fn inserts_ahead_of_the_scan_are_not_sent_again() {
     let (mut built, copies) = build(empty.state(), &mut sources, between);
     assert_eq!(complete(&mut built, &sources, &copies), Ok(1), "only the one behind the scan");
     assert_eq!(built.documents(), sources[0].documents());
+}
+
+#[test]
+fn a_piece_ends_where_other_builders_stand_even_if_that_document_is_gone() {
+    let mut sources = [Shard::new()];
+    (0..9).for_each(|id| replace(&mut sources, (id, Some(0))));
+    let copy = Copy::new(SOURCES[0], sources[0].state(), ShardKey::on_id(), vec![HashRange::WHOLE]);
+    let scan = |source: &Shard, through: Option<&Bytes>| {
+        let size = PieceSize { bytes_wanted: 10_000, ..SMALL };
+        copy.scan_pages(source.view().as_ref(), &Reached::default(), through, size).expect("reads")
+    };
+    let others = scan(&sources[0], None).reached;
+    replace(&mut sources, (2, None));
+    let piece = scan(&sources[0], Some(&others.scanned));
+    assert_eq!((piece.examined, piece.reached), (2, others));
 }
 
 /// Checks that a target which is built from a shard gets the index entries and the marks that writes have given that shard.

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{Code, Error, NodeId, ReshardId, Result, ShardId};
-use bytes::Bytes;
 use catalog::{Command, ReshardStep, ShardPlacement};
 use cluster::OperationContext;
 use cluster::peer::{Operation, SourcePage, SourcePageRequest};
@@ -26,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::birth_pace::BirthPace;
-use super::queues::Queues;
+use super::queues::{PieceKeys, Queues};
 use super::{Copier, ReshardCopies, TINY_PIECE_KEYS};
 use crate::background::PENDING_INTERVAL;
 use crate::loads::replica_size;
@@ -41,8 +40,6 @@ const PIECE_BYTES_MAX: usize = 2 << 20;
 const PAIR_BYTES: usize = 128;
 /// How long a request waits for its page.
 const POLL_MAX: Duration = Duration::from_secs(2);
-/// A scan that continues an earlier one waits so long for all builders to ask. One that asks later cannot share its pieces.
-const GATHERING: Duration = POLL_MAX.saturating_add(Duration::from_millis(500));
 /// A target is replaced if its builder's node has been silent for so long. A restart loses the builder's work anyway.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
@@ -126,9 +123,6 @@ impl Copier<'_> {
         }
         copies.feeds.running.lock().insert(shard, Arc::clone(&feed));
         copies.feeds.begun.notify_waiters();
-        if !is_first {
-            tokio::time::sleep(GATHERING).await;
-        }
         let seen = self.scan_until_born(&feed).await;
         copies.feeds.running.lock().remove(&shard);
         let seen = seen?;
@@ -155,7 +149,7 @@ impl Copier<'_> {
             }
             let due = feed.queues.lock().due(Instant::now());
             match due {
-                Some(after) => seen = self.scan_piece(feed, &copy, after, seen, &mut lead).await?,
+                Some(keys) => seen = self.scan_piece(feed, &copy, keys, seen, &mut lead).await?,
                 None => drop(timeout(PENDING_INTERVAL, feed.requested.notified()).await),
             }
         }
@@ -178,12 +172,12 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Reads the piece after a key, and adds it to the queues and to `seen`.
+    /// Reads a piece, and adds it to the queues and to `seen`.
     async fn scan_piece(
         &self,
         feed: &Feed,
         copy: &Arc<Copy>,
-        after: Bytes,
+        PieceKeys { after, through }: PieceKeys,
         mut seen: SeenChanges,
         lead: &mut CopyLead,
     ) -> Result<SeenChanges> {
@@ -191,14 +185,14 @@ impl Copier<'_> {
         let (copy, size, start) =
             (Arc::clone(copy), self.piece_size(), Reached { scanned: after.clone(), ..Reached::default() });
         let scan = move || {
-            let piece = copy.scan_pages(view.as_ref(), &start, size)?;
+            let piece = copy.scan_pages(view.as_ref(), &start, through.as_ref(), size)?;
             seen.add(view.as_ref(), &start.scanned, &piece.reached)?;
             Ok((piece, seen))
         };
         let (piece, seen) =
             cluster.step(self.source.shard(), self.copies.compute(&feed.task, scan).await?)?;
         lead.scanned(piece.examined, piece.reached.all_scanned);
-        let bytes = feed.queues.lock().push(&after, piece.pairs, &piece.reached);
+        let bytes = feed.queues.lock().push(&after, piece.pairs, &piece.reached, Instant::now());
         feed.scanned.notify_waiters();
         self.copies.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
         feed.task.add_progress(piece.examined as u64);

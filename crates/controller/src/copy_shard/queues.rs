@@ -1,8 +1,8 @@
 //! The pages of one source that wait for the builders of its targets.
 //!
-//! Builders whose queues end at the same key share the next piece of the scan, so the source is usually read once. A full queue holds
-//! the others back, but only for a while: they then go on without it, and its builder later gets pieces of its own. So does a builder
-//! that begins again.
+//! Builders whose queues end at the same key share the next piece of the scan, so the source is usually read once. After a failover or a
+//! restart, they stand at different keys. The scan then serves the last builders until they have joined the next ones. A full queue holds
+//! the others back, but only for a while: they then go on until its builder takes a page.
 //!
 //! Always holds: a builder gets only a page that begins at the key which it has named. A queue has at most [`PAGES_MAX`] pages.
 
@@ -27,12 +27,17 @@ struct Queue {
     end: Option<Bytes>,
     /// Since when the builder has waited for that page.
     starved_since: Option<Instant>,
+    /// Since when it has had [`PAGES_MAX`] pages.
+    full_since: Option<Instant>,
+    /// Whether it is full, and the others no longer wait for it.
+    is_passed: bool,
 }
 
-impl Queue {
-    fn is_full(&self) -> bool {
-        self.pages.len() >= PAGES_MAX
-    }
+/// The keys that a piece may cover.
+pub(super) struct PieceKeys {
+    pub(super) after: Bytes,
+    /// Where the next builders stand.
+    pub(super) through: Option<Bytes>,
 }
 
 /// One queue for each target, in their order.
@@ -51,7 +56,9 @@ impl Queues {
     /// Notes that a builder has all pages up to a key, and wants the next one.
     pub(super) fn request(&mut self, target: usize, after: &Bytes, now: Instant) {
         let queue = &mut self.0[target];
-        while queue.pages.pop_front_if(|(start, _)| start != after).is_some() {}
+        while queue.pages.pop_front_if(|(start, _)| start != after).is_some() {
+            (queue.full_since, queue.is_passed) = (None, false);
+        }
         if queue.pages.is_empty() {
             queue.end = Some(after.clone());
             queue.starved_since.get_or_insert(now);
@@ -63,16 +70,17 @@ impl Queues {
         self.0[target].pages.iter().find(|(start, _)| start == after).map(|(_, page)| page.clone())
     }
 
-    /// The key after which the scan should read a piece now. The builder that has waited longest goes first.
-    pub(super) fn due(&self, now: Instant) -> Option<Bytes> {
-        let mut held = Vec::from_iter(self.0.iter().filter(|queue| queue.is_full()).map(|queue| &queue.end));
-        held.dedup();
-        let is_due = |queue: &&Queue| {
-            queue.end.is_some()
-                && (!held.contains(&&queue.end)
-                    || queue.starved_since.is_some_and(|since| now - since >= PATIENCE))
-        };
-        self.0.iter().filter(is_due).min_by_key(|queue| queue.starved_since.unwrap_or(now))?.end.clone()
+    /// The piece that the scan should read now.
+    pub(super) fn due(&mut self, now: Instant) -> Option<PieceKeys> {
+        let is_long = |since: Option<Instant>| since.is_some_and(|since| now - since >= PATIENCE);
+        if self.0.iter().any(|queue| is_long(queue.starved_since)) {
+            self.0.iter_mut().for_each(|queue| queue.is_passed = is_long(queue.full_since));
+        }
+        let awaited = self.0.iter().filter(|queue| !queue.is_passed);
+        let (after, has_room) =
+            awaited.filter_map(|queue| Some((queue.end.as_ref()?, queue.full_since.is_none()))).min()?;
+        let through = self.0.iter().filter_map(|queue| queue.end.as_ref()).filter(|end| *end > after).min();
+        has_room.then(|| PieceKeys { after: after.clone(), through: through.cloned() })
     }
 
     /// Whether no builder needs a further piece.
@@ -81,14 +89,21 @@ impl Queues {
     }
 
     /// Adds the piece after a key to the queues that end there. Returns the bytes that they have taken.
-    pub(super) fn push(&mut self, after: &Bytes, pairs: Vec<PackedPairs>, reached: &Reached) -> u64 {
+    pub(super) fn push(
+        &mut self,
+        after: &Bytes,
+        pairs: Vec<PackedPairs>,
+        reached: &Reached,
+        now: Instant,
+    ) -> u64 {
         let mut bytes = 0;
         for (queue, pairs) in self.0.iter_mut().zip(pairs) {
-            if queue.end.as_ref() == Some(after) && !queue.is_full() {
+            if queue.end.as_ref() == Some(after) && queue.full_since.is_none() {
                 bytes += pairs.size_bytes() as u64;
                 queue.pages.push_back((after.clone(), Page { pairs, reached: reached.clone() }));
                 queue.end = (!reached.all_scanned).then(|| reached.scanned.clone());
                 queue.starved_since = None;
+                queue.full_since = (queue.pages.len() >= PAGES_MAX).then_some(now);
             }
         }
         bytes
@@ -107,13 +122,13 @@ mod tests {
     /// Scans all pieces that are due, and returns their numbers.
     fn scan(queues: &mut Queues, now: Instant) -> Vec<usize> {
         Vec::from_iter(std::iter::from_fn(|| {
-            let after = queues.due(now)?;
+            let after = queues.due(now)?.after;
             let reached = Reached {
                 scanned: key(after.len() + 1),
                 all_scanned: after.len() == 5,
                 ..Reached::default()
             };
-            queues.push(&after, vec![PackedPairs::default(); 3], &reached);
+            queues.push(&after, vec![PackedPairs::default(); 3], &reached, now);
             Some(after.len())
         }))
     }
@@ -133,5 +148,20 @@ mod tests {
         assert_eq!(scan(&mut queues, later), [4]);
         queues.request(0, &key(0), later);
         assert_eq!(scan(&mut queues, later), [0, 1, 2], "the first builder has begun again");
+    }
+
+    #[test]
+    fn builders_at_different_keys_join_one_scan() {
+        let (mut queues, now) = (Queues::new([false; 3].into_iter()), Instant::now());
+        [4, 0, 1].into_iter().enumerate().for_each(|(target, at)| queues.request(target, &key(at), now));
+        assert_eq!(queues.due(now).and_then(|keys| keys.through), Some(key(1)));
+        assert_eq!(
+            scan(&mut queues, now + PATIENCE),
+            [0, 1, 2],
+            "the first one waits while the others advance"
+        );
+        (1..3).for_each(|target| queues.request(target, &key(3), now + PATIENCE));
+        assert_eq!(scan(&mut queues, now + PATIENCE), [3, 4, 5]);
+        assert!(queues.is_scanned());
     }
 }
