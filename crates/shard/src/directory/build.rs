@@ -46,8 +46,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// A build waits about a minute for a shard.
 const ATTEMPTS_MAX: u32 = 64;
-/// How long an heir waits for a page of its predecessor.
-const PREDECESSOR_WAIT: Duration = Duration::from_secs(2);
+/// How long an heir waits for a page of its predecessor. Primaries leave busy nodes, and a scan instead would burden all shards.
+const PREDECESSOR_WAIT: Duration = Duration::from_secs(5);
 /// So many further entries are never a reason to build a table again.
 const GARBAGE_MIN: u64 = 4_096;
 /// Lookups wait for a build for this long after its start, and until it has needed this many pages beyond the first of each shard.
@@ -132,7 +132,7 @@ impl Directory {
                 .run()
                 .await;
             if let Err(error) = &built {
-                tracing::debug!(%namespace, ?job, %error, "a build of the key directory was interrupted");
+                tracing::info!(%namespace, ?job, %error, "a build of the key directory was interrupted");
                 // Hints are scanned for only if that pays.
                 if matches!(job, Job::Inherit(_)) && index != HINTED {
                     drop(directory.start_build(collection, index, Job::Fill));
@@ -147,7 +147,7 @@ impl Directory {
 
 impl Build<'_> {
     async fn run(mut self) -> Result<()> {
-        let layout = Layout::of(&self.record);
+        let (layout, began) = (Layout::of(&self.record), tokio::time::Instant::now());
         self.take_tables(&layout).await?;
         let Some(first) = self.partitions.first() else { return Ok(()) };
         if let Job::Inherit(_) = self.job {
@@ -168,6 +168,8 @@ impl Build<'_> {
         if self.job != Job::Refine || !replaced.is_empty() {
             self.complete(&replaced).await;
             self.directory.builds.fetch_add(1, Ordering::Relaxed);
+            let (namespace, millis) = (&self.record.namespace, began.elapsed().as_millis());
+            tracing::info!(%namespace, job = ?self.job, %millis, "the key directory has scanned an index");
         }
         Ok(())
     }
