@@ -36,6 +36,13 @@ pub(crate) struct Frame {
     pub(crate) writes: Option<u64>,
 }
 
+impl Frame {
+    /// The length of its replies, with room for the fields around a large one.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.answers.iter().map(|answer| answer.content.len()).sum::<usize>() / 64 * 65
+    }
+}
+
 /// A request or its reply.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 #[cbor(array)]

@@ -38,7 +38,8 @@ impl hyper::service::Service<http::Request<Incoming>> for PeerServer {
             Ok(match request.uri().path() {
                 EXCHANGE => {
                     let method = Method(|frames| node.clone().exchange(frames, caller.clone()));
-                    serve::<Frame, Frame>().streaming(method, request).await
+                    let codec = Cbor { reserved_bytes: Frame::reserved_bytes, ..Cbor::default() };
+                    serve_with::<Frame, Frame>(codec).streaming(method, request).await
                 }
                 BEAT => {
                     let method = Method(|pings| node.clone().beat(pings, caller.clone()));
