@@ -21,6 +21,7 @@ use query::copy::{Copy, PieceSize, SeenChanges};
 use query::state::Reached;
 use replica::bugs::Bug;
 use replica::pace::{CopyLead, Kind, Task};
+use shard::definitions::is_dropped;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -249,6 +250,12 @@ impl Copier<'_> {
 
     /// Lets the targets adopt the changes of the collection's definition, whose commands have not waited for unborn targets.
     pub(super) async fn update_definitions(&mut self) -> Result<()> {
+        // One source is enough, because the seal waits for all. But a dropped index could refuse the changes of any source.
+        if self.reshard.sources.first() != Some(&self.source.shard())
+            && self.has_dropped_index() == Some(false)
+        {
+            return Ok(());
+        }
         let cx = OperationContext::default();
         loop {
             match self.copies.client.ask_all(&cx, self.targets.clone(), &Operation::Reconcile).await {
@@ -257,5 +264,18 @@ impl Copier<'_> {
             }
             self.follow_targets()?;
         }
+    }
+
+    /// Whether an index with which the targets have begun is dropped.
+    fn has_dropped_index(&self) -> Option<bool> {
+        let catalog = self.copies.cluster.catalog_copy();
+        let record = catalog.collection(self.collection)?;
+        Some(
+            record
+                .birth(self.reshard.targets.first()?)?
+                .indexes
+                .iter()
+                .any(|spec| is_dropped(record, spec.id)),
+        )
     }
 }

@@ -101,7 +101,7 @@ pub fn dropped_indexes(record: &CollectionRecord, kept: &ShardState) -> Vec<Inde
 }
 
 /// Whether the catalog has dropped the index.
-fn is_dropped(record: &CollectionRecord, index: IndexId) -> bool {
+pub fn is_dropped(record: &CollectionRecord, index: IndexId) -> bool {
     let dropping =
         |(spec, state): &(IndexSpec, IndexState)| spec.id == index && *state == IndexState::Dropping;
     record.indexes.iter().any(dropping) || is_forgotten(record, index)
