@@ -158,7 +158,7 @@ fn refused_operations_on_shards_and_nodes_report_the_reason() {
         (&["reshard", "shop.orders", "--resume"], "shop.orders is not being resharded"),
         (&["reshard", "shop.orders", "--abort"], "shop.orders is not being resharded"),
         (&["node", "drain", "n9"], "the cluster has no node named 'n9'"),
-        (&["node", "drain", "n2", "n9"], "the cluster has no node named 'n9'"),
+        (&["node", "drain", "n1", "n9"], "the cluster has no node named 'n9'"),
         (&["node", "drain", "n1"], "IllegalOperation (20)"),
         (&["node", "remove", "n1"], "send the command to another node"),
     ] {

@@ -131,7 +131,7 @@ fn a_section_runs_its_own_commands_with_the_examples_replaced() {
     assert_eq!(section.ok(), "./d10 ten\n");
     let node = section.start(&NodeFiles::new());
     assert!(section.run("", &[("PSDB_URI", &node.uri())]).stdout.contains("first"));
-    let mut nodes = Section::of("docs/operate/NODES.md", "Add and remove nodes");
-    assert_eq!(nodes.next_command(), "psdb node invite");
+    let mut nodes = Section::of("docs/operate/SCALING.md", "Shrink");
+    assert_eq!(nodes.next_command(), "psdb node drain n7 n8 n9");
     nodes.commands.clear();
 }
