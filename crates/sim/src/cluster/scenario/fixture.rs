@@ -13,7 +13,7 @@ use bson::{Document, doc};
 use catalog::NodeFacts;
 use query::transaction::TransactionStep;
 use router::command::{FindCommand, ReadSpec, WriteCommand, WriteReply, WriteStatement};
-use router::peer::{Operation, PeerRequest, Peers};
+use router::peer::{Operation, PeerReply, PeerRequest, Peers};
 use router::read_time::{ReadAt, TransactionStatement};
 use router::{
     ClusterBackend, DefinitionBackend, FIRST_NODE, OperationContext, ReadBackend, Router, ShardSelector,
@@ -228,10 +228,11 @@ impl Fixture {
     }
 
     /// Delivers a request that a gate has seen. Nobody waits for its answer any more.
-    pub(super) async fn deliver_late(&self, (to, request): (NodeId, PeerRequest)) {
+    pub(super) async fn deliver_late(&self, (to, request): (NodeId, PeerRequest)) -> Option<PeerReply> {
         let connections = PeerConnections { world: self.world.clone(), from: OTHER_ROUTER };
         let answer = connections.call(to, request, Duration::MAX).await;
         self.world.trace(&format!("a late request is answered {answer:?}"));
+        answer.ok()
     }
 
     pub(super) async fn crash(&self, node: NodeId) {

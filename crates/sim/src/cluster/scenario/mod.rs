@@ -142,6 +142,7 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     read_leases::a_holder_is_cut_off,
     slow_nodes::none_is_marked_if_all_are,
     undo::it_is_repeated_during_crashes_and_a_split,
+    undo::its_pages_are_read_during_a_split,
     undo::a_dropped_collection_comes_back_during_crashes,
 ];
 

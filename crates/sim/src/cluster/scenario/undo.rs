@@ -9,7 +9,7 @@ use catalog::{CollectionOptions, Command, SettingChange};
 use futures::join;
 use router::command::history::{Choice, UndoCommand};
 use router::command::{CreateCommand, Scope};
-use router::peer::PeerRequest;
+use router::peer::{Operation, OperationReply, PeerReply, PeerRequest};
 use router::{ClusterBackend, DefinitionBackend, HistoryBackend, OperationContext, Router};
 
 use super::Outcome;
@@ -37,6 +37,39 @@ pub(super) async fn it_is_repeated_during_crashes_and_a_split(fixture: &Fixture)
     let mut counters = fixture.read(OTHER_ROUTER, OperationContext::default().at, PARTICIPANT).await?;
     counters.sort_unstable();
     expect("the counters", counters, vec![0, 2, 3, 4, 5, 6, 7, 100])
+}
+
+/// A vacated source must not answer with an empty page, which would mean the end of its documents.
+pub(super) async fn its_pages_are_read_during_a_split(fixture: &Fixture) -> Outcome {
+    keep_everything(fixture).await?;
+    fixture.move_primary(PARTICIPANT, 0, PARTICIPANT_NODE).await?;
+    let vacate_small = |router: Arc<Router>| async move {
+        router.copy_in_tiny_pieces();
+        Ok(())
+    };
+    fixture.call(PARTICIPANT_NODE, vacate_small).await?;
+    // The request of a write has the address of the source.
+    let gate = fixture.gate(Effect::Hold, |_, operation| matches!(operation, Operation::Write(_)));
+    let (written, (_, request)) =
+        join!(fixture.write(PARTICIPANT, increment()), async move { gate.reached().await });
+    written?;
+    let PeerRequest::Operation(mut remote) = request else {
+        return Err("a write has several shards".to_owned());
+    };
+    remote.operation = Operation::ReadStored { after: Vec::new(), settled: false };
+    let page_len = || async {
+        let request = (PARTICIPANT_NODE, PeerRequest::Operation(remote.clone()));
+        let PeerReply::Operation(executed) = fixture.deliver_late(request).await? else { return None };
+        let OperationReply::Stored(page) = executed.reply else { return None };
+        Some(page.len())
+    };
+    expect("the page before the split", page_len().await, Some(1))?;
+    fixture.split(PARTICIPANT).await?;
+    while let Some(len) = page_len().await {
+        expect("a page of the replaced shard", len, 1)?;
+        sleep_ms(50).await;
+    }
+    Ok(())
 }
 
 pub(super) async fn a_dropped_collection_comes_back_during_crashes(fixture: &Fixture) -> Outcome {
