@@ -111,18 +111,20 @@ fn operations_by_a_unique_key_take_no_more_calls_in_a_larger_cluster() {
 #[test]
 fn months_keep_their_promises_and_can_be_replayed() {
     let month = |seed| run(Options { kind: Some(Kind::Month), ..Options::new(seed) });
-    let (reports, mut counts) = (Vec::from_iter((0..6).map(month)), Counts::default());
-    for report in &reports {
-        assert!(report.violations.is_empty(), "seed {}: {:#?}", report.seed, report.violations);
-        counts.merge(&report.counts);
-    }
-    for (check, outcome) in [
+    let checks = [
         ("check: disks at an acknowledgement", "needed 2"),
         ("check: confined databases", "nodes abroad searched"),
         ("check: loss of a node", "without a fault"),
         ("check: acknowledged writes", "collections read"),
-    ] {
-        assert!(counts.get(check, outcome) > 0, "{check} has not run:\n{counts}");
+    ];
+    let (mut reports, mut counts) = (Vec::new(), Counts::default());
+    // Any new message changes the steps that a seed draws, so six months may not reach each check.
+    while reports.len() < 6 || checks.iter().any(|(check, outcome)| counts.get(check, outcome) == 0) {
+        assert!(reports.len() < 16, "one of {checks:?} has not run:\n{counts}");
+        let report = month(reports.len() as u64);
+        assert!(report.violations.is_empty(), "seed {}: {:#?}", report.seed, report.violations);
+        counts.merge(&report.counts);
+        reports.push(report);
     }
     assert_eq!(reports[0], month(0));
 }
