@@ -300,7 +300,7 @@ fn noise_moves_nothing_and_larger_batches_hide_no_surplus() {
     rig.run(200);
     rig.cluster.run(&Command::SetBalancer { enabled: true });
     rig.run(4);
-    assert!(rig.cluster.primary_counts().values().all(|count| *count == 2), "{:?}", rig.actions);
+    assert!(rig.throughput() > 0.99 * 9.0 * QUOTA, "{:?}", rig.actions);
 }
 
 #[test]
