@@ -102,7 +102,9 @@ impl LoadMeter {
         if period >= PERIOD_MIN {
             let (CpuUse { cores, own, idle }, mut replicas) = (meter.sample(), replicas(period));
             replicas.retain(|replica| replica.total >= REPORTED_MIN * cores);
-            let report = last.is_some().then_some(CpuReport { node: NodeCpu { cores, own, idle }, replicas });
+            let report = last.as_ref().map(|(_, before)| {
+                CpuReport::after(before.as_ref(), period, NodeCpu { cores, own, idle }, replicas)
+            });
             *last = Some((Instant::now(), report));
         }
         last.as_ref()?.1.clone()

@@ -41,7 +41,11 @@ const UNEVEN_MIN: Duration = Duration::from_secs(16);
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 /// A collection is split after it has strained a node for this long, which a burst of a minute does not reach.
 pub(super) const STRAIN_DUE: Duration = Duration::from_secs(80);
-const STRAIN_MAX: Duration = Duration::from_secs(100);
+/// The same for a split that reaches no further node or core. Its gain is smaller and less certain.
+pub(super) const STRAIN_IN_PLACE_DUE: Duration = Duration::from_mins(3);
+const STRAIN_MAX: Duration = Duration::from_secs(200);
+/// For this long, a new leader takes the duration of a strain from the nodes. A saturated node is the likeliest to lose the catalog.
+const TAKEOVER: Duration = Duration::from_secs(20);
 /// After a reshard, the new primaries fill the key directory. That distorts their times, and a transfer or a move would delay it.
 const WARM_UP: Duration = Duration::from_secs(30);
 /// How long a collection is left alone after its split has failed, unless the nodes change.
@@ -70,6 +74,11 @@ impl NodeCpu {
     pub(super) fn busy(self) -> f64 {
         ratio(self.own, self.capacity())
     }
+
+    /// Whether its shards, which take `serving`, make it use this part of its capacity.
+    fn serves_above(self, serving: f64, part: f64) -> bool {
+        self.busy() >= part && serving >= SERVING_MIN * self.own
+    }
 }
 
 /// The CPU time of one replica.
@@ -92,6 +101,27 @@ pub struct CpuReport {
     pub node: NodeCpu,
     /// Its replicas that have worked.
     pub replicas: Vec<ReplicaCpu>,
+    /// For how long they have kept it busy, counted like the strain of a collection.
+    #[serde(default)]
+    pub busy_ms: u32,
+}
+
+impl CpuReport {
+    /// The report of a period that follows the one of `before`.
+    pub fn after(
+        before: Option<&CpuReport>,
+        period: Duration,
+        node: NodeCpu,
+        replicas: Vec<ReplicaCpu>,
+    ) -> CpuReport {
+        let is_busy = node.serves_above(replicas.iter().map(|replica| replica.total).sum(), BUSY);
+        let busy_for = strain_after(before.map_or(Duration::ZERO, CpuReport::busy_for), is_busy, period);
+        CpuReport { node, replicas, busy_ms: busy_for.as_millis() as u32 }
+    }
+
+    fn busy_for(&self) -> Duration {
+        Duration::from_millis(self.busy_ms.into())
+    }
 }
 
 /// The CPU time of a shard's primary, of the primary's owner loop, and of each follower.
@@ -151,7 +181,7 @@ pub(super) struct Demand {
     pub(super) mix: Mix,
     /// The busy node for which it is a reason, or the node of its busy owner loop.
     pub(super) strains: Option<NodeId>,
-    /// It rises while the collection strains a node, and otherwise falls twice as fast.
+    /// For how long it has strained a node.
     pub(super) strained_for: Duration,
     /// For how long it has not been notable on any node.
     pub(super) quiet_for: Duration,
@@ -231,15 +261,16 @@ struct NodeHistory {
 }
 
 impl NodeHistory {
-    /// Whether its shards make it use this part of its capacity.
     fn serves_above(&self, part: f64) -> bool {
-        self.mean.busy() >= part && self.serving >= SERVING_MIN * self.mean.own
+        self.mean.serves_above(self.serving, part)
     }
 }
 
 /// The memory of the catalog's leader. A new leader begins without it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CpuLoad {
+    /// For how long this leader has observed.
+    age: Duration,
     nodes: BTreeMap<NodeId, NodeHistory>,
     pub(super) collections: BTreeMap<CollectionId, Demand>,
     /// The nodes that take replicas, and for how long they have been the same.
@@ -262,6 +293,7 @@ impl CpuLoad {
     ) {
         // A leader that was paused knows nothing of that time.
         let interval = interval.min(REPORT_KEPT);
+        self.age += interval;
         self.note_nodes(catalog, reports, interval);
         let is_calm = !self.nodes.values().any(|node| node.serves_above(CALM));
         self.note_imbalance(is_calm, interval);
@@ -363,10 +395,13 @@ impl CpuLoad {
         let strained =
             notable().filter(|(.., node)| is_served && (has_busy_loops || node.serves_above(BUSY)));
         demand.strains = strained.max_by(|a, b| a.1.total_cmp(&b.1)).map(|(node, ..)| node);
-        demand.strained_for = match demand.strains {
-            Some(_) => (demand.strained_for + interval).min(STRAIN_MAX),
-            None => demand.strained_for.saturating_sub(2 * interval),
-        };
+        demand.strained_for = strain_after(demand.strained_for, demand.strains.is_some(), interval);
+        if demand.strains.is_some() && self.age <= TAKEOVER {
+            // Its primary may have changed together with the catalog's.
+            let nodes = round.nodes.keys().filter_map(|node| self.nodes.get(node));
+            demand.strained_for =
+                nodes.map(|node| node.last.busy_for()).fold(demand.strained_for, Duration::max);
+        }
     }
 
     /// Whether primaries are balanced by their CPU time, and not by their number.
@@ -406,6 +441,11 @@ impl CpuLoad {
             demand.backoff = Some((BACKOFF, why));
         }
     }
+}
+
+/// The duration of a strain rises while it lasts, and otherwise falls twice as fast.
+fn strain_after(before: Duration, lasts: bool, interval: Duration) -> Duration {
+    if lasts { (before + interval).min(STRAIN_MAX) } else { before.saturating_sub(2 * interval) }
 }
 
 /// The weight of a round in a mean over a period.

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use base::ReshardId;
 
-use super::cpu::{CpuLoad, Demand, KeyAdvice, KeyQuestion, STRAIN_DUE, percent, ratio, width};
+use super::cpu::{
+    CpuLoad, Demand, KeyAdvice, KeyQuestion, STRAIN_DUE, STRAIN_IN_PLACE_DUE, percent, ratio, width,
+};
 use super::outlook::MoreNodes;
 use super::{Action, Model, Proposal};
 use crate::{BalancerSettings, CollectionRecord, LoadSplit, ReshardPhase};
@@ -269,9 +271,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
             );
             return if hot > scattered { Err((MoreNodes::NoHelp, why)) } else { scatters() };
         }
-        let is_everywhere =
-            self.nodes.iter().all(|node| shards.iter().any(|shard| shard.replicas.contains(node)));
-        let gain_min = if is_everywhere { GAIN_IN_PLACE_MIN } else { GAIN_MIN };
+        let gain_min = if self.is_everywhere() { GAIN_IN_PLACE_MIN } else { GAIN_MIN };
         if self.headroom < gain_min {
             return Err((
                 MoreNodes::ForCpu,
@@ -289,6 +289,12 @@ impl<'c, 'a> Candidate<'c, 'a> {
         if self.headroom / (1.0 + self.share * rise) < gain_min { scatters() } else { Ok(()) }
     }
 
+    /// Whether all nodes have replicas of it.
+    fn is_everywhere(&self) -> bool {
+        let shards = &self.model.shards[self.shards.clone()];
+        self.nodes.iter().all(|node| shards.iter().any(|shard| shard.replicas.contains(node)))
+    }
+
     /// Whether its largest shard has too much work for a node or for a core.
     fn is_too_coarse(&self, wanted: u32) -> bool {
         let widest = self.record.shard_map.shards.iter().map(width).fold(0.0, f64::max);
@@ -302,7 +308,13 @@ impl<'c, 'a> Candidate<'c, 'a> {
 
     /// Fails unless the split is due within this time.
     fn check_due(&self, within: Duration) -> Result<(), Objection> {
-        if self.demand.strained_for + within < STRAIN_DUE {
+        let due = match self.record.reshard {
+            // The split that it replaces has waited already.
+            Some(_) => Duration::ZERO,
+            None if self.is_everywhere() && !self.demand.has_busy_loops() => STRAIN_IN_PLACE_DUE,
+            None => STRAIN_DUE,
+        };
+        if self.demand.strained_for + within < due {
             return Err(waits("it will be split if that lasts"));
         }
         if self.cpu.members_for + within < MEMBERS_DUE {

@@ -32,6 +32,7 @@ struct Rig {
     cluster: Cluster,
     cpu: CpuLoad,
     weights: WeightWatch,
+    last_reports: BTreeMap<NodeId, CpuReport>,
     cores: BTreeMap<NodeId, f64>,
     /// The part of the work that each collection has, and its kind.
     shares: BTreeMap<CollectionId, f64>,
@@ -80,6 +81,7 @@ impl Rig {
             cluster,
             cpu: CpuLoad::default(),
             weights: WeightWatch::default(),
+            last_reports: BTreeMap::new(),
             work,
             demand: 1.0,
             noise: 0.0,
@@ -109,7 +111,7 @@ impl Rig {
         let routing = ROUTER * used / self.cores.values().sum::<f64>();
         let first = |cores| CpuReport {
             node: NodeCpu { cores, own: routing * cores, idle: 0.0 },
-            replicas: Vec::new(),
+            ..CpuReport::default()
         };
         let mut reports = BTreeMap::from_iter(self.cores.iter().map(|(node, cores)| (*node, first(*cores))));
         for record in self.cluster.catalog.active() {
@@ -182,7 +184,7 @@ impl Rig {
     fn balance(&mut self) {
         let (catalog, mut reports) =
             (self.cluster.catalog.clone(), self.reports(self.demand * self.throughput()));
-        for CpuReport { node, replicas } in reports.values_mut().filter(|_| self.is_elastic) {
+        for CpuReport { node, replicas, .. } in reports.values_mut().filter(|_| self.is_elastic) {
             let sum: f64 = replicas.iter().map(|replica| replica.total).sum();
             replicas.iter_mut().for_each(|replica| replica.total *= MEASURED * node.cores / sum);
         }
@@ -191,6 +193,11 @@ impl Rig {
             random.write_u64(self.now_s);
             replica.total *= 1.0 + self.noise * (2.0 * random.finish() as f64 / u64::MAX as f64 - 1.0);
         }
+        for (node, report) in &mut reports {
+            *report =
+                CpuReport::after(self.last_reports.get(node), ROUND, report.node, report.replicas.clone());
+        }
+        self.last_reports.clone_from(&reports);
         let work =
             catalog.active().map(|record| (record.id, record.placement_key().map_or(self.work, |_| BY_ID)));
         self.cpu.observe(&catalog, reports, &work.collect(), ROUND);
@@ -267,6 +274,18 @@ fn nodes_that_join_one_by_one_cause_one_split_with_the_key() {
         rig.check_settled(0.9);
         let duplicate = rig.actions[0].1.command(&rig.cluster.catalog).expect("a command");
         assert_eq!(rig.cluster.refusal(&duplicate).code, Code::WRITE_CONFLICT);
+    }
+}
+
+#[test]
+fn a_new_leader_of_the_catalog_counts_the_earlier_strain() {
+    for (before_s, split_s) in [(100, 122), (20, 80)] {
+        let mut rig = Rig::new(1, MIX);
+        rig.run(before_s);
+        rig.cpu = CpuLoad::default();
+        rig.join(6, QUOTA, 0);
+        rig.run(80);
+        assert_eq!(rig.splits(), [(split_s, 18)]);
     }
 }
 
