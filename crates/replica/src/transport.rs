@@ -34,6 +34,11 @@ pub trait Transport: Send + Sync + 'static {
     fn round_trip(&self, _to: NodeId) -> Duration {
         Duration::ZERO
     }
+
+    /// The time that a connected node has lately needed more than once. Followers wait longer for a leader that is so overloaded.
+    fn peak_round_trip(&self, _to: NodeId) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The transport of a node without peers.

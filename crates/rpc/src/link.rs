@@ -297,6 +297,7 @@ impl Link {
 
     /// Stores why there is no connection, and logs the reason if it has changed.
     fn down(&self, reason: String) {
+        self.round_trip.forget_peak();
         let last = self.state.send_replace(State::Down(reason.clone()));
         self.context.news.notify_one();
         if !matches!(last, State::Down(last) if last == reason) {

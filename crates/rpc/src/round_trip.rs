@@ -2,6 +2,9 @@
 //!
 //! A link feeds it with its pings. Always holds: the estimate is the least of the last samples, so one pause of either process
 //! does not lengthen a timeout. It outlives a connection.
+//!
+//! An overloaded node answers some pings at once, and others after its whole queue of tasks. The *peak* describes the late answers. It also
+//! ignores one pause, and it ends with the connection, so that a node that has crashed is not waited for.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +13,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 const SAMPLES: usize = 3;
+/// The peak is the second longest of so many samples, up to a limit.
+const PEAK_SAMPLES: usize = 16;
+const PEAK_MAX: Duration = Duration::from_millis(500);
 /// Timeouts grow no further, so that a dead node is still noticed.
 const ESTIMATE_MAX: Duration = Duration::from_secs(2);
 
@@ -18,15 +24,29 @@ const ESTIMATE_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct RoundTrip {
     samples: Mutex<VecDeque<Duration>>,
     estimate_ms: AtomicU64,
+    peak_ms: AtomicU64,
 }
 
 impl RoundTrip {
     pub(crate) fn add(&self, sample: Duration) {
         let mut samples = self.samples.lock();
         samples.push_front(sample);
-        samples.truncate(SAMPLES);
-        let least = samples.iter().copied().fold(ESTIMATE_MAX, Duration::min);
+        samples.truncate(PEAK_SAMPLES);
+        let least = samples.iter().take(SAMPLES).copied().fold(ESTIMATE_MAX, Duration::min);
         self.estimate_ms.store(least.as_millis() as u64, Ordering::Relaxed);
+        let mut sorted = Vec::from_iter(samples.iter().copied());
+        sorted.sort_unstable();
+        let peak = sorted.into_iter().nth_back(1).unwrap_or_default().min(PEAK_MAX);
+        self.peak_ms.store(peak.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn peak(&self) -> Duration {
+        Duration::from_millis(self.peak_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn forget_peak(&self) {
+        self.samples.lock().truncate(SAMPLES);
+        self.peak_ms.store(0, Ordering::Relaxed);
     }
 
     /// Zero before the first sample.
@@ -52,5 +72,19 @@ mod tests {
             round_trip.get().as_millis()
         });
         assert_eq!(estimates, [1, 1, 1, 2, 2, 500, 3]);
+    }
+
+    #[test]
+    fn repeated_delays_count_for_a_while_and_end_with_the_connection() {
+        let round_trip = RoundTrip::default();
+        let add = |ms| {
+            round_trip.add(Duration::from_millis(ms));
+            round_trip.peak().as_millis()
+        };
+        assert_eq!([1, 900, 2, 300, 2, 800].map(add), [0, 1, 2, 300, 300, 500]);
+        assert_eq!([2; 14].map(add)[10..], [500, 300, 300, 2]);
+        assert_eq!(add(400), 400);
+        round_trip.forget_peak();
+        assert_eq!((round_trip.peak().as_millis(), round_trip.get().as_millis()), (0, 2));
     }
 }

@@ -38,6 +38,9 @@ pub(super) struct TickCounts {
     stopping: u64,
     /// The longest round trip to another voter.
     pub(super) round_trip: Duration,
+    /// The peak of the round trips to the leader. An overloaded leader sends its heartbeats late, and an election would only pass its
+    /// load to a node with cold caches.
+    leader_peak: Duration,
 }
 
 impl TickCounts {
@@ -53,6 +56,11 @@ impl TickCounts {
     pub(super) fn timeout_factor(&self) -> u64 {
         1 + self.round_trip.as_millis() as u64 / ROUND_TRIP_STEP_MS
     }
+
+    /// The same for the election timeout.
+    fn election_factor(&self) -> u64 {
+        1 + self.round_trip.max(self.leader_peak).as_millis() as u64 / ROUND_TRIP_STEP_MS
+    }
 }
 
 impl<M: StateMachine> Owner<M> {
@@ -67,7 +75,13 @@ impl<M: StateMachine> Owner<M> {
             let nodes = members.voters.iter().filter_map(|voter| members.nodes.get(voter));
             self.ticks.round_trip = nodes.map(|node| transport.round_trip(*node)).max().unwrap_or_default();
         }
-        if !self.ticks.now.is_multiple_of(self.ticks.timeout_factor()) {
+        // A peak that delays elections is looked at in each tick, so that it ends as soon as the leader's connection does.
+        if self.ticks.now.is_multiple_of(HEARTBEAT_TICKS) || self.ticks.election_factor() > 1 {
+            let (members, transport) = (self.memberships.current(), &self.context.options.transport);
+            let leader = self.group.other_leader().and_then(|leader| members.nodes.get(&leader));
+            self.ticks.leader_peak = leader.map_or(Duration::ZERO, |node| transport.peak_round_trip(*node));
+        }
+        if !self.ticks.now.is_multiple_of(self.ticks.election_factor()) {
             self.group.postpone_election();
         }
         let sends_heartbeats = self.group.tick(self.context.options.entropy.as_ref());
