@@ -151,7 +151,10 @@ impl WireState {
     ) -> Result<Verdict> {
         let now = self.clock.monotonic();
         match record.placement_key() {
-            Some(_) if !can_gain => return Ok(Some((None, "its nodes have all shards".to_owned()))),
+            // A busy collection has just lost nodes, and can least afford a copy. It keeps its key unless that causes more work.
+            Some(_) if !can_gain && record.load_split.is_none() => {
+                return Ok(Some((None, "its nodes have all shards".to_owned())));
+            }
             Some(path) => {
                 own.due = now + TRIAL;
                 return Ok(self.judge_key(cx, record, layout, path).await?.map(|reason| (None, reason)));
