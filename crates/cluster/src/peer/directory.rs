@@ -237,4 +237,7 @@ pub struct TablePage {
     /// The next sessions with their highest transaction numbers. Empty after the last.
     #[n(3)]
     pub sessions: Vec<(SessionId, i64)>,
+    /// If the table has not inherited yet: its own predecessors, which have the other entries, in the order of their hashes.
+    #[n(4)]
+    pub earlier: Option<Vec<Predecessor>>,
 }

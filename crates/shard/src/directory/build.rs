@@ -48,6 +48,8 @@ const LONG_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: u32 = 64;
 /// How long an heir waits for a page of its predecessor. Primaries leave busy nodes, and a scan instead would burden all shards.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(5);
+/// An heir goes back through at most so many transfers and reshards.
+const CHAIN_MAX: u32 = 4;
 /// So many further entries are never a reason to build a table again.
 const GARBAGE_MIN: u64 = 4_096;
 /// Lookups wait for a build for this long after its start, and until it has needed this many pages beyond the first of each shard.
@@ -234,40 +236,55 @@ impl Build<'_> {
 
     /// Copies the entries and the marks of a partition's predecessors. It is not paced: it costs less than lookups without it.
     async fn inherit(&self, heir: &ShardRef, layout: &Layout) -> Result<()> {
-        let lost = || Error::new(Code::STALE_CONFIG, "the table of the previous primary is gone");
-        let predecessors =
-            self.with_partition(heir, |partition| partition.predecessors.clone()).unwrap_or_default();
-        let own = heir.placement().hashes;
-        let covered = HashRange::join(predecessors.values().map(|known| known.location.hashes));
-        covered.filter(|covered| covered.includes(own)).ok_or_else(lost)?;
         self.task.set_priority(Priority::Urgent);
-        for predecessor in predecessors.values() {
-            let mut request = TableRequest {
-                shard: predecessor.location.shard,
-                term: predecessor.term,
-                index: self.index,
-                indexes: layout.indexes.clone(),
-                hashes: Some(own),
-                sessions_after: None,
-            };
-            loop {
-                let page = self.page_of(predecessor, &request).await.ok_or_else(lost)?;
-                self.with_table(heir, |table| table.truncate(page.unknown_from.unwrap_or(u64::MAX)))
-                    .ok_or_else(lost)?;
-                for (location, hashes) in &page.keys {
-                    self.add_keys(heir, *location, hashes).await;
-                }
-                self.add_sessions(heir, &page.sessions).await;
-                request.hashes =
-                    page.rest.and_then(|first| own.intersection(HashRange { first, last: u64::MAX }));
-                match page.sessions.last() {
-                    Some((last, _)) => request.sessions_after = Some(*last),
-                    None if request.hashes.is_none() => break,
-                    None => {}
-                }
+        let last =
+            self.with_partition(heir, |partition| Vec::from_iter(partition.predecessors.values().copied()));
+        let mut waiting = vec![(heir.placement().hashes, last.unwrap_or_default(), 1)];
+        while let Some((wanted, predecessors, depth)) = waiting.pop() {
+            let covered = HashRange::join(predecessors.iter().map(|known| known.location.hashes));
+            covered.filter(|covered| covered.includes(wanted) && depth <= CHAIN_MAX).ok_or_else(lost)?;
+            for predecessor in &predecessors {
+                let Some(hashes) = wanted.intersection(predecessor.location.hashes) else { continue };
+                let earlier = self.copy_table(heir, layout, predecessor, hashes).await?;
+                waiting.extend(earlier.map(|earlier| (hashes, earlier, depth + 1)));
             }
         }
         Ok(())
+    }
+
+    /// Copies what one predecessor has for some hashes. Returns its own predecessors if they have the rest.
+    async fn copy_table(
+        &self,
+        heir: &ShardRef,
+        layout: &Layout,
+        predecessor: &Predecessor,
+        wanted: HashRange,
+    ) -> Result<Option<Vec<Predecessor>>> {
+        let mut request = TableRequest {
+            shard: predecessor.location.shard,
+            term: predecessor.term,
+            index: self.index,
+            indexes: layout.indexes.clone(),
+            hashes: Some(wanted),
+            sessions_after: None,
+        };
+        loop {
+            let page = self.page_of(predecessor, &request).await.ok_or_else(lost)?;
+            self.with_table(heir, |table| table.truncate(page.unknown_from.unwrap_or(u64::MAX)))
+                .ok_or_else(lost)?;
+            for (location, hashes) in &page.keys {
+                self.add_keys(heir, *location, hashes).await;
+            }
+            self.add_sessions(heir, &page.sessions).await;
+            request.hashes =
+                page.rest.and_then(|first| wanted.intersection(HashRange { first, last: u64::MAX }));
+            match page.sessions.last() {
+                Some((last, _)) => request.sessions_after = Some(*last),
+                // All pages agree on that, because no build completes the table of a closed partition.
+                None if request.hashes.is_none() => return Ok(page.earlier),
+                None => {}
+            }
+        }
     }
 
     async fn page_of(&self, predecessor: &Predecessor, request: &TableRequest) -> Option<TablePage> {
@@ -412,6 +429,10 @@ impl Build<'_> {
             tokio::task::yield_now().await;
         }
     }
+}
+
+fn lost() -> Error {
+    Error::new(Code::STALE_CONFIG, "the table of the previous primary is gone")
 }
 
 impl Drop for Build<'_> {

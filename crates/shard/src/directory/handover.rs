@@ -1,6 +1,8 @@
 //! Hands the tables of a partition to its *heirs*: the next leader of its shard, or the targets of a split or a merge.
 //!
-//! The heir asks, because it knows that it has taken over (`build`). Its first request closes the predecessor.
+//! The heir asks, because it knows that it has taken over (`build`). Its first request closes the predecessor. A predecessor
+//! that has not inherited yet gives what it has recorded, and names its own predecessors.
+//!
 //! Always holds: no partition has answered for an heir's hashes between the predecessor and the heir.
 //! - After a transfer of leadership, their terms follow each other.
 //! - In a reshard, the source was sealed in the predecessor's term, and the target did not serve yet in the heir's.
@@ -64,18 +66,19 @@ impl Directory {
         Ok(())
     }
 
-    /// Closes a partition, and returns a page of one of its tables. `None` if it has no such table that is complete.
+    /// Closes a partition, and returns a page of one of its tables. `None` if it has no such table, or is still filling it.
     pub fn hand_over(&self, request: &TableRequest) -> Option<TablePage> {
         let mut partitions = self.partitions.lock();
         let is_wanted = |term| term == request.term || self.cluster.has_bug(Bug::HeirSkipsTerm);
         let partition = partitions.get_mut(&request.shard).filter(|partition| is_wanted(partition.term))?;
         (partition.is_closed, partition.was_former) = (true, false);
         let table = partition.tables.get(&request.index)?;
-        (table.built.is_some() && table.layout.indexes == request.indexes).then_some(())?;
+        ((table.built.is_some() || table.is_heir) && table.layout.indexes == request.indexes).then_some(())?;
         let size = if self.is_eager() { EAGER_PAGE_ENTRIES } else { PAGE_ENTRIES };
         let page = request.hashes.map(|hashes| table.page(hashes, size)).unwrap_or_default();
         let marks = partition.first_ballots.marks_after(request.sessions_after)?;
         let sessions = marks.take(if self.cluster.has_bug(Bug::HeirWithoutSessions) { 0 } else { size });
-        Some(TablePage { sessions: sessions.collect(), ..page })
+        let earlier = table.is_heir.then(|| partition.predecessors.values().copied().collect());
+        Some(TablePage { sessions: sessions.collect(), earlier, ..page })
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Table {
     pub(super) is_heir: bool,
     /// Those of its directory shard.
     hashes: HashRange,
-    /// It records the shortened hashes below the first, and answers for those below the second.
+    /// It records the shortened hashes below the first, and once it is complete, answers for those below the second.
     recorded_end: u64,
     known_end: u64,
     entries: Entries,
@@ -71,7 +71,7 @@ impl Table {
             is_heir: false,
             hashes,
             recorded_end: u64::MAX,
-            known_end: 0,
+            known_end: u64::MAX,
             entries: Entries::new(memory.share()),
             locations: Vec::new(),
             numbers: BTreeMap::new(),
@@ -218,6 +218,6 @@ impl Table {
         let keys =
             by_number.into_iter().filter_map(|(number, hashes)| Some((self.location(number)?, hashes)));
         let unknown_from = (!self.is_whole()).then_some(self.known_end.max(self.hashes.first));
-        TablePage { keys: keys.collect(), rest, unknown_from, sessions: Vec::new() }
+        TablePage { keys: keys.collect(), rest, unknown_from, ..TablePage::default() }
     }
 }

@@ -69,5 +69,6 @@ pub(super) fn table_page() -> PeerReply {
         rest: Some(1 << 41),
         unknown_from: Some(1 << 63),
         sessions: vec![(SESSION, 4)],
+        earlier: Some(vec![Predecessor { location: LOCATION, term: Term(2), node: NodeId(3) }]),
     })))
 }

@@ -197,7 +197,18 @@ pub(super) async fn splits_and_transfers_cost_few_requests(fixture: &Fixture) ->
     hall.await_table().await?;
     expect("the scans after a split and a transfer", scans(), vec![Priority::Growth])?;
     hall.rebuild().await?;
-    expect("the scans for a new table", scans(), vec![Priority::Urgent])
+    expect("the scans for a new table", scans(), vec![Priority::Urgent])?;
+
+    // The first primaries of the targets get no lookup, so the next ones inherit from the source.
+    fixture.split(HALVES).await?;
+    for hash in [0, u64::MAX / 3] {
+        fixture.move_primary(HALVES, hash, ANCHOR_NODE).await?;
+    }
+    for _ in 0..2 {
+        expect("the inserted duplicates", hall.insert(hall.left).await?, 0)?;
+        hall.await_table().await?;
+    }
+    expect("a new table after the transfer of a target", scans().contains(&Priority::Urgent), false)
 }
 
 pub(super) async fn a_snapshot_has_a_key_that_a_later_build_has_not_seen(fixture: &Fixture) -> Outcome {
