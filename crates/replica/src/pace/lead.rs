@@ -15,8 +15,8 @@ use super::throttle::{STALL, Throttle};
 
 /// A scan reads so many documents for each inserted one. So its source grows by at most a half.
 const SCAN_LEAD: f64 = 3.0;
-/// The same for the changes after the scan.
-const FOLLOW_LEAD: f64 = 1.5;
+/// The same for the changes after the scan. More would end sooner, but each change costs a saturated node over half as much as its write.
+const FOLLOW_LEAD: f64 = 1.25;
 /// Rates are means over about so many seconds.
 const MEAN_S: f64 = 1.0;
 /// An urgent copy gets so many seconds to gain its lead.
