@@ -30,6 +30,7 @@ def test_shards_that_grow_or_begin_beside_a_dead_node_need_two_disks(tmp_path):
                 first.connect(timeoutMS=2000).shop[name].insert_one({})
         second.start()
         third.start()
-        cluster.await_replicas()
+        # The third node has its votes already, but no copies.
+        until(lambda: admin({"psdbHealth": 1})["survives"]["nodes"] == 1, "the copies of the third node")
         first.kill()
         assert all(third.connect().shop[name].find_one() for name in ("grown", "new"))
