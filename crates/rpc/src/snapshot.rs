@@ -201,7 +201,7 @@ impl Sender {
                 Undelivered::Failed(reason)
             })?;
             let bytes = chunk.size_bytes() as u64;
-            offer.task().pace(bytes).await;
+            offer.task().pace_transfer(bytes).await;
             send_part(&parts, SnapshotPart::Chunk(chunk)).await?;
             self.context.snapshots.bytes.fetch_add(bytes, Ordering::Relaxed);
             sent += 1;

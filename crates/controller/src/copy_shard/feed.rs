@@ -197,7 +197,7 @@ impl Copier<'_> {
         feed.scanned.notify_waiters();
         self.copies.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
         feed.task.add_progress(piece.examined as u64);
-        feed.task.pace(bytes).await;
+        feed.task.pace_transfer(bytes).await;
         Ok(seen)
     }
 

@@ -111,7 +111,7 @@ impl SnapshotReceiver {
         let bytes = chunk.size_bytes() as u64;
         self.locked(move |incoming, store, position| incoming.add(store, position, chunk)).await?;
         self.may_finish = true;
-        self.incoming.task.pace(bytes).await;
+        self.incoming.task.pace_transfer(bytes).await;
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! How much CPU time background work may take beside clients.
 //!
-//! It may take what it has taken, plus the idle time beyond a reserve. So the allowance also shrinks for work that no task counts, such as the
-//! network's, or that of another node on this machine. Always holds: the allowance is at least the guaranteed share.
+//! It may take what it has taken, plus the idle time beyond a reserve. So the allowance also shrinks for work that no task counts, such as
+//! that of another node on this machine. Always holds: the allowance is at least the guaranteed share.
 
 use std::time::Duration;
 

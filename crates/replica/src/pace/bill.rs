@@ -1,7 +1,7 @@
 //! What a task's work costs outside of its own code: in the futures that it awaits, and in the owner loops that they send commands to.
 //!
-//! Evaluation is measured. The Raft log and the store do their part later, on other threads and together with that of clients, so it is
-//! estimated from the changes. Always holds: time in a queue costs nothing.
+//! Evaluation is measured. The Raft log, the store and the network do their part later, on other threads and together with that of
+//! clients, so it is estimated. Always holds: time in a queue costs nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 /// The estimates for logging, applying and flushing a change.
 const KEY_NS: u64 = 2_000;
 const BYTE_NS: u64 = 6;
+/// The estimate for encrypting and sending a byte, or for receiving it.
+const TRANSFER_BYTE_NS: u64 = 2;
 
 tokio::task_local! {
     static CURRENT: Bill;
@@ -42,4 +44,9 @@ impl Bill {
 /// About the CPU time that a replica needs for so many changed keys and bytes.
 pub(crate) fn write_cost(keys: usize, bytes: usize) -> Duration {
     Duration::from_nanos(keys as u64 * KEY_NS + bytes as u64 * BYTE_NS)
+}
+
+/// About the CPU time that one end of a connection needs for so many bytes.
+pub(super) fn transfer_cost(bytes: u64) -> Duration {
+    Duration::from_nanos(bytes * TRANSFER_BYTE_NS)
 }

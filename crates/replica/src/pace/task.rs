@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use super::bill::{Bill, write_cost};
+use super::bill::{Bill, transfer_cost, write_cost};
 use super::kind::{Kind, Priority};
 use super::progress::Counter;
 use super::scheduler::{Record, Scheduler, TaskId};
@@ -79,6 +79,12 @@ impl Task {
         while let Some(pause) = scheduler.next_pause(*id) {
             tokio::time::sleep(pause).await;
         }
+    }
+
+    /// The same for bytes that go to another node, or have come from one. It also counts the CPU time of the network.
+    pub async fn pace_transfer(&self, bytes: u64) {
+        self.with(|task| task.computed += transfer_cost(bytes));
+        self.pace(bytes).await;
     }
 
     /// Says how far the task is, in any unit. The total may be an estimate.

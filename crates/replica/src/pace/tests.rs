@@ -101,6 +101,19 @@ fn assert_near(found: f64, expected: f64) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_network_counts_in_the_share_of_a_saturated_node() {
+    let node = Node::new(SATURATED);
+    let (task, began, mut sent) = (node.task(Priority::Growth), Instant::now(), 0);
+    while began.elapsed() < RUN {
+        node.scheduler.count_work(|| 10);
+        task.pace_transfer(10 * STEP_BYTES).await;
+        sleep(Duration::from_millis(1)).await;
+        sent += 10 * STEP_BYTES;
+    }
+    assert_near(super::bill::transfer_cost(sent).div_duration_f64(RUN), 0.4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_clients_only_idle_work_waits_even_on_a_busy_machine() {
     let node = Node::new(Load { other_processes: 1.9, ..IDLE });
     node.cores(&[Priority::Routine, Priority::Growth]).await;

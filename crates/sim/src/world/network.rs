@@ -396,7 +396,7 @@ impl World {
         for chunk in offer.chunks(after, chunk_bytes) {
             // The sender's process has ended, and its store cannot be read.
             let mut chunk = chunk.map_err(|fault| Undelivered::Failed(fault.message))?;
-            offer.task().pace(chunk.size_bytes() as u64).await;
+            offer.task().pace_transfer(chunk.size_bytes() as u64).await;
             if self.chance(1) {
                 chunk.checksum ^= 1;
             }
