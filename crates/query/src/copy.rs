@@ -23,7 +23,7 @@ pub use self::sorter::SortSpace;
 pub use self::target::{Page, TargetBuilder};
 use crate::Failure;
 use crate::encoding;
-use crate::evaluate::retried_number;
+use crate::evaluate::{retried_number, retried_time};
 use crate::series::{self, Lookup, Span};
 use crate::state::{Origin, Reached, ShardState};
 use crate::strays::{self, Former};
@@ -214,7 +214,7 @@ impl Copy {
         let mut piece = self.piece(reached);
         let mut bytes = 0;
         let (mut sent, mut lookup) = (std::collections::BTreeSet::new(), Lookup::default());
-        let formers = self.formers(view)?;
+        let (formers, mut records) = (self.formers(view)?, Vec::new());
         for pair in view.scan(encoding::notes_after(reached.followed), Direction::Forward) {
             let (key, value) = pair?;
             let (commit, changed) = encoding::decode_note(&key, &value)?;
@@ -225,6 +225,10 @@ impl Copy {
             // The value is read from this view, so each key is sent only once.
             for key in changed.into_iter().filter(|key| sent.insert(key.clone())).collect::<Vec<_>>() {
                 match lookup.get(&view, &key)? {
+                    Some(value) if key.first() == Some(&encoding::TAG_RETRY) => {
+                        bytes += value.len();
+                        records.push((key, value));
+                    }
                     Some(value) => {
                         bytes += value.len();
                         self.put(&mut piece.pairs, (key, value), formers, self.may_change_owner)?;
@@ -236,6 +240,13 @@ impl Copy {
             piece.reached.followed = commit;
             if piece.examined >= size.keys_max || bytes >= size.bytes_wanted {
                 break;
+            }
+        }
+        // Retry records go to all targets, and those of busy sessions are in every piece. So each waits for its last note.
+        for (key, value) in records {
+            let written = retried_time(&key, &value)?;
+            if written <= piece.reached.followed || !is_noted(view, &key, written)? {
+                self.put(&mut piece.pairs, (key, value), None, false)?;
             }
         }
         Ok(piece)
@@ -328,6 +339,13 @@ impl Copy {
 /// Whether a shard has change notes after `followed`.
 pub fn has_notes_after(view: &dyn View, followed: Timestamp) -> Result<bool, Failure> {
     Ok(view.scan(encoding::notes_after(followed), Direction::Forward).next().transpose()?.is_some())
+}
+
+/// Whether the entry of this time has a change note with the key.
+fn is_noted(view: &dyn View, key: &Bytes, commit: Timestamp) -> Result<bool, Failure> {
+    let note_key = encoding::note_key(commit);
+    let Some(note) = view.get(&note_key)? else { return Ok(false) };
+    Ok(encoding::decode_note(&note_key, &note)?.1.contains(key))
 }
 
 /// The keys with this tag after `scanned`. `None` if the scan has passed this tag.

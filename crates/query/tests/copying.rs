@@ -7,7 +7,7 @@ use bson::{Bson, Document, doc};
 use document::{DocBuf, HashRange, ShardKey};
 use proptest::prelude::*;
 use query::copy::{Copy, Piece, PieceSize};
-use query::encoding::TAG_CHANGE;
+use query::encoding::{TAG_CHANGE, TAG_RETRY};
 use query::evaluate::{
     Ballot, Batch, ConfigChange, Fence, Outcome, Probe, ProbeReply, ReturnDocument, ShardCommand, ShardReply,
     Statement, StatementResult, WriteOp, WriteRequest,
@@ -280,6 +280,28 @@ fn commands_in_the_same_entry_share_a_change_note_and_all_are_copied() {
     assert_eq!(notes, 1);
     driver.finish(&mut source, &mut targets);
     assert_eq!(by_id(&[&targets[0]]).len(), 4);
+}
+
+#[test]
+fn the_retry_record_of_a_busy_session_is_sent_once() {
+    let mut source = with_documents(0);
+    let mut targets = [target(HashRange { first: 0, last: u64::MAX }, &ShardKey::on_id(), &[ShardId(100)])];
+    let mut driver = Driver::begin(ShardId(100), &mut source, &ShardKey::on_id(), &mut targets);
+    while !driver.step(&source, &mut targets) {}
+    let insert = |id: i64| identified(id, insert_op(&doc! { "_id": id }));
+    for id in 1..=20 {
+        source.write(insert(id));
+    }
+    let mut records = 0;
+    while by_id(&[&targets[0]]).len() < 20 {
+        let piece = driver.copy.follow(source.view().as_ref(), &driver.reached, SMALL).expect("reads");
+        assert!((1..20).contains(&piece.examined));
+        records += piece.pairs[0].iter().filter(|(key, _)| key[0] == TAG_RETRY).count();
+        driver.send(piece, &mut targets);
+    }
+    assert_eq!(records, 1);
+    driver.finish(&mut source, &mut targets);
+    assert!(only(targets[0].write(insert(20))).repeated);
 }
 
 #[test]

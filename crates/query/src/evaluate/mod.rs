@@ -69,7 +69,7 @@ pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub(crate) use receive::displaced_note;
 pub use receive::{BATCH_TOO_LARGE, Batch};
 pub use refusal::earlier_refusal;
-pub(crate) use retry::retried_number;
+pub(crate) use retry::{retried_number, retried_time};
 pub use retry::sum as sum_outcomes;
 pub use series::SeriesCommand;
 pub use staging::{AreaCommand, Item, Piece, Target};

@@ -83,6 +83,11 @@ pub(crate) fn retried_number(key: &[u8], value: &[u8]) -> Result<i64> {
     RetryPage::decode(key, value).map(|page| page.txn)
 }
 
+/// The time of the entry that has stored a page of a retry record.
+pub(crate) fn retried_time(key: &[u8], value: &[u8]) -> Result<Timestamp> {
+    RetryPage::decode(key, value).map(|page| page.time)
+}
+
 /// The metadata of a stored page of a retry record.
 struct Stored {
     session: SessionId,
