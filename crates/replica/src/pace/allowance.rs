@@ -1,7 +1,7 @@
 //! How much CPU time background work may take beside clients.
 //!
 //! It may take what it has taken, plus the idle time beyond a reserve. So the allowance also shrinks for work that no task counts, such as
-//! that of another node on this machine. Always holds: the allowance is at least the guaranteed share.
+//! that of another node on this machine. Always holds: the allowance and urgent work together have at least the guaranteed share.
 
 use std::time::Duration;
 
@@ -11,6 +11,10 @@ const RESERVE: f64 = 0.25;
 const AVAILABLE_MIN: f64 = 0.25;
 /// The weight of a new sample. The kernel counts idle time in coarse ticks.
 const SMOOTHING: f64 = 0.5;
+/// Urgent work takes from the guaranteed share, but leaves this part of it to the other tasks.
+const SHARE_LEFT_MIN: f64 = 0.25;
+/// Its steps can be long, so it is averaged over about so many seconds.
+const URGENT_MEAN_S: f64 = 2.0;
 
 /// The mean use of the CPU over a period, in cores.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -38,12 +42,14 @@ pub(super) struct Allowance {
     available: f64,
     /// What clients and the reserve leave to background work. It may be negative.
     left: f64,
+    /// What urgent tasks have counted lately.
+    urgent: f64,
 }
 
 impl Default for Allowance {
     /// Until something is measured, the node counts as one busy core.
     fn default() -> Allowance {
-        Allowance { available: 1.0, left: 0.0 }
+        Allowance { available: 1.0, left: 0.0, urgent: 0.0 }
     }
 }
 
@@ -54,12 +60,18 @@ impl Allowance {
         self.left += (counted + cpu.idle - cpu.cores * RESERVE - self.left) * SMOOTHING;
     }
 
+    /// Adds a period in which urgent tasks have counted so many seconds of CPU time.
+    pub(super) fn add_urgent(&mut self, period: Duration, cpu_s: f64) {
+        self.urgent = (self.urgent * URGENT_MEAN_S + cpu_s) / (URGENT_MEAN_S + period.as_secs_f64());
+    }
+
     /// Forgets what clients have left some time ago.
     pub(super) fn expire(&mut self) {
         self.left = 0.0;
     }
 
     pub(super) fn cores(&self, share: f64) -> f64 {
-        self.left.max(share * self.available)
+        let guaranteed = share * self.available;
+        self.left.max(guaranteed - self.urgent).max(guaranteed * SHARE_LEFT_MIN)
     }
 }

@@ -118,8 +118,9 @@ struct State {
     /// Up to when the ledgers have their income.
     now: Instant,
     period_began: Instant,
-    /// The CPU seconds of the steps of this period.
+    /// The CPU seconds of the steps of this period, without the urgent ones, and of those.
     counted_s: f64,
+    urgent_s: f64,
     /// The beginning of the last period with clients, as long as they count.
     served: Option<Instant>,
     tasks: BTreeMap<TaskId, Record>,
@@ -137,6 +138,7 @@ impl Default for State {
             now: Instant::now(),
             period_began: Instant::now(),
             counted_s: 0.0,
+            urgent_s: 0.0,
             served: None,
             tasks: BTreeMap::new(),
             last_id: TaskId::default(),
@@ -268,7 +270,9 @@ impl Scheduler {
         let priority = task.priority();
         let cpu_s = std::mem::take(&mut task.computed).as_secs_f64();
         // Urgent work counts like that of clients: other tasks cannot have its time.
-        if priority != Priority::Urgent {
+        if priority == Priority::Urgent {
+            state.urgent_s += cpu_s;
+        } else {
             state.counted_s += cpu_s;
         }
         let (price, rest_factor) =
@@ -310,6 +314,7 @@ impl Scheduler {
     fn end_period(&self, state: &mut State) {
         let (now, began) = (state.now, std::mem::replace(&mut state.period_began, state.now));
         let counted = std::mem::take(&mut state.counted_s) / (now - began).as_secs_f64();
+        state.allowance.add_urgent(now - began, std::mem::take(&mut state.urgent_s));
         let remembered = state.served.filter(|served| now - *served < MEMORY);
         state.served = if self.operations.end_period(now - began) { Some(began) } else { remembered };
         if let Some(meter) = self.meter.get().filter(|_| state.served.is_some()) {

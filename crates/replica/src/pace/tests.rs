@@ -163,15 +163,21 @@ async fn the_share_can_be_changed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn urgent_work_never_waits_and_leaves_a_quarter_of_the_share() {
+    let priorities = [Priority::Compaction, Priority::Urgent, Priority::Urgent, Priority::Urgent];
+    let cores = Node::new(SATURATED).cores(&priorities).await;
+    assert_near(cores[0], 0.1);
+    assert_near(cores[1..].iter().sum(), 3.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn higher_priorities_get_more_and_none_starves() {
-    let priorities =
-        [Priority::Routine, Priority::Growth, Priority::Compaction, Priority::Repair, Priority::Urgent];
+    let priorities = [Priority::Routine, Priority::Growth, Priority::Compaction, Priority::Repair];
     // Weights apply to priorities that are waiting. With three tasks, one of each always is.
     let of_tasks = Node::new(SATURATED).cores(priorities.map(|priority| [priority; 3]).as_flattened()).await;
     let cores = Vec::from_iter(of_tasks.chunks(3).map(|tasks| tasks.iter().sum::<f64>()));
     assert!(cores[0] > 0.005 && cores.is_sorted_by(|lower, higher| lower * 2.0 < *higher), "{cores:?}");
-    assert_near(cores[..4].iter().sum(), 0.4);
-    assert_near(cores[4], 3.0);
+    assert_near(cores.iter().sum(), 0.4);
     assert_near(Node::new(SATURATED).cores(&[Priority::Idle]).await[0], 0.04);
 }
 
