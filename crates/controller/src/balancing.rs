@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 
 use crate::disk_space::{DiskSpace, mark_space, reshard_bytes};
 use crate::loads::{Loads, ReportedShard, disks, survey_loads};
+use crate::lost_targets;
 use crate::primaries::Primaries;
 use crate::shard_growth::ShardGrowth;
 use crate::transfer_pace::TransferPace;
@@ -287,6 +288,7 @@ impl Balancer {
         let interval = self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
         let observed = self.observe(&catalog, &loads);
         self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
+        self.abort_lost_reshards(&catalog, &observed).await?;
         self.raise_version(&catalog).await?;
         mark_space(&self.cluster, &catalog, &loads).await?;
         let (marks, latencies) =
@@ -537,6 +539,15 @@ impl Balancer {
             tracing::info!(?command, "a node is gone or is back");
             self.cluster.change_catalog(command).await?;
             self.cluster.unreconciled.notify_one();
+        }
+        Ok(())
+    }
+
+    async fn abort_lost_reshards(&self, catalog: &Catalog, observed: &Observed) -> Result<()> {
+        let (now, silent) = (self.cluster.clock.monotonic(), self.memory.lock().silent.clone());
+        let silence = |node| silent.get(&node).map_or(Duration::ZERO, |since| now.since(*since));
+        for abort in lost_targets::aborts(catalog, |shard| observed.shards.contains_key(&shard), silence) {
+            self.cluster.change_catalog(abort).await?;
         }
         Ok(())
     }

@@ -64,6 +64,7 @@ mod expire;
 mod packing;
 mod shard_growth;
 mod transfer_pace;
+mod lost_targets;
 mod balancing;
 pub mod policies;
 pub mod segment_upkeep;
