@@ -282,6 +282,16 @@ impl Catalog {
         members.filter(move |(_, placed)| placed.node == node)
     }
 
+    /// The number of replicas for which the drain of a node waits. A dead node cannot report that it has deleted those of ended shards, so
+    /// they count only while their change logs are needed.
+    pub fn left_to_drain(&self, node: &NodeRecord) -> usize {
+        let is_needed = |shard: ShardId| {
+            self.kept(shard).is_some()
+                || self.placement(shard).is_some_and(|(record, _)| record.must_archive(shard))
+        };
+        self.replicas_on(node.id).filter(|(shard, _)| !node.dead || is_needed(*shard)).count()
+    }
+
     /// Number of cancelled moves of a shard's replicas.
     pub fn cancels(&self, shard: ShardId) -> u32 {
         self.placement(shard).map_or(0, |(_, placement)| placement.cancels)

@@ -49,6 +49,10 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
     let shards =
         Vec::from_iter(catalog.active().chain(catalog.archives()).flat_map(|record| record.kept_shards()));
     let is_complete = |shard: &ShardPlacement| {
+        // It gets its copies before it serves, and gives up a surplus once it has a primary.
+        if shard.is_unborn() {
+            return shard.replicas.len() >= copies;
+        }
         shard.replicas.len() == copies
             && shard.leaving.is_empty()
             && reported.get(&shard.shard) == Some(&(copies as u64))

@@ -46,7 +46,7 @@ impl Status {
         let asked = nodes.iter().map(|node| self.ask_status(node.id));
         let answers = futures::future::join_all(asked).await;
         let held = |node: &NodeRecord| match node.state {
-            NodeState::Draining => catalog.replicas_on(node.id).count(),
+            NodeState::Draining => catalog.left_to_drain(node),
             _ => 0,
         };
         let answered = nodes.iter().zip(answers);

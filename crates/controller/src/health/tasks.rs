@@ -52,7 +52,7 @@ fn describe(Task { title, done, total, mut details }: Task, sightings: &mut Sigh
 
 fn drain(picture: &Picture<'_>, node: &NodeRecord) -> Option<Task> {
     let (name, total) = (&node.facts.name, u64::from(node.drain_total));
-    let left = (node.state == NodeState::Draining).then(|| picture.catalog.replicas_on(node.id).count())?;
+    let left = (node.state == NodeState::Draining).then(|| picture.catalog.left_to_drain(node))?;
     Some(Task {
         title: if left == 0 {
             format!("{name} is empty and can be removed")

@@ -336,9 +336,8 @@ fn catalog_without_leader(picture: &Picture<'_>, sightings: &mut Sightings) -> O
 fn silent_nodes(picture: &Picture<'_>) -> Option<Problem> {
     let silent = Vec::from_iter(picture.nodes.iter().filter(|seen| seen.report.is_err()));
     let duration = silent.iter().filter_map(|seen| seen.silence).max()?;
-    let is_replaced = |seen: &&&SeenNode<'_>| {
-        seen.record.dead && picture.catalog.replicas_on(seen.record.id).next().is_none()
-    };
+    let is_replaced =
+        |seen: &&&SeenNode<'_>| seen.record.dead && picture.catalog.left_to_drain(seen.record) == 0;
     let replaced = silent.iter().find(is_replaced).map(|seen| &seen.record.facts.name);
     let lacks_quorum = affected(picture, GroupState::NoQuorum).is_some()
         || picture.group(CATALOG_SHARD).state == GroupState::NoQuorum;

@@ -93,7 +93,7 @@ impl Nodes {
         let catalog = self.cluster.catalog_now().await?;
         let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node #{}", node.get()));
         let record = catalog.node(node).ok_or_else(missing)?;
-        let replicas = catalog.replicas_on(node).count();
+        let replicas = catalog.left_to_drain(record);
         let replicas_total = match record.state {
             NodeState::InUse => replicas,
             NodeState::Draining | NodeState::Removed => {
@@ -139,8 +139,7 @@ impl Nodes {
         catalog: &Catalog,
         dead: &NodeRecord,
     ) -> Result<()> {
-        let held = catalog.replicas_on(dead.id).map(|(shard, _)| shard);
-        let kept: Vec<ShardId> = held.filter(|shard| catalog.kept(*shard).is_some()).collect();
+        let kept = shards_relying_on(catalog, dead.id);
         let find_primary = async |shard: ShardId| {
             let found = self.primaries.confirmed_primary(cx, shard);
             let is_connected = |node| node == self.cluster.node || self.cluster.peers.outage(node).is_none();
@@ -174,6 +173,12 @@ impl Nodes {
     }
 }
 
+/// The shards that must work without a node before its data is given up. An unborn target has no group to ask, and is built again.
+pub(super) fn shards_relying_on(catalog: &Catalog, node: NodeId) -> Vec<ShardId> {
+    let held = catalog.replicas_on(node).map(|(shard, _)| shard);
+    held.filter(|shard| catalog.kept(*shard).is_some_and(|kept| !kept.is_unborn())).collect()
+}
+
 fn has_returned(node: &NodeRecord) -> Error {
     let message = format!("{} is running again: drain it first, and wait until it is empty", node.facts.name);
     Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message)
@@ -182,10 +187,13 @@ fn has_returned(node: &NodeRecord) -> Error {
 fn without_primary(catalog: &Catalog, dead: &NodeRecord, shard: ShardId) -> String {
     let record = catalog.placement(shard).map(|(record, _)| record);
     let namespace = record.map(|record| record.namespace.to_string());
+    let reshard = record.and_then(|record| record.reshard.as_ref());
+    let is_target = reshard.is_some_and(|reshard| reshard.targets.iter().any(|target| target.shard == shard));
     let otherwise = match record.is_some_and(|record| record.is_archive()) {
         true => {
             "stop the remaining nodes and run `psdb recover --data DIR`, which first says what may be lost"
         }
+        false if is_target => "abort the reshard that is filling this shard, which loses nothing",
         false => "drop the collection",
     };
     format!(

@@ -17,6 +17,7 @@ use cluster::survey::ANSWER_TIMEOUT;
 use replica::bugs::Bug;
 
 use super::Nodes;
+use super::remove::shards_relying_on;
 
 impl Nodes {
     /// See `router::Router::replace_node`.
@@ -101,9 +102,9 @@ impl Nodes {
                 groups.add(status);
             }
         }
-        let held = catalog.replicas_on(without).map(|(shard, _)| shard);
+        let held = shards_relying_on(catalog, without).into_iter();
         let held = held.filter(|shard| catalog.placement(*shard).is_some_and(|(record, _)| counts(record)));
-        let mut needed = held.filter(|shard| catalog.kept(*shard).is_some()).chain([CATALOG_SHARD]);
+        let mut needed = held.chain([CATALOG_SHARD]);
         let Some(shard) = needed.find(|shard| !groups.has_majority(*shard)) else { return Ok(()) };
         let group = match catalog.placement(shard) {
             Some((record, _)) => format!("shard {shard} of {}", record.namespace),

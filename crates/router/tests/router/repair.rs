@@ -8,6 +8,8 @@ mod definitions;
 mod full_disks;
 #[path = "repair/replication.rs"]
 mod replication;
+#[path = "repair/reshards.rs"]
+mod reshards;
 
 use std::ops::Range;
 use std::sync::Arc;

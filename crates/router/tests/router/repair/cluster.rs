@@ -165,7 +165,7 @@ impl Cluster {
         self.running.lock().get(&NodeId(number)).cloned().expect("it runs")
     }
 
-    fn facts(&self, number: u32) -> NodeFacts {
+    pub(crate) fn facts(&self, number: u32) -> NodeFacts {
         NodeFacts {
             name: format!("n{number}"),
             listen: format!("127.0.0.{number}:27017"),
