@@ -285,11 +285,13 @@ impl Catalog {
     /// The number of replicas for which the drain of a node waits. A dead node cannot report that it has deleted those of ended shards, so
     /// they count only while their change logs are needed.
     pub fn left_to_drain(&self, node: &NodeRecord) -> usize {
-        let is_needed = |shard: ShardId| {
-            self.kept(shard).is_some()
-                || self.placement(shard).is_some_and(|(record, _)| record.must_archive(shard))
-        };
-        self.replicas_on(node.id).filter(|(shard, _)| !node.dead || is_needed(*shard)).count()
+        self.replicas_on(node.id).filter(|(shard, _)| !node.dead || self.needs_replicas_of(*shard)).count()
+    }
+
+    /// Whether a shard serves, will serve, or has a change log that is not archived.
+    pub(crate) fn needs_replicas_of(&self, shard: ShardId) -> bool {
+        self.kept(shard).is_some()
+            || self.placement(shard).is_some_and(|(record, _)| record.must_archive(shard))
     }
 
     /// Number of cancelled moves of a shard's replicas.

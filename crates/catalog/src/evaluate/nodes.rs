@@ -177,6 +177,13 @@ impl Catalog {
         }
         let held = self.replicas_on(node).count();
         if held > 0 && !record.dead {
+            // Its drain may have ended while it was dead.
+            if record.state == NodeState::Draining
+                && !self.replicas_on(node).any(|(shard, _)| self.needs_replicas_of(shard))
+            {
+                let message = format!("{} is still deleting replicas: try again", record.facts.name);
+                return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+            }
             let message = format!(
                 "{} has {held} replicas: drain it first, and wait until it is empty",
                 record.facts.name
