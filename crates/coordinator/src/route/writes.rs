@@ -152,10 +152,10 @@ fn home_hash(record: &CollectionRecord, statement: &WriteStatement, filter: &Fil
     // The values of variables can differ between attempts.
     let [hash] = key.placed_hashes(filter).filter(|_| !filter.has_expression())?[..] else { return None };
     match statement {
-        WriteStatement::Update(upsert) if upsert.upsert && !statement.is_multi() => {
+        WriteStatement::Update(upsert) if upsert.upsert => {
             upsert.target.variables.is_none().then_some(())?;
             let update = upsert.parse_update(&upsert.target.parse_variables()).ok()?;
-            // A document with another value would be a stray from the start.
+            // A document with another value goes to another shard, where a retry that asks only the home would not find its record.
             let context = EvalContext::new(bson::DateTime::from_millis(0), Timestamp::default());
             context.steps.set_limit(Some(UPSERT_STEPS_MAX));
             let document = update.upsert_document(filter, bson::Bson::Null, &context).ok()?;

@@ -31,7 +31,7 @@ pub(super) async fn send_home(
 ) -> Result<()> {
     let mut parts = BTreeMap::<ShardId, (ShardRef, Vec<usize>, Vec<u64>)>::new();
     for (at, request) in statements.iter_mut() {
-        // Such an upsert inserts only after it has matched nothing, and may do so elsewhere.
+        // Such an upsert inserts in a second step, after it has matched nothing.
         let is_later = command.statements.get(*at).is_some_and(|own| own.is_multi() && own.may_insert());
         if let Some((home, hash)) = home_of(request, &dispatcher.topology(cx)).filter(|_| !is_later) {
             let (_, positions, hashes) = parts.entry(home.shard).or_insert((home, Vec::new(), Vec::new()));

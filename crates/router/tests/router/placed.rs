@@ -103,6 +103,22 @@ async fn a_retry_has_no_effect_after_a_merge_has_removed_the_strays() {
     }
 }
 
+/// Without a value, the document goes to the shard of an `_id` that each attempt makes anew.
+#[tokio::test]
+async fn a_retried_upsert_for_many_documents_inserts_once_outside_of_its_home() {
+    let node = placed().await;
+    let cx = OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
+    let release = |user: i32| {
+        let update = set_all(doc! { "user": user }, doc! { "$set": { "user": null } });
+        updating(UpdateStatement { upsert: true, ..update })
+    };
+    for attempt in 0..3 {
+        let command = WriteCommand::new(things(), (70..75).map(release).collect());
+        let reply = node.router.write(&cx, command).await.expect("writes");
+        assert_eq!((reply.n, node.all(doc! {}).await.len()), (5, 25), "attempt {attempt}");
+    }
+}
+
 #[tokio::test]
 async fn a_transaction_writes_its_own_strays_and_earlier_ones() {
     let node = placed().await;
