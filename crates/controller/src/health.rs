@@ -92,6 +92,13 @@ impl Sightings {
         (self.now.since(since), done - before)
     }
 
+    /// The highest value that `name` has had. The name must tell it from others of its kind.
+    fn highest(&mut self, name: String, value: u64) -> u64 {
+        let highest = self.previous.get(&name).map_or(value, |(_, before)| value.max(*before));
+        self.current.insert(name, (self.now, highest));
+        highest
+    }
+
     /// The time since `name` was first seen, however rare the looks are. The name must tell the problem from others of its kind.
     fn see_same(&mut self, name: String) -> Duration {
         let since = self.previous.get(&name).map_or(self.now, |(since, _)| *since);

@@ -52,8 +52,10 @@ async fn show(client: &Client, namespace: &str, bar: &ProgressBar) {
     let Ok(status) = status(client).await else { return };
     let Some(reshard) = find_reshard(&status, namespace) else { return };
     let progress = progress(&status, reshard);
-    bar.set_length(u64::try_from(progress.documents_total).unwrap_or(0));
-    bar.set_position(u64::try_from(progress.documents).unwrap_or(0));
+    let total = u64::try_from(progress.documents_total).unwrap_or(0);
+    bar.set_length(total);
+    // A target reports nothing between its build and its first primary.
+    bar.set_position(u64::try_from(progress.documents).unwrap_or(0).max(bar.position()).min(total));
     bar.set_message(phase(reshard));
 }
 
@@ -94,9 +96,10 @@ pub(super) fn progress(status: &Document, reshard: &Document) -> Progress {
     let built =
         builds.map(|build| execute::number(build, "bytes")).sum::<i64>().min(bytes_total - bytes).max(0);
     let built_documents = (built as f64 * documents_total as f64 / bytes_total.max(1) as f64) as i64;
+    // The targets may still have documents that the sources have deleted.
     Progress {
-        documents: sum("targets", "documents") + built_documents,
-        bytes: bytes + built,
+        documents: (sum("targets", "documents") + built_documents).min(documents_total),
+        bytes: (bytes + built).min(bytes_total),
         documents_total,
         bytes_total,
     }
@@ -128,5 +131,7 @@ mod tests {
         let wanted = Progress { documents: 55, bytes: 550, documents_total: 100, bytes_total: 1000 };
         assert_eq!((progress(&status, reshard), phase(reshard).as_str()), (wanted, "copying"));
         assert!(find_reshard(&status, "a.c").is_none());
+        let ahead = progress(&status, &doc! { "sources": [3_i64], "targets": [2_i64, 5_i64] });
+        assert_eq!(ahead, Progress { documents: 30, bytes: 300, documents_total: 30, bytes_total: 300 });
     }
 }

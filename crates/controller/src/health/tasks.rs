@@ -28,7 +28,7 @@ struct Task {
 /// The `tasks` of `psdbHealth`.
 pub(super) fn of(picture: &Picture<'_>, sightings: &mut Sightings) -> Vec<Document> {
     let mut tasks = Vec::from_iter(picture.nodes.iter().filter_map(|seen| drain(picture, seen.record)));
-    tasks.extend(picture.catalog.active().filter_map(|record| reshard(picture, record)));
+    tasks.extend(picture.catalog.active().filter_map(|record| reshard(picture, record, sightings)));
     for record in picture.catalog.active() {
         for shard in &record.shard_map.shards {
             tasks.extend(shard.replicas.iter().filter_map(|replica| copy(picture, record, shard, replica)));
@@ -65,7 +65,7 @@ fn drain(picture: &Picture<'_>, node: &NodeRecord) -> Option<Task> {
     })
 }
 
-fn reshard(picture: &Picture<'_>, record: &CollectionRecord) -> Option<Task> {
+fn reshard(picture: &Picture<'_>, record: &CollectionRecord, sightings: &mut Sightings) -> Option<Task> {
     let (reshard, name) = (record.reshard.as_deref()?, record.namespace.to_string());
     let documents = |shard: ShardId| picture.primary(shard).map_or(0, |primary| primary.documents);
     let phase = match reshard.phase {
@@ -74,17 +74,22 @@ fn reshard(picture: &Picture<'_>, record: &CollectionRecord) -> Option<Task> {
         ReshardPhase::Sealing => "sealing",
     };
     let (sources, targets) = (counted(reshard.sources.len(), "shard", "shards"), reshard.targets.len());
+    let copied = reshard
+        .targets
+        .iter()
+        .map(|target| documents(target.shard).max(built(picture, reshard, target).unwrap_or(0)))
+        .fold(0, u64::saturating_add);
+    let total = reshard.sources.iter().copied().map(documents).fold(0, u64::saturating_add);
     Some(Task {
         title: match reshard.paused {
             true => format!("The reshard of {name} from {sources} into {targets} is paused"),
             false => format!("{name} is being resharded from {sources} into {targets}"),
         },
-        done: reshard
-            .targets
-            .iter()
-            .map(|target| documents(target.shard).max(built(picture, reshard, target).unwrap_or(0)))
-            .fold(0, u64::saturating_add),
-        total: reshard.sources.iter().copied().map(documents).fold(0, u64::saturating_add),
+        // A target reports nothing between its build and its first primary, and a builder's number is an estimate.
+        done: sightings
+            .highest(format!("reshard {} of {}", reshard.id.get(), record.id.get()), copied)
+            .min(total),
+        total,
         details: doc! { "kind": "reshard", "collection": name, "phase": phase, "unit": "documents" },
     })
 }
@@ -142,6 +147,16 @@ mod tests {
     use base::MonoTime;
 
     use super::*;
+
+    #[test]
+    fn progress_does_not_step_back_until_another_reshard_begins() {
+        let mut sightings = Sightings::default();
+        let shown = [("first", 90), ("first", 60), ("first", 70), ("second", 5)].map(|(name, copied)| {
+            sightings.begin(MonoTime::default(), Duration::from_secs(2));
+            sightings.highest(name.to_owned(), copied)
+        });
+        assert_eq!(shown, [90, 90, 90, 5]);
+    }
 
     #[test]
     fn a_task_has_a_rate_until_it_begins_again() {
