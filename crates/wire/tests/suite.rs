@@ -5,4 +5,5 @@ mod commands;
 mod compatibility;
 mod compressors;
 mod memory;
+mod placement_keys;
 mod support;

@@ -232,7 +232,7 @@ impl ShardingBackend for Recorder {
     }
 
     fn key_candidates(&self) -> router::KeyCandidates {
-        router::KeyCandidates::default()
+        router::KeyCandidates { records: self.key_candidates.lock().clone(), replicas: 3 }
     }
 
     fn explain_keys(&self) -> Vec<String> {

@@ -1,0 +1,83 @@
+//! Which placement keys a node takes back by itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
+use catalog::{CollectionRecord, CollectionState, LoadSplit, ReplicaPlacement, ShardMap, ShardPlacement};
+use document::{HashRange, ShardKey};
+
+use crate::support::server::TestServer;
+
+/// A collection that is placed by `user`, and whose three nodes have all shards.
+fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
+    let replica = |node| ReplicaPlacement {
+        node: NodeId(node),
+        replica: ReplicaId(node),
+        founder: true,
+        successor: None,
+    };
+    let placement = |(shard, hashes)| ShardPlacement {
+        shard: ShardId(shard),
+        hashes,
+        replicas: (1..=3).map(replica).collect(),
+        leaving: Vec::new(),
+        cancels: 0,
+        builder: None,
+        since: Epoch(1),
+    };
+    CollectionRecord {
+        id: CollectionId(1),
+        uuid: [0; 16],
+        namespace: Namespace::new("shop", "orders").expect("is valid"),
+        revision: Default::default(),
+        options: Default::default(),
+        state: CollectionState::Active,
+        indexes: Vec::new(),
+        next_index: IndexId(1),
+        index_drops: 0,
+        failures: Vec::new(),
+        key_choice: None,
+        shard_key: ShardKey::placing_by("user", Epoch(1)).into(),
+        shards_min: 1,
+        key_pattern: bson::Document::new(),
+        shard_map: ShardMap {
+            epoch: Epoch(1),
+            shards: (1..).zip(HashRange::WHOLE.split(18)).map(placement).collect(),
+        },
+        built: Vec::new(),
+        births: Vec::new(),
+        reshard: None,
+        reshards: 1,
+        last_reshard: None,
+        load_split: load_split.map(Box::new),
+        retired: Vec::new(),
+        closed: Vec::new(),
+        search_indexes: Vec::new(),
+        search_index_changes: 0,
+        created: None,
+        kept_drop: None,
+        is_restored: false,
+        is_fenced: false,
+        log: Default::default(),
+    }
+}
+
+/// The calls of the first round, which begins after ten seconds of simulated time.
+fn first_round(record: CollectionRecord) -> Vec<String> {
+    let server = TestServer::start(wire::Settings::default());
+    server.recorder.key_candidates.lock().push(Arc::new(record));
+    server.runtime.block_on(async {
+        tokio::time::pause();
+        let watching = Box::pin(server.state.choose_keys());
+        tokio::time::timeout(Duration::from_secs(15), watching).await.expect_err("does not end");
+    });
+    server.recorder.calls.lock().clone()
+}
+
+#[test]
+fn only_a_collection_that_was_split_for_its_load_keeps_its_key_after_a_shrink() {
+    assert_eq!(first_round(shrunk(None)), ["place shop.orders by None, pinned: false"]);
+    let split = LoadSplit { shards: 18, nodes: 9, reason: String::new(), reshard: ReshardId(1) };
+    assert_eq!(first_round(shrunk(Some(split))), Vec::<String>::new());
+}
