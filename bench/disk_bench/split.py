@@ -9,6 +9,7 @@ from pathlib import Path
 from bench import usage
 from bench.scale_bench.options import positive
 
+from .move import CALM_S
 from .server import Figures, running
 
 NODES = 3
@@ -30,6 +31,7 @@ def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figu
         server.client.admin.command("setParameter", changeLogEnabled=options.change_log)
         server.load()
         server.deployment.await_replicas()
+        time.sleep(CALM_S)
         usage.cpu_seconds_at_rest(pids)
         stored = collection.database.command("collStats", collection.name)["totalSize"]
         cpu, written, began = sum(map(usage.cpu_seconds, pids)), list(map(usage.written_bytes, pids)), time.monotonic()
