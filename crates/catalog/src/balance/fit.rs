@@ -30,6 +30,7 @@ pub(super) struct Fit {
     has_regions: bool,
 }
 
+#[derive(PartialEq)]
 struct NodeFit {
     locality: Locality,
     is_allowed: bool,
@@ -63,6 +64,11 @@ impl Fit {
 
     pub(super) fn is_home(&self, node: usize) -> bool {
         self.nodes[node].is_home
+    }
+
+    /// Whether any replica fits two nodes equally well.
+    pub(super) fn are_alike(&self, one: usize, other: usize) -> bool {
+        self.nodes[one] == self.nodes[other]
     }
 
     /// That of a replica on `node`, beside these others.

@@ -36,6 +36,7 @@ struct Offsets {
 pub(crate) struct NodeLoad<'a> {
     pub(super) record: &'a NodeRecord,
     locality: Locality,
+    is_reachable: bool,
     /// Whether the node is reachable and may get replicas.
     pub(super) accepts_replicas: bool,
     /// Number of its replicas, without leaving ones.
@@ -97,7 +98,8 @@ pub(crate) struct Model<'a> {
     pub(super) resharding: BTreeSet<CollectionId>,
     /// Collections that no longer need the shards of their split for load.
     rested: BTreeSet<CollectionId>,
-    positions: BTreeMap<ShardId, usize>,
+    /// The position of each collection's first shard. Its others follow.
+    firsts: BTreeMap<CollectionId, usize>,
     /// The policies of the shards. A model for new shards has only theirs.
     fits: Vec<Fit>,
     /// For each pair of nodes, the number of shards that both have: a square matrix, by rows. Only for new shards.
@@ -117,10 +119,7 @@ impl<'a> Model<'a> {
         model.shared = vec![0; model.nodes.len() * model.nodes.len()];
         let of_node = model.node_positions();
         for (nodes, shards) in catalog.copysets.iter() {
-            model.count_placed(
-                &Vec::from_iter(nodes.iter().filter_map(|node| of_node.get(node).copied())),
-                *shards,
-            );
+            model.count_placed(&Vec::from_iter(nodes.iter().filter_map(&of_node)), *shards);
         }
         model
     }
@@ -136,7 +135,7 @@ impl<'a> Model<'a> {
             rested: (observed.cpu.collections.iter())
                 .filter_map(|(id, demand)| (demand.quiet_for >= LOAD_SPLIT_KEPT).then_some(*id))
                 .collect(),
-            positions: BTreeMap::new(),
+            firsts: BTreeMap::new(),
             fits: Vec::new(),
             shared: Vec::new(),
         }
@@ -151,8 +150,15 @@ impl<'a> Model<'a> {
         })
     }
 
-    fn node_positions(&self) -> BTreeMap<NodeId, usize> {
-        self.nodes.iter().enumerate().map(|(at, node)| (node.record.id, at)).collect()
+    /// Finds the position of a node. The catalog counts its nodes from 1, so a table is small.
+    fn node_positions(&self) -> impl Fn(&NodeId) -> Option<usize> + use<> {
+        let mut table = Vec::new();
+        for (at, node) in self.nodes.iter().enumerate() {
+            let number = node.record.id.get() as usize;
+            table.resize(table.len().max(number + 1), None);
+            table[number] = Some(at);
+        }
+        move |node: &NodeId| *table.get(node.get() as usize)?
     }
 
     /// Builds the model from the catalog and observations.
@@ -161,6 +167,7 @@ impl<'a> Model<'a> {
         let of_node = model.node_positions();
         for record in catalog.collections().filter(|record| record.state == CollectionState::Active) {
             let fit = model.add_policy(catalog.policy_of(&record.namespace));
+            model.firsts.insert(record.id, model.shards.len());
             for placement in record.kept_shards() {
                 model.add_shard((record, fit), placement, &of_node, observed);
             }
@@ -192,7 +199,7 @@ impl<'a> Model<'a> {
     /// The positions of the shards in a collection's map.
     pub(super) fn mapped_shards(&self, collection: CollectionId) -> Option<Range<usize>> {
         let shards = &self.catalog.collection(collection)?.shard_map.shards;
-        let first = *self.positions.get(&shards.first()?.shard)?;
+        let first = *self.firsts.get(&collection).filter(|_| !shards.is_empty())?;
         Some(first..first + shards.len())
     }
 
@@ -206,10 +213,9 @@ impl<'a> Model<'a> {
         &mut self,
         (record, fit): (&'a CollectionRecord, usize),
         placement: &'a ShardPlacement,
-        of_node: &BTreeMap<NodeId, usize>,
+        at: &impl Fn(&NodeId) -> Option<usize>,
         observed: &Observed,
     ) {
-        let at = |node: &NodeId| of_node.get(node).copied();
         let replicas: Vec<usize> = placement.replicas.iter().filter_map(|placed| at(&placed.node)).collect();
         let leaving: Vec<usize> = placement.leaving.iter().filter_map(|placed| at(&placed.node)).collect();
         let known = observed.shards.get(&placement.shard);
@@ -221,7 +227,7 @@ impl<'a> Model<'a> {
             let is_target = reshard.targets.iter().any(|target| target.shard == placement.shard);
             is_target || reshard.sources.contains(&placement.shard)
         });
-        let answers = |node: &usize| observed.alive.contains(&self.nodes[*node].record.id);
+        let answers = |node: &usize| self.nodes[*node].is_reachable;
         let demand = observed.cpu.collections.get(&record.id);
         let shard = Shard {
             record,
@@ -265,7 +271,6 @@ impl<'a> Model<'a> {
             let arriving = newest.and_then(|placed| at(&placed.node));
             shard.leaving.iter().copied().chain(arriving).for_each(|node| self.nodes[node].moves += 1);
         }
-        self.positions.insert(placement.shard, position);
         self.shards.push(shard);
     }
 
@@ -318,6 +323,11 @@ impl<'a> Model<'a> {
     /// Whether a replica fits the node to which it moves as well as its current one.
     pub(super) fn keeps_fit(&self, shard: usize, from: usize, to: usize) -> bool {
         self.misfit(shard, to, Some(from)) <= self.misfit(shard, from, Some(from))
+    }
+
+    /// Whether any replica fits two nodes equally well, under all policies.
+    pub(super) fn are_alike(&self, one: usize, other: usize) -> bool {
+        self.fits.iter().all(|fit| fit.are_alike(one, other))
     }
 
     /// Whether a node may become the primary of a shard: it has a replica, is reachable, and no such node suits better.
@@ -406,7 +416,9 @@ impl<'a> Model<'a> {
 
     /// Selects another node for the replica of a removed node, and adds it there.
     pub(crate) fn take_over(&mut self, shard: ShardId, gone: NodeId) -> Option<NodeId> {
-        let shard = *self.positions.get(&shard)?;
+        let (record, _) = self.catalog.placement(shard)?;
+        let shard =
+            self.firsts.get(&record.id)? + record.kept_shards().position(|placed| placed.shard == shard)?;
         let from =
             self.shards[shard].replicas.iter().copied().find(|at| self.nodes[*at].record.id == gone)?;
         let to = self.best_node(shard, Some(from), true)?;
@@ -493,6 +505,7 @@ fn nodes<'a>(catalog: &'a Catalog, observed: &Observed) -> Vec<NodeLoad<'a>> {
         Some(NodeLoad {
             record,
             locality,
+            is_reachable: observed.alive.contains(&record.id),
             accepts_replicas: record.takes_replicas() && observed.alive.contains(&record.id),
             replicas: 0,
             first_replicas: 0,

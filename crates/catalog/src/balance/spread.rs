@@ -173,6 +173,14 @@ impl Pairs {
                     return Some((shard, from, to));
                 }
                 self.closed[pair] = true;
+                // A zone that suits none of the replicas is not tried node by node.
+                let suits =
+                    |shard: &usize| !model.shards[*shard].is_busy && model.keeps_fit(*shard, from, to);
+                if !model.nodes[from].hosted.iter().any(suits) {
+                    for other in self.nodes.iter().filter(|other| model.are_alike(to, **other)) {
+                        self.closed[from * model.nodes.len() + other] = true;
+                    }
+                }
             }
         }
         None
@@ -193,6 +201,8 @@ pub(super) fn movable<'m>(model: &'m Model<'_>, from: usize, to: usize) -> impl 
 /// The shard whose move also spreads its collection, and gives the best balance of bytes. Avoids primaries, whose role would have to be
 /// transferred.
 fn best_to_move(model: &Model<'_>, from: usize, to: usize) -> Option<usize> {
+    let mut shards = movable(model, from, to).peekable();
+    shards.peek()?;
     let (giver, taker) = (&model.nodes[from], &model.nodes[to]);
     // With shards of this size, the bytes are even when the numbers are. Larger ones would have to be exchanged afterwards.
     let wanted = giver.byte_level().saturating_sub(taker.byte_level())
@@ -203,7 +213,7 @@ fn best_to_move(model: &Model<'_>, from: usize, to: usize) -> Option<usize> {
             .iter()
             .for_each(|shard| *surplus.entry(model.shards[*shard].record.id).or_default() += sign);
     }
-    movable(model, from, to).min_by_key(|&shard| {
+    shards.min_by_key(|&shard| {
         let held = &model.shards[shard];
         (
             surplus[&held.record.id] <= 0,
