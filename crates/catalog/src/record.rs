@@ -12,6 +12,7 @@ mod load_split;
 mod log;
 mod reshard;
 mod slowness;
+mod splice;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -35,8 +36,11 @@ pub use self::load_split::LoadSplit;
 pub use self::log::{CollectionLog, LogSwitch};
 pub use self::reshard::{Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};
+pub(crate) use self::splice::EncodedRecord;
 use crate::{CollectionOptions, SearchIndexRecord};
 
+/// The format version and the checksum.
+const HEADER_BYTES: usize = 5;
 /// The format version that this program writes.
 const FORMAT_VERSION: u8 = 1;
 
@@ -690,29 +694,31 @@ impl IndexState {
 
 /// Encodes a record as a stored value.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
-    let body = document::record::to_vec(record);
-    let mut value = Vec::with_capacity(body.len() + 5);
-    value.push(FORMAT_VERSION);
-    value.extend_from_slice(&crc32fast::hash(&body).to_le_bytes());
-    value.extend_from_slice(&body);
-    value.into()
+    with_header(&document::record::to_vec(record))
+}
+
+fn with_header(body: &[u8]) -> Bytes {
+    [&[FORMAT_VERSION][..], &crc32fast::hash(body).to_le_bytes(), body].concat().into()
 }
 
 /// Decodes a stored value. Fails on a wrong checksum or a newer format.
 pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> storage::Result<T> {
     let corrupt =
-        |what: &str| storage::Fault::corruption(format!("Catalog record {}: {what}", key.escape_ascii()));
-    let (version, rest) = value.split_first().ok_or_else(|| corrupt("is empty"))?;
+        |what: String| storage::Fault::corruption(format!("Catalog record {}: {what}", key.escape_ascii()));
+    let body = checked_body(value).map_err(corrupt)?;
+    document::record::from_slice(body).map_err(|error| corrupt(format!("does not decode: {error}")))
+}
+
+fn checked_body(value: &[u8]) -> Result<&[u8], String> {
+    let (version, rest) = value.split_first().ok_or("is empty")?;
     if *version != FORMAT_VERSION {
-        return Err(corrupt(&format!(
-            "has format version {version}, this program reads up to {FORMAT_VERSION}"
-        )));
+        return Err(format!("has format version {version}, this program reads up to {FORMAT_VERSION}"));
     }
-    let (checksum, body) = rest.split_first_chunk::<4>().ok_or_else(|| corrupt("is too short"))?;
+    let (checksum, body) = rest.split_first_chunk::<4>().ok_or("is too short")?;
     if u32::from_le_bytes(*checksum) != crc32fast::hash(body) {
-        return Err(corrupt("has a wrong checksum"));
+        return Err("has a wrong checksum".to_owned());
     }
-    document::record::from_slice(body).map_err(|error| corrupt(&format!("does not decode: {error}")))
+    Ok(body)
 }
 
 pub(crate) mod serde_uuid {

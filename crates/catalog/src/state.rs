@@ -16,7 +16,7 @@ use storage::{Fault, KvBatch, KvOp};
 
 use crate::access::{ACCESS_VERSION_KEY, AccessVersion, ROLE_TAG, USER_TAG};
 use crate::log::{HEAD_KEY, LogHead};
-use crate::record::{decode, encode};
+use crate::record::{EncodedRecord, decode, encode};
 use crate::settings::{SETTING_TAG, SettingRecord, Settings};
 use crate::shared_map::SharedMap;
 use crate::trust::{AUTHORITIES_KEY, Authorities, INVITATION_TAG};
@@ -89,6 +89,8 @@ pub struct Catalog {
     pub(crate) cluster: Arc<ClusterRecord>,
     pub(crate) nodes: BTreeMap<NodeId, Arc<NodeRecord>>,
     pub(crate) collections: SharedMap<CollectionId, Arc<CollectionRecord>>,
+    /// The last stored records of the collections with many shards.
+    encoded: SharedMap<CollectionId, EncodedRecord>,
     names: SharedMap<Namespace, CollectionId>,
     /// For each shard, its collection and its position in the collection's list of all shards.
     shards: SharedMap<ShardId, (CollectionId, usize)>,
@@ -234,9 +236,10 @@ impl Catalog {
 
     /// A current or future shard.
     pub fn kept(&self, shard: ShardId) -> Option<&ShardPlacement> {
-        let (record, _) = self.placement(shard)?;
-        let mut kept = record.kept_shards().filter(|_| record.state == CollectionState::Active);
-        kept.find(|placed| placed.shard == shard)
+        let (collection, position) = self.shards.get(&shard)?;
+        let record =
+            self.collections.get(collection).filter(|record| record.state == CollectionState::Active)?;
+        record.kept_shards().nth(*position)
     }
 
     /// The collection with this name.
@@ -346,7 +349,7 @@ impl Catalog {
                 let record: NodeRecord = decode(key, value)?;
                 self.nodes.insert(record.id, Arc::new(record));
             }
-            Some((&COLLECTION_TAG, _)) => self.put_collection(decode(key, value)?),
+            Some((&COLLECTION_TAG, _)) => self.put_stored_collection(key, value)?,
             Some((&USER_TAG, _)) => {
                 let user: UserRecord = decode(key, value)?;
                 Arc::make_mut(&mut self.access).users.insert(user.name.clone(), Arc::new(user));
@@ -387,7 +390,24 @@ impl Catalog {
         Ok(())
     }
 
-    pub(crate) fn put_collection(&mut self, record: CollectionRecord) {
+    fn put_stored_collection(&mut self, key: &[u8], value: &[u8]) -> storage::Result<()> {
+        let former = collection_of_key(key).and_then(|collection| self.encoded.remove(&collection));
+        let spliced = former.and_then(|former| former.decode_next(value));
+        let record = Arc::new(spliced.map_or_else(|| decode(key, value), Ok)?);
+        if let Some(encoded) = EncodedRecord::new(Arc::clone(&record), value) {
+            self.encoded.insert(record.id, encoded);
+        }
+        self.put_collection(record);
+        Ok(())
+    }
+
+    /// Like [`put_collection`], and faster if few of many shards have changed.
+    pub(crate) fn put_placements(&self, batch: &mut KvBatch, mut record: CollectionRecord) {
+        let spliced = self.encoded.get(&record.id).and_then(|former| former.encode_next(&mut record));
+        batch.put(collection_key(record.id), spliced.unwrap_or_else(|| encode(&record)));
+    }
+
+    pub(crate) fn put_collection(&mut self, record: Arc<CollectionRecord>) {
         if let Some(former) = self.collections.get(&record.id).map(|known| &known.namespace)
             && *former != record.namespace
             && self.names.get(former) == Some(&record.id)
@@ -405,30 +425,32 @@ impl Catalog {
         } else if self.names.get(&record.namespace) == Some(&record.id) {
             self.names.remove(&record.namespace);
         }
-        self.forget_shards(record.id);
-        for (position, placement) in record.all_shards().enumerate() {
-            self.shards.insert(placement.shard, (record.id, position));
-        }
-        self.count_copysets(&record, 1);
-        self.collections.insert(record.id, Arc::new(record));
+        let former = self.collections.get(&record.id).cloned();
+        self.index_shards(record.id, [former.as_deref(), Some(&record)]);
+        self.collections.insert(record.id, record);
     }
 
-    fn forget_shards(&mut self, collection: CollectionId) {
-        if let Some(record) = self.collections.get(&collection).cloned() {
-            for placement in record.all_shards() {
-                self.shards.remove(&placement.shard);
-            }
-            self.count_copysets(&record, -1);
+    /// Updates `shards` and `copysets` where a collection's former record and its new one differ.
+    fn index_shards(&mut self, collection: CollectionId, records: [Option<&CollectionRecord>; 2]) {
+        let [before, now] = records.map(|record| record.map_or_else(Vec::new, shards_with_copysets));
+        let changed =
+            Vec::from_iter((0..before.len().max(now.len())).filter(|at| before.get(*at) != now.get(*at)));
+        for (shard, copyset) in changed.iter().filter_map(|at| before.get(*at)) {
+            self.shards.remove(shard);
+            self.count_copyset(*copyset, -1);
+        }
+        for (at, (shard, copyset)) in changed.iter().filter_map(|at| Some((*at, now.get(*at)?))) {
+            self.shards.insert(*shard, (collection, at));
+            self.count_copyset(*copyset, 1);
         }
     }
 
-    fn count_copysets(&mut self, record: &CollectionRecord, change: isize) {
-        for placement in record.kept_shards().filter(|_| record.state == CollectionState::Active) {
-            let nodes = Vec::from_iter(placement.replicas.iter().map(|placed| placed.node));
-            let count = self.copysets.remove(&nodes).unwrap_or(0).saturating_add_signed(change);
-            if count > 0 {
-                self.copysets.insert(nodes, count);
-            }
+    fn count_copyset(&mut self, replicas: Option<&[ReplicaPlacement]>, change: isize) {
+        let Some(replicas) = replicas else { return };
+        let nodes = Vec::from_iter(replicas.iter().map(|placed| placed.node));
+        let count = self.copysets.remove(&nodes).unwrap_or(0).saturating_add_signed(change);
+        if count > 0 {
+            self.copysets.insert(nodes, count);
         }
     }
 
@@ -449,10 +471,18 @@ impl Catalog {
             self.log_head = None;
         }
         if let Some(collection) = collection_of_key(key) {
-            self.forget_shards(collection);
-            self.collections.remove(&collection);
+            let former = self.collections.remove(&collection);
+            self.index_shards(collection, [former.as_deref(), None]);
+            self.encoded.remove(&collection);
         }
     }
+}
+
+/// All shards of a collection, each with its replicas if they count as a copyset.
+fn shards_with_copysets(record: &CollectionRecord) -> Vec<(ShardId, Option<&[ReplicaPlacement]>)> {
+    let is_active = record.state == CollectionState::Active;
+    let kept = record.kept_shards().map(|placed| (placed.shard, is_active.then_some(&placed.replicas[..])));
+    kept.chain(record.retired.iter().map(|placed| (placed.shard, None))).collect()
 }
 
 pub(crate) fn put_node(batch: &mut KvBatch, record: &NodeRecord) {

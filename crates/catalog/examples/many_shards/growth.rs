@@ -55,7 +55,7 @@ pub(super) fn run(arguments: impl Iterator<Item = String>) {
     let (nodes, more) = (given["nodes"] as u32, given["more-nodes"] as u32);
     let mut growth = Growth::new(given);
     growth.balance();
-    (growth.moved_bytes, growth.plans) = (0, Vec::new());
+    (growth.moved_bytes, growth.stored.written_bytes, growth.plans) = (0, 0, Vec::new());
     growth.stored.join_nodes(nodes + 1..=nodes + more);
     growth.observed.alive = (1..=nodes + more).map(NodeId).collect();
     let hours = growth.balance() / 3_600.0;
@@ -79,6 +79,7 @@ pub(super) fn run(arguments: impl Iterator<Item = String>) {
         moved / 1e12,
         moved / mean / f64::from(more)
     );
+    println!("each node gets {:.1} GB of the catalog's entries", growth.stored.written_bytes as f64 / 1e9);
     let (count, plans) = (growth.plans.len(), &growth.plans);
     println!(
         "{count} plans: the median took {:.0} ms, the slowest {:.0} ms",

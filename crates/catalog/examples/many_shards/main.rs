@@ -38,6 +38,7 @@ struct Stored {
     catalog: Catalog,
     pairs: BTreeMap<Vec<u8>, bytes::Bytes>,
     slowest: Duration,
+    written_bytes: usize,
 }
 
 impl Stored {
@@ -47,6 +48,7 @@ impl Stored {
             self.catalog.evaluate(command).unwrap_or_else(|error| panic!("{command:?}: {error}"));
         self.catalog.apply(&batch).expect("what was evaluated applies");
         self.slowest = self.slowest.max(began.elapsed());
+        self.written_bytes += batch.size_bytes();
         for op in &batch.ops {
             match op {
                 KvOp::Put { key, value } => self.pairs.insert(key.to_vec(), value.clone()),

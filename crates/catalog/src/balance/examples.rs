@@ -1,11 +1,13 @@
 //! Examples of the balancer's plans.
 
-use base::{Code, NodeId, ReplicaId, ShardId};
+use base::{Code, CollectionId, NodeId, ReplicaId, ShardId};
 
 use super::testing::{Cluster, spread};
 use super::{Action, ShardLoad};
 use crate::placement::for_new_shards;
-use crate::{BalancerSettings, Command, NodeState};
+use crate::record::{EncodedRecord, encode};
+use crate::state::collection_key;
+use crate::{BalancerSettings, Catalog, CollectionRecord, CollectionState, Command, NodeState};
 
 const GIB: u64 = 1 << 30;
 
@@ -451,4 +453,42 @@ fn a_draining_node_gets_new_shards_only_while_all_others_are_dead() {
     assert_eq!(placed(&cluster), [[NodeId(2)]]);
     cluster.run(&Command::MarkDead { node: NodeId(2) });
     assert_eq!(placed(&cluster), [[NodeId(1)]]);
+}
+
+#[test]
+fn changes_of_single_placements_leave_the_same_records_and_indexes_as_whole_ones() {
+    let check = |catalog: &Catalog| {
+        let pairs =
+            catalog.collections().map(|record| Ok((collection_key(record.id).into(), encode(&**record))));
+        let loaded = Catalog::load(pairs).expect("intact");
+        assert!(catalog.copysets.iter().eq(loaded.copysets.iter()));
+        for shard in (100..108).map(ShardId) {
+            assert_eq!(
+                (catalog.placement(shard), catalog.kept(shard)),
+                (loaded.placement(shard), loaded.kept(shard))
+            );
+        }
+    };
+    let mut cluster = grown(8);
+    let changes: [fn(&mut CollectionRecord); 5] = [
+        |record| record.shard_map.shards[2].replicas[0].node = NodeId(4),
+        |record| record.shard_map.shards.swap(0, 3),
+        |record| record.retired.extend(record.shard_map.shards.pop()),
+        |record| record.state = CollectionState::Dropping,
+        |record| record.retired.clear(),
+    ];
+    for change in changes {
+        let before = cluster.catalog.collection(CollectionId(1)).expect("there").clone();
+        let (mut next, value) = (CollectionRecord::clone(&before), encode(&*before));
+        change(&mut next);
+        let is_spliced = next.shard_map.shards.len() == before.shard_map.shards.len();
+        let (former, whole) = (EncodedRecord::new(before, &value).expect("enough shards"), encode(&next));
+        assert_eq!(former.encode_next(&mut next), is_spliced.then(|| whole.clone()));
+        assert_eq!(former.decode_next(&whole), is_spliced.then_some(next));
+        let mut damaged = whole.to_vec();
+        damaged[1] ^= 1;
+        assert_eq!(former.decode_next(&damaged), None);
+        cluster.change_record(CollectionId(1), change);
+        check(&cluster.catalog);
+    }
 }

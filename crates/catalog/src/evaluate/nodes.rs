@@ -351,7 +351,7 @@ impl Catalog {
         let mut counters = self.counters;
         unplace(placement, at, Some(new_replica(&mut counters, to)));
         batch.put(COUNTERS_KEY, encode(&counters));
-        put_collection(batch, &record);
+        self.put_placements(batch, record);
         Ok(())
     }
 
@@ -443,7 +443,7 @@ impl Catalog {
             forget_replicas(batch, &mut record, |placed| placed.replica == replica);
         } else {
             forget_retired(&mut record, |placed| placed.replica == replica);
-            put_collection(batch, &record);
+            self.put_placements(batch, record);
         }
     }
 

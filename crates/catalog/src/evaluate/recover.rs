@@ -39,7 +39,7 @@ impl Catalog {
 
     /// Adds a collection to a damaged copy, or replaces its record.
     pub fn adopt_collection(&mut self, record: CollectionRecord) {
-        self.put_collection(record);
+        self.put_collection(record.into());
     }
 
     /// Raises the counters of a damaged copy above the ids in its records, and above those of these replicas.
