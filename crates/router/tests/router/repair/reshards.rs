@@ -5,7 +5,6 @@ use catalog::{
     BalancerSettings, CollectionRecord, Command, ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement,
 };
 use document::HashRange;
-use router::ClusterBackend;
 
 use super::*;
 
