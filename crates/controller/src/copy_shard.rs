@@ -211,7 +211,7 @@ struct Copier<'a> {
     source: ShardHandle,
     targets: Vec<ShardRef>,
     driver: Driver,
-    copy: Copy,
+    copy: Arc<Copy>,
     numbers: Vec<u64>,
     reached: Reached,
 }
@@ -255,7 +255,7 @@ impl<'a> Copier<'a> {
             copy.newest = copies.client.service().directory.newest_transactions(sources).await;
         }
         let numbers = vec![0; targets.len()];
-        let reached = Reached::default();
+        let (copy, reached) = (Arc::new(copy), Reached::default());
         let mut copier =
             Copier { copies, collection, reshard, source, targets, driver, copy, numbers, reached };
         copier.feed_builders(is_first).await?;
@@ -382,7 +382,10 @@ impl<'a> Copier<'a> {
 
     /// Sends the next piece of changes, unless it can wait for the seal. Returns the number of its notes, and whether they were the last.
     async fn follow_at_pace(&mut self, task: &Task, lead: &mut CopyLead) -> Result<(usize, bool)> {
-        let (piece, is_last) = task.wait_for(self.changes()).await?;
+        // A full piece would keep a saturated node from answering its peers.
+        let read = task.wait_for(self.changes()).await?;
+        let (piece, is_last) =
+            self.copies.cluster.step(self.source.shard(), self.copies.compute(task, read).await?)?;
         let (notes, mut sent) = (piece.examined, 0);
         let is_caught_up = notes <= TAIL_NOTES_MAX && is_last;
         if !is_caught_up || bytes_of(&piece.pairs) > TAIL_BYTES_MAX {
@@ -470,7 +473,8 @@ impl<'a> Copier<'a> {
     /// Sends all pieces of changes but the last one.
     async fn last_changes(&mut self) -> Result<Piece> {
         loop {
-            let (mut piece, is_last) = self.changes().await?;
+            let read = self.changes().await?;
+            let (mut piece, is_last) = self.copies.cluster.step(self.source.shard(), read())?;
             if self.copies.cluster.has_bug(Bug::TailNotSent) {
                 piece.pairs.iter_mut().for_each(Vec::clear);
             }
@@ -481,13 +485,16 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// The next piece of changes, and whether the source has no further notes. A single note of a bulk write can fill a piece.
-    async fn changes(&self) -> Result<(Piece, bool)> {
+    /// A function that reads the next piece of changes, and says whether the source has no further notes. A single note of a bulk write can
+    /// fill a piece.
+    async fn changes(&self) -> Result<impl FnOnce() -> Result<(Piece, bool), query::Failure> + Send + use<>> {
         let view = self.source.read_internal().await?.0;
-        let piece = self.copy.follow(view.as_ref(), &self.reached, PIECE);
-        let piece =
-            piece.and_then(|piece| Ok((!has_notes_after(view.as_ref(), piece.reached.followed)?, piece)));
-        self.copies.cluster.step(self.source.shard(), piece).map(|(is_last, piece)| (piece, is_last))
+        let (copy, reached) = (Arc::clone(&self.copy), self.reached.clone());
+        Ok(move || {
+            let piece = copy.follow(view.as_ref(), &reached, PIECE)?;
+            let is_last = !has_notes_after(view.as_ref(), piece.reached.followed)?;
+            Ok((piece, is_last))
+        })
     }
 
     /// The piece after `reached`, as soon as it may be sent.

@@ -128,13 +128,13 @@ impl Copier<'_> {
         copies.feeds.running.lock().remove(&shard);
         let seen = seen?;
         if is_first || copies.cluster.has_bug(Bug::LaterScanSkipsNotes) {
-            self.copy.seen = seen;
+            Arc::make_mut(&mut self.copy).seen = seen;
         }
         Ok(())
     }
 
     async fn scan_until_born(&mut self, feed: &Feed) -> Result<SeenChanges> {
-        let (copy, mut seen) = (Arc::new(self.copy.clone()), SeenChanges::default());
+        let (copy, mut seen) = (Arc::clone(&self.copy), SeenChanges::default());
         let (mut lead, mut next_review) = (self.lead(&feed.task), Instant::now());
         let mut births = BirthPace::default();
         loop {
