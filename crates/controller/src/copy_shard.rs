@@ -54,6 +54,9 @@ use crate::transfers::{PIECE, Transfers};
 const TINY_PIECE_KEYS: usize = 8;
 /// An idle node has so many pieces under way. They keep the network, the disks and the cores busy together.
 const PIECES_UNDER_WAY: usize = 4;
+/// Changes are sent one piece at a time, and each costs an entry in every target. So the piece grows with the targets, up to a multiple.
+const TARGETS_OF_A_PIECE: usize = 4;
+const CHANGES_PIECES_MAX: usize = 3;
 /// A source has caught up if all its notes fit into one piece, and are at most this many. They wait for others or for the seal, because
 /// each piece costs an entry in every target.
 const TAIL_NOTES_MAX: usize = 64;
@@ -490,8 +493,10 @@ impl<'a> Copier<'a> {
     async fn changes(&self) -> Result<impl FnOnce() -> Result<(Piece, bool), query::Failure> + Send + use<>> {
         let view = self.source.read_internal().await?.0;
         let (copy, reached) = (Arc::clone(&self.copy), self.reached.clone());
+        let times = (self.targets.len() / TARGETS_OF_A_PIECE).clamp(1, CHANGES_PIECES_MAX);
+        let size = PieceSize { keys_max: PIECE.keys_max * times, bytes_wanted: PIECE.bytes_wanted * times };
         Ok(move || {
-            let piece = copy.follow(view.as_ref(), &reached, PIECE)?;
+            let piece = copy.follow(view.as_ref(), &reached, size)?;
             let is_last = !has_notes_after(view.as_ref(), piece.reached.followed)?;
             Ok((piece, is_last))
         })

@@ -24,12 +24,13 @@ impl CompactionPacer for Compactions {
     fn begin(&self, shard: ShardId, expected_bytes: u64) -> Box<dyn PacedCompaction> {
         let task = self.0.begin(Kind::Compaction, Some(shard));
         task.set_progress(0, expected_bytes);
-        Box::new(Running { task, step_began: self.0.thread_time() })
+        Box::new(Running { task, shard, step_began: self.0.thread_time() })
     }
 }
 
 struct Running {
     task: Task,
+    shard: ShardId,
     step_began: Duration,
 }
 
@@ -38,7 +39,12 @@ impl PacedCompaction for Running {
         let Listing { scheduler, id } = &*self.task.0;
         let began = std::mem::replace(&mut self.step_began, scheduler.thread_time());
         self.task.with(|task| task.computed += self.step_began.saturating_sub(began));
-        self.task.set_priority(if is_urgent { Priority::Urgent } else { Priority::Compaction });
+        // The tables of a reshard's source are dropped as soon as its copy ends, so that copy goes first.
+        let usual = match scheduler.throttles().is_copied(self.shard) {
+            true => Priority::Routine,
+            false => Priority::Compaction,
+        };
+        self.task.set_priority(if is_urgent { Priority::Urgent } else { usual });
         self.task.add_progress(bytes);
         scheduler.end_step(*id, bytes);
     }

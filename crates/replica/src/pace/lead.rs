@@ -15,8 +15,10 @@ use super::throttle::{STALL, Throttle};
 
 /// A scan reads so many documents for each inserted one. So its source grows by at most a half.
 const SCAN_LEAD: f64 = 3.0;
-/// The same for the changes after the scan. More would end sooner, but each change costs a saturated node over half as much as its write.
+/// The same for the changes after the scan, as far as writers wait for it.
 const FOLLOW_LEAD: f64 = 1.25;
+/// Those changes are urgent up to this lead. With the lower one, they would take four times as long as the scan before them.
+const FOLLOW_LEAD_WANTED: f64 = 3.0;
 /// Rates are means over about so many seconds.
 const MEAN_S: f64 = 1.0;
 /// An urgent copy gets so many seconds to gain its lead.
@@ -33,7 +35,8 @@ const FADE_S: f64 = 10.0;
 pub struct CopyLead {
     task: Task,
     shard: ShardId,
-    batches: f64,
+    /// The copy is urgent unless it has this multiple of its lead.
+    margin: f64,
     /// When the copy last made progress, and how long that step counts.
     sampled: Instant,
     step_s: f64,
@@ -60,7 +63,7 @@ impl CopyLead {
         CopyLead {
             task: task.clone(),
             shard,
-            batches: batches as f64,
+            margin: batches as f64,
             sampled: Instant::now(),
             step_s: 0.0,
             seconds: 0.0,
@@ -110,7 +113,7 @@ impl CopyLead {
     /// Notes the changes of documents that were sent since the last call, and whether so few are left that the shard can be sealed.
     pub fn followed(&mut self, documents: usize, is_caught_up: bool) {
         if !self.with_throttle(|throttle| std::mem::replace(&mut throttle.is_following, true)) {
-            (self.slow_s, self.debt, self.batches) = (0.0, 0.0, 1.0);
+            (self.slow_s, self.debt, self.margin) = (0.0, 0.0, FOLLOW_LEAD_WANTED / FOLLOW_LEAD);
         }
         // The seal may come at any time now, and clients wait for what is left then.
         self.has_caught_up |= is_caught_up;
@@ -144,7 +147,7 @@ impl CopyLead {
         let fading_s = if self.has_caught_up { self.delay_s * FADE_S / (FADE_S + step_s) } else { 0.0 };
         self.delay_s = fading_s.max(units * units * lead * document_s);
         self.with_throttle(|throttle| throttle.delay = Some((self.delay_s, now)));
-        let is_outrun = self.batches * lead * self.written > self.copied || self.slow_s > 0.0;
+        let is_outrun = self.margin * lead * self.written > self.copied || self.slow_s > 0.0;
         self.outrun = is_outrun.then_some(now).or(self.outrun);
         is_outrun
     }
@@ -171,9 +174,10 @@ mod tests {
     use std::time::Duration;
 
     use futures::future::join_all;
+    use storage::CompactionPacer;
     use tokio::time::sleep;
 
-    use super::super::{Kind, Scheduler, Written};
+    use super::super::{Compactions, Kind, Scheduler, Written};
     use super::*;
 
     const SHARD: ShardId = ShardId(100);
@@ -216,6 +220,33 @@ mod tests {
             assert!(waits.iter().all(|wait| *wait < 8 * STEP), "{waits:?}");
             assert_eq!(waits[0].is_zero(), batches[0] == 1);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_with_a_small_lead_are_urgent_but_delay_nobody() {
+        for (copied, priority) in [(200, Priority::Urgent), (400, Priority::Growth)] {
+            let (scheduler, began) = (Arc::new(Scheduler::default()), Instant::now());
+            let task = scheduler.begin(Kind::Reshard, None);
+            let mut lead = CopyLead::new(&task, SHARD, 1);
+            for _ in 0..100 {
+                scheduler.throttles().admit(SHARD, Written { documents: 100, inserted: 0 }).await;
+                sleep(STEP).await;
+                lead.followed(copied, false);
+            }
+            assert_eq!((task.priority(), began.elapsed()), (priority, 100 * STEP));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_goes_before_the_compaction_of_its_source() {
+        let scheduler = Arc::new(Scheduler::default());
+        let _lead = CopyLead::new(&scheduler.begin(Kind::Reshard, None), SHARD, 1);
+        let priorities = [(SHARD, false), (SHARD, true), (SHARD.next(), false)].map(|(shard, is_urgent)| {
+            let mut compaction = Compactions(Arc::clone(&scheduler)).begin(shard, 1);
+            compaction.end_step(1, is_urgent);
+            scheduler.tasks()[1].priority
+        });
+        assert_eq!(priorities, [Priority::Routine, Priority::Urgent, Priority::Compaction]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -61,6 +61,10 @@ impl Throttles {
         }
     }
 
+    pub(super) fn is_copied(&self, shard: ShardId) -> bool {
+        self.0.lock().contains_key(&shard)
+    }
+
     fn wait_s(&self, shard: ShardId, write: Written) -> Option<f64> {
         let throttles = self.0.lock();
         let throttle = throttles.get(&shard)?;
