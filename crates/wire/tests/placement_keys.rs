@@ -11,9 +11,9 @@ use crate::support::server::TestServer;
 
 /// A collection that is placed by `user`, and whose three nodes have all shards.
 fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
-    let replica = |node| ReplicaPlacement {
+    let replica = |node: u32| ReplicaPlacement {
         node: NodeId(node),
-        replica: ReplicaId(node),
+        replica: ReplicaId(node.into()),
         founder: true,
         successor: None,
     };
