@@ -153,13 +153,19 @@ fn home_hash(record: &CollectionRecord, statement: &WriteStatement, filter: &Fil
     let [hash] = key.placed_hashes(filter).filter(|_| !filter.has_expression())?[..] else { return None };
     match statement {
         WriteStatement::Update(upsert) if upsert.upsert => {
-            upsert.target.variables.is_none().then_some(())?;
+            // So can the result of a pipeline, with `$rand`, `$$NOW` or a new `_id`.
+            let is_pipeline = matches!(upsert.update, query::write::UpdateSpec::Pipeline(_));
+            (upsert.target.variables.is_none() && !is_pipeline).then_some(())?;
             let update = upsert.parse_update(&upsert.target.parse_variables()).ok()?;
             // A document with another value goes to another shard, where a retry that asks only the home would not find its record.
-            let context = EvalContext::new(bson::DateTime::from_millis(0), Timestamp::default());
-            context.steps.set_limit(Some(UPSERT_STEPS_MAX));
-            let document = update.upsert_document(filter, bson::Bson::Null, &context).ok()?;
-            key.hash(document.as_doc()).ok().filter(|own| *own == hash)
+            let stays_at = |ms: i64| {
+                let context = EvalContext::new(bson::DateTime::from_millis(ms), Timestamp::from_millis(ms));
+                context.steps.set_limit(Some(UPSERT_STEPS_MAX));
+                let document = update.upsert_document(filter, bson::Bson::Null, &context).ok()?;
+                key.hash(document.as_doc()).ok().filter(|own| *own == hash)
+            };
+            // `$currentDate` can give the filter's value at one time, but not at two.
+            stays_at(0).and_then(|_| stays_at(1_000))
         }
         _ => Some(hash),
     }

@@ -2,13 +2,13 @@
 
 use base::SessionId;
 use bson::doc;
-use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand, WriteStatement};
+use router::command::{FindAndModifyCommand, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement};
 use router::{
     KeyRequest, OperationContext, ShardSelector, ShardingBackend, TransactionBackend, WriteBackend,
 };
 
 use crate::directory::reached;
-use crate::support::{Node, one, set, set_all, things, updating};
+use crate::support::{Node, encode, one, set, set_all, things, updating};
 
 /// Ten users with two documents each, in six shards.
 async fn placed() -> Node {
@@ -106,16 +106,22 @@ async fn a_retry_has_no_effect_after_a_merge_has_removed_the_strays() {
 /// Without a value, the document goes to the shard of an `_id` that each attempt makes anew.
 #[tokio::test]
 async fn a_retried_upsert_for_many_documents_inserts_once_outside_of_its_home() {
-    let node = placed().await;
-    let cx = OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
-    let release = |user: i32| {
-        let update = set_all(doc! { "user": user }, doc! { "$set": { "user": null } });
-        updating(UpdateStatement { upsert: true, ..update })
-    };
-    for attempt in 0..3 {
-        let command = WriteCommand::new(things(), (70..75).map(release).collect());
-        let reply = node.router.write(&cx, command).await.expect("writes");
-        assert_eq!((reply.n, node.all(doc! {}).await.len()), (5, 25), "attempt {attempt}");
+    let always = doc! { "$set": { "user": null } };
+    let by_chance =
+        doc! { "$set": { "user": { "$cond": [{ "$gt": [{ "$rand": {} }, 0.5] }, null, "$user"] } } };
+    for update in [UpdateSpec::Document(encode(&always)), UpdateSpec::Pipeline(vec![encode(&by_chance)])] {
+        let node = placed().await;
+        let cx =
+            OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
+        let release = |user: i32| {
+            let statement = set_all(doc! { "user": user }, always.clone());
+            updating(UpdateStatement { upsert: true, update: update.clone(), ..statement })
+        };
+        for attempt in 0..3 {
+            let command = WriteCommand::new(things(), (70..100).map(release).collect());
+            let reply = node.router.write(&cx, command).await.expect("writes");
+            assert_eq!((reply.n, node.all(doc! {}).await.len()), (30, 50), "attempt {attempt}");
+        }
     }
 }
 
