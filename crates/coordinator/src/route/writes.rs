@@ -154,7 +154,7 @@ fn home_hash(record: &CollectionRecord, statement: &WriteStatement, filter: &Fil
     match statement {
         WriteStatement::Update(upsert) if upsert.upsert => {
             // So can the result of a pipeline, with `$rand`, `$$NOW` or a new `_id`.
-            let is_pipeline = matches!(upsert.update, query::write::UpdateSpec::Pipeline(_));
+            let is_pipeline = matches!(upsert.update, UpdateSpec::Pipeline(_));
             (upsert.target.variables.is_none() && !is_pipeline).then_some(())?;
             let update = upsert.parse_update(&upsert.target.parse_variables()).ok()?;
             // A document with another value goes to another shard, where a retry that asks only the home would not find its record.
