@@ -4,6 +4,7 @@
 //! Invariant: while a [`DataDirectory`] exists, no other process has the same directory open.
 
 mod ballast;
+mod lock;
 mod as_found;
 mod credentials;
 mod identity;
@@ -16,8 +17,6 @@ mod saved;
 mod set_aside;
 mod unopened;
 
-use std::fs::{File, TryLockError};
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -27,12 +26,12 @@ use self::identity::IDENTITY_FILE;
 pub use self::identity::{Format, Identity};
 pub use self::keys::KeyStatus;
 use self::keys::SavedKeys;
+use self::lock::{DirectoryLock, LOCK_FILE};
 pub use self::mailbox::Mailbox;
 pub use self::set_aside::SetAside;
 use crate::files::{create_folder, if_present, io, sync_folder};
 use crate::{Fault, Keyring, MasterKey, Result};
 
-const LOCK_FILE: &str = "lock";
 const DERIVED_FOLDER: &str = "segments";
 const SUBDIRECTORIES: [&str; 2] = ["store", "raft"];
 
@@ -45,8 +44,7 @@ pub struct DataDirectory {
     keys: Mutex<Option<SavedKeys>>,
     /// Locked while a saved file or the certificate changes, so that a rewrite brings no older one back.
     saving: Mutex<()>,
-    /// Holds the lock until it is closed.
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 impl DataDirectory {
@@ -68,7 +66,7 @@ impl DataDirectory {
         // Before anything is written, even the lock file.
         SavedKeys::read(path, masters)?;
         create_folder(path)?;
-        let lock = lock(path)?;
+        let lock = DirectoryLock::exclusive(path)?;
         set_aside::finish(path)?;
         replacement::finish(path)?;
         let identity = identity::read(path)?.map(|(identity, _)| identity);
@@ -87,7 +85,7 @@ impl DataDirectory {
         Ok(directory)
     }
 
-    fn locked(path: &Path, lock: File, keys: Option<SavedKeys>) -> DataDirectory {
+    fn locked(path: &Path, lock: DirectoryLock, keys: Option<SavedKeys>) -> DataDirectory {
         let keyring = keys.as_ref().map(SavedKeys::keyring).unwrap_or_default();
         DataDirectory {
             path: path.to_owned(),
@@ -197,33 +195,6 @@ fn disk_facts(path: &Path) -> Result<rustix::fs::StatVfs> {
     rustix::fs::statvfs(path).map_err(|error| {
         Fault::io(format!("asking for the free space of {} failed: {error}", path.display()))
     })
-}
-
-/// Locks the directory and writes this process's id into the lock file.
-fn lock(path: &Path) -> Result<File> {
-    let lock_path = path.join(LOCK_FILE);
-    let options = File::options().read(true).write(true).create(true).truncate(false).open(&lock_path);
-    let mut file = io("opening", &lock_path, options)?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut holder = String::new();
-            // The process id only helps the operator: leave it out if it cannot be read.
-            let read = file.read_to_string(&mut holder).is_ok() && !holder.trim().is_empty();
-            let holder = if read { format!(" (pid {})", holder.trim()) } else { String::new() };
-            return Err(Fault::directory(format!(
-                "The data directory {} is in use by another psdb process{holder}. Stop it first, or choose another \
-                 directory.",
-                path.display()
-            )));
-        }
-        Err(TryLockError::Error(error)) => return io("locking", &lock_path, Err(error)),
-    }
-    ballast::make_room(path);
-    io("writing", &lock_path, file.set_len(0))?;
-    io("writing", &lock_path, file.seek(SeekFrom::Start(0)))?;
-    io("writing", &lock_path, writeln!(file, "{}", std::process::id()))?;
-    Ok(file)
 }
 
 /// Fails when a directory without an identity holds data. The identity is written before anything else, so it was lost.

@@ -3,12 +3,10 @@
 //! Invariant: it needs no write, so it works on a read-only mount and on a full disk. Only an exchange of the data that a crash
 //! has interrupted must be completed first.
 
-use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use super::{DataDirectory, Identity, LOCK_FILE, SavedKeys, identity, lock, replacement, saved, set_aside};
-use crate::files::io;
-use crate::{Fault, FaultKind, MasterKey, Result};
+use super::{DataDirectory, DirectoryLock, Identity, SavedKeys, identity, replacement, saved, set_aside};
+use crate::{FaultKind, MasterKey, Result};
 
 impl DataDirectory {
     /// Opens and locks an existing directory. `infer` is asked for its identity if that file and its spare are both lost.
@@ -18,8 +16,8 @@ impl DataDirectory {
         infer: impl FnOnce(&DataDirectory) -> Option<Identity>,
     ) -> Result<DataDirectory> {
         SavedKeys::read_as_found(path, masters)?;
-        let lock = match lock(path) {
-            Err(fault) if fault.kind != FaultKind::Directory => lock_without_writing(path)?,
+        let lock = match DirectoryLock::exclusive(path) {
+            Err(fault) if fault.kind != FaultKind::Directory => DirectoryLock::without_writing(path)?,
             locked => locked?,
         };
         set_aside::finish(path)?;
@@ -33,18 +31,5 @@ impl DataDirectory {
     /// What was last saved under this name, if a copy can be read. Restores nothing.
     pub fn peek(&self, name: &str) -> Option<Vec<u8>> {
         saved::intact_copies(&self.path, name, &self.keyring).next()
-    }
-}
-
-fn lock_without_writing(path: &Path) -> Result<File> {
-    // A copy may lack the file, and then no node runs on it.
-    let file = io("opening", path, File::open(path.join(LOCK_FILE)).or_else(|_| File::open(path)))?;
-    match file.try_lock_shared() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Fault::directory(format!(
-            "The data directory {} is in use by another psdb process. Stop it first.",
-            path.display()
-        ))),
-        Err(TryLockError::Error(error)) => io("locking", path, Err(error)),
     }
 }

@@ -3,14 +3,14 @@
 //! Invariant: a file is read only if it is complete, and if it belongs to the owner of the node's data. So whoever can send a
 //! request could also read and change that data.
 
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::LOCK_FILE;
-use crate::Result;
+use super::DirectoryLock;
 use crate::files::{PRIVATE_FILE, io, remove_if_present, replace_file};
+use crate::{FaultKind, Result};
 
 /// The place of one message in a data directory.
 pub struct Mailbox {
@@ -26,8 +26,7 @@ impl Mailbox {
 
     /// Whether a process has locked the directory.
     pub fn is_attended(&self) -> bool {
-        let lock = File::open(self.directory.join(LOCK_FILE));
-        lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        DirectoryLock::without_writing(&self.directory).is_err_and(|fault| fault.kind == FaultKind::Directory)
     }
 
     /// Leaves a message, in place of an earlier one.
