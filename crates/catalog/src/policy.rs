@@ -142,7 +142,7 @@ impl Policy {
     }
 }
 
-fn region_of(node: &NodeFacts) -> &str {
+pub(crate) fn region_of(node: &NodeFacts) -> &str {
     node.label(Domain::Region).unwrap_or_default()
 }
 

@@ -6,11 +6,14 @@
 //! Always holds: a shard id has at most one builder, ever. Another attempt takes new ids, so two groups never share an id. Only an
 //! unborn target is replaced: it has nothing that its sources could not send again.
 
+use std::collections::BTreeSet;
+
 use base::versions::Feature;
 use base::{NodeId, ShardId};
 use storage::KvBatch;
 
 use super::nodes::new_replica;
+use crate::policy::region_of;
 use crate::state::put_counters;
 use crate::{Catalog, CollectionRecord, ReplicaPlacement, ReshardPlan, ShardPlacement};
 
@@ -28,8 +31,15 @@ impl Catalog {
         if !self.has(Feature::IngestedTargets) || !is_plain || plan.is_small {
             return;
         }
+        let sources = BTreeSet::from_iter(&plan.sources);
+        let sources = record.shard_map.shards.iter().filter(|placed| sources.contains(&placed.shard));
+        let busy = BTreeSet::from_iter(sources.flat_map(ShardPlacement::members).map(|placed| placed.node));
+        let region = |node: NodeId| self.node(node).map(|node| region_of(&node.facts));
         for target in targets {
-            let builder = self.possible_builders(target).next();
+            // The nodes of the sources still serve all clients. The builder is the first leader, so it stays in the leader's region.
+            let first = self.possible_builders(target).next();
+            let is_better = |node: &NodeId| !busy.contains(node) && region(*node) == first.and_then(region);
+            let builder = self.possible_builders(target).find(is_better).or(first);
             set_builder(target, builder);
         }
     }
@@ -87,7 +97,7 @@ mod tests {
     use base::{Epoch, ReshardId};
     use document::HashRange;
 
-    use super::super::tests::{create, founded_by, run};
+    use super::super::tests::{create, facts, founded_by, run};
     use super::*;
     use crate::record::key_names;
     use crate::{Command, IndexState, KeyChoice, ReshardStep};
@@ -125,6 +135,25 @@ mod tests {
         let plan = ReshardPlan::of_key(&now, vec![now.shard_map.owner(0).shard], HashRange::WHOLE.split(2));
         begin(&mut catalog, ReshardPlan { is_small, ..plan });
         catalog
+    }
+
+    #[test]
+    fn the_node_of_a_source_builds_no_target_that_another_node_can_build() {
+        let mut catalog = founded_by(SUPPORTED);
+        run(&mut catalog, &create()).expect("created");
+        for name in ["n2", "n3", "n4", "n5", "n6", "n7"] {
+            let (listen, peer) = (format!("{name}:1"), format!("{name}:2"));
+            let facts = crate::NodeFacts { listen, peer, ..facts(name) };
+            run(&mut catalog, &Command::JoinNode { token: name.into(), facts }).expect("joined");
+        }
+        let now = record(&catalog);
+        let source = now.shard_map.owner(0);
+        begin(&mut catalog, ReshardPlan::of_key(&now, vec![source.shard], HashRange::WHOLE.split(14)));
+        let is_busy = |node| source.members().any(|placed| placed.node == node);
+        let mut targets = record(&catalog).reshard.expect("begun").targets;
+        targets.retain(|target| !target.members().all(|placed| is_busy(placed.node)));
+        assert!(targets.iter().any(|target| is_busy(target.replicas[0].node)));
+        assert!(targets.iter().all(|target| !is_busy(target.builder_node().expect("has a builder"))));
     }
 
     #[test]
