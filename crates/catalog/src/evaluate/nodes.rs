@@ -182,7 +182,7 @@ impl Catalog {
                 && !self.replicas_on(node).any(|(shard, _)| self.needs_replicas_of(shard))
             {
                 let message = format!("{} is still deleting replicas: try again", record.facts.name);
-                return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+                return Err(illegal(message));
             }
             let message = format!(
                 "{} has {held} replicas: drain it first, and wait until it is empty",

@@ -83,7 +83,8 @@ pub(super) async fn remove_dead(world: &Arc<World>, node: NodeId) {
     remove(world, node, &[Code::ILLEGAL_OPERATION]).await;
 }
 
-/// Repeats the request until it succeeds. The errors in `has_to_wait` are expected until then.
+/// Repeats the request until it succeeds. The errors in `has_to_wait` are expected until then. A node whose drain has ended while it was
+/// dead may also return, and must then delete its replicas first.
 async fn remove(world: &Arc<World>, node: NodeId, has_to_wait: &[Code]) {
     world.schedule(&format!("{node} is removed"));
     loop {
@@ -96,7 +97,10 @@ async fn remove(world: &Arc<World>, node: NodeId, has_to_wait: &[Code]) {
         };
         match ask(world, asked, work).await {
             Ok(()) => return,
-            Err(CallFailure::Refused(error)) if has_to_wait.contains(&error.code) => {
+            Err(CallFailure::Refused(error))
+                if has_to_wait.contains(&error.code)
+                    || error.message.contains("is still deleting replicas") =>
+            {
                 world.trace(&format!("removing {node} must wait: {error}"));
             }
             Err(failure) => note(world, &format!("removing {node}"), &failure),
