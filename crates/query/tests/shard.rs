@@ -431,6 +431,7 @@ pub(crate) fn request(ops: Vec<WriteOp>) -> WriteRequest {
         ordered: true,
         fence: None,
         placed: std::collections::BTreeMap::new(),
+        followed: None,
         tentative: None,
         failed_move: None,
         variables: Variables::default(),

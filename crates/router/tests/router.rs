@@ -40,6 +40,8 @@ mod memory;
 mod metrics;
 #[path = "router/moves.rs"]
 mod moves;
+#[path = "router/multi_writes.rs"]
+mod multi_writes;
 #[path = "router/nesting.rs"]
 mod nesting;
 #[path = "router/open_transactions.rs"]

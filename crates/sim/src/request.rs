@@ -28,6 +28,7 @@ pub(crate) fn request(client: u8, txn: i64, op: WriteOp) -> WriteRequest {
         ordered: true,
         fence: None,
         placed: std::collections::BTreeMap::new(),
+        followed: None,
         tentative: None,
         failed_move: None,
         variables: Variables::default(),

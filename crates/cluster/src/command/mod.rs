@@ -80,6 +80,11 @@ impl WriteCommand {
         own.unwrap_or_else(|| i32::try_from(at).expect("the number of statements is limited"))
     }
 
+    /// The statements for many documents, except a last one, with their positions.
+    pub fn followed_multi_writes(&self) -> impl Iterator<Item = (usize, &WriteStatement)> {
+        self.statements.iter().enumerate().rev().skip(1).filter(|(_, statement)| statement.is_multi())
+    }
+
     /// The command with only the statements at these positions. They keep their ids.
     pub fn part(&self, positions: &[usize]) -> WriteCommand {
         WriteCommand {

@@ -4,7 +4,8 @@
 //! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered`). A single-document write without the shard key
 //!    needs a search in all shards (`seek`), unless a placement key names its shard (`placed`).
 //!    Writes that want the same documents are serialized (`queued`).
-//! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline.
+//! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline. An ordered command with
+//!    statements for many documents continues where it has stopped (`finished`).
 //! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
 //!
 //! If this node leads the only shard, there is nothing to choose, and the first attempt goes straight to the shard service.
@@ -12,6 +13,7 @@
 //! Always holds: all attempts at a write have the same identity. In a transaction, only the last attempt has an effect.
 
 mod reply;
+mod finished;
 mod seek;
 mod duplicates;
 mod placed;
@@ -37,6 +39,7 @@ use replica::bugs::Bug;
 use shard::ShardService;
 use shard::client::unexpected;
 
+use self::finished::FinishedStatements;
 use self::moves::moves_document;
 use self::ordered::OrderedWrite;
 use self::reply::{not_as_refused, sort_results};
@@ -232,7 +235,8 @@ impl Writes {
         let mut own = cx.clone();
         own.identity.get_or_insert_with(|| self.cluster.next_request());
         own.is_first_attempt &= tried.is_none();
-        let attempts = WriteAttempts { writes: self, cx: own, namespace, create, tried, write };
+        let finished = FinishedStatements::of(cx, &write);
+        let attempts = WriteAttempts { writes: self, cx: own, namespace, create, tried, write, finished };
         Box::pin(
             self.cluster
                 .retry(cx, Retries::of_write(), attempts)
@@ -259,7 +263,33 @@ impl Writes {
                 }
                 self.seeker.seek(cx, request, &write).boxed().await
             }
-            WriteRoute::Divided(schedule, destinations) => self.divide(cx, schedule, destinations).await,
+            WriteRoute::Divided(schedule, destinations) => {
+                self.divide(cx, schedule, destinations, None).await
+            }
+        }
+    }
+
+    /// One attempt at the statements that earlier attempts have left.
+    async fn attempt_rest(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        write: Operation,
+        finished: &FinishedStatements,
+    ) -> Result<OperationReply> {
+        let positions = finished.count()..write.statements().len();
+        // The whole command decides the schedule, on which all attempts must agree.
+        match (schedule(record, &write, false, &self.dispatcher.topology(cx))?, &write) {
+            (WriteRoute::Divided(schedule, all), _) => {
+                let rest = Destinations { positions, ..all };
+                finished.complete(self.divide(cx, schedule, rest, Some(finished)).await, &[])
+            }
+            (WriteRoute::Whole(Destination::One(shard)), Operation::Write(command)) => {
+                let positions = Vec::from_iter(positions);
+                let rest = Operation::Write(command.part(&positions));
+                finished.complete(self.dispatcher.client.attempt(cx, &shard, rest).await, &positions)
+            }
+            _ => unreachable!("a findAndModify has one statement"),
         }
     }
 
@@ -269,10 +299,12 @@ impl Writes {
         cx: &OperationContext,
         schedule: Schedule,
         destinations: Destinations<'_>,
+        finished: Option<&FinishedStatements>,
     ) -> Result<OperationReply> {
         let Writes { dispatcher, transactions, seeker, .. } = self;
         let Destinations { record, command, .. } = destinations;
-        let (sender, mut reply) = (Sender { dispatcher, seeker, cx, command }, WriteReply::default());
+        let (sender, mut reply) =
+            (Sender { dispatcher, seeker, cx, command, finished }, WriteReply::default());
         dispatcher.note_inserts(record, &command.statements);
         let done = match schedule {
             Schedule::InOrder if cx.at.writes().is_some() && may_move(record, &command.statements) => {
@@ -281,7 +313,10 @@ impl Writes {
             Schedule::InOrder => sender.run_in_order(destinations, &mut reply).await,
             Schedule::AtOnce => sender.run_at_once(destinations, &mut reply).boxed().await,
             Schedule::Batches => {
-                OrderedWrite { transactions, sender, routed: record }.execute(&mut reply).boxed().await
+                OrderedWrite { transactions, sender, routed: record }
+                    .execute(destinations.positions.start, &mut reply)
+                    .boxed()
+                    .await
             }
         };
         done.map_err(|error| not_as_refused(error, &reply))?;
@@ -298,6 +333,7 @@ struct WriteAttempts<'a> {
     create: bool,
     tried: Option<CollectionId>,
     write: Operation,
+    finished: Option<Box<FinishedStatements>>,
 }
 
 impl Attempt for WriteAttempts<'_> {
@@ -332,10 +368,13 @@ impl Attempt for WriteAttempts<'_> {
         let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
         let statements = write.statements();
         cluster.work.count(&record, statements.first().and_then(WriteStatement::target), statements.len());
-        let key = || writes.queue_key(&record, &write).filter(|_| !in_transaction);
-        let executed = match writes.shards.writer.contention.join(&cluster.clock, key) {
-            Some(queue) => writes.attempt_queued(cx, &record, write, queue).await,
-            None => writes.attempt(cx, &record, write).await,
+        // Another node coordinates a queued attempt, and would not tell which statements it has finished.
+        let finished = self.finished.as_deref();
+        let key = || writes.queue_key(&record, &write).filter(|_| !in_transaction && finished.is_none());
+        let executed = match (writes.shards.writer.contention.join(&cluster.clock, key), finished) {
+            (Some(queue), _) => writes.attempt_queued(cx, &record, write, queue).await,
+            (None, Some(finished)) => writes.attempt_rest(cx, &record, write, finished).boxed().await,
+            (None, None) => writes.attempt(cx, &record, write).await,
         };
         let Err(error) = executed else { return executed };
         match savepoint {

@@ -83,8 +83,8 @@ pub(super) struct OrderedWrite<'a> {
 }
 
 impl OrderedWrite<'_> {
-    /// Executes the statements up to the first that fails.
-    pub(super) async fn execute(self, reply: &mut WriteReply) -> Result<()> {
+    /// Executes the statements from the position `first` on, until one fails.
+    pub(super) async fn execute(self, first: usize, reply: &mut WriteReply) -> Result<()> {
         let Sender { dispatcher, cx, command, .. } = self.sender;
         let (cluster, count) = (dispatcher.cluster(), command.statements.len());
         let inserts = command.statements.iter().all(|statement| statement.target().is_none());
@@ -98,7 +98,7 @@ impl OrderedWrite<'_> {
         // After each statement that moves its document, the rest of the command begins here again.
         let mut length = if inserts || !self.routed.moves_documents() { length_max } else { TRIAL_MAX };
         // The statements in `done..start` are sent without a transaction.
-        let (mut done, mut start, mut backoff) = (0, 0, SAVED_REQUESTS_MIN);
+        let (mut done, mut start, mut backoff) = (first, first, SAVED_REQUESTS_MIN);
         while start < count {
             cx.check(cluster.clock.monotonic())?;
             let record = self.current_record();
@@ -112,7 +112,7 @@ impl OrderedWrite<'_> {
                 continue;
             }
             self.send_plainly(done..start, reply).await?;
-            if !reply.write_errors.is_empty() {
+            if !self.sender.goes_on_at(start, reply) {
                 return Ok(());
             }
             done = start;

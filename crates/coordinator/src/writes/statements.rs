@@ -18,6 +18,7 @@ use shard::client::{ShardCall, unexpected};
 use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 
 use super::duplicates::Rivals;
+use super::finished::FinishedStatements;
 use super::placed::send_home;
 use super::reply::{merge, not_as_refused};
 use super::seek::Seeker;
@@ -33,6 +34,7 @@ pub(super) struct Sender<'a> {
     pub(super) seeker: &'a Seeker,
     pub(super) cx: &'a OperationContext,
     pub(super) command: &'a WriteCommand,
+    pub(super) finished: Option<&'a FinishedStatements>,
 }
 
 impl Sender<'_> {
@@ -70,7 +72,7 @@ impl Sender<'_> {
             if let Some((shard_ref, run)) = together.take() {
                 self.send_runs(vec![(shard_ref, run)], reply).await?;
             }
-            if !reply.write_errors.is_empty() {
+            if !self.goes_on_at(at, reply) {
                 return Ok(());
             }
             match destination {
@@ -86,6 +88,15 @@ impl Sender<'_> {
             Some(run) => self.send_runs(vec![run], reply).await,
             None => Ok(()),
         }
+    }
+
+    /// Whether all statements before this position have succeeded. Later attempts may then begin there.
+    pub(super) fn goes_on_at(&self, position: usize, reply: &mut WriteReply) -> bool {
+        let has_succeeded = reply.write_errors.is_empty();
+        if let Some(finished) = self.finished.filter(|_| has_succeeded) {
+            finished.advance(position, reply);
+        }
+        has_succeeded
     }
 
     /// The destinations, with the inserts of a transaction where it has deleted their `_id`.

@@ -164,6 +164,9 @@ pub struct WriteRequest {
     pub fence: Option<Fence>,
     /// The statements that go to no other shard unless there are strays, by their ids, with the hash of their value of the placement key.
     pub placed: std::collections::BTreeMap<i32, u64>,
+    /// The statements for many documents that others follow in their command, by their ids, and whether each is an upsert. A retry must not
+    /// execute them again, even if they have changed nothing, because they could match what the later statements have written.
+    pub followed: Option<Arc<std::collections::BTreeMap<i32, bool>>>,
     /// A refusal after which the router searches again.
     pub tentative: Option<Tentative>,
     /// The error with which the only statement ends if it moves its document (`UpdateStatement::failed_move`).

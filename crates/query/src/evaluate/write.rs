@@ -250,6 +250,8 @@ fn run_all(
                 // A retry continues after the last candidate that was processed, even if the next one failed.
                 _ => walk.record(stmt_id, recorded, record),
             }
+            has_final |= is_multi
+                && outcome.as_ref().is_ok_and(|outcome| is_needed_later(request, statement, outcome));
         }
         let moved = writer.moved.take();
         let events = if writer.moves_documents { scratch.events.take() } else { Vec::new() };
@@ -268,6 +270,18 @@ fn run_all(
         }
     }
     Ok((results, has_final))
+}
+
+/// Whether the outcome of a statement for many documents must be recorded even if it has changed nothing.
+fn is_needed_later(request: &WriteRequest, statement: &Statement, outcome: &Outcome) -> bool {
+    let has_matched = matches!(outcome, Outcome::Updated { matched: 1.., .. });
+    match request.followed.as_ref().and_then(|followed| followed.get(&statement.stmt_id)) {
+        // The next request adds its counts to the recorded ones.
+        _ if statement.has_more() => has_matched,
+        // An upsert that has matched nothing searches again.
+        Some(upserts) => has_matched || !upserts,
+        None => false,
+    }
 }
 
 impl Statement {

@@ -146,6 +146,7 @@ impl Writer {
             ordered: true,
             fence: None,
             placed: std::collections::BTreeMap::new(),
+            followed: None,
             tentative: None,
             failed_move: None,
             variables: context.variables.clone(),

@@ -59,6 +59,8 @@ pub struct WriteContext<'a> {
     pub(crate) found: Option<&'a Found>,
     /// See `WriteRequest::placed`.
     pub(crate) placed: BTreeMap<i32, u64>,
+    /// See `WriteRequest::followed`.
+    pub(crate) followed: Option<Arc<BTreeMap<i32, bool>>>,
     /// See `UpdateStatement::failed_move`.
     pub(crate) failed_move: Option<Code>,
     /// The memory of the keys of the documents that a statement has found.
@@ -113,6 +115,7 @@ impl<'a> WriteContext<'a> {
             is_begun: AtomicBool::new(false),
             found: None,
             placed: BTreeMap::new(),
+            followed: None,
             failed_move: match statements {
                 [WriteStatement::Update(only)] => only.failed_move.map(Code),
                 _ => None,
@@ -145,7 +148,12 @@ impl Writer {
         // The first error aborts a transaction.
         let ordered = command.ordered || cx.at.writes().is_some() && command.tolerance.is_none();
         let placed = self.placed(&command.statements, &|at| command.statement_id(at));
-        let context = WriteContext { ordered, counts: command.counts, found, placed, ..context };
+        let followed: BTreeMap<_, _> = command
+            .followed_multi_writes()
+            .map(|(at, own)| (command.statement_id(at), own.may_insert()))
+            .collect();
+        let followed = (!followed.is_empty()).then(|| Arc::new(followed));
+        let context = WriteContext { ordered, counts: command.counts, found, placed, followed, ..context };
         let shares_searches = command.statements.len() > 1 && found.is_none() && cx.at.writes().is_none();
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
             let ids = (index, command.statement_id(index));
@@ -597,6 +605,7 @@ impl Writer {
             namespace: context.namespace.clone(),
             epoch: shard_ref.since,
             session: context.cx.retry_identity(),
+            followed: context.followed.clone(),
             placed: statements
                 .iter()
                 .filter_map(|own| Some((own.stmt_id, *context.placed.get(&own.stmt_id)?)))

@@ -1,0 +1,68 @@
+//! Statements for many documents that change nothing, in a shard or in a part of their documents.
+
+use std::cell::Cell;
+
+use base::SessionId;
+use base::limits::MULTI_WRITE_BATCH;
+use bson::doc;
+use router::command::{WriteCommand, WriteStatement};
+use router::{KeyRequest, OperationContext, ShardingBackend, WriteBackend};
+
+use crate::support::{Node, insertion, matching, set_all, things, updating};
+
+/// Replaces the documents of a user by one.
+fn replacing(user: i32) -> [WriteStatement; 2] {
+    let deletion = WriteStatement::Delete(Box::new(matching(doc! { "user": user })));
+    [deletion, insertion(&doc! { "_id": user, "user": user })]
+}
+
+#[tokio::test]
+async fn unchanged_matches_count_in_all_batches() {
+    let (node, count) = (Node::new().await, 2 * MULTI_WRITE_BATCH as i32 + 7);
+    node.insert((0..count).map(|id| doc! { "_id": id, "on": id != 3 })).await;
+    for modified in [1, 0] {
+        let reply = node.update(set_all(doc! {}, doc! { "$set": { "on": true } })).await;
+        assert_eq!((reply.n, reply.n_modified), (count as u64, modified));
+    }
+}
+
+#[tokio::test]
+async fn a_shard_does_not_repeat_a_statement_after_later_ones() {
+    let node = Node::new().await;
+    let cx = OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
+    for shards in [1_u32, 3, 2] {
+        let mut statements = vec![updating(set_all(doc! {}, doc! { "$set": { "old": true } }))];
+        statements.extend(replacing(1));
+        let reply = node.router.write(&cx, WriteCommand::new(things(), statements)).await.expect("writes");
+        assert_eq!((reply.n, node.all(doc! {}).await), (1, vec![doc! { "_id": 1, "user": 1 }]));
+        node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
+    }
+}
+
+#[tokio::test]
+async fn an_ordered_command_keeps_its_order_across_reshards() {
+    let (node, has_ended) = (Node::new().await, Cell::new(false));
+    node.write(replacing(0).into()).await;
+    let reshard = async {
+        for shards in [2_u32, 1, 3, 5, 2] {
+            node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
+            if shards == 3 {
+                let (path, reason) = (Some("user".to_owned()), String::new());
+                let request = KeyRequest { namespace: things(), path, reason, is_pinned: true, judged: None };
+                node.router.choose_key(&node.cx, request).await.expect("places");
+            }
+        }
+        has_ended.set(true);
+    };
+    let write = async {
+        let mut users = 1;
+        while !has_ended.get() {
+            let reply = node.write((users..users + 20).flat_map(replacing).collect()).await;
+            assert_eq!((reply.n, reply.write_errors), (20, Vec::new()));
+            users += 20;
+        }
+        users
+    };
+    let ((), users) = tokio::join!(reshard, write);
+    assert_eq!(node.all(doc! {}).await.len(), users as usize);
+}
