@@ -141,6 +141,8 @@ pub(super) struct Past<'a> {
     pub(super) after: Option<Bytes>,
     /// Documents that other shards had processed before they were copied here: all of a shard, or those up to a key.
     pub(super) elsewhere: Vec<(&'a Origin, Option<Bytes>)>,
+    /// Whether the statement has matched or inserted a document, here or in one of those shards.
+    pub(super) has_matched: bool,
 }
 
 impl<'a> Remembered<'a> {
@@ -193,6 +195,7 @@ impl<'a> Remembered<'a> {
         let after = self.own.position(stmt_id).cloned();
         let mut past = Past {
             is_complete: own.is_some() && after.is_none(),
+            has_matched: after.is_some(),
             outcome: own,
             after,
             elsewhere: Vec::new(),
@@ -208,6 +211,7 @@ impl<'a> Remembered<'a> {
             let upto = record.position(stmt_id).cloned();
             let has_all = origin.range.includes(state.hash_range) && origin.shard_key == state.shard_key;
             past.is_complete |= upto.is_none() && has_all;
+            past.has_matched |= !matches!(outcome, Outcome::Updated { matched: 0, upserted: None, .. });
             past.elsewhere.push((*origin, upto));
             if count {
                 let counts = origin.counts && !is_counted(origin.shard);

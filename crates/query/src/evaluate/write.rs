@@ -193,7 +193,7 @@ fn run_all(
         let is_multi = statement.is_multi();
         writer.eval.variables.collation = statement.op.collation();
         let past = remembered.as_ref().map(|known| known.past(writer.maintainer.state, stmt_id, is_multi));
-        let Past { outcome: recorded, is_complete, after, elsewhere } = past.unwrap_or_default();
+        let Past { outcome: recorded, is_complete, after, elsewhere, has_matched } = past.unwrap_or_default();
         // For one document, a recorded outcome is the whole answer. For many, other shards may have further documents, and after a
         // reshard the counts.
         if let Some(hash) = request.placed.get(&stmt_id).filter(|_| is_multi || !is_complete)
@@ -225,7 +225,7 @@ fn run_all(
             continue;
         }
         let can_pause = remembered.is_some() || writer.moves_documents;
-        let mut walk = Walk { after, elsewhere, reached: None, can_pause, paused_at: None };
+        let mut walk = Walk { after, elsewhere, has_matched, reached: None, can_pause, paused_at: None };
         let earlier_events = scratch.events.list.len();
         let outcome = split(writer.run(scratch, &statement.op, &mut walk))?;
         let mut outcome = outcome.map(|outcome| recorded.iter().cloned().fold(outcome, sum));
@@ -299,11 +299,14 @@ impl Statement {
 }
 
 /// The progress of a statement for many documents.
+#[derive(Default)]
 struct Walk<'a> {
     /// Earlier requests have processed the candidates up to this key.
     after: Option<Bytes>,
     /// Documents that other shards had processed before they were copied here: all of a shard, or those up to a key.
     elsewhere: Vec<(&'a Origin, Option<Bytes>)>,
+    /// Whether earlier requests have found a document, here or in one of those shards.
+    has_matched: bool,
     /// The last candidate that this request has processed, and the outcome up to there.
     reached: Option<(Bytes, Outcome)>,
     /// Whether the next request can continue the statement: its progress is recorded, or it is in a transaction.
@@ -380,7 +383,7 @@ impl Writer<'_> {
             }
             WriteOp::Update { candidates, filter, update, upsert, multi, return_document } => {
                 // Earlier requests of this statement have found a document, so nothing is inserted.
-                let upsert = upsert.as_ref().filter(|_| walk.after.is_none());
+                let upsert = upsert.as_ref().filter(|_| !walk.has_matched);
                 let walk = multi.then_some(walk);
                 let found = self.update(scratch, candidates, filter, update, walk, *return_document)?;
                 let Outcome::Updated { matched: 0, .. } = found else { return Ok(found) };
@@ -412,8 +415,7 @@ impl Writer<'_> {
         op: &WriteOp,
         code: Code,
     ) -> Result<base::Result<Outcome>, Fault> {
-        let mut walk =
-            Walk { after: None, elsewhere: Vec::new(), reached: None, can_pause: false, paused_at: None };
+        let mut walk = Walk::default();
         let discarded = split(self.run(&mut Scratch::new(reader, false), op, &mut walk))?;
         Ok(discarded.err().filter(|error| error.code == code).map_or(Ok(Outcome::Refused(code)), Err))
     }

@@ -1,11 +1,11 @@
-//! Statements for many documents that change nothing, in a shard or in a part of their documents.
+//! Statements for many documents that take several requests or attempts.
 
 use std::cell::Cell;
 
 use base::SessionId;
 use base::limits::MULTI_WRITE_BATCH;
 use bson::doc;
-use router::command::{WriteCommand, WriteStatement};
+use router::command::{UpdateStatement, WriteCommand, WriteStatement};
 use router::{KeyRequest, OperationContext, ShardingBackend, WriteBackend};
 
 use crate::support::{Node, insertion, matching, set_all, things, updating};
@@ -65,4 +65,18 @@ async fn an_ordered_command_keeps_its_order_across_reshards() {
     };
     let ((), users) = tokio::join!(reshard, write);
     assert_eq!(node.all(doc! {}).await.len(), users as usize);
+}
+
+#[tokio::test]
+async fn an_upsert_that_has_matched_inserts_nothing_after_a_merge() {
+    let node = Node::new().await;
+    node.insert([doc! { "_id": 1, "n": 0 }]).await;
+    let cx = OperationContext { session: Some(SessionId([1; 16])), txn_number: Some(1), ..node.cx.clone() };
+    for shards in [3_u32, 1] {
+        node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
+        let step = UpdateStatement { upsert: true, ..set_all(doc! { "n": 0 }, doc! { "$inc": { "n": 1 } }) };
+        let reply =
+            node.router.write(&cx, WriteCommand::new(things(), vec![updating(step)])).await.expect("writes");
+        assert_eq!((reply.n, node.all(doc! {}).await), (1, vec![doc! { "_id": 1, "n": 1 }]));
+    }
 }
