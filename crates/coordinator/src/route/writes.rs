@@ -1,6 +1,7 @@
 //! The schedule of a write: when its statements are sent, and the request of each.
 //!
-//! Always holds: a statement with an equality on the shard key goes only to the shards that own the documents.
+//! Always holds: a statement with an equality on the shard key goes only to the shards that own the documents, unless it is
+//! repeated [`after_reshard`].
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -143,6 +144,26 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
         1 => Destination::One(request.shards.remove(0)),
         _ => Destination::Several(request),
     })
+}
+
+/// The destination of a statement for many documents that the shards of `tried` may have executed. Only one target of a reshard inherits
+/// the counts of a source, and it need not own the documents. So the statement goes to all shards if those have changed.
+pub(crate) fn after_reshard(
+    record: &Arc<CollectionRecord>,
+    tried: Option<&CollectionRecord>,
+    own: Destination,
+) -> Destination {
+    let (shards, id) = (&record.shard_map.shards, |placement: &ShardPlacement| placement.shard);
+    let asked = match &own {
+        Destination::One(_) => 1,
+        Destination::Several(request) => request.shards.len(),
+    };
+    let has_changed =
+        |tried: &CollectionRecord| tried.shard_map.shards.iter().map(id).ne(shards.iter().map(id));
+    match asked < shards.len() && tried.is_some_and(has_changed) {
+        true => Destination::Several(Request::of_all(Kind::WriteMany, record)),
+        false => own,
+    }
 }
 
 /// The hash of the one value that a statement's filter gives to the placement key. It depends only on the statement and the key, so

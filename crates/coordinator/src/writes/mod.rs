@@ -24,7 +24,7 @@ mod queued;
 
 use std::sync::Arc;
 
-use base::{Code, CollectionId, Error, Namespace, Result};
+use base::{Code, Error, Namespace, Result};
 use catalog::CollectionRecord;
 use cluster::collation::use_default;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
@@ -91,7 +91,7 @@ impl Writes {
             if !has_moved(&outcome) {
                 return outcome;
             }
-            tried = may_be_done(&outcome).then_some(shard_ref.record.id);
+            tried = may_be_done(&outcome).then_some(shard_ref.record);
         }
         self.cluster.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
@@ -126,7 +126,7 @@ impl Writes {
             if !has_moved(&outcome) {
                 return outcome;
             }
-            tried = may_be_done(&outcome).then_some(shard_ref.record.id);
+            tried = may_be_done(&outcome).then_some(shard_ref.record);
         }
         let create = command.statement.may_insert();
         let namespace = command.namespace.clone();
@@ -222,14 +222,14 @@ impl Writes {
         cx
     }
 
-    /// Attempts a write until it succeeds. Creates the collection if it does not exist and `create` is set. `tried` is the collection in
-    /// which the write may already have been executed. It goes to no other collection.
+    /// Attempts a write until it succeeds. Creates the collection if it does not exist and `create` is set. `tried` is the collection as
+    /// it was when the write may first have been executed. It goes to no other collection.
     fn execute<'a>(
         &'a self,
         cx: &'a OperationContext,
         namespace: &'a Namespace,
         create: bool,
-        tried: Option<CollectionId>,
+        tried: Option<Arc<CollectionRecord>>,
         write: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         let mut own = cx.clone();
@@ -250,6 +250,7 @@ impl Writes {
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         write: Operation,
+        tried: Option<&CollectionRecord>,
     ) -> Result<OperationReply> {
         match schedule(record, &write, cx.at.writes().is_some(), &self.dispatcher.topology(cx))? {
             WriteRoute::Whole(Destination::One(shard)) => {
@@ -264,7 +265,7 @@ impl Writes {
                 self.seeker.seek(cx, request, &write).boxed().await
             }
             WriteRoute::Divided(schedule, destinations) => {
-                self.divide(cx, schedule, destinations, None).await
+                self.divide(cx, schedule, destinations, tried, None).await
             }
         }
     }
@@ -275,6 +276,7 @@ impl Writes {
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         write: Operation,
+        tried: Option<&CollectionRecord>,
         finished: &FinishedStatements,
     ) -> Result<OperationReply> {
         let positions = finished.count()..write.statements().len();
@@ -282,7 +284,7 @@ impl Writes {
         match (schedule(record, &write, false, &self.dispatcher.topology(cx))?, &write) {
             (WriteRoute::Divided(schedule, all), _) => {
                 let rest = Destinations { positions, ..all };
-                finished.complete(self.divide(cx, schedule, rest, Some(finished)).await, &[])
+                finished.complete(self.divide(cx, schedule, rest, tried, Some(finished)).await, &[])
             }
             (WriteRoute::Whole(Destination::One(shard)), Operation::Write(command)) => {
                 let positions = Vec::from_iter(positions);
@@ -299,12 +301,13 @@ impl Writes {
         cx: &OperationContext,
         schedule: Schedule,
         destinations: Destinations<'_>,
+        tried: Option<&CollectionRecord>,
         finished: Option<&FinishedStatements>,
     ) -> Result<OperationReply> {
         let Writes { dispatcher, transactions, seeker, .. } = self;
         let Destinations { record, command, .. } = destinations;
         let (sender, mut reply) =
-            (Sender { dispatcher, seeker, cx, command, finished }, WriteReply::default());
+            (Sender { dispatcher, seeker, cx, command, tried, finished }, WriteReply::default());
         dispatcher.note_inserts(record, &command.statements);
         let done = match schedule {
             Schedule::InOrder if cx.at.writes().is_some() && may_move(record, &command.statements) => {
@@ -331,7 +334,7 @@ struct WriteAttempts<'a> {
     cx: OperationContext,
     namespace: &'a Namespace,
     create: bool,
-    tried: Option<CollectionId>,
+    tried: Option<Arc<CollectionRecord>>,
     write: Operation,
     finished: Option<Box<FinishedStatements>>,
 }
@@ -340,7 +343,8 @@ impl Attempt for WriteAttempts<'_> {
     type Output = OperationReply;
 
     async fn attempt(&mut self) -> Result<OperationReply> {
-        let WriteAttempts { writes, ref cx, namespace, create, tried, .. } = *self;
+        let WriteAttempts { writes, ref cx, namespace, create, .. } = *self;
+        let tried = self.tried.as_deref();
         let (cluster, in_transaction) = (&writes.cluster, cx.at.writes().is_some());
         if create && in_transaction {
             cluster.check_not_gone(cx, namespace).boxed().await?;
@@ -351,7 +355,7 @@ impl Attempt for WriteAttempts<'_> {
             ),
             false => cluster.collection_for(cx, namespace).await?,
         };
-        if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried)) {
+        if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried.id)) {
             return Err(dropped_meanwhile(namespace));
         }
         let mut write = self.write.clone();
@@ -368,21 +372,22 @@ impl Attempt for WriteAttempts<'_> {
         let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
         let statements = write.statements();
         cluster.work.count(&record, statements.first().and_then(WriteStatement::target), statements.len());
-        // Another node coordinates a queued attempt, and would not tell which statements it has finished.
         let finished = self.finished.as_deref();
-        let key = || writes.queue_key(&record, &write).filter(|_| !in_transaction && finished.is_none());
+        // Another node coordinates a queued attempt. It does not know what a statement for many documents needs of earlier attempts.
+        let may_queue = || !in_transaction && !statements.iter().any(WriteStatement::is_multi);
+        let key = || writes.queue_key(&record, &write).filter(|_| may_queue());
         let executed = match (writes.shards.writer.contention.join(&cluster.clock, key), finished) {
             (Some(queue), _) => writes.attempt_queued(cx, &record, write, queue).await,
-            (None, Some(finished)) => writes.attempt_rest(cx, &record, write, finished).boxed().await,
-            (None, None) => writes.attempt(cx, &record, write).await,
+            (None, Some(finished)) => writes.attempt_rest(cx, &record, write, tried, finished).boxed().await,
+            (None, None) => writes.attempt(cx, &record, write, tried).await,
         };
         let Err(error) = executed else { return executed };
         match savepoint {
             Some(_) if cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
             // The shards keep nothing of a statement in a transaction.
             Some((writes, savepoint)) => writes.roll_back(savepoint),
-            None if is_refusal(&error) => {}
-            None => self.tried = Some(record.id),
+            None if is_refusal(&error) || tried.is_some() => {}
+            None => self.tried = Some(Arc::clone(&record)),
         }
         cluster.after_refusal(cx, &record, &error).boxed().await;
         self.cx.is_first_attempt = false;

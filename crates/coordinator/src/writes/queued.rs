@@ -85,7 +85,7 @@ impl Writes {
                 lock = tokio::time::timeout(WAIT_MAX, queue.lock()) => lock,
                 reason = self.dispatcher.client.cancelled(cx) => return Err(reason.error()),
             };
-            let mut attempt = self.attempt(cx, record, write).boxed();
+            let mut attempt = self.attempt(cx, record, write, None).boxed();
             if let Ok(done) = tokio::time::timeout(EXCLUSIVE_MAX, &mut attempt).await {
                 return done;
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base::versions::Feature;
 use base::{Result, ShardId};
+use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::{UpdateStatement, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
@@ -24,7 +25,7 @@ use super::reply::{merge, not_as_refused};
 use super::seek::Seeker;
 use super::seek::lost_upsert::LostUpserts;
 use crate::dispatch::{Dispatcher, Routed};
-use crate::route::writes::{Destination, Destinations, former_shard};
+use crate::route::writes::{Destination, Destinations, after_reshard, former_shard};
 use crate::route::{Kind, Next, Request};
 
 /// One attempt at a command on a collection with several shards.
@@ -34,6 +35,8 @@ pub(super) struct Sender<'a> {
     pub(super) seeker: &'a Seeker,
     pub(super) cx: &'a OperationContext,
     pub(super) command: &'a WriteCommand,
+    /// The collection as it was when an earlier attempt may first have executed statements.
+    pub(super) tried: Option<&'a CollectionRecord>,
     pub(super) finished: Option<&'a FinishedStatements>,
 }
 
@@ -99,13 +102,16 @@ impl Sender<'_> {
         has_succeeded
     }
 
-    /// The destinations, with the inserts of a transaction where it has deleted their `_id`.
+    /// The destinations, with the inserts of a transaction where it has deleted their `_id`, and with the shards that have earlier counts.
     fn in_place(&self, destinations: Destinations<'_>) -> impl Iterator<Item = (usize, Result<Destination>)> {
         let record = destinations.record;
         destinations.map(move |(at, destination)| {
             match (self.cx.at.writes(), self.command.statements.get(at)) {
                 (Some(writes), Some(WriteStatement::Insert(document))) => {
                     (at, former_shard(record, writes, document).map(Destination::One).map_or(destination, Ok))
+                }
+                (None, Some(statement)) if statement.is_multi() => {
+                    (at, destination.map(|own| after_reshard(record, self.tried, own)))
                 }
                 _ => (at, destination),
             }

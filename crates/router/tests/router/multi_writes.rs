@@ -80,3 +80,28 @@ async fn an_upsert_that_has_matched_inserts_nothing_after_a_merge() {
         assert_eq!((reply.n, node.all(doc! {}).await), (1, vec![doc! { "_id": 1, "n": 1 }]));
     }
 }
+
+#[tokio::test]
+async fn statements_by_the_shard_key_keep_their_counts_across_reshards() {
+    let (node, has_ended) = (&Node::new().await, &Cell::new(false));
+    node.insert((0..6).map(|id| doc! { "_id": id, "n": 0 })).await;
+    let reshard = async {
+        for shards in [3_u32, 2, 5] {
+            node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
+        }
+        has_ended.set(true);
+    };
+    let write = |id: i32| async move {
+        let mut sum = 0;
+        while !has_ended.get() {
+            let step = set_all(doc! { "_id": id, "n": { "$gte": 0 } }, doc! { "$inc": { "n": 1 } });
+            let mut command = WriteCommand::new(things(), vec![updating(step); 20]);
+            command.ordered = id % 2 == 0;
+            let reply = node.router.write(&node.cx, command).await.expect("writes");
+            assert_eq!((reply.n, reply.n_modified), (20, 20));
+            sum += 20;
+        }
+        assert_eq!(node.all(doc! { "_id": id }).await, [doc! { "_id": id, "n": sum }]);
+    };
+    tokio::join!(reshard, futures::future::join_all((0..6).map(write)));
+}
