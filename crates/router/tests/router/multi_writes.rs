@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 
-use base::SessionId;
 use base::limits::MULTI_WRITE_BATCH;
+use base::{Code, Namespace, SessionId};
 use bson::doc;
-use router::command::{UpdateStatement, WriteCommand, WriteStatement};
-use router::{KeyRequest, OperationContext, ShardingBackend, WriteBackend};
+use router::command::{RenameCommand, RenameTarget, UpdateStatement, WriteCommand, WriteStatement};
+use router::{DefinitionBackend, KeyRequest, OperationContext, ShardingBackend, WriteBackend};
 
 use crate::support::{Node, insertion, matching, set_all, things, updating};
 
@@ -14,6 +14,12 @@ use crate::support::{Node, insertion, matching, set_all, things, updating};
 fn replacing(user: i32) -> [WriteStatement; 2] {
     let deletion = WriteStatement::Delete(Box::new(matching(doc! { "user": user })));
     [deletion, insertion(&doc! { "_id": user, "user": user })]
+}
+
+/// An upsert that names its document, and an update that must search.
+fn two_steps(id: i32, user: i32) -> [WriteStatement; 2] {
+    let step = |filter| set_all(filter, doc! { "$inc": { "n": 1 } });
+    [UpdateStatement { upsert: true, ..step(doc! { "_id": id }) }, step(doc! { "user": user })].map(updating)
 }
 
 #[tokio::test]
@@ -84,9 +90,9 @@ async fn an_upsert_that_has_matched_inserts_nothing_after_a_merge() {
 #[tokio::test]
 async fn statements_by_the_shard_key_keep_their_counts_across_reshards() {
     let (node, has_ended) = (&Node::new().await, &Cell::new(false));
-    node.insert((0..6).map(|id| doc! { "_id": id, "n": 0 })).await;
+    node.insert((0..6).map(|id| doc! { "_id": id, "user": id, "n": 0 })).await;
     let reshard = async {
-        for shards in [3_u32, 2, 5] {
+        for shards in [3_u32, 1, 2, 5] {
             node.router.set_shard_count(&node.cx, &things(), shards.into()).await.expect("reshards");
         }
         has_ended.set(true);
@@ -94,14 +100,38 @@ async fn statements_by_the_shard_key_keep_their_counts_across_reshards() {
     let write = |id: i32| async move {
         let mut sum = 0;
         while !has_ended.get() {
-            let step = set_all(doc! { "_id": id, "n": { "$gte": 0 } }, doc! { "$inc": { "n": 1 } });
-            let mut command = WriteCommand::new(things(), vec![updating(step); 20]);
+            let mut command = WriteCommand::new(things(), (0..10).flat_map(|_| two_steps(id, id)).collect());
             command.ordered = id % 2 == 0;
             let reply = node.router.write(&node.cx, command).await.expect("writes");
             assert_eq!((reply.n, reply.n_modified), (20, 20));
             sum += 20;
         }
-        assert_eq!(node.all(doc! { "_id": id }).await, [doc! { "_id": id, "n": sum }]);
+        assert_eq!(node.all(doc! { "_id": id }).await, [doc! { "_id": id, "user": id, "n": sum }]);
     };
     tokio::join!(reshard, futures::future::join_all((0..6).map(write)));
+}
+
+#[tokio::test]
+async fn a_begun_command_is_not_repeated_in_a_new_collection_of_its_name() {
+    let node = &Node::new().await;
+    for round in 0..8 {
+        node.write((-8..0).flat_map(replacing).collect()).await;
+        let write = |user: i32| async move {
+            let steps = (0..50).flat_map(|step| two_steps(100 * -user + step, user));
+            node.router.write(&node.cx, WriteCommand::new(things(), steps.collect())).await
+        };
+        let rename = async {
+            while node.all(doc! { "_id": 100 }).await.is_empty() {
+                tokio::task::yield_now().await;
+            }
+            let to = Namespace::new("old", format!("things{round}").as_str()).expect("valid");
+            let command = RenameCommand { from: things(), to, target: RenameTarget::Keep };
+            node.router.rename_collection(&node.cx, command).await.expect("renames");
+        };
+        let (outcomes, ()) = tokio::join!(futures::future::join_all((-8..0).map(write)), rename);
+        assert!(
+            outcomes.into_iter().filter_map(Result::err).all(|error| error.code == Code::QUERY_PLAN_KILLED)
+        );
+        assert_eq!(node.all(doc! { "_id": 100 }).await, []);
+    }
 }

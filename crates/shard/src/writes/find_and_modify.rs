@@ -33,7 +33,8 @@ impl Writer {
             WriteOp::Update { filter, .. } | WriteOp::Delete { filter, .. } => filter.clone(),
             WriteOp::Insert { .. } => return Err(not_a_change(statement)),
         };
-        let mut reply = reply(self.send_alone(&context, prepared).await?)?;
+        let result = self.send_alone(&context, prepared).await.map_err(|error| context.failure(error))?;
+        let mut reply = reply(result)?;
         if let (Some(projection), Some(value)) = (projection, &reply.value) {
             if projection.computes() {
                 self.cluster.offload(cx).await;

@@ -124,6 +124,14 @@ impl<'a> WriteContext<'a> {
         }
     }
 
+    /// The error of the whole command. Once a part has been executed, it must not say that nothing was.
+    pub(super) fn failure(&self, error: Error) -> Error {
+        match is_refusal(&error) && self.is_begun.load(Ordering::Relaxed) {
+            true => Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message),
+            false => error,
+        }
+    }
+
     /// The variables with the collation of a statement. Each statement of a command may have its own.
     fn variables_of(&self, target: &ReadSpec) -> Cow<'_, Variables> {
         let collation = target.collation.as_ref().unwrap_or(Collation::simple());
@@ -164,7 +172,7 @@ impl Writer {
             }
             Ok(prepared)
         });
-        self.run(&context, prepared).await
+        self.run(&context, prepared).await.map_err(|error| context.failure(error))
     }
 
     /// The hashes of the statements that have come to this shard by a placement key, by their ids.
@@ -216,7 +224,7 @@ impl Writer {
             locate(&mut prepared.op, found);
             Ok(prepared)
         });
-        self.run(&context, prepared).await
+        self.run(&context, prepared).await.map_err(|error| context.failure(error))
     }
 
     /// Parses a statement, and determines whether its filter names its documents.
@@ -656,10 +664,6 @@ impl Writer {
                 Ok(results)
             }
             Ok(other) => unreachable!("a shard replied to a write with {other:?}"),
-            // A part of the operation was executed, so the error must not mean that nothing was.
-            Err(error) if is_refusal(&error) && context.is_begun.load(Ordering::Relaxed) => {
-                Err(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message))
-            }
             Err(error) => Err(error),
         }
     }
