@@ -118,6 +118,7 @@ impl BrowserRequest {
         Box::pin(async move {
             let mechanism = match self.state.backend.access().users.get(&user) {
                 Some(known) if known.credentials.scram_sha_256.is_none() => Mechanism::Sha1,
+                _ if !self.state.settings.sign_in.is_enabled(Mechanism::Sha256.name()) => Mechanism::Sha1,
                 _ => Mechanism::Sha256,
             };
             let password = prepare(mechanism, &user.name, &password).map_err(|_| authentication_failed())?;

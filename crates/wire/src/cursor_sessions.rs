@@ -1,6 +1,6 @@
 //! The sessions that have opened a cursor with `noCursorTimeout` on this node.
 //!
-//! Such a cursor lives as long as its session. A session ends when it was idle for `SESSION_IDLE_MS_MAX`. Each of its commands on
+//! Such a cursor lives as long as its session. A session ends when it was idle for its timeout. Each of its commands on
 //! this node renews it, and so does `refreshSessions` on any node. Other sessions need no such record: all that they leave behind
 //! expires by itself.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::limits::{CURSORS_MAX, SESSION_IDLE_MS_MAX};
+use base::limits::CURSORS_MAX;
 use base::{Clock, Code, Error, MonoTime, Result, SessionId};
 use parking_lot::Mutex;
 
@@ -48,8 +48,8 @@ impl CursorSessions {
     }
 
     /// Removes the sessions that have been idle for too long, and returns them.
-    pub(crate) fn take_idle(&self, now: MonoTime) -> BTreeSet<SessionId> {
-        let idle_max = Duration::from_millis(SESSION_IDLE_MS_MAX);
+    pub(crate) fn take_idle(&self, now: MonoTime, timeout_minutes: i32) -> BTreeSet<SessionId> {
+        let idle_max = Duration::from_secs(60) * timeout_minutes.unsigned_abs();
         let mut last_used = self.last_used.lock();
         let idle =
             last_used.extract_if(.., |_, used| now.since(*used) > idle_max).map(|(id, _)| id).collect();
@@ -81,8 +81,9 @@ mod tests {
         let [used, idle, unknown] = [1, 2, 3].map(|byte| SessionId([byte; 16]));
         [used, idle].into_iter().for_each(|id| sessions.add(id, At(0).monotonic()).expect("has room"));
         [used, unknown].into_iter().for_each(|id| sessions.renew(id, &At(25)));
-        assert_eq!(sessions.take_idle(At(30).monotonic()), BTreeSet::new());
-        assert_eq!(sessions.take_idle(At(31).monotonic()), BTreeSet::from([idle]));
-        assert_eq!(sessions.take_idle(At(56).monotonic()), BTreeSet::from([used]));
+        assert_eq!(sessions.take_idle(At(30).monotonic(), 30), BTreeSet::new());
+        assert_eq!(sessions.take_idle(At(31).monotonic(), 40), BTreeSet::new());
+        assert_eq!(sessions.take_idle(At(31).monotonic(), 30), BTreeSet::from([idle]));
+        assert_eq!(sessions.take_idle(At(56).monotonic(), 30), BTreeSet::from([used]));
     }
 }

@@ -72,7 +72,7 @@ mod password_reset;
 mod startup_parameters;
 mod service;
 
-pub use access_policy::AccessPolicy;
+pub use access_policy::{AccessPolicy, SignInPolicy};
 pub use doctor::{AccessSetup, CertificateExpiry, NodeSetup};
 pub use early_clients::answer_early_clients;
 pub use encryption::{KeyRequests, NodeEncryption};

@@ -12,6 +12,7 @@ use catalog::settings::{
 };
 use catalog::{CompressorName, SettingChange};
 
+use crate::access_policy::SignInPolicy;
 use crate::command::constant_parameters;
 use crate::profiler::Config;
 use crate::state::WireState;
@@ -29,6 +30,10 @@ pub struct StartupParameters {
     pub slow_ms: Option<i32>,
     /// The profiling level of databases without one of their own.
     pub profiling_level: i32,
+    /// The ways in which clients get access.
+    pub sign_in: SignInPolicy,
+    /// After how many idle minutes a session ends.
+    pub session_timeout_minutes: Option<i32>,
 }
 
 impl StartupParameters {
@@ -56,6 +61,11 @@ impl StartupParameters {
                     .insert(known.name, known.check(text.parse().map_err(|_| wrong("a whole number"))?)?);
             }
             Some(Parameter::BlockCompressor) => self.compressor = Some(CompressorName::parse(text)?),
+            None if name == "authenticationMechanisms" => self.sign_in.enable_only(text)?,
+            None if name == "localLogicalSessionTimeoutMinutes" => {
+                let minutes = text.parse::<i32>().ok().filter(|minutes| *minutes > 0);
+                self.session_timeout_minutes = Some(minutes.ok_or_else(|| wrong("a positive whole number"))?);
+            }
             None => {
                 let known = Vec::from_iter(PARAMETERS.iter().map(Parameter::name)).join(", ");
                 return Err(Error::bad_value(format!(

@@ -18,7 +18,7 @@ use router::{Backend, ExpiryMetrics, TransactionMetrics};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::access_policy::AccessPolicy;
+use crate::access_policy::{AccessPolicy, SignInPolicy};
 use crate::clients::{Client, Clients};
 use crate::cursor_sessions::CursorSessions;
 use crate::facts::Facts;
@@ -55,11 +55,20 @@ pub struct Settings {
     pub audit_log: Option<AuditLog>,
     /// The rules for tokens, passwords and the audit log.
     pub access: AccessPolicy,
+    /// The ways in which clients get access.
+    pub sign_in: SignInPolicy,
+    /// After how many idle minutes a session ends, if the operator has chosen that.
+    pub session_timeout_minutes: Option<i32>,
     /// This node. `None` if it only reads a copy of a directory: it must not send clients to the nodes of the original.
     pub node: Option<OwnNode>,
 }
 
 impl Settings {
+    /// After how many idle minutes a session ends. Retry records are kept for `SESSION_IDLE_MS_MAX` in any case.
+    pub(crate) fn session_minutes(&self) -> i32 {
+        self.session_timeout_minutes.unwrap_or((base::limits::SESSION_IDLE_MS_MAX / 60_000) as i32)
+    }
+
     /// What the operator can do about too many connections, as the rest of a sentence.
     pub(crate) fn connections_advice(&self) -> &'static str {
         match self.lacks_files {
@@ -83,6 +92,8 @@ impl Default for Settings {
             cluster_secret: ClusterSecret::default(),
             audit_log: None,
             access: AccessPolicy::default(),
+            sign_in: SignInPolicy::default(),
+            session_timeout_minutes: None,
             node: None,
         }
     }
@@ -264,7 +275,7 @@ impl WireState {
 
     /// Closes the cursors of sessions that have been idle for too long.
     pub(crate) fn end_idle_sessions(&self) {
-        let idle = self.cursor_sessions.take_idle(self.clock.monotonic());
+        let idle = self.cursor_sessions.take_idle(self.clock.monotonic(), self.settings.session_minutes());
         if !idle.is_empty() {
             self.backend.end_sessions(&|session, _| idle.contains(&session));
         }
@@ -288,7 +299,15 @@ impl WireState {
     /// The authority of a client, whether or not it is checked.
     pub(crate) fn authority(&self, client: &Client) -> Arc<Authority> {
         let (access, signed_in) = (self.backend.access(), client.identity.current());
-        client.authority.current(&access, signed_in, client.peer.ip(), client.server_address)
+        let authority = client.authority.current(&access, signed_in, client.peer.ip(), client.server_address);
+        // Only the localhost exception gives privileges to a client without a user.
+        match authority.users.is_empty()
+            && authority.is_known()
+            && !self.settings.sign_in.has_localhost_exception
+        {
+            true => Arc::default(),
+            false => authority,
+        }
     }
 
     /// A new timestamp, later than all earlier ones.

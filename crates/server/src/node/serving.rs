@@ -48,6 +48,7 @@ impl Foundation {
             is_mongod: self.settings.mongod.is_some(),
             nodes_listed: self.settings.others.len() + 1,
         };
+        let parameters = self.settings.mongod.clone().unwrap_or_default();
         let wire_settings = wire::Settings {
             node: Some(node),
             connections_max: self.settings.max_connections.min(self.files.clients),
@@ -57,6 +58,8 @@ impl Foundation {
             cluster_secret: cluster_secret(host, self.entropy.as_ref()),
             audit_log: self.audit_log.clone(),
             access: self.settings.access.clone(),
+            sign_in: parameters.sign_in,
+            session_timeout_minutes: parameters.session_timeout_minutes,
             memory: self.memory,
             tls: self.client_tls.clone(),
         };

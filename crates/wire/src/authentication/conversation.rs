@@ -26,6 +26,7 @@ pub(crate) async fn start(
     start: Start<'_>,
 ) -> Result<bson::Document> {
     drop(client.conversation.lock().take());
+    state.settings.sign_in.check(start.mechanism)?;
     if start.mechanism == OIDC && !state.issuers.is_empty() {
         return token::start(state, client, start).await;
     }

@@ -26,7 +26,7 @@ pub(crate) async fn reply(call: &Call<'_>) -> Result<Document> {
     }
     let access = current_access(call.state).await;
     if let Some(user) = user {
-        reply.insert("saslSupportedMechs", mechanisms_of(&access, &user));
+        reply.insert("saslSupportedMechs", mechanisms_of(call, &access, &user));
     }
     if let Some(command) = command
         && let Some(fields) = run(call, &access, command).await?
@@ -48,10 +48,11 @@ fn user_name(value: &Value<'_>) -> Result<AccessName> {
 }
 
 /// The mechanisms with which a user can sign in. A user who does not exist has all, as most others.
-fn mechanisms_of(access: &Access, user: &AccessName) -> Vec<Bson> {
+fn mechanisms_of(call: &Call<'_>, access: &Access, user: &AccessName) -> Vec<Bson> {
     let known = access.users.get(user);
     let has = |mechanism: &Mechanism| {
         user.database != EXTERNAL_DATABASE
+            && call.state.settings.sign_in.is_enabled(mechanism.name())
             && known.is_none_or(|known| credential(*mechanism, &known.credentials).is_some())
     };
     Mechanism::ALL

@@ -22,7 +22,6 @@ use bson::doc;
 use catalog::Access;
 use catalog::access::{AccessName, EXTERNAL_DATABASE, UserRecord};
 use protocol::sasl::{OIDC, X509};
-use protocol::scram;
 
 use crate::audit;
 use crate::clients::Client;
@@ -31,10 +30,15 @@ use crate::state::WireState;
 /// How long a client waits for the current users. After that, it is checked with those that this node knows.
 const CURRENT_ACCESS_WAIT: Duration = Duration::from_secs(1);
 
-/// The names of all mechanisms.
+/// The names of the mechanisms that this node offers.
 pub(crate) fn mechanisms(state: &WireState) -> impl Iterator<Item = &'static str> {
-    let for_tokens = (!state.issuers.is_empty()).then_some(OIDC);
-    for_tokens.into_iter().chain([X509]).chain(scram::Mechanism::ALL.into_iter().map(scram::Mechanism::name))
+    state
+        .settings
+        .sign_in
+        .mechanisms
+        .iter()
+        .copied()
+        .filter(|name| *name != OIDC || !state.issuers.is_empty())
 }
 
 /// Signs a client in with its certificate. `user` is the name that the client expects, if it sent one. Returns the name
@@ -50,6 +54,7 @@ pub(crate) async fn with_certificate(
         audit::record(state, client, "authenticate", detail);
         Error::new(code, message)
     };
+    state.settings.sign_in.check(X509).map_err(|error| failed(error.code, &error.message))?;
     let Some(subject) = client.certificate.as_deref().and_then(certificate::subject) else {
         let message = "No verified subject name available from client";
         return Err(failed(Code::AUTHENTICATION_FAILED, message));

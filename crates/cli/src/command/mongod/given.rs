@@ -3,6 +3,7 @@
 //! Invariant: a value knows where it came from, so a message names the flag, or the line of the file.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -12,9 +13,8 @@ use clap::{Arg, ArgAction, ArgMatches};
 
 use super::file::{self, Entry};
 use super::mistakes::Mistakes;
-use super::table::{
-    FILE_ONLY, MongodOption, OPTIONS, PARAMETER_FLAGS, PARAMETERS_WITHOUT_EFFECT, Support, Takes,
-};
+use super::table::{FILE_ONLY, INTERNAL, MongodOption, OPTIONS, PARAMETER_FLAGS, Support, Takes};
+use super::tuning;
 use crate::failure::Failure;
 use crate::size;
 
@@ -33,12 +33,22 @@ pub(super) fn flags() -> impl Iterator<Item = Arg> {
         match (option.flag, option.takes) {
             (_, Takes::Nothing) => flag.action(ArgAction::Set).num_args(0).default_missing_value("true"),
             ("config", Takes::Value(name)) => flag.value_name(name).short('f'),
+            ("replSet", Takes::Value(name)) => flag.value_name(name).alias("replSetName"),
             ("verbose", _) => flag.short('v').action(ArgAction::Count),
             ("enableMajorityReadConcern", _) => flag.num_args(0..=1).default_missing_value("true"),
             (SET_PARAMETER, Takes::Value(name)) => flag.value_name(name).action(ArgAction::Append),
             (_, Takes::Value(name)) => flag.value_name(name).allow_negative_numbers(true),
         }
     })
+}
+
+/// `mongod` also takes a flag with one dash, such as Omada's `-pidfilepath`.
+pub(super) fn with_two_dashes(word: OsString) -> OsString {
+    let flag = word.to_str().and_then(|word| word.strip_prefix('-')?.split('=').next());
+    let is_known = flag.is_some_and(|flag| {
+        ["help", "version"].contains(&flag) || OPTIONS.iter().any(|option| option.flag == flag)
+    });
+    if is_known { format!("-{}", word.to_string_lossy()).into() } else { word }
 }
 
 /// The value of an option.
@@ -72,6 +82,8 @@ pub(super) struct Given {
     values: BTreeMap<&'static str, GivenValue>,
     /// The key `systemLog.destination`, which has no flag.
     log_destination: Option<GivenValue>,
+    /// `cache_size` in a configuration string of WiredTiger.
+    pub(super) engine_cache_size: Option<GivenValue>,
     /// Those of `--setParameter`.
     pub(super) parameters: BTreeMap<String, GivenValue>,
     /// A sentence for each option without an effect.
@@ -115,6 +127,7 @@ impl Given {
         for (_, name) in PARAMETER_FLAGS.into_iter().filter(|(flag, _)| flags.get(flag).is_some()) {
             all.parameters.remove(name);
         }
+        all.engine_cache_size = flags.engine_cache_size.or(all.engine_cache_size);
         all.values.extend(flags.values);
         all.parameters.extend(flags.parameters);
         all.notes.extend(flags.notes);
@@ -135,6 +148,9 @@ impl Given {
         if let Some(name) = key.strip_prefix("setParameter.") {
             self.add_parameter(name, value);
             return Ok(());
+        }
+        if key.starts_with("systemLog.component.") && key.ends_with(".verbosity") {
+            return self.check(Support::NoEffect("the log has one level for all components"), &value);
         }
         if let Some((_, support)) = FILE_ONLY.iter().find(|(known, _)| *known == key) {
             self.check(*support, &value)?;
@@ -175,9 +191,8 @@ impl Given {
     }
 
     fn add_parameter(&mut self, name: &str, value: GivenValue) {
-        if PARAMETERS_WITHOUT_EFFECT.contains(&name) {
-            self.notes
-                .push(format!("{} has no effect: it tunes a part that PSDB does not have", value.origin));
+        if tuning::is_parameter(name) {
+            self.notes.push(format!("{} has no effect: {INTERNAL}", value.origin));
         } else {
             self.parameters.insert(name.to_owned(), value);
         }
@@ -189,7 +204,25 @@ impl Given {
                 return Err(value.wrong(format!("this is not supported: {reason}")));
             }
             Support::NoEffect(reason) => self.notes.push(format!("{} has no effect: {reason}", value.origin)),
+            Support::WiredTiger => self.add_wired_tiger_settings(value)?,
             Support::Honoured(_) | Support::Only(..) => {}
+        }
+        Ok(())
+    }
+
+    fn add_wired_tiger_settings(&mut self, value: &GivenValue) -> Result<(), Failure> {
+        let settings = tuning::wired_tiger_settings(&value.text);
+        for (name, text) in settings.ok_or_else(|| value.wrong("its brackets or quotes do not match"))? {
+            let setting = GivenValue { text: text.to_owned(), origin: format!("{} {name}", value.origin) };
+            if name == tuning::CACHE_SIZE {
+                self.engine_cache_size = Some(setting);
+            } else if tuning::is_wired_tiger_setting(name) {
+                self.check(Support::NoEffect(INTERNAL), &setting)?;
+            } else {
+                return Err(setting.wrong(
+                    "this is not supported: PSDB has its own engine, and ignores only what tunes WiredTiger",
+                ));
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 // From the options of `mongod` to those of a node.
 mod table;
+mod tuning;
 mod mistakes;
 mod file;
 mod given;
@@ -48,7 +49,7 @@ const EXIT_FAILED: u8 = 100;
     psdb mongod --dbpath ./db --port 27018\n  \
     psdb mongod --dbpath ./db --replSet rs0 --fork --logpath mongod.log\n  \
     psdb mongod --config /etc/mongod.conf\n\n\
-    Options that only tune MongoDB's storage engine are accepted, and those that PSDB cannot honour are refused. The variables of \
+    Options that only tune MongoDB's internals are logged and ignored. Others that PSDB cannot honour are refused. The variables of \
     'psdb start' apply too.\n\n\
     Exit codes: 0 clean stop; 2 wrong options; 48 cannot listen; 100 another failure of the node.")]
 pub(super) struct Arguments {}
@@ -81,7 +82,8 @@ pub(super) fn run(words: Vec<OsString>) -> Result<(), Failure> {
 }
 
 /// Leaves out each unknown flag with its value, and returns these as mistakes.
-fn parse(mut words: Vec<OsString>) -> Result<(ArgMatches, Mistakes), clap::Error> {
+fn parse(words: Vec<OsString>) -> Result<(ArgMatches, Mistakes), clap::Error> {
+    let mut words = Vec::from_iter(words.into_iter().map(given::with_two_dashes));
     let command = clap::Command::new("mongod").version(server::MONGODB_VERSION).args_override_self(true);
     let (mut command, mut mistakes) = (Arguments::augment_args(command), Mistakes::default());
     loop {

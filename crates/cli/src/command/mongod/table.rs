@@ -1,9 +1,9 @@
 //! The options of `mongod`: each flag, its key in `mongod.conf`, and what PSDB does with it.
 //!
-//! Invariant: an option that is not listed here is refused. One without an effect is listed only if no client and no operator loses a
-//! guarantee by that.
+//! Invariant: an option that only tunes MongoDB's internals is logged and ignored. One that changes meaning or security works or is
+//! refused, and so an option that is not listed here is refused.
 
-use Support::{Honoured, NoEffect, Only};
+use Support::{Honoured, NoEffect, Only, WiredTiger};
 
 /// What follows a flag.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub(super) enum Support {
     Honoured(&'static str),
     /// With the reason why PSDB does not need it.
     NoEffect(&'static str),
+    /// A configuration string of WiredTiger, whose settings are judged one by one (`tuning`).
+    WiredTiger,
     /// With the values that describe what PSDB does anyway, and the reason for refusing others.
     Only(&'static [&'static str], &'static str),
 }
@@ -46,6 +48,8 @@ const DURABLE: &str = "every write is durable before it is acknowledged";
 const LAYOUT: &str = "PSDB has its own layout of files";
 const ROLES: &str = "every node routes and stores: form a cluster with 'psdb start --join'";
 const SOCKET: &str = "PSDB has no Unix socket";
+const COMPRESSION: &str = "only the compressor of collections can be chosen";
+pub(super) const INTERNAL: &str = "it tunes a part that PSDB does not have";
 
 #[rustfmt::skip]
 pub(super) const OPTIONS: &[MongodOption] = &[
@@ -89,18 +93,38 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     switch("noprealloc", "", NoEffect(LAYOUT)),
     switch("noscripting", "", NoEffect("the server runs no JavaScript")),
     switch("nounixsocket", "", NoEffect(SOCKET)),
+    value("unixSocketPrefix", "DIR", "net.unixDomainSocket.pathPrefix", NoEffect(SOCKET)),
+    value("filePermissions", "MODE", "net.unixDomainSocket.filePermissions", NoEffect(SOCKET)),
+    switch("directoryperdb", "storage.directoryPerDB", NoEffect(LAYOUT)),
+    switch("wiredTigerDirectoryForIndexes", "storage.wiredTiger.engineConfig.directoryForIndexes", NoEffect(LAYOUT)),
+    value("nssize", "SIZE", "storage.mmapv1.nsSize", NoEffect(LAYOUT)),
+    value("wiredTigerJournalCompressor", "NAME", "storage.wiredTiger.engineConfig.journalCompressor", NoEffect(COMPRESSION)),
+    value("wiredTigerIndexPrefixCompression", "BOOL", "storage.wiredTiger.indexConfig.prefixCompression", NoEffect(COMPRESSION)),
+    value("zstdDefaultCompressionLevel", "LEVEL", "storage.wiredTiger.engineConfig.zstdCompressionLevel", NoEffect(COMPRESSION)),
+    value("wiredTigerCacheSizePct", "SHARE", "storage.wiredTiger.engineConfig.cacheSizePct", NoEffect("--wiredTigerCacheSizeGB sets the size of the cache")),
+    value("wiredTigerMaxCacheOverflowFileSizeGB", "SIZE", "storage.wiredTiger.engineConfig.maxCacheOverflowFileSizeGB", NoEffect(INTERNAL)),
+    value("wiredTigerStatisticsLogDelaySecs", "SECONDS", "storage.wiredTiger.engineConfig.statisticsLogDelaySecs", NoEffect(INTERNAL)),
+    value("wiredTigerStatisticsSetting", "NAME", "storage.wiredTiger.engineConfig.statisticsSetting", NoEffect(INTERNAL)),
+    value("serviceExecutor", "NAME", "net.serviceExecutor", NoEffect(INTERNAL)),
+    switch("traceExceptions", "systemLog.traceAllExceptions", NoEffect(INTERNAL)),
+    switch("cpu", "", NoEffect("the metrics and 'psdb top' show the CPU time")),
+    value("listenBacklog", "NUMBER", "net.listenBacklog", NoEffect("PSDB chooses the length of this queue")),
+    value("networkMessageCompressors", "NAMES", "net.compression.compressors", NoEffect("each client chooses its compressor")),
+    value("timeStampFormat", "FORMAT", "systemLog.timeStampFormat", NoEffect("the log has times in UTC")),
+    switch("nohttpinterface", "", NoEffect("PSDB lacks MongoDB's status page; PSDB_ADMIN=off turns its own console off")),
+    switch("tlsAllowInvalidHostnames", "net.tls.allowInvalidHostnames", NoEffect("there is no other member")),
+    value("wiredTigerEngineConfigString", "TEXT", "storage.wiredTiger.engineConfig.configString", WiredTiger),
+    value("wiredTigerCollectionConfigString", "TEXT", "storage.wiredTiger.collectionConfig.configString", WiredTiger),
+    value("wiredTigerIndexConfigString", "TEXT", "storage.wiredTiger.indexConfig.configString", WiredTiger),
+
+    value("tlsDisabledProtocols", "NAMES", "net.tls.disabledProtocols", Only(&["TLS1_0", "TLS1_1", "TLS1_0,TLS1_1", "TLS1_1,TLS1_0"], "PSDB always offers TLS 1.2 and 1.3")),
     value("timeZoneInfo", "DIR", "processManagement.timeZoneInfo", Only(&["/usr/share/zoneinfo"], "PSDB cannot read other time zones")),
     value("storageEngine", "NAME", "storage.engine", Only(&["wiredTiger", "ephemeralForTest"], "PSDB has one engine, which writes to --dbpath")),
     value("enableMajorityReadConcern", "BOOL", "replication.enableMajorityReadConcern", Only(ON, "it is always enabled")),
     value("slowOpSampleRate", "RATE", "operationProfiling.slowOpSampleRate", Only(&["1", "1.0"], "use db.setProfilingLevel() with sampleRate")),
     value("clusterAuthMode", "MODE", "security.clusterAuthMode", Only(&["keyFile"], "there is no other member")),
-    value("timeStampFormat", "FORMAT", "systemLog.timeStampFormat", Only(&["iso8601-utc"], "the log has times in UTC")),
-    value("wiredTigerJournalCompressor", "NAME", "storage.wiredTiger.engineConfig.journalCompressor", Only(&[], "PSDB chooses how it compresses its log")),
-    value("unixSocketPrefix", "DIR", "net.unixDomainSocket.pathPrefix", Only(&[], SOCKET)),
     value("oplogMinRetentionHours", "HOURS", "storage.oplogMinRetentionHours", Only(&["0"], "use --setParameter changeLogRetentionSeconds=SECONDS")),
     value("tlsCertificateKeyFilePassword", "TEXT", "net.tls.certificateKeyFilePassword", Only(&[], "decrypt the key first")),
-    switch("directoryperdb", "storage.directoryPerDB", Only(OFF, LAYOUT)),
-    switch("wiredTigerDirectoryForIndexes", "storage.wiredTiger.engineConfig.directoryForIndexes", Only(OFF, LAYOUT)),
     switch("enableEncryption", "security.enableEncryption", Only(OFF, "set PSDB_ENCRYPTION_KEY_FILE to encrypt the data directory")),
     switch("transitionToAuth", "security.transitionToAuth", Only(OFF, "without --auth, clients may sign in and need not")),
     switch("notablescan", "", Only(OFF, "the console shows the queries that need an index")),
@@ -113,7 +137,8 @@ pub(super) const OPTIONS: &[MongodOption] = &[
 /// The keys that have no flag of the same meaning.
 pub(super) const FILE_ONLY: &[(&str, Support)] = &[
     ("systemLog.destination", Only(&["file"], "PSDB logs to a file or to standard output")),
-    ("net.unixDomainSocket.enabled", Only(OFF, SOCKET)),
+    ("net.unixDomainSocket.enabled", NoEffect(SOCKET)),
+    ("net.http.enabled", Only(OFF, "PSDB_ADMIN sets the address of PSDB's own console")),
     ("net.wireObjectCheck", Only(ON, "PSDB checks every message")),
     ("security.javascriptEnabled", Only(OFF, "the server runs no JavaScript")),
     ("operationProfiling.filter", Only(&[], "use db.setProfilingLevel() with a filter")),
@@ -126,12 +151,4 @@ pub(super) const PARAMETER_FLAGS: [(&str, &str); 4] = [
     ("verbose", "logLevel"),
     ("oplogSize", "changeLogNodeMiB"),
     ("wiredTigerCollectionBlockCompressor", "blockCompressor"),
-];
-
-/// Parameters for parts of MongoDB that PSDB does not have.
-pub(super) const PARAMETERS_WITHOUT_EFFECT: [&str; 4] = [
-    "diagnosticDataCollectionEnabled",
-    "disableLogicalSessionCacheRefresh",
-    "maxTransactionLockRequestTimeoutMillis",
-    "periodicNoopIntervalSecs",
 ];

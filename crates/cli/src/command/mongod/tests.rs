@@ -88,6 +88,31 @@ fn sizes_take_units() {
 }
 
 #[test]
+fn a_flag_may_have_one_dash() {
+    let options = translated("--port 1 --dbpath /d --fork --slowms -1 -vv", "").expect("valid");
+    assert_eq!(translated("-port 1 -dbpath=/d -fork -slowms -1 -vv", ""), Ok(options));
+}
+
+#[test]
+fn the_configuration_string_sets_the_size_of_the_cache() {
+    for text in
+        ["cache_size=256M", "\"cache_size=256M\"", "eviction=(a=1,cache_size=1G),cache_size=268435456,"]
+    {
+        let options =
+            translated(&format!("--wiredTigerCacheSizeGB 1 --wiredTigerEngineConfigString={text}"), "");
+        assert_eq!(options.expect(text).cache_bytes, Some(256 << 20));
+    }
+}
+
+#[test]
+fn tuning_changes_no_option() {
+    let flags = "--unixSocketPrefix /run --directoryperdb --setParameter logicalSessionRefreshMillis=1 \
+                 --wiredTigerIndexConfigString leaf_page_max=8K";
+    let file = "systemLog: {component: {query: {verbosity: 1}}}\nsetParameter: {tcmallocReleaseRate: 5}";
+    assert_eq!(translated(flags, file).expect("valid"), translated("", "").expect("valid"));
+}
+
+#[test]
 fn the_block_compressor_is_a_parameter() {
     let options = translated("--setParameter blockCompressor=zstd", "");
     assert!(options.is_ok() && options != translated("", ""));
@@ -129,7 +154,19 @@ fn what_cannot_be_honoured_is_refused_with_its_place() {
         ("--tlsCertificateKeyFile x", "", "TLS is disabled"),
         ("--setParameter notablescan=1", "", "is always false"),
         ("--setParameter ttlMonitorSleepSecs=0", "", "Invalid value"),
-        ("", "setParameter: {enableLocalhostAuthBypass: false}", "has no parameter"),
+        ("", "setParameter: {scramIterationCount: 20000}", "has no parameter"),
+        ("--setParameter internalQueryIgnoreUnknownJSONSchemaKeywords=1", "", "has no parameter"),
+        ("--setParameter localLogicalSessionTimeoutMinutes=0", "", "must be a positive whole number"),
+        ("--setParameter authenticationMechanisms=SCRAM-SHA-1,PLAIN", "", "no mechanism 'PLAIN'"),
+        ("--setParameter authenticationMechanisms=MONGODB-OIDC", "", "needs the parameter"),
+        (
+            "--wiredTigerEngineConfigString log=(a,b),encryption=(name=x)",
+            "",
+            "String encryption: this is not",
+        ),
+        ("--wiredTigerEngineConfigString log=(a,in_memory", "", "do not match"),
+        ("--wiredTigerEngineConfigString cache_size=much", "", "String cache_size:"),
+        ("--tlsDisabledProtocols TLS1_2", "", "always offers"),
         ("", "net:\n  prot: 1", "FILE:2: net.prot: PSDB does not have"),
         ("", "security:\n  authorization:\n", "FILE:2: security.authorization: it needs a value"),
         ("", "security: {authorization: enable}", "'enable' is none of"),

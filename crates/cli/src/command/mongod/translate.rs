@@ -2,11 +2,10 @@
 //!
 //! Invariant: other machines are served only with TLS and signing in, unless `--insecure` waives these. No option of `mongod` does.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
-use protocol::sasl::{OIDC, X509};
+use protocol::sasl::OIDC;
 use server::{Options, StartupParameters, TlsMode};
 
 use super::given::{Given, GivenValue};
@@ -24,6 +23,8 @@ const PORT_DEFAULT: u16 = 27_017;
 /// creates its own (`server::founding`).
 const PEER_ADDRESS: &str = "127.0.0.1:0";
 const GIB: u64 = 1_024 * MIB;
+const CACHE_BYTES_MIN: u64 = GIB / 20;
+const CACHE_BYTES_MAX: u64 = 10_000 * GIB;
 const PROFILING_LEVELS: [(&str, i32); 6] =
     [("0", 0), ("1", 1), ("2", 2), ("off", 0), ("slowOp", 1), ("all", 2)];
 const TLS_MODES: [(&str, Option<TlsMode>); 4] = [
@@ -50,8 +51,7 @@ pub(super) fn options(given: &Given) -> Result<Options, Failure> {
     options.replica_set = given.get("replSet").map(|name| name.text.clone()).or(options.replica_set);
     let connections = given.number("maxConns", 1..=i32::MAX as usize);
     options.max_connections = mistakes.or_default(connections).or(options.max_connections);
-    let cache = given.get("wiredTigerCacheSizeGB").map(|size| size.size(GIB, GIB / 20..=10_000 * GIB));
-    options.cache_bytes = mistakes.or_default(cache.transpose()).or(options.cache_bytes);
+    options.cache_bytes = mistakes.or_default(cache_bytes(given)).or(options.cache_bytes);
     set_parameters(given, &mut options, &mut mistakes);
     mistakes.or_default(check_mechanisms(given, &options));
     mistakes.or_default(set_sign_in(given, &mut options));
@@ -62,6 +62,15 @@ pub(super) fn options(given: &Given) -> Result<Options, Failure> {
         mistakes.or_default(check_protected(&options, *ip));
     }
     mistakes.check().map(|()| options)
+}
+
+/// As in `mongod`, the configuration string overrides the flag. People use the string for sizes that are too small for the flag, so
+/// such a size is raised.
+fn cache_bytes(given: &Given) -> Result<Option<u64>, Failure> {
+    let of_flag =
+        given.get("wiredTigerCacheSizeGB").map(|size| size.size(GIB, CACHE_BYTES_MIN..=CACHE_BYTES_MAX));
+    let of_string = given.engine_cache_size.as_ref().map(|size| size.size(1, MIB..=CACHE_BYTES_MAX));
+    Ok(of_string.transpose()?.map(|bytes| bytes.max(CACHE_BYTES_MIN)).or(of_flag.transpose()?))
 }
 
 /// The addresses for clients, first the one that the node publishes, and their default port. `default` is that of `PSDB_LISTEN`.
@@ -127,10 +136,8 @@ fn set_parameters(given: &Given, options: &mut Options, mistakes: &mut Mistakes)
         };
         match name {
             "enableTestCommands" => options.test_commands = value.flag()?,
-            "enableLocalhostAuthBypass" if value.flag()? => {}
+            "enableLocalhostAuthBypass" => parameters.sign_in.has_localhost_exception = value.flag()?,
             "oidcIdentityProviders" => options.access.oidc_identity_providers = Some(text),
-            // Checked when the providers are known.
-            "authenticationMechanisms" => {}
             _ => parameters.set(name, &text).map_err(|error| value.wrong(error.message))?,
         }
         Ok(())
@@ -142,22 +149,15 @@ fn set_parameters(given: &Given, options: &mut Options, mistakes: &mut Mistakes)
     options.mongod = Some(parameters);
 }
 
+/// The mechanism for tokens and its providers are of no use without each other.
 fn check_mechanisms(given: &Given, options: &Options) -> Result<(), Failure> {
-    if let Some(value) = given.parameters.get("authenticationMechanisms") {
-        let mut offered = BTreeSet::from(["SCRAM-SHA-1", "SCRAM-SHA-256"]);
-        offered.extend(options.access.oidc_identity_providers.as_ref().map(|_| OIDC));
-        let listed = BTreeSet::from_iter(value.text.split(',').map(str::trim));
-        // Without authorities, no client has a certificate.
-        let has_authorities = given.get("tlsCAFile").is_some() || options.security.tls_ca.is_some();
-        offered.extend((has_authorities || listed.contains(X509)).then_some(X509));
-        if listed != offered {
-            let offered = Vec::from_iter(offered).join(",");
-            return Err(value.wrong(format!(
-                "the mechanisms follow from the other options, and are {offered}: leave this out"
-            )));
-        }
+    let Some(value) = given.parameters.get("authenticationMechanisms") else { return Ok(()) };
+    let is_listed = value.text.split(',').any(|name| name.trim() == OIDC);
+    match (is_listed, options.access.oidc_identity_providers.is_some()) {
+        (true, false) => Err(value.wrong(format!("{OIDC} needs the parameter oidcIdentityProviders"))),
+        (false, true) => Err(value.wrong(format!("there are oidcIdentityProviders, so add {OIDC}"))),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 fn set_sign_in(given: &Given, options: &mut Options) -> Result<(), Failure> {

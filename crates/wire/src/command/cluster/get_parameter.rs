@@ -148,7 +148,7 @@ pub(crate) fn constants() -> [Constant; 4] {
 fn fixed(call: &Call<'_>) -> [Parameter; 6] {
     let constant = |name, value| Parameter { name, value, at_runtime: false, at_startup: false };
     let mechanisms = authentication::mechanisms(call.state).map(|name| Bson::String(name.to_owned()));
-    let timeout_minutes = i32::try_from(base::limits::SESSION_IDLE_MS_MAX / 60_000).unwrap_or(30);
+    let timeout_minutes = call.state.settings.session_minutes();
     let test_commands = Bson::Boolean(call.state.settings.test_commands);
     [
         constant("authSchemaVersion", Bson::Int32(USER_FORMAT_VERSION)),

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use base::limits::{DOCUMENT_BYTES_MAX, MESSAGE_BYTES_MAX, SESSION_IDLE_MS_MAX, WRITE_BATCH_MAX};
+use base::limits::{DOCUMENT_BYTES_MAX, MESSAGE_BYTES_MAX, WRITE_BATCH_MAX};
 use base::{Code, Error, Result};
 use document::{DocRef, Value};
 use futures::FutureExt;
@@ -164,7 +164,7 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     reply.i32("maxMessageSizeBytes", limit(MESSAGE_BYTES_MAX));
     reply.i32("maxWriteBatchSize", limit(WRITE_BATCH_MAX));
     reply.date("localTime", call.state.clock.wall_ms());
-    reply.i32("logicalSessionTimeoutMinutes", i32::try_from(SESSION_IDLE_MS_MAX / 60_000).unwrap_or(30));
+    reply.i32("logicalSessionTimeoutMinutes", call.state.settings.session_minutes());
     reply.i32("connectionId", i32::try_from(call.client.id).unwrap_or(i32::MAX));
     reply.i32("minWireVersion", 0);
     reply.i32("maxWireVersion", WIRE_VERSION_MAX);

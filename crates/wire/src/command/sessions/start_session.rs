@@ -17,7 +17,7 @@ fn run(call: &Call<'_>) -> Result<Reply> {
     let id = Binary { subtype: BinarySubtype::Uuid, bytes: call.state.new_session_id().0.to_vec() };
     let mut reply = Reply::new();
     reply.value("id", &Bson::Document(doc! { "id": id }));
-    let minutes = i32::try_from(base::limits::SESSION_IDLE_MS_MAX / 60_000).unwrap_or(30);
+    let minutes = call.state.settings.session_minutes();
     reply.i32("timeoutMinutes", minutes);
     Ok(reply.ok())
 }
