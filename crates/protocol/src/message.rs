@@ -16,7 +16,7 @@ pub(crate) const REPLY_PREFIX_BYTES: usize = HEADER_BYTES + 5;
 
 /// The reply to an OP_QUERY.
 pub const OP_REPLY: i32 = 1;
-/// A legacy query, which clients still use for the handshake.
+/// A legacy query, which clients still use for the handshake and to sign in.
 pub const OP_QUERY: i32 = 2004;
 /// A compressed message.
 pub const OP_COMPRESSED: i32 = 2012;
@@ -170,7 +170,7 @@ pub fn expects_reply(message: &[u8]) -> bool {
     !is_op_msg || flags & FLAG_MORE_TO_COME == 0
 }
 
-/// The parts of a legacy query that the handshake uses.
+/// The parts of a legacy query that commands use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegacyQuery {
     /// `database.collection`. For commands, it is `database.$cmd`.
@@ -179,12 +179,20 @@ pub struct LegacyQuery {
     pub query: DocBuf,
 }
 
+impl LegacyQuery {
+    /// The database, if the query is a command.
+    pub fn command_database(&self) -> Option<&str> {
+        self.namespace.strip_suffix(".$cmd")
+    }
+}
+
 /// Decodes an OP_QUERY, which starts with its header.
 pub fn parse_op_query(message: &Bytes) -> Result<LegacyQuery, MessageError> {
     let name_start = HEADER_BYTES + 4;
     let (namespace, after_name) = take_cstring(message, name_start, message.len())?;
     // Skips `numberToSkip` and `numberToReturn`, which have no effect on commands.
     let query = take_document(message, after_name + 8, message.len())?;
+    check_body_size(query.len())?;
     Ok(LegacyQuery { namespace, query: checked_command(query)? })
 }
 

@@ -14,7 +14,9 @@ use base::limits::MESSAGE_BYTES_MAX;
 use base::{Error, Interrupt, InterruptReason, Reservation};
 use bytes::{Bytes, BytesMut};
 use protocol::compression::{self, Compressor};
-use protocol::message::{self, HEADER_BYTES, Header, MessageError, OP_COMPRESSED, OP_MSG, OP_QUERY, Request};
+use protocol::message::{
+    self, HEADER_BYTES, Header, LegacyQuery, MessageError, OP_COMPRESSED, OP_MSG, OP_QUERY, Request,
+};
 use protocol::reply::Reply;
 use tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -78,6 +80,7 @@ struct Envelope {
     compressor: Option<Compressor>,
     /// `None` if the message is compressed, and its flags are out of reach.
     expects_reply: Option<bool>,
+    is_op_query: bool,
 }
 
 impl Envelope {
@@ -87,7 +90,12 @@ impl Envelope {
             OP_COMPRESSED => compression::expects_reply(message),
             _ => Some(message::expects_reply(message)),
         };
-        Envelope { request_id: header.request_id, compressor: None, expects_reply }
+        Envelope {
+            request_id: header.request_id,
+            compressor: None,
+            expects_reply,
+            is_op_query: header.opcode == OP_QUERY,
+        }
     }
 }
 
@@ -134,10 +142,6 @@ impl Connection {
         let header = Header::parse(&message).map_err(|error| CloseReason::Protocol(error.to_string()))?;
         if supports_backpressure(header, &message) {
             return Ok(());
-        }
-        if header.opcode == OP_QUERY {
-            let body = Reply::from_error(error, &[]).into_body();
-            return self.write(message::encode_op_reply(&body, 1, header.request_id, false)).await;
         }
         self.refuse(error, Envelope::of(header, &message)).await
     }
@@ -269,7 +273,14 @@ impl Connection {
                     Err(MessageError::Fatal(reason)) => Err(CloseReason::Protocol(reason)),
                 }
             }
-            OP_QUERY => self.answer_op_query(&message, envelope).await,
+            OP_QUERY => {
+                let parse = move || message::parse_op_query(&message);
+                match self.offload_if_large(header.length, parse).await? {
+                    Ok(query) => self.answer_op_query(&query, envelope).await,
+                    Err(MessageError::Refused(error)) => self.refuse(&error, envelope).await,
+                    Err(MessageError::Fatal(reason)) => Err(CloseReason::Protocol(reason)),
+                }
+            }
             other => Err(CloseReason::Protocol(format!("opcode {other} is not a request"))),
         }
     }
@@ -313,25 +324,28 @@ impl Connection {
             tracing::debug!(connection = self.client.id, code = %error.code, "refused a request that expects no reply");
             return Ok(());
         }
-        let reply = Reply::from_error(error, &[]).into_message();
-        let request_id = self.next_request_id();
-        self.write(message::finish_op_msg(reply, request_id, envelope.request_id, false)).await
+        let (reply, request_id) = (Reply::from_error(error, &[]), self.next_request_id());
+        let bytes = match envelope.is_op_query {
+            true => message::encode_op_reply(&reply.into_body(), request_id, envelope.request_id, false),
+            false => message::finish_op_msg(reply.into_message(), request_id, envelope.request_id, false),
+        };
+        self.write(bytes).await
     }
 
-    /// Clients send only the handshake as OP_QUERY.
-    async fn answer_op_query(&mut self, message: &Bytes, envelope: Envelope) -> Result<(), CloseReason> {
-        let (reply, failed) = match message::parse_op_query(message) {
-            Ok(query) => match command::legacy_handshake(query) {
-                Ok((database, request)) => match self.execute(&Arc::new(request), database).await? {
-                    None => return Ok(()),
-                    Some(Outcome::Reply(reply)) => (reply, false),
-                    Some(Outcome::Close) => return Err(CloseReason::Orderly),
-                },
-                Err(error) => (Reply::from_error(&error, &[]), true),
+    async fn answer_op_query(&mut self, query: &LegacyQuery, envelope: Envelope) -> Result<(), CloseReason> {
+        let mut reply = match command::request_of_query(query) {
+            Ok((database, request)) => match self.execute(&Arc::new(request), database).await? {
+                None => return Ok(()),
+                Some(Outcome::Reply(reply)) => reply,
+                Some(Outcome::Close) => return Err(CloseReason::Orderly),
             },
-            Err(MessageError::Refused(error)) => (Reply::from_error(&error, &[]), true),
-            Err(MessageError::Fatal(reason)) => return Err(CloseReason::Protocol(reason)),
+            Err(error) => Reply::from_error(&error, &[]),
         };
+        // Only a query of a collection gets the flag `QueryFailure`, and then drivers read `$err`.
+        let failed = query.command_database().is_none();
+        if failed {
+            reply.str("$err", "OP_QUERY is no longer supported. The client driver may require an upgrade.");
+        }
         let request_id = self.next_request_id();
         let body = reply.into_body();
         self.write(message::encode_op_reply(&body, request_id, envelope.request_id, failed)).await
@@ -445,7 +459,7 @@ fn supports_backpressure(header: Header, message: &Bytes) -> bool {
         OP_MSG => message::parse_op_msg(message).ok(),
         OP_QUERY => {
             let query = message::parse_op_query(message).ok();
-            query.and_then(|query| command::legacy_handshake(query).ok()).map(|(_, request)| request)
+            query.and_then(|query| command::request_of_query(&query).ok()).map(|(_, request)| request)
         }
         _ => None,
     };

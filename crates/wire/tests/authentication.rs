@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use wire::Settings;
 
 use crate::support::client::Client;
-use crate::support::messages::{frame, op_msg};
+use crate::support::messages::{frame, op_msg, op_query};
 use crate::support::scram::{Conversation, create_user, drop_user, payload, proceed};
 use crate::support::server::TestServer;
 
@@ -48,9 +48,12 @@ impl Fixture {
     /// Sends a command to the database `admin`.
     fn send(&self, client: &mut Client, mut command: Document) -> Document {
         command.insert("$db", "admin");
-        let message = frame(1, 2013, &op_msg(0, &command, &[]));
+        self.exchange(client, &frame(1, 2013, &op_msg(0, &command, &[])))
+    }
+
+    fn exchange(&self, client: &mut Client, message: &[u8]) -> Document {
         self.server.runtime.block_on(async {
-            client.send(&message).await.expect("sends");
+            client.send(message).await.expect("sends");
             client.receive().await.expect("answered").body
         })
     }
@@ -100,6 +103,23 @@ fn a_user_signs_in_and_out() {
             "logout {database:admin} by [ada@admin]",
         ]
     );
+}
+
+#[test]
+fn legacy_queries_sign_in_with_the_same_checks_and_audit() {
+    let (legacy, modern) = (Fixture::start(), Fixture::start());
+    for (password, error, refusal) in [("wrong", Some(18), Some(13)), ("secret", None, None)] {
+        let (mut old, mut new) = (legacy.connect(), modern.connect());
+        let mut query =
+            |command: Document| legacy.exchange(&mut old, &frame(1, 2004, &op_query("admin.$cmd", &command)));
+        let conversation = Conversation::new("ada", password);
+        let challenge = query(conversation.start());
+        assert_eq!(code(&query(proceed(&conversation.proof(&challenge)))), error);
+        assert_eq!(code(&modern.sign_in(&mut new, "ada", password)), error);
+        assert_eq!(code(&legacy.send(&mut old, doc! { "startSession": 1 })), refusal);
+        assert_eq!(code(&modern.send(&mut new, doc! { "startSession": 1 })), refusal);
+    }
+    assert_eq!(legacy.events(), modern.events());
 }
 
 #[test]

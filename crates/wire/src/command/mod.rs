@@ -21,5 +21,5 @@ mod table;
 pub(crate) mod unsupported;
 
 pub(crate) use self::cluster::get_parameter::constants as constant_parameters;
-pub(crate) use self::sessions::legacy_handshake::legacy_handshake;
+pub(crate) use self::sessions::op_query::request_of_query;
 pub(crate) use self::table::{STATEMENTS, TABLE, find, locate_request, outlives_client, position, spec_of};

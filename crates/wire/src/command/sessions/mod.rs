@@ -6,7 +6,7 @@ pub(super) mod hello;
 pub(super) mod kill_all_sessions;
 pub(super) mod kill_all_sessions_by_pattern;
 pub(super) mod kill_sessions;
-pub(crate) mod legacy_handshake;
+pub(crate) mod op_query;
 mod listed;
 pub(super) mod refresh_sessions;
 pub(super) mod start_session;
