@@ -141,6 +141,7 @@ codes! {
     DOCUMENT_VALIDATION_FAILURE = 121, "DocumentValidationFailure";
     COMMAND_FAILED = 125, "CommandFailed";
     CAPPED_POSITION_LOST = 136, "CappedPositionLost";
+    JS_INTERPRETER_FAILURE = 139, "JSInterpreterFailure";
     COMMAND_NOT_SUPPORTED_ON_VIEW = 166, "CommandNotSupportedOnView";
     CANNOT_SPLIT = 147, "CannotSplit";
     NODE_NOT_FOUND = 74, "NodeNotFound";

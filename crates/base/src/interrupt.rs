@@ -139,6 +139,14 @@ impl StepCounter {
         self.interrupt.check()
     }
 
+    /// The interrupt, for work that blocks its thread for an unknown time. Such work exceeds every limit, so this fails with
+    /// [`Code::STEP_LIMIT_EXCEEDED`] if the counter has one.
+    pub fn for_blocking(&self) -> Result<&Interrupt> {
+        self.check()?;
+        // Without a limit, the counter counts down from the maximum.
+        if self.left() > u64::MAX / 2 { Ok(&self.interrupt) } else { Err(limit_exceeded()) }
+    }
+
     /// Limits the steps from now on. `None` removes the limit.
     pub fn set_limit(&self, steps: Option<u64>) {
         self.until_check.store(0, Ordering::Relaxed);
@@ -168,13 +176,17 @@ impl StepCounter {
         self.interrupt.check()?;
         let beyond = steps - self.until_check.load(Ordering::Relaxed);
         let Some(left) = self.left.load(Ordering::Relaxed).checked_sub(beyond) else {
-            return Err(Error::new(Code::STEP_LIMIT_EXCEEDED, "the evaluation exceeded its step limit"));
+            return Err(limit_exceeded());
         };
         let granted = left.min(STEPS_BETWEEN_CHECKS);
         self.until_check.store(granted, Ordering::Relaxed);
         self.left.store(left - granted, Ordering::Relaxed);
         Ok(())
     }
+}
+
+fn limit_exceeded() -> Error {
+    Error::new(Code::STEP_LIMIT_EXCEEDED, "the evaluation exceeded its step limit")
 }
 
 impl Default for StepCounter {

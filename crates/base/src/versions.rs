@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(23));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(24));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,6 +164,8 @@ pub enum Feature {
     CpuLoad,
     /// The key directory is rebuilt gradually, shards under a placement key merge, and writes select by that key.
     SmoothSwitches,
+    /// Filters, pipelines and views can have JavaScript.
+    Scripts,
 }
 
 impl Feature {
@@ -226,6 +228,7 @@ impl Feature {
             | Feature::ParallelSplits
             | Feature::CpuLoad
             | Feature::SmoothSwitches => 23,
+            Feature::Scripts => 24,
         })
     }
 }

@@ -1,0 +1,1 @@
+//! Runs the JavaScript of queries in confined child processes.
