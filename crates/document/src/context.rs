@@ -340,12 +340,12 @@ impl Variables {
 
     /// Counts the steps of parsing a part of the command, before it is parsed.
     #[inline]
-    pub(crate) fn step(&self, steps: u64) -> Result<()> {
+    pub fn step(&self, steps: u64) -> Result<()> {
         self.steps.take(steps)
     }
 
     /// A copy of a value in the command, with its steps and its memory counted.
-    pub(crate) fn copy(&self, value: &Value<'_>) -> Result<Bson> {
+    pub fn copy(&self, value: &Value<'_>) -> Result<Bson> {
         self.step(steps_to_read(value) as u64)?;
         let copy = value.to_bson();
         self.hold(memory_bytes(&copy))?;

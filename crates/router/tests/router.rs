@@ -38,6 +38,8 @@ mod measurements;
 mod memory;
 #[path = "router/metrics.rs"]
 mod metrics;
+#[path = "router/moved_filters.rs"]
+mod moved_filters;
 #[path = "router/moves.rs"]
 mod moves;
 #[path = "router/multi_writes.rs"]

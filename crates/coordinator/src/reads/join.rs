@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use base::limits::SORT_MEMORY_BYTES_MAX;
 use base::{Reservation, Result};
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 use document::batch::Batch;
 use document::filter::Filter;
 use document::path::{Leaf, walk};
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
 use document::pipeline::{FieldMatch, Lookup, Row, Unwind};
-use document::{Collation, DocBuf, EvalContext, Value, Variables, key};
+use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables, key};
 
 use super::context::{RouterContext, Rows};
 use super::other_collection::{Condition, OtherCollection, is_too_large, reserve_copy};
@@ -128,8 +128,9 @@ impl HashJoin {
         let bytes_max = if must_fit { SORT_MEMORY_BYTES_MAX } else { batch_bytes_max };
         let memory = self.memory.get_or_insert_with(|| cx.eval.memory.clone());
         memory.set(row_bytes + value_bytes)?;
+        let wanted = Wanted { fields: &self.fields, filters: &self.lookup.filters };
         let bytes;
-        (self.table.documents, bytes) = match self.other.find(cx, &self.fields, values, bytes_max).await {
+        (self.table.documents, bytes) = match self.other.find(cx, &wanted, values, bytes_max).await {
             Err(error) if is_too_large(&error) && !must_fit => {
                 memory.set(row_bytes)?;
                 return self.retreat(cx).await;
@@ -162,7 +163,8 @@ impl HashJoin {
         if let Some(unwinder) = &mut self.unwinder
             && let Some(row) = self.rows.pop_front_if(|_| rows == 1)
         {
-            let matches = self.other.stream(cx, self.fields.query(row.as_doc())).await?;
+            let wanted = Wanted { fields: &self.fields, filters: &self.lookup.filters };
+            let matches = self.other.stream(cx, wanted.text(self.fields.values(row.as_doc()))).await?;
             unwinder.begin(row, Matches::Streamed(matches));
         }
         Ok(())
@@ -267,12 +269,27 @@ impl Operator<RouterContext> for HashJoin {
     }
 }
 
-impl Condition for FieldMatch {
+/// The documents that a join reads.
+struct Wanted<'j> {
+    fields: &'j FieldMatch,
+    filters: &'j [Document],
+}
+
+impl Condition for Wanted<'_> {
     fn text(&self, values: Vec<Bson>) -> Document {
-        self.query_for(values)
+        let equal = self.fields.query_for(values);
+        if self.filters.is_empty() {
+            return equal;
+        }
+        let all: Vec<Document> = self.filters.iter().cloned().chain([equal]).collect();
+        doc! { "$and": all }
     }
 
-    fn parsed(&self, values: Vec<Bson>, cx: &RouterContext, _: &Scope) -> Result<Filter> {
-        Ok(self.filter_for(values, cx.eval.collation()))
+    fn parsed(&self, values: Vec<Bson>, cx: &RouterContext, scope: &Scope) -> Result<Filter> {
+        let mut all = self.fields.filter_for(values, cx.eval.collation());
+        for filter in self.filters {
+            all = all.and(Filter::parse(DocRef::Tree(filter), &cx.for_parsing(scope.variables()))?);
+        }
+        Ok(all)
     }
 }

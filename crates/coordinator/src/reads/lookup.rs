@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::Result;
-use bson::doc;
+use bson::{Bson, doc};
 use document::Variables;
 use document::batch::Batch;
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
@@ -137,6 +137,7 @@ impl Inner {
             let position = usize::from(lookup.pipeline.as_ref().is_some_and(SubPipeline::has_source));
             stages.insert(position, doc! { "$match": fields.query(row.as_doc()) }.into());
         }
+        stages.extend(lookup.filters.iter().map(|filter| Bson::from(doc! { "$match": filter.clone() })));
         open(cx, &scope, Query::of_stage(&scope, lookup.from.as_deref(), stages), None).await.map(Rows::new)
     }
 }

@@ -9,9 +9,11 @@ use super::{Expression, ExpressionNode};
 use crate::path::Path;
 
 /// A field has one of these values.
-pub(crate) struct Equality<'e> {
-    pub(crate) path: &'e Path,
-    pub(crate) values: Vec<&'e Bson>,
+pub struct Equality<'e> {
+    /// The field.
+    pub path: &'e Path,
+    /// The values.
+    pub values: Vec<&'e Bson>,
 }
 
 /// A field is above or below a value, in the order of all types.
@@ -28,6 +30,14 @@ pub struct FieldRange<'e> {
 }
 
 impl Expression {
+    /// The operands, if the expression is a call of this operator.
+    pub fn operands_of(&self, name: &str) -> Option<&[Option<Expression>]> {
+        match &self.node {
+            ExpressionNode::Call { operator, arguments } if operator.name == name => Some(arguments),
+            _ => None,
+        }
+    }
+
     /// Comparisons of fields with constants that hold whenever the expression is true. There may be others. They are no
     /// ordinary conditions, which compare only within a type.
     pub fn ranges(&self) -> Vec<FieldRange<'_>> {
@@ -52,7 +62,7 @@ impl Expression {
     }
 
     /// Equalities that hold whenever the expression is true. There may be others.
-    pub(crate) fn equalities(&self) -> Vec<Equality<'_>> {
+    pub fn equalities(&self) -> Vec<Equality<'_>> {
         let ExpressionNode::Call { operator, arguments } = &self.node else { return Vec::new() };
         let operands = arguments.iter().flatten();
         let found = match (operator.name, arguments.as_slice()) {

@@ -56,7 +56,7 @@ use base::Result;
 use bson::{Bson, Document};
 
 pub(crate) use date_arithmetic::TimeUnit;
-pub use equalities::FieldRange;
+pub use equalities::{Equality, FieldRange};
 pub(crate) use operand::{Operand, is_nullish, kind_name};
 use operators::Operator;
 pub(crate) use operators::is_operator;
@@ -155,7 +155,7 @@ impl Expression {
     }
 
     /// The names and the expressions of the fields, if the expression is a document of them.
-    pub(crate) fn as_object(&self) -> Option<&[(String, Expression)]> {
+    pub fn as_object(&self) -> Option<&[(String, Expression)]> {
         match &self.node {
             ExpressionNode::Object(fields) => Some(fields),
             _ => None,

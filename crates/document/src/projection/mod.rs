@@ -111,6 +111,19 @@ impl Projection {
         }
     }
 
+    /// Whether the values at a path stay as they are. The documents and arrays above them may change.
+    pub fn keeps_path(&self, path: &Path) -> bool {
+        let mut fields = &self.root;
+        for part in path.parts() {
+            match fields.get(&part.name) {
+                Some(FieldAction::Fields(inner)) => fields = inner,
+                Some(action) => return matches!(action, FieldAction::Keep),
+                None => return self.mode == Mode::Exclusion,
+            }
+        }
+        false
+    }
+
     /// The top-level field whose value every document has in this one afterwards. `None` if there is no such field.
     pub fn source_of<'a>(&'a self, field: &'a str) -> Option<&'a str> {
         match self.root.get(field) {

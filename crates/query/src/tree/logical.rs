@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use base::versions::{ClusterVersion, Feature};
 use bson::Bson;
+use document::DocRef;
 use document::display::show_document;
 use document::filter::Filter;
-use document::pipeline::{Pipeline, Stage};
+use document::pipeline::{Pipeline, RouterStage, Stage};
 
 use super::node::{self, Node};
 use super::part::StageSpec;
@@ -137,9 +138,29 @@ impl<'t> LogicalPlan<'t> {
 
     /// The plan of a pipeline as text, one line for each step from the read to the result.
     pub fn describe(&self) -> Vec<String> {
-        let router = self.nodes.iter().map(|node| format!("router: {}", node.stage.name()));
+        let router = self
+            .nodes
+            .iter()
+            .map(|node| format!("router: {}{}", node.stage.name(), inner_filters(&node.stage)));
         self.exchange.iter().flat_map(describe).chain(router).collect()
     }
+}
+
+/// The filters that a stage applies to the documents of another collection.
+fn inner_filters(stage: &Stage) -> String {
+    let filters: Vec<&bson::Document> = match stage {
+        Stage::Router(RouterStage::Lookup(lookup)) => lookup.filters.iter().collect(),
+        Stage::Router(RouterStage::UnionWith(union)) => union
+            .pipeline
+            .stages
+            .iter()
+            .filter_map(|stage| stage.as_document()?.get_document("$match").ok())
+            .collect(),
+        _ => Vec::new(),
+    };
+    filters
+        .into_iter()
+        .fold(String::new(), |text, filter| format!("{text} filter {}", show_document(DocRef::Tree(filter))))
 }
 
 fn describe(exchange: &Exchange) -> impl Iterator<Item = String> {

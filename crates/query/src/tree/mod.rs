@@ -12,6 +12,8 @@ mod part;
 mod node;
 mod logical;
 mod reorder;
+mod translate;
+mod filters;
 mod pushdown;
 pub mod legacy;
 
@@ -27,7 +29,7 @@ type Rule = fn(&mut LogicalPlan<'_>, &Variables) -> Result<()>;
 
 /// The rules, in the order in which they are applied.
 const RULES: [Rule; 15] = [
-    reorder::filter_early,
+    filters::filter_early,
     reorder::keep_last_sort,
     reorder::limit_early,
     reorder::sort_early,

@@ -4,7 +4,7 @@
 use bson::{Bson, Document, doc};
 use catalog::{IndexOptions, IndexSpec};
 use document::pipeline::operator::{Apply, Input, Values};
-use document::pipeline::{Pipeline, RouterStage, Row, Stage};
+use document::pipeline::{Pipeline, RouterStage, Row, Stage, SubPipeline};
 use document::sort::SortDirection;
 use document::{Collation, DocBuf, DocRef, EvalContext, Random, Value, Variables};
 use router::command::{
@@ -21,14 +21,14 @@ const QUERIES: usize = 120;
 /// `kind` and `level` have few values, `name` has texts, `mixed` has every type, and only `tags` and `parts` have arrays.
 const PATHS: [&str; 8] = ["kind", "kind", "level", "name", "mixed", "at", "tags", "inner.size"];
 
-struct Dice(Random);
+pub(crate) struct Dice(pub(crate) Random);
 
 impl Dice {
-    fn below(&self, bound: i32) -> i32 {
+    pub(crate) fn below(&self, bound: i32) -> i32 {
         (self.0.next_u64() % bound.unsigned_abs() as u64) as i32
     }
 
-    fn pick<T: Clone>(&self, items: &[T]) -> T {
+    pub(crate) fn pick<T: Clone>(&self, items: &[T]) -> T {
         items[self.below(items.len() as i32) as usize].clone()
     }
 
@@ -189,7 +189,7 @@ impl Dice {
 }
 
 /// The results of the stages in their order, without indexes, batches or bytes.
-fn evaluate(
+pub(crate) fn evaluate(
     pipeline: &[Document],
     documents: &[Document],
     others: &[Document],
@@ -199,15 +199,24 @@ fn evaluate(
     let mut cx =
         EvalContext::new(bson::DateTime::MIN, base::Timestamp::default()).with_variables(variables.clone());
     let given: Vec<Bson> = pipeline.iter().cloned().map(Bson::Document).collect();
+    let inner = |pipeline: &SubPipeline, input: &[Document]| {
+        let stages = Vec::from_iter(pipeline.stages.iter().filter_map(Bson::as_document).cloned());
+        evaluate(&stages, input, others, collation)
+    };
     let mut rows = documents.to_vec();
     for stage in Pipeline::parse(&given, &variables).expect("valid").stages {
+        if let Stage::Router(RouterStage::UnionWith(union)) = &stage {
+            rows.extend(inner(&union.pipeline, others));
+            continue;
+        }
         if let Stage::Router(RouterStage::Lookup(lookup)) = &stage {
             for row in &mut rows {
                 let filter = lookup.fields.as_ref().expect("by fields").filter(DocRef::Tree(row), collation);
                 let found = others
                     .iter()
                     .filter(|other| filter.matches(DocRef::Tree(other), &cx).expect("evaluates"));
-                lookup.attach(row, found.cloned().collect());
+                let found: Vec<Document> = found.cloned().collect();
+                lookup.attach(row, lookup.pipeline.iter().fold(found, |found, stages| inner(stages, &found)));
             }
             continue;
         }
@@ -222,7 +231,11 @@ fn evaluate(
 }
 
 /// A form in which equal results are equal. Of equal keys of a group, any may be returned.
-fn comparable(rows: impl IntoIterator<Item = Bson>, is_ordered: bool, collation: &Collation) -> Vec<Vec<u8>> {
+pub(crate) fn comparable(
+    rows: impl IntoIterator<Item = Bson>,
+    is_ordered: bool,
+    collation: &Collation,
+) -> Vec<Vec<u8>> {
     let encoded = |row: Bson| {
         let mut key = Vec::new();
         collation.encode(&Value::from(&row), &mut key);
@@ -235,7 +248,7 @@ fn comparable(rows: impl IntoIterator<Item = Bson>, is_ordered: bool, collation:
     rows
 }
 
-fn ignoring_case() -> Collation {
+pub(crate) fn ignoring_case() -> Collation {
     Collation::parse(DocRef::Tree(&doc! { "locale": "en", "strength": 2 })).expect("valid")
 }
 
@@ -327,7 +340,7 @@ async fn compare_random_queries(seed: u64, key: &str, shards: u32) {
     }
 }
 
-fn seeds() -> std::ops::Range<u64> {
+pub(crate) fn seeds() -> std::ops::Range<u64> {
     let first = crate::seed::seed();
     first..first + std::env::var("PSDB_PLAN_SEEDS").map_or(1_u64, |seeds| seeds.parse().expect("a number"))
 }

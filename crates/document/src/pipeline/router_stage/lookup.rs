@@ -32,6 +32,8 @@ pub struct Lookup {
     pub pipeline: Option<SubPipeline>,
     /// The path at which the array of documents is added.
     pub as_field: Path,
+    /// What the documents must match after the pipeline. The planner takes these filters from later stages.
+    pub filters: Vec<Document>,
 }
 
 /// A field of the row and a field of other documents whose values must be equal.
@@ -252,7 +254,7 @@ pub(crate) fn parse(argument: &Value<'_>, outer: &Variables, out: &mut Vec<Stage
     };
     let pipeline = given.pipeline.as_ref().map(parse_pipeline).transpose()?;
     let from = given.from.map(str::to_owned);
-    let lookup = Lookup { from, fields, variables, pipeline, as_field };
+    let lookup = Lookup { from, fields, variables, pipeline, as_field, filters: Vec::new() };
     out.push(Stage::Router(RouterStage::Lookup(Box::new(lookup))));
     Ok(())
 }
