@@ -166,6 +166,8 @@ pub enum Feature {
     SmoothSwitches,
     /// Filters, pipelines and views can have JavaScript.
     Scripts,
+    /// The position of a read names the conditions that give its bounds, and a wildcard index records the paths of its arrays.
+    ChosenBounds,
 }
 
 impl Feature {
@@ -228,7 +230,7 @@ impl Feature {
             | Feature::ParallelSplits
             | Feature::CpuLoad
             | Feature::SmoothSwitches => 23,
-            Feature::Scripts => 24,
+            Feature::Scripts | Feature::ChosenBounds => 24,
         })
     }
 }

@@ -11,6 +11,20 @@ use document::filter::{Filter, Node, Predicate, TextQuery};
 
 use crate::bounds::Bounds;
 
+/// The most conditions that a branch takes over from around its `$or`.
+const INHERITED_MAX: usize = 64;
+/// The most values of a list that all branches together take over.
+const INHERITED_VALUES_MAX: usize = 200_000;
+
+/// Which conditions of a filter in its normal form give the bounds of a scan. With it, another shard finds the same bounds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Choice {
+    /// The number of an `$or` and of one of its branches, for each level from the outermost one.
+    pub branches: Vec<(u16, u16)>,
+    /// The number of the condition that wins where bounds cannot be combined. `None` for the one that looks narrowest.
+    pub preferred: Option<u16>,
+}
+
 /// A predicate that every matching document satisfies.
 #[derive(Clone, Debug)]
 pub struct Condition<'f> {
@@ -38,7 +52,7 @@ impl Group {
 }
 
 /// The conditions of a filter for which indexes can be used.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Conditions<'f> {
     /// The predicates on paths.
     pub all: Vec<Condition<'f>>,
@@ -48,12 +62,18 @@ pub struct Conditions<'f> {
     pub ors: Vec<&'f [Node]>,
     /// The search of `$text`.
     pub text: Option<&'f TextQuery>,
-    /// Whether the filter has other conditions than `all`.
+    /// Whether the filter has other conditions than `all` and `ors`.
     pub opaque: bool,
     /// How strings compare in them.
     pub collation: Collation,
     /// For a branch of an `$or`: the conditions around the `$or`, which also hold.
     pub outer: Option<&'f Conditions<'f>>,
+    /// `None` for the bounds of clusters without `Feature::ChosenBounds`, which follow from the filter as the client wrote it.
+    pub choice: Option<Choice>,
+    /// How many at the end of `all` and of `ranges` are from around the `$or`.
+    inherited: (usize, usize),
+    /// The product of the numbers of branches of the `$or`s around it. Zero at the top level.
+    copies: usize,
     groups: usize,
 }
 
@@ -72,7 +92,67 @@ impl<'f> Conditions<'f> {
 
     /// The conditions of a branch of an `$or` among `outer`.
     pub fn of_branch(branch: &'f Node, outer: &'f Conditions<'f>) -> Conditions<'f> {
-        Conditions { outer: Some(outer), ..Conditions::of_node(branch, &outer.collation) }
+        Conditions { outer: Some(outer), opaque: true, ..Conditions::of_node(branch, &outer.collation) }
+    }
+
+    /// The conditions of a filter in its normal form (`normal`).
+    pub fn of_normalized(root: &'f Node, collation: &Collation) -> Conditions<'f> {
+        Conditions { choice: Some(Choice::default()), ..Conditions::of_node(root, collation) }
+    }
+
+    /// The conditions of a branch of an `$or`. With a [`Choice`], they include these conditions. `None` if there is no such branch.
+    pub fn branch(&self, or: u16, branch: u16) -> Option<Conditions<'_>> {
+        let branches = *self.ors.get(usize::from(or))?;
+        let (node, copies) =
+            (branches.get(usize::from(branch))?, self.copies().saturating_mul(branches.len()));
+        let Some(mut choice) = self.choice.clone() else {
+            return Some(Conditions { copies, ..Conditions::of_branch(node, self) });
+        };
+        choice.branches.push((or, branch));
+        let mut inner = Conditions {
+            collation: self.collation.clone(),
+            outer: Some(self),
+            choice: Some(choice),
+            copies,
+            groups: self.groups,
+            ..Conditions::default()
+        };
+        inner.collect(node, "", Group::TOP);
+        let own = (inner.all.len(), inner.ranges.len());
+        let is_small = |condition: &&Condition<'_>| {
+            values(condition.predicate).saturating_mul(copies) <= INHERITED_VALUES_MAX
+        };
+        inner.all.extend(self.all.iter().take(INHERITED_MAX).filter(is_small).cloned());
+        inner.ranges.extend(self.ranges.iter().take(INHERITED_MAX).cloned());
+        inner.inherited = (inner.all.len() - own.0, inner.ranges.len() - own.1);
+        inner.opaque |= self.opaque || self.ors.len() > 1 || inner.inherited.0 < self.all.len();
+        Some(inner)
+    }
+
+    /// About how many branches like this one the filter has.
+    pub fn copies(&self) -> usize {
+        self.copies.max(1)
+    }
+
+    /// The paths of the conditions and comparisons that are not from around an `$or`.
+    pub fn own_paths(&self) -> impl Iterator<Item = &str> {
+        let of_conditions =
+            self.all.iter().rev().skip(self.inherited.0).map(|condition| condition.path.as_str());
+        of_conditions.chain(self.ranges.iter().rev().skip(self.inherited.1).map(|(path, _)| path.as_str()))
+    }
+
+    /// The same conditions with another [`Choice::preferred`].
+    #[must_use]
+    pub fn preferring(&self, preferred: Option<u16>) -> Conditions<'f> {
+        Conditions {
+            choice: self.choice.clone().map(|choice| Choice { preferred, ..choice }),
+            ..self.clone()
+        }
+    }
+
+    /// The condition that wins where bounds cannot be combined.
+    pub fn preferred(&self) -> Option<&Condition<'f>> {
+        self.all.get(usize::from(self.choice.as_ref()?.preferred?))
     }
 
     /// Whether a condition or a comparison is on this path.
@@ -95,7 +175,6 @@ impl<'f> Conditions<'f> {
             }
             Node::True => {}
             Node::Or(branches) if group == Group::TOP => {
-                self.opaque = true;
                 self.ors.push(branches);
             }
             Node::Field { path, predicate } => {
@@ -154,6 +233,15 @@ impl<'f> Conditions<'f> {
         self.opaque = true;
         self.groups += 1;
         Group { id: self.groups, fixed_components: path.split('.').count() }
+    }
+}
+
+/// The number of values from which the bounds of a predicate are made.
+fn values(predicate: &Predicate) -> usize {
+    match predicate {
+        Predicate::In(list) => list.values().len() + list.regexes().len(),
+        Predicate::Not(inner) => inner.iter().map(values).sum(),
+        _ => 1,
     }
 }
 

@@ -7,6 +7,7 @@
 pub mod bounds;
 pub mod collation;
 pub mod conditions;
+pub mod normal;
 pub mod search;
 
 // Indexes and their kinds.
@@ -15,7 +16,7 @@ mod partial;
 mod index;
 
 pub use index::kind::vector::vector_keys;
-pub use index::kind::wildcard::WildcardProjection;
+pub use index::kind::wildcard::{ARRAYS_ANYWHERE, WildcardProjection};
 pub use index::kind::{Entry, IndexKind, Layout, Properties, Required, Resolved, VisitEntry, check_required};
 pub use index::listed::ListedOptions;
 pub use index::parse::{key_pattern, stored_key};

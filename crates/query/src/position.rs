@@ -9,6 +9,7 @@
 
 use base::{Error, IndexId, Result};
 use bytes::{BufMut, Bytes};
+use indexing::conditions::Choice;
 use storage::{Direction, KEY_BYTES_MAX};
 
 use crate::series::place::document_key;
@@ -21,6 +22,11 @@ const IN_INDEX: u8 = 2;
 const IN_UNION: u8 = 3;
 const IN_SORT: u8 = 4;
 const IN_INSERTIONS: u8 = 5;
+/// Like `IN_INDEX` and `IN_UNION`, with a [`Choice`] after each index. Only with `Feature::ChosenBounds`.
+const IN_CHOSEN_INDEX: u8 = 6;
+const IN_CHOSEN_UNION: u8 = 7;
+/// In place of the number of a preferred condition.
+const NONE_PREFERRED: u16 = u16::MAX;
 
 /// The position of a read: after all documents that it has returned. Opaque: `encode` and `decode` convert it for other
 /// nodes.
@@ -55,7 +61,7 @@ pub(crate) enum Scanned {
     /// The documents of a capped collection in the order of their insertion.
     Insertions,
     Index(UsedIndex),
-    /// One index for each branch of an `$or`. `or` is the number of this `$or` in the filter.
+    /// The scans for the branches of an `$or`. `or` is the number of this `$or` in the filter.
     Union {
         or: u16,
         indexes: Vec<UsedIndex>,
@@ -68,6 +74,8 @@ pub(crate) struct UsedIndex {
     pub(crate) id: IndexId,
     /// For each field, the path components at which documents had arrays.
     pub(crate) multikey: Vec<Vec<u16>>,
+    /// The conditions that give its bounds. All indexes of a union have a choice, or none has.
+    pub(crate) choice: Option<Choice>,
 }
 
 /// The key at which the last returned document was found.
@@ -133,6 +141,14 @@ impl UsedIndex {
             out.put_u16(length(components.len()));
             components.iter().for_each(|component| out.put_u16(*component));
         }
+        if let Some(Choice { branches, preferred }) = &self.choice {
+            out.put_u16(length(branches.len()));
+            for (or, branch) in branches {
+                out.put_u16(*or);
+                out.put_u16(*branch);
+            }
+            out.put_u16(preferred.unwrap_or(NONE_PREFERRED));
+        }
     }
 }
 
@@ -142,11 +158,12 @@ impl ScanPlace {
             Scanned::Documents => out.push(IN_DOCUMENTS),
             Scanned::Insertions => out.push(IN_INSERTIONS),
             Scanned::Index(index) => {
-                out.push(IN_INDEX);
+                out.push(if index.choice.is_some() { IN_CHOSEN_INDEX } else { IN_INDEX });
                 index.encode(out);
             }
             Scanned::Union { or, indexes } => {
-                out.push(IN_UNION);
+                let is_chosen = indexes.iter().any(|index| index.choice.is_some());
+                out.push(if is_chosen { IN_CHOSEN_UNION } else { IN_UNION });
                 out.put_u16(*or);
                 out.put_u16(length(indexes.len()));
                 indexes.iter().for_each(|index| index.encode(out));
@@ -186,10 +203,10 @@ impl Reader<'_> {
             }
             IN_DOCUMENTS => Scanned::Documents,
             IN_INSERTIONS => Scanned::Insertions,
-            IN_INDEX => Scanned::Index(self.index()?),
-            IN_UNION => {
+            tag @ (IN_INDEX | IN_CHOSEN_INDEX) => Scanned::Index(self.index(tag == IN_CHOSEN_INDEX)?),
+            tag @ (IN_UNION | IN_CHOSEN_UNION) => {
                 let or = self.u16()?;
-                Scanned::Union { or, indexes: self.list(Reader::index)? }
+                Scanned::Union { or, indexes: self.list(|reader| reader.index(tag == IN_CHOSEN_UNION))? }
             }
             _ => return None,
         };
@@ -203,10 +220,16 @@ impl Reader<'_> {
         (usize::from(mark.branch) < branches).then_some(Place::Scan(ScanPlace { scanned, direction, mark }))
     }
 
-    fn index(&mut self) -> Option<UsedIndex> {
+    fn index(&mut self, is_chosen: bool) -> Option<UsedIndex> {
         let id = IndexId(self.u32()?);
         let multikey = self.list(|reader| reader.list(Reader::u16))?;
-        Some(UsedIndex { id, multikey })
+        let choice = if is_chosen { Some(self.choice()?) } else { None };
+        Some(UsedIndex { id, multikey, choice })
+    }
+
+    fn choice(&mut self) -> Option<Choice> {
+        let branches = self.list(|reader| Some((reader.u16()?, reader.u16()?)))?;
+        Some(Choice { branches, preferred: Some(self.u16()?).filter(|number| *number != NONE_PREFERRED) })
     }
 
     /// A count, followed by as many items. Memory is allocated only for items that are there.
@@ -256,10 +279,17 @@ mod tests {
         let index = |id, components: &[u16]| UsedIndex {
             id: IndexId(id),
             multikey: vec![components.to_vec(), vec![]],
+            choice: None,
+        };
+        let chosen = |preferred| UsedIndex {
+            choice: Some(Choice { branches: vec![(0, 2)], preferred }),
+            ..index(1, &[0])
         };
         let scanned = [
             Scanned::Documents,
             Scanned::Insertions,
+            Scanned::Index(chosen(Some(1))),
+            Scanned::Union { or: 0, indexes: vec![chosen(None), chosen(Some(0))] },
             Scanned::Index(index(7, &[0, 2])),
             Scanned::Union { or: 1, indexes: vec![index(3, &[]), index(0, &[1])] },
         ];
@@ -293,7 +323,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..60), kind in 0_u8..7) {
+        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..60), kind in 0_u8..9) {
             let _ = Position::decode(&bytes);
             let likely = [&[VERSION, kind][..], &bytes].concat();
             if let Ok(position) = Position::decode(&likely) {

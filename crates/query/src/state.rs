@@ -13,6 +13,7 @@ use bytes::Bytes;
 use catalog::{CollectionOptions, IndexSpec, IndexState, LogSwitch};
 use document::collation::SORT_KEYS;
 use document::{DocRef, HashRange, ShardKey};
+use indexing::ARRAYS_ANYWHERE;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -206,7 +207,7 @@ pub struct ShardIndex {
     #[serde(alias = "status")]
     pub state: IndexState,
     /// For each field of the key, the components of its path at which a document has had an array, sorted. None is ever
-    /// removed. The planner combines bounds only where no document can have an array.
+    /// removed. The planner combines bounds only where no document can have an array. A wildcard has marks of paths instead.
     pub multikey: Vec<Vec<u16>>,
     /// The version of the sort keys in its entries (`document::collation::SORT_KEYS`). Zero without a collation, and before
     /// the first entry.
@@ -251,6 +252,15 @@ impl ShardIndex {
         self.state != IndexState::Dropping
     }
 
+    /// Whether [`ShardIndex::multikey`] covers an array that a document has in a field.
+    pub(crate) fn knows_array(&self, field: u16, component: u16) -> bool {
+        let field = usize::from(field);
+        let has_marks = || self.spec.key.get(field).is_some_and(|(_, kind)| kind.properties().has_many_paths);
+        self.multikey
+            .get(field)
+            .is_some_and(|met| met.contains(&component) || (met.contains(&ARRAYS_ANYWHERE) && has_marks()))
+    }
+
     /// Whether a document may have several entries.
     pub fn is_multikey(&self) -> bool {
         self.multikey.iter().any(|components| !components.is_empty())
@@ -258,6 +268,19 @@ impl ShardIndex {
 }
 
 impl ShardState {
+    /// Records only that a wildcard has arrays, and not where. `validate` of an earlier release expects that.
+    pub(crate) fn forget_array_marks(&mut self) {
+        for position in 0..self.indexes.len() {
+            let ShardIndex { spec, multikey, .. } = &self.indexes[position];
+            let marked = spec.key.iter().zip(multikey).position(|((_, kind), marks)| {
+                kind.properties().has_many_paths && marks.iter().any(|mark| *mark != ARRAYS_ANYWHERE)
+            });
+            if let Some(field) = marked {
+                Arc::make_mut(&mut self.indexes)[position].multikey[field] = vec![ARRAYS_ANYWHERE];
+            }
+        }
+    }
+
     /// The state of a new shard that owns every hash.
     pub fn new(collection: CollectionId, epoch: Epoch) -> ShardState {
         ShardState {

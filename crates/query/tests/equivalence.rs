@@ -4,18 +4,22 @@
 //! for each index that claims to have its documents. It is then read, continued from positions, counted, and asked for distinct values.
 //! `PSDB_QUERIES` is the number of queries. Each collection has a seed of its own, with which a run can begin (`seed`).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::Code;
+use base::versions::{Feature, SUPPORTED};
 use bson::Document;
 use document::path::Path;
 use document::projection::Projection;
 use document::{Collation, DocBuf, Value};
+use indexing::normal::normalized;
 use query::Failure;
 use query::demand::Demand;
 use query::execute::{Distinct, Progress, ShardRead, Slice};
 use query::plan::{Access, plan};
+use query::position::Position;
 use query::read::{Hint, ReadRequest, ReadSpec};
 
 use crate::generator::Generator;
@@ -62,6 +66,9 @@ impl Collection {
     /// Indexes refuse some documents, and documents some indexes, for example because of parallel arrays.
     fn new(generator: &Generator) -> Collection {
         let (mut shard, mut indexes) = (Shard::new(), generator.indexes());
+        if generator.one_in(6) {
+            shard.cluster_version = Feature::ChosenBounds.since().previous();
+        }
         let backfilled = generator.below(5);
         for number in 0..generator.collection_size() {
             if number == backfilled {
@@ -81,6 +88,7 @@ impl Collection {
 
 struct Query<'c> {
     shard: &'c Shard,
+    documents: &'c [DocBuf],
     text: String,
     request: ReadRequest,
     projection: Option<Projection>,
@@ -113,7 +121,8 @@ impl<'c> Query<'c> {
             shard.state().indexes.iter().find_map(|index| index.spec.options.text.clone());
         let projection = read.parse_projection(&variables).expect("valid");
         let request = read.parse(context().with_variables(variables)).ok()?;
-        if let Err(Failure::Error(error)) = plan(shard.state(), &shard.view(), &request)
+        if let Err(Failure::Error(error)) =
+            plan(shard.state(), &shard.view(), &request, shard.cluster_version)
             && request.filter.is_search()
             && matches!(error.code, Code::NO_QUERY_EXECUTION_PLANS | Code::INDEX_NOT_FOUND)
         {
@@ -133,15 +142,19 @@ impl<'c> Query<'c> {
             return None;
         }
         matches.sort_by(|a, b| a.0.cmp(&b.0));
-        Some(Query { shard, text, request, projection, distinct_path: generator.path(), matches })
+        Some(Query { shard, documents, text, request, projection, distinct_path: generator.path(), matches })
     }
 
     fn check(&self) -> Outcome {
+        self.check_normal_form()?;
         let state = self.shard.state();
         let hints = state.indexes.iter().map(|index| Some(Hint::Name(index.spec.name.clone())));
         for hint in hints.filter(|_| self.request.filter.text().is_none()).chain([None]) {
             let request = ReadRequest { hint, ..self.request.clone() };
-            let plan = match (plan(state, &self.shard.view(), &request), &request.hint) {
+            let plan = match (
+                plan(state, &self.shard.view(), &request, self.shard.cluster_version),
+                &request.hint,
+            ) {
                 (Err(Failure::Error(error)), Some(_)) if error.code == Code::NO_QUERY_EXECUTION_PLANS => {
                     continue;
                 }
@@ -164,9 +177,25 @@ impl<'c> Query<'c> {
         Ok(())
     }
 
+    fn check_normal_form(&self) -> Outcome {
+        let ReadRequest { filter, context, .. } = &self.request;
+        let Cow::Owned(normal) = normalized(filter.root(), filter.collation()) else { return Ok(()) };
+        let differs = |document: &&DocBuf| {
+            normal.matches(document.as_doc(), context) != filter.matches(document.as_doc(), context)
+        };
+        self.documents
+            .iter()
+            .find(differs)
+            .map_or(Ok(()), |document| Err(format!("{normal:?} differs for {}", shown([document]))))
+    }
+
     fn start(&self, request: &ReadRequest) -> Result<Box<ShardRead>, String> {
         let view = self.shard.view();
-        let plan = plan(self.shard.state(), &view, request).map_err(|failure| format!("{failure:?}"))?;
+        // The version may rise while a cursor is open.
+        let version =
+            if request.after == Position::start() { self.shard.cluster_version } else { SUPPORTED.max };
+        let plan =
+            plan(self.shard.state(), &view, request, version).map_err(|failure| format!("{failure:?}"))?;
         let output = if request.demand == Demand::Number { counted() } else { ranked() };
         Ok(ShardRead::new(plan, Box::new(request.clone()), output, view))
     }

@@ -281,6 +281,24 @@ impl Generator {
         })
     }
 
+    /// Simple conditions in and around nested `$or`s, so that each branch often has an index.
+    fn alternatives(&self, depth: usize) -> String {
+        let condition = || match self.below(4) {
+            0 => self.on_elements(self.path()),
+            _ => format!("{}: {{{}: {}}}", self.path(), self.word("$eq $eq $gte $lte $ne"), self.leaf()),
+        };
+        let around = self.list(1, 2, || format!("{{{}}}", condition()));
+        if depth == 0 || self.one_in(4) {
+            return format!("{{$and: [{around}]}}");
+        }
+        let branches = self.list(2, 3, || self.alternatives(depth - 1));
+        if self.one_in(2) {
+            format!("{{$or: [{branches}]}}")
+        } else {
+            format!("{{$and: [{around}], $or: [{branches}]}}")
+        }
+    }
+
     fn search(&self, kind: &str) -> String {
         let (point, size) = (self.point(), 1 + self.below(3));
         let polygon = format!(
@@ -304,6 +322,7 @@ impl Generator {
             (Some(kind), 0) => format!("{{{}}}", self.search(kind)),
             (Some(kind), 1..3) => format!("{{{}, {}}}", self.search(kind), self.conditions(1)),
             (Some(kind), 3) => format!("{{$or: [{{{}}}, {{{}}}]}}", self.search(kind), self.conditions(0)),
+            (_, 4) => self.alternatives(2),
             _ => format!("{{{}}}", self.conditions(2)),
         }
     }

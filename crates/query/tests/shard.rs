@@ -253,7 +253,7 @@ impl Shard {
 
     pub(crate) fn plan(&self, filter: &Arc<Filter>, options: &Options) -> base::Result<Plan> {
         let request = Shard::request(Arc::clone(filter), options)?;
-        match plan(self.state(), &self.view(), &request) {
+        match plan(self.state(), &self.view(), &request, self.cluster_version) {
             Ok(plan) => Ok(plan),
             Err(query::Failure::Error(error)) => Err(error),
             Err(query::Failure::Fault(fault)) => panic!("{fault}"),

@@ -260,7 +260,10 @@ impl Evaluator {
         if is_logged {
             self.log(reader)?.add(cx, events, &mut batch);
         }
-        if let Some(state) = new_state {
+        if let Some(mut state) = new_state {
+            if !cx.cluster_version.has(base::versions::Feature::ChosenBounds) {
+                state.forget_array_marks();
+            }
             // The steps of an entry share one record, which lists all open transactions.
             let is_shared = matches!(command, ShardCommand::Transaction(_))
                 && !batch.is_empty()

@@ -64,7 +64,7 @@ impl Staged {
     /// Records where a document has arrays in an index.
     pub(super) fn met_arrays(&mut self, index: &ShardIndex, arrays: &[(u16, u16)]) {
         for &(field, component) in arrays {
-            if !index.multikey.get(usize::from(field)).is_some_and(|met| met.contains(&component)) {
+            if !index.knows_array(field, component) {
                 self.novelties.push((index.spec.id, Novelty::Array { field, component }));
             }
         }

@@ -218,8 +218,7 @@ pub(crate) fn is_covered(plan: &Plan, request: &ReadRequest) -> bool {
     if plan.series.is_some() {
         return false;
     }
-    if matches!(&plan.access, Access::Index(scan) if scan.is_exact && scan.distinct_field.is_none() && !scan.is_on_id())
-    {
+    if plan.access.is_exact() && !plan.access.scans().iter().any(|scan| scan.is_on_id()) {
         if matches!(entry_orders(plan, request)[..], [Some(_)]) {
             return false;
         }

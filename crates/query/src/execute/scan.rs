@@ -242,6 +242,7 @@ impl Scan {
             // Such a plan is only for a filter that asks for nothing but this `_id`.
             Access::Document { .. } => true,
             Access::Index(scan) => self.is_exact && !cx.has_newer_view && scan.is_plain(),
+            Access::Union { .. } => false,
             _ => self.is_exact,
         }
     }
@@ -355,9 +356,8 @@ fn select(
 /// Whether the keys of a scan are exactly those of the read's documents.
 pub(super) fn is_exact(access: &Access, request: &ReadRequest) -> bool {
     let is_exact = match access {
-        Access::Index(scan) => scan.is_exact && scan.distinct_field.is_none(),
         Access::Collection { .. } => matches!(request.filter.root(), Node::True),
-        _ => false,
+        _ => access.is_exact(),
     };
     is_exact && entries_suffice(access, request)
 }

@@ -231,7 +231,7 @@ fn check_entries(
         }
     };
     for &(field, component) in &keys.arrays {
-        if !index.multikey.get(usize::from(field)).is_some_and(|met| met.contains(&component)) {
+        if !index.knows_array(field, component) {
             report.error(format!("index {name} is not marked as multikey for an array in a document"));
         }
     }

@@ -12,7 +12,7 @@ use document::filter::Predicate;
 use document::sort::{SortDirection, SortSpec};
 use indexing::bounds::Bounds;
 use indexing::collation;
-use indexing::conditions::{Condition, Conditions, Group};
+use indexing::conditions::{Choice, Condition, Conditions, Group};
 use indexing::search::Search;
 use indexing::{IndexSpec, Layout, Resolved};
 use storage::{Direction, KeyRange};
@@ -23,6 +23,9 @@ use super::key_ranges::{encoded_ranges, key_ranges};
 use super::{branches, scalar};
 use crate::state::ShardIndex;
 use crate::{encoding, index};
+
+/// The most conditions that are tried in turn for one index.
+const VARIANTS_MAX: usize = 32;
 
 /// A scan of one index.
 #[derive(Clone, Debug)]
@@ -57,9 +60,44 @@ pub struct IndexAccess {
     pub(super) checks: Vec<FieldCheck>,
     /// The regular expressions that are checked for each entry.
     pub(super) patterns: Vec<FieldPattern>,
+    /// The conditions that its bounds come from.
+    pub(super) choice: Option<Choice>,
 }
 
 impl IndexAccess {
+    /// Adds the scans of an index among which only a count can decide, at least one. The conditions on an array may be about different
+    /// elements, and a wildcard stands for different paths, so each of these conditions gives a scan.
+    pub(super) fn add_variants(
+        index: &ShardIndex,
+        conditions: &Conditions<'_>,
+        sort: Option<&SortSpec>,
+        scans: &mut Vec<IndexAccess>,
+    ) {
+        let (spec, first) = (&index.spec, scans.len());
+        scans.push(IndexAccess::new(index, conditions, sort));
+        if conditions.choice.is_none()
+            || conditions.all.len() < 2
+            || (spec.is_plain() && !index.is_multikey())
+        {
+            return;
+        }
+        let has_many_paths = spec.properties().any(|properties| properties.has_many_paths);
+        let competes = |path: &str| match spec.key.iter().position(|(name, _)| name == path) {
+            Some(field) => !arrays_of(index, field).is_empty(),
+            None => has_many_paths && spec.kind().has_path(spec, path),
+        };
+        let rivals = (0..u16::MAX).zip(&conditions.all).filter(|(_, condition)| competes(&condition.path));
+        if rivals.clone().nth(1).is_none() {
+            return;
+        }
+        for (number, _) in rivals.take(VARIANTS_MAX) {
+            let scan = IndexAccess::new(index, &conditions.preferring(Some(number)), sort);
+            if scan.gap.is_none() && scans[first..].iter().all(|other| other.bounds != scan.bounds) {
+                scans.push(scan);
+            }
+        }
+    }
+
     /// The best use of `index` for these conditions and this sort.
     pub(super) fn new(
         index: &ShardIndex,
@@ -88,10 +126,11 @@ impl IndexAccess {
         let checks = field_checks(&fields, kept);
         let (read, own) = (&conditions.collation, index.spec.options.collation());
         let sort = sort.filter(|_| collation::has_same_order(&bounds, read, own));
-        let sorted = sort.and_then(|sort| sort_direction(scanned, &bounds, 0, sort));
+        let sorts_arrays = is_plain && conditions.choice.is_some();
+        let sorted = sort.and_then(|sort| sort_direction(scanned, &bounds, 0, sort, sorts_arrays));
         let in_ranges = bounds.iter().take(kept).take_while(|bounds| bounds.are_points()).count();
         let by_range = sort.filter(|_| sorted.is_none() && is_plain && index.spec.id != IndexId(0));
-        let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort));
+        let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort, false));
         let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
         let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
         let mut access = IndexAccess {
@@ -107,6 +146,7 @@ impl IndexAccess {
             patterns,
             gap,
             search: None,
+            choice: conditions.choice.clone(),
             checks,
             bounds,
             on_path,
@@ -115,6 +155,17 @@ impl IndexAccess {
             branches::narrow(&mut access, conditions, kept);
         }
         if index.has_cut_keys { access.with_cut_keys() } else { access }
+    }
+
+    /// The same scan without the keys that no branch of an `$or` allows. An ordered scan is narrowed like this from the start.
+    pub(super) fn within_branches(mut self, conditions: &Conditions<'_>) -> IndexAccess {
+        if !conditions.ors.is_empty() && self.is_plain() && !(self.provides_sort || self.orders_ranges) {
+            let fields: Vec<_> =
+                self.index.spec.key.iter().map(|(_, kind)| kind.direction()).zip(&self.bounds).collect();
+            let (_, kept) = key_ranges(Vec::new(), &fields);
+            branches::narrow(&mut self, conditions, kept);
+        }
+        self
     }
 
     /// The same scan with other bounds of one field.
@@ -164,6 +215,12 @@ impl IndexAccess {
     /// Whether the scan is limited to a part of the index.
     pub fn is_bounded(&self) -> bool {
         self.bounds.first().is_some_and(|bounds| !bounds.is_full())
+    }
+
+    /// Whether the index has only some documents, so that it may help even without bounds.
+    pub(super) fn leaves_out(&self) -> bool {
+        let options = &self.index.spec.options;
+        self.index.spec.is_plain() && (options.sparse || options.partial_filter.is_some())
     }
 
     /// Whether the scan misses no document, and reads only a part of the index or provides the sort.
@@ -316,13 +373,14 @@ pub(super) fn is_scalar(index: &ShardIndex, field: usize) -> bool {
 }
 
 /// The conditions, and those around their `$or` if they can narrow a scan of the index. With arrays, these would change the entry
-/// at which a scan finds a document, and so the meaning of a position.
+/// at which a scan finds a document, and so the meaning of a position. With a [`Choice`], a branch includes them already.
 fn with_outer<'c, 'f>(
     index: &ShardIndex,
     conditions: &'c Conditions<'f>,
 ) -> impl Iterator<Item = &'c Conditions<'f>> + Clone {
     let narrows = |_: &&Conditions<'_>| {
-        index.spec.is_plain()
+        conditions.choice.is_none()
+            && index.spec.is_plain()
             && !index.is_multikey()
             && index.spec.key.iter().any(|(path, _)| conditions.mention(path))
     };
@@ -357,14 +415,14 @@ fn is_wide(index: &ShardIndex, conditions: &Conditions<'_>, bounds: &[Bounds]) -
         let narrows = |condition: &Condition<'_>| {
             condition.path == *path
                 && !scalar::is_wide(condition.predicate)
-                && !matches!(condition.predicate, Predicate::Exists(true))
+                && !matches!(
+                    condition.predicate,
+                    Predicate::Exists(true) | Predicate::Size(_) | Predicate::Mod(_) | Predicate::Bits { .. }
+                )
         };
         known.all.iter().any(narrows) || known.ranges.iter().any(|(other, _)| other == path)
     };
-    match first.is_full() {
-        true => !bounds.iter().all(Bounds::is_full),
-        false => !with_outer(index, conditions).any(is_narrowed),
-    }
+    first.is_full() || !with_outer(index, conditions).any(is_narrowed)
 }
 
 /// The regular expressions on those fields of a plain index whose entries have the text.
@@ -398,10 +456,16 @@ fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool
         }
         let on_field: Vec<&Condition<'_>> =
             conditions.all.iter().filter(|condition| condition.path == *path).collect();
+        let (read, own) = (&conditions.collation, index.spec.options.collation());
+        let has_more_bounds =
+            conditions.choice.is_some() && !has_all_combinations && !path.split('.').any(index::is_position);
+        let has_nulls = is_plain && !index.spec.options.sparse;
         let bounds_of = |predicate: &Predicate| {
-            collation::bounds(predicate, &conditions.collation, index.spec.options.collation())
+            let more = has_more_bounds.then(|| scalar::with_arrays(predicate, read, own)).flatten();
+            more.filter(|bounds| has_nulls || !bounds.include(&Bson::Null))
+                .or_else(|| collation::bounds(predicate, read, own))
         };
-        let best = alternatives(arrays_of(index, field), &on_field, &bounds_of)
+        let best = alternatives(arrays_of(index, field), &on_field, conditions.preferred(), &bounds_of)
             .into_iter()
             .filter(|(group, _)| {
                 has_all_combinations
@@ -430,24 +494,33 @@ fn may_lack_nulls(index: &ShardIndex, field: usize, path: &str) -> bool {
 }
 
 /// The possible bounds of a field. Bounds from conditions of one group are intersected where no array prevents it, and
-/// otherwise are alternatives.
-fn alternatives(
+/// otherwise are alternatives. If one of these is from the preferred condition, it is the only one.
+fn alternatives<'f>(
     arrays: &[u16],
-    conditions: &[&Condition<'_>],
+    conditions: &[&Condition<'f>],
+    preferred: Option<&Condition<'f>>,
     bounds_of: &dyn Fn(&Predicate) -> Option<Bounds>,
 ) -> Vec<(Group, Bounds)> {
     let mut found: Vec<(Group, Bounds)> = Vec::new();
+    let mut only = None;
     for condition in conditions {
         let Some(bounds) = bounds_of(condition.predicate) else { continue };
         let group = condition.group;
         let same = |other: &Group| arrays.is_empty() || *other == group;
         let combines = arrays.iter().all(|&component| usize::from(component) < group.fixed_components);
-        match found.iter_mut().find(|(other, _)| combines && same(other)) {
+        let position = found.iter().position(|(other, _)| combines && same(other)).unwrap_or(found.len());
+        match found.get_mut(position) {
             Some((_, earlier)) => *earlier = earlier.intersect(&bounds),
             None => found.push((group, bounds)),
         }
+        if preferred.is_some_and(|preferred| std::ptr::eq(preferred, *condition)) {
+            only = Some(position);
+        }
     }
-    found
+    match only {
+        Some(position) => vec![found.swap_remove(position)],
+        None => found,
+    }
 }
 
 /// Whether a field can have bounds from `group` in addition to the bounds of an earlier field. If the paths of both
@@ -484,26 +557,39 @@ fn is_exact(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool) -> 
             _ => collation::are_exact(predicate, read, own),
         })
     };
+    let is_in_array = |condition: &&Condition<'_>| {
+        let field = index.spec.key.iter().position(|(name, _)| *name == condition.path);
+        !is_plain || field.is_some_and(|field| !arrays_of(index, field).is_empty())
+    };
     !conditions.opaque
-        && (!index.is_multikey() || conditions.all.len() <= 1)
-        && conditions.all.iter().all(is_indexed)
+        && conditions.ors.is_empty()
+        && (!index.is_multikey() || conditions.all.iter().filter(is_in_array).count() <= 1)
+        && conditions
+            .all
+            .iter()
+            .all(|condition| is_indexed(condition) || coverage::guarantees(index, condition, read))
 }
 
 /// The direction in which the scan returns documents in the order of the sort. `None` if there is none. The first
-/// `constant` fields count as having a single value.
+/// `constant` fields count as having a single value. With `sorts_arrays`, a whole field with arrays provides its order: the scan meets
+/// a document first at its least or greatest element, which is its sort key.
 fn sort_direction(
     index: &ShardIndex,
     bounds: &[Bounds],
     constant: usize,
     sort: &SortSpec,
+    sorts_arrays: bool,
 ) -> Option<Direction> {
+    let sorts_arrays = sorts_arrays && index.multikey.iter().filter(|arrays| !arrays.is_empty()).count() == 1;
     let mut wanted = sort.keys.iter().map(|(path, direction)| (path.to_string(), *direction)).peekable();
     let mut scan: Option<Direction> = None;
     for (field, ((path, order), bounds)) in index.spec.key.iter().zip(bounds).enumerate() {
         let fixed = field < constant || matches!(&bounds.0[..], [only] if only.is_point());
         let Some((sort_path, sort_order)) = wanted.peek() else { break };
         let is_ordered = order.is_by_value() || (fixed && !order.properties().has_parts);
-        if sort_path == path && arrays_of(index, field).is_empty() && is_ordered {
+        let has_sort_keys = arrays_of(index, field).is_empty()
+            || (sorts_arrays && bounds.is_full() && !path.split('.').any(index::is_position));
+        if sort_path == path && has_sort_keys && is_ordered {
             if !fixed {
                 let needed =
                     if order.direction() == *sort_order { Direction::Forward } else { Direction::Reverse };

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use base::{Code, Error, IndexId};
-use document::filter::Filter;
 use document::sort::SortSpec;
 use indexing::conditions::Conditions;
+use indexing::normal::normalized;
 use storage::Direction;
 
+use super::cost::Goal;
 use super::{Access, IndexAccess, Plan, by_id, id_index, is_readable, without_empty};
 use crate::Failure;
 use crate::position::{Mark, Place, Position, ScanPlace, Scanned, UsedIndex};
@@ -19,28 +20,32 @@ use crate::state::{ShardIndex, ShardState};
 
 /// The plan that continues after `place`. Fails with `QueryPlanKilled` (175) if one of its indexes does not exist or is
 /// not ready here, and with `BadValue` if the position belongs to another filter or sort.
-pub(super) fn plan(
-    state: &ShardState,
-    filter: &Filter,
-    sort: Option<&SortSpec>,
-    place: &ScanPlace,
-) -> Result<Plan, Failure> {
+pub(super) fn plan(goal: Goal<'_>, place: &ScanPlace) -> Result<Plan, Failure> {
+    let Goal { state, request, sort, .. } = goal;
+    let is_chosen = match &place.scanned {
+        Scanned::Index(used) => used.choice.is_some(),
+        Scanned::Union { indexes, .. } => indexes.iter().any(|used| used.choice.is_some()),
+        Scanned::Documents | Scanned::Insertions => goal.normalized.is_some(),
+    };
+    // The cluster's version may have risen since the position was made, or this node may not know yet that it has.
+    let root = is_chosen.then(|| normalized(request.filter.root(), request.collation()));
+    let goal = Goal { normalized: root.as_deref(), ..goal };
     let access = match &place.scanned {
-        Scanned::Documents => documents(state, filter, sort, place.direction)?,
+        Scanned::Documents => documents(goal, place.direction)?,
         // Whether the documents have their places is a property of the collection, which all of its shards share.
         Scanned::Insertions if sort.is_none() => {
             Access::Collection { direction: place.direction, by_insertion: true }
         }
         Scanned::Insertions => return Err(foreign()),
         Scanned::Index(used) => {
-            let access = index_access(state, used, &Conditions::of(filter), sort)?;
+            let access = index_access(state, used, &goal.conditions(), sort)?;
             let is_same = access.direction == place.direction && access.provides_sort == sort.is_some();
             if !is_same {
                 return Err(if access.index.has_cut_keys { gone() } else { foreign() });
             }
             without_empty(Access::of_index(access))
         }
-        Scanned::Union { or, indexes } if sort.is_none() => union(state, filter, *or, indexes)?,
+        Scanned::Union { or, indexes } if sort.is_none() => union(state, &goal.conditions(), *or, indexes)?,
         Scanned::Union { .. } => return Err(foreign()),
     };
     Ok(Plan::of(access, false))
@@ -48,16 +53,12 @@ pub(super) fn plan(
 
 /// The access path for a position in a scan of documents. All such scans have the same order, so the new one may have
 /// other bounds.
-fn documents(
-    state: &ShardState,
-    filter: &Filter,
-    sort: Option<&SortSpec>,
-    direction: Direction,
-) -> Result<Access, Failure> {
-    if let Some(access) = by_id(filter).filter(|_| state.options.time_series.is_none()) {
+fn documents(goal: Goal<'_>, direction: Direction) -> Result<Access, Failure> {
+    let Goal { state, request, sort, .. } = goal;
+    if let Some(access) = by_id(&request.filter).filter(|_| state.options.time_series.is_none()) {
         return Ok(access);
     }
-    let mut access = IndexAccess::new(id_index(state), &Conditions::of(filter), sort);
+    let mut access = IndexAccess::new(id_index(state), &goal.conditions(), sort);
     if sort.is_some() && !(access.provides_sort && access.direction == direction) {
         return Err(foreign());
     }
@@ -68,14 +69,36 @@ fn documents(
     }
 }
 
-fn union(state: &ShardState, filter: &Filter, or: u16, indexes: &[UsedIndex]) -> Result<Access, Failure> {
-    let conditions = Conditions::of(filter);
-    let branches = conditions.ors.get(usize::from(or)).filter(|branches| branches.len() == indexes.len());
-    let pairs = branches.ok_or_else(foreign)?.iter().zip(indexes);
-    let accesses = pairs.map(|(branch, used)| {
-        index_access(state, used, &Conditions::of_branch(branch, &conditions), None).map(Arc::new)
+fn union(
+    state: &ShardState,
+    conditions: &Conditions<'_>,
+    or: u16,
+    indexes: &[UsedIndex],
+) -> Result<Access, Failure> {
+    let branches = conditions.ors.get(usize::from(or)).ok_or_else(foreign)?;
+    if conditions.choice.is_none() && branches.len() != indexes.len() {
+        return Err(foreign());
+    }
+    let accesses = (0..=u16::MAX).zip(indexes).map(|(branch, used)| match &used.choice {
+        Some(choice) => in_branch(state, used, conditions, &choice.branches),
+        None => in_branch(state, used, conditions, &[(or, branch)]),
     });
     Ok(Access::Union { or, accesses: accesses.collect::<Result<_, Failure>>()? })
+}
+
+/// The scan for the branch to which these numbers of `$or`s and branches lead.
+fn in_branch(
+    state: &ShardState,
+    used: &UsedIndex,
+    conditions: &Conditions<'_>,
+    branches: &[(u16, u16)],
+) -> Result<Arc<IndexAccess>, Failure> {
+    match branches {
+        [] => index_access(state, used, conditions, None).map(Arc::new),
+        [(or, branch), rest @ ..] => {
+            in_branch(state, used, &conditions.branch(*or, *branch).ok_or_else(foreign)?, rest)
+        }
+    }
 }
 
 /// The scan of an index, with the arrays that the position knows.
@@ -95,7 +118,8 @@ fn index_access(
     }
     let (repeats, has_new_arrays) = (current.is_multikey(), current.multikey != used.multikey);
     let known = ShardIndex { multikey: used.multikey.clone(), ..current };
-    let mut access = IndexAccess::new(&known, conditions, sort);
+    let preferred = used.choice.as_ref().and_then(|choice| choice.preferred);
+    let mut access = IndexAccess::new(&known, &conditions.preferring(preferred), sort);
     // A document that has changed since may have more entries than the earlier plan expected.
     access.repeats |= repeats;
     access.is_exact &= !has_new_arrays;
@@ -135,6 +159,10 @@ impl Position {
 
 impl UsedIndex {
     fn of(access: &IndexAccess) -> UsedIndex {
-        UsedIndex { id: access.index.spec.id, multikey: access.index.multikey.clone() }
+        UsedIndex {
+            id: access.index.spec.id,
+            multikey: access.index.multikey.clone(),
+            choice: access.choice.clone(),
+        }
     }
 }

@@ -14,16 +14,17 @@ use storage::{Direction, View};
 use super::access::by_shape;
 use super::equivalent::Related;
 use super::estimate::{self, Follower, Probe};
+use super::unions::Unions;
 use super::{Access, IndexAccess, Plan, Skipped, collection_scan, finish, without_empty};
 use crate::demand::Demand;
 use crate::failure::Failure;
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
-/// The most branches of an `$or` for which a plan has index scans: a position counts them in 16 bits.
-pub(super) const UNION_BRANCHES_MAX: usize = u16::MAX as usize;
 /// The number of documents that a collection scan reads in the time of one fetch.
 const SCANNED_PER_FETCH: u64 = 4;
+/// The number of entries that a count passes in the time of one fetch.
+const COUNTED_PER_FETCH: f64 = 8.0;
 /// The cost of sorting `n` documents, in fetches, divided by `n * log2(n)`.
 const SORT_COST: f64 = 0.1;
 /// A shard with fewer documents is read quickly with any plan.
@@ -41,17 +42,51 @@ pub(super) struct Goal<'a> {
     pub(super) request: &'a ReadRequest,
     pub(super) sort: Option<&'a SortSpec>,
     pub(super) limit: Option<u64>,
+    /// The normal form of the filter, if the planner may choose the conditions of a scan (`Feature::ChosenBounds`).
+    pub(super) normalized: Option<&'a Node>,
 }
 
-impl Goal<'_> {
+impl<'a> Goal<'a> {
+    /// The conditions of its filter.
+    pub(super) fn conditions(&self) -> Conditions<'a> {
+        match self.normalized {
+            Some(root) => Conditions::of_normalized(root, self.request.collation()),
+            None => Conditions::of(&self.request.filter),
+        }
+    }
+
+    /// The cheapest scan of a hinted index.
+    pub(super) fn best_scan(
+        &self,
+        index: &ShardIndex,
+        conditions: &Conditions<'_>,
+    ) -> Result<IndexAccess, Failure> {
+        let mut scans = Vec::with_capacity(1);
+        IndexAccess::add_variants(index, conditions, self.sort, &mut scans);
+        let best = match scans.len() {
+            1 => 0,
+            _ => self.best_by_index(&Vec::from_iter(scans.iter().cloned().map(Access::of_index)))?,
+        };
+        Ok(scans.swap_remove(best).within_branches(conditions))
+    }
+
+    /// The position of the cheapest of these paths, where a collection scan is no alternative.
+    pub(super) fn best_by_index(&self, paths: &[Access]) -> Result<usize, Failure> {
+        self.best_of(paths, estimate::documents_roughly(self.view)?)
+    }
+
     /// The cheapest plan with these indexes.
     pub(super) fn cheapest(&self, indexes: &[&ShardIndex]) -> Result<Plan, Failure> {
-        let conditions = Conditions::of(&self.request.filter);
+        let conditions = self.conditions();
         let Related { distinct, equivalent } = Related::among(indexes, &conditions, self.sort);
-        let complete = distinct.into_iter().map(|index| IndexAccess::new(index, &conditions, self.sort));
-        let mut accesses: Vec<IndexAccess> = complete.filter(|access| access.gap.is_none()).collect();
+        let mut accesses = Vec::with_capacity(distinct.len());
+        for index in distinct {
+            IndexAccess::add_variants(index, &conditions, self.sort, &mut accesses);
+        }
+        accesses.retain(|access| access.gap.is_none());
         let has_bounds = accesses.iter().any(IndexAccess::is_bounded);
-        accesses.retain(|access| access.is_useful() || (!has_bounds && access.can_jump()));
+        accesses
+            .retain(|access| access.is_useful() || access.leaves_out() || (!has_bounds && access.can_jump()));
         accesses.sort_by(by_shape);
         let is_rival = |id| accesses.iter().any(|access| access.index.spec.id == id);
         let skipped: Vec<_> =
@@ -80,13 +115,15 @@ impl Goal<'_> {
         let mut paths: Vec<Access> = accesses.into_iter().map(Access::of_index).collect();
         // With a limit, the executor stops an ordered scan as soon as its other documents are too far behind.
         let partial = self.sort.filter(|_| self.limit.is_some());
-        for (or, branches) in (0..).zip(&conditions.ors) {
-            self.request.context.steps.check()?;
-            let union = union_of(indexes, branches, conditions, partial);
-            let union = union.filter(|scans| !paths.iter().any(|path| supersedes(path, scans)));
-            paths.extend(union.map(|accesses| Access::Union { or, accesses }));
+        let unions = Unions { indexes, sort: partial, goal: Some(*self) };
+        for or in (0..u16::MAX).take(conditions.ors.len()) {
+            let union = unions.of(or, conditions)?;
+            let union = union.filter(|union| !paths.iter().any(|path| supersedes(path, union.scans())));
+            paths.extend(union);
         }
-        if paths.is_empty() {
+        let is_whole =
+            |path: &Access| matches!(path, Access::Index(scan) if !scan.is_useful() && !scan.can_jump());
+        if paths.len() < 2 && paths.iter().all(is_whole) {
             return self.without_bounds(indexes, conditions);
         }
         self.measured(paths)
@@ -125,28 +162,46 @@ impl Goal<'_> {
 
     /// The cheapest of these paths, or a collection scan if they are all wide.
     fn measured(&self, mut paths: Vec<Access>) -> Result<Plan, Failure> {
-        let is_wide = |path: &Access| path.scans().iter().any(|scan| scan.is_wide) && !path.provides_sort();
+        let is_wide = |path: &Access| self.is_wide(path);
         if paths.len() == 1 && !paths.iter().any(is_wide) {
             return Ok(self.plan_with(0, paths));
         }
         let documents = estimate::documents_roughly(self.view)?;
         if documents < FEW_DOCUMENTS {
-            paths.retain(|path| path.provides_sort() || path.scans().iter().all(|scan| scan.is_bounded()));
+            paths.retain(|path| {
+                path.provides_sort() || path.scans().iter().all(|scan| scan.is_bounded() || scan.leaves_out())
+            });
         }
         if paths.is_empty() || (documents >= FEW_DOCUMENTS && paths.iter().all(is_wide)) {
             paths.insert(0, collection_scan(self.state, Direction::Forward));
         }
-        let estimates = self.estimates(&paths, documents)?;
+        Ok(self.plan_with(self.best_of(&paths, documents)?, paths))
+    }
+
+    /// Whether a path probably fetches most documents, without saving a sort.
+    fn is_wide(&self, path: &Access) -> bool {
+        path.scans().iter().any(|scan| scan.is_wide) && !path.provides_sort() && !self.only_counts(path)
+    }
+
+    /// Whether the read needs only the number of a path's entries.
+    fn only_counts(&self, path: &Access) -> bool {
+        self.request.demand == Demand::Number
+            && path.is_exact()
+            && path.scans().iter().all(|scan| !scan.is_on_id() && (scan.is_bounded() || scan.leaves_out()))
+    }
+
+    /// The position of the cheapest path.
+    fn best_of(&self, paths: &[Access], documents: u64) -> Result<usize, Failure> {
+        let estimates = self.estimates(paths, documents)?;
         // A guess does not justify a wide path, nor one that looks worse than another.
         let is_fit = |(path, (_, is_counted)): &(&Access, &(f64, bool))| {
-            *is_counted || !(is_wide(path) || self.is_dominated(path, &paths))
+            *is_counted || !(self.is_wide(path) || self.is_dominated(path, paths))
         };
         let fewest = estimates.iter().map(|(fetches, _)| *fetches).fold(f64::INFINITY, f64::min);
         let costs = (0..).zip(paths.iter().zip(&estimates)).filter(|(_, pair)| is_fit(pair));
         let costs =
             costs.map(|(position, (path, (fetches, _)))| (position, self.cost(path, *fetches, fewest)));
-        let best = costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position);
-        Ok(self.plan_with(best, paths))
+        Ok(costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position))
     }
 
     /// Whether another path returns a page in its order, and has bounds on more fields, or on as many while this one must sort. The
@@ -167,7 +222,7 @@ impl Goal<'_> {
     fn estimates(&self, paths: &[Access], documents: u64) -> Result<Vec<(f64, bool)>, Failure> {
         let probe = |path| match path {
             &Access::Collection { .. } => Probe::known(self.view, documents / SCANNED_PER_FETCH),
-            Access::Index(scan) if !scan.is_bounded() && scan.checks.is_empty() => {
+            Access::Index(scan) if !scan.is_bounded() && !scan.leaves_out() && scan.checks.is_empty() => {
                 Probe::known(self.view, documents)
             }
             path => Probe::new(self.view, path.scans()),
@@ -200,6 +255,9 @@ impl Goal<'_> {
 
     /// The cost of a path that fetches this many documents, if the most selective one fetches `fewest`.
     fn cost(&self, path: &Access, fetches: f64, fewest: f64) -> f64 {
+        if self.limit.is_none() && self.only_counts(path) {
+            return fetches / COUNTED_PER_FETCH;
+        }
         let is_ordered = path.provides_sort() || self.sort.is_none();
         // With a limit, an ordered scan ends early. The more of its documents match, the earlier it ends.
         let until_limit = |limit: u64| limit as f64 * fetches / fewest.max(1.0);
@@ -214,7 +272,10 @@ impl Goal<'_> {
     fn plan_with(&self, position: usize, mut paths: Vec<Access>) -> Plan {
         let chosen = paths.remove(position);
         let sort_needed = self.sort.is_some() && !chosen.provides_sort();
-        let has_rival = paths.iter().flat_map(Access::scans).any(|scan| scan.is_bounded() || scan.can_jump());
+        let has_rival = paths
+            .iter()
+            .flat_map(Access::scans)
+            .any(|scan| scan.is_bounded() || scan.can_jump() || scan.leaves_out());
         let ends_early = !sort_needed && self.limit.is_some_and(|limit| limit <= TENTATIVE_LIMIT_MAX);
         Plan {
             access: without_empty(chosen),
@@ -246,30 +307,4 @@ fn ordered_parts(path: &Access) -> Option<usize> {
         false => scan.orders_ranges.then_some(scan.ranges.len()),
     };
     path.scans().iter().map(parts).sum::<Option<usize>>().filter(|parts| *parts > 0)
-}
-
-/// An index scan for each branch of an `$or`. `None` if a branch has none.
-///
-/// With `sort`, a scan is preferred that provides this order if another one has as many single values.
-pub(super) fn union_of(
-    indexes: &[&ShardIndex],
-    branches: &[Node],
-    outer: &Conditions<'_>,
-    sort: Option<&SortSpec>,
-) -> Option<Vec<Arc<IndexAccess>>> {
-    if branches.len() > UNION_BRANCHES_MAX {
-        return None;
-    }
-    let best = |branch: &Node| {
-        let conditions = Conditions::of_branch(branch, outer);
-        let related = Related::among(indexes, &conditions, sort).distinct.into_iter();
-        let accesses = related.map(|index| IndexAccess::new(index, &conditions, sort));
-        let complete = accesses.filter(|access| access.gap.is_none() && access.is_bounded());
-        let best = complete.min_by(|a, b| {
-            let by_points = a.is_wide.cmp(&b.is_wide).then(b.point_fields().cmp(&a.point_fields()));
-            by_points.then(b.provides_sort.cmp(&a.provides_sort)).then_with(|| by_shape(a, b))
-        });
-        best.map(Arc::new)
-    };
-    branches.iter().map(best).collect()
 }

@@ -63,6 +63,24 @@ pub(crate) fn implies_partial_filter(options: &IndexOptions, conditions: &Condit
     })
 }
 
+/// Whether a sparse or partial index has only documents that meet a condition, so that nothing need check it.
+pub(super) fn guarantees(index: &ShardIndex, condition: &Condition<'_>, read: &Collation) -> bool {
+    let (options, Condition { path, predicate, .. }) = (&index.spec.options, condition);
+    if let Some(partial) = &options.partial_filter {
+        let required = Conditions::of(partial.filter());
+        return collation::is_same_filter(partial.filter(), read, options.collation())
+            && required.all.iter().any(|known| {
+                // The bounds of an array have its first element, which a path with a position does not see.
+                let is_plain =
+                    Bounds::are_exact(known.predicate) || matches!(known.predicate, Predicate::Exists(_));
+                is_plain && known.path == *path && entails(path, known.predicate, predicate, read)
+            });
+    }
+    options.sparse
+        && matches!(predicate, Predicate::Exists(true))
+        && matches!(&index.spec.key[..], [(only, kind)] if only == path && kind.is_plain() && !path.contains('.'))
+}
+
 /// Whether each document that meets the conditions has an entry within the bounds that a sparse index keeps, because at
 /// least one field is not absent.
 fn has_a_field(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions<'_>) -> bool {

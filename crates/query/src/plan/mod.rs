@@ -23,11 +23,13 @@ mod search;
 mod series;
 mod shortcut;
 mod suggestion;
+mod unions;
 mod unusable;
 mod widening;
 
 use std::sync::{Arc, LazyLock};
 
+use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, IndexId};
 use bson::Bson;
 use bytes::Bytes;
@@ -36,6 +38,7 @@ use document::Value;
 use document::filter::{Filter, Node, Predicate};
 use document::sort::SortSpec;
 use indexing::conditions::Conditions;
+use indexing::normal::normalized;
 use storage::{Direction, View};
 
 pub use access::IndexAccess;
@@ -58,7 +61,8 @@ use crate::failure::Failure;
 use crate::position::Place;
 use crate::read::{Hint, IndexRange, ReadRequest};
 use crate::state::{ShardIndex, ShardState};
-use cost::{Goal, union_of};
+use cost::Goal;
+use unions::Unions;
 
 /// The documents themselves, as an index.
 static ID_INDEX: LazyLock<ShardIndex> =
@@ -121,7 +125,7 @@ pub enum Access {
     Union {
         /// The number of the `$or` in the filter that the scans implement.
         or: u16,
-        /// A scan for each branch of the `$or`.
+        /// At least one scan for each branch of the `$or`.
         accesses: Vec<Arc<IndexAccess>>,
     },
     /// Documents that were drawn at random.
@@ -141,7 +145,8 @@ impl Plan {
 
     /// For `explain`: the rejected access paths, and those that are equivalent to one that was considered.
     pub(crate) fn alternatives(&self, request: &ReadRequest) -> Vec<Access> {
-        let conditions = Conditions::of_node(request.filter.root(), request.collation());
+        let root = normalized(request.filter.root(), request.collation());
+        let conditions = Conditions::of_normalized(&root, request.collation());
         let sort = request.sort.as_deref().filter(|sort| !sort.is_empty());
         let skipped = self
             .skipped
@@ -168,6 +173,12 @@ impl Access {
         }
     }
 
+    /// Whether it scans indexes, and the entries that it visits are exactly those of the matching documents.
+    pub(crate) fn is_exact(&self) -> bool {
+        !self.scans().is_empty()
+            && self.scans().iter().all(|scan| scan.is_exact && scan.distinct_field.is_none())
+    }
+
     /// Whether it returns documents in the order of the sort for which it was planned.
     pub fn provides_sort(&self) -> bool {
         matches!(self, Access::Index(access) if access.provides_sort)
@@ -176,15 +187,25 @@ impl Access {
 
 /// Chooses a plan. Fails with `BadValue` if the hint names no index or the position does not belong to this read, and
 /// with `QueryPlanKilled` (175) if the index of the position cannot be read here.
-pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> Result<Plan, Failure> {
+pub fn plan(
+    state: &ShardState,
+    view: &Arc<dyn View>,
+    request: &ReadRequest,
+    version: ClusterVersion,
+) -> Result<Plan, Failure> {
     if request.filter.collation() != request.collation() {
         // The filter that matches everything has no collation of its own.
         let filter = Filter::clone(&request.filter).with_collation(request.collation().clone());
-        return plan(state, view, &ReadRequest { filter: filter.into(), ..request.clone() });
+        return plan(state, view, &ReadRequest { filter: filter.into(), ..request.clone() }, version);
     }
     let sort = request.sort.as_deref().filter(|sort| !sort.is_empty());
     let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
-    let goal = Goal { state, view, request, sort, limit };
+    // A search and the buckets of a time series have plans of their own, which read the filter as it is.
+    let chooses = version.has(Feature::ChosenBounds)
+        && state.options.time_series.is_none()
+        && !request.filter.is_search();
+    let root = chooses.then(|| normalized(request.filter.root(), request.collation()));
+    let goal = Goal { state, view, request, sort, limit, normalized: root.as_deref() };
     if let Some(fields) = state.options.time_series.as_ref().filter(|_| state.has_buckets()) {
         return series::plan(goal, fields);
     }
@@ -198,7 +219,7 @@ pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> 
             let plan = choose(goal)?;
             if plan.sort_needed { Err(continued::foreign()) } else { Ok(plan) }
         }
-        Place::Scan(place) => continued::plan(state, &request.filter, sort, place),
+        Place::Scan(place) => continued::plan(goal, place),
         // An index would return documents with equal sort keys in another order than the position's sort.
         Place::Sort(_) if sort.is_some() => {
             let unsorted = choose(Goal { sort: None, limit: None, ..goal })?;
@@ -209,7 +230,7 @@ pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> 
 }
 
 fn choose(goal: Goal<'_>) -> Result<Plan, Failure> {
-    let Goal { state, request, sort, .. } = goal;
+    let Goal { state, request, .. } = goal;
     if request.index_range != IndexRange::default()
         && !matches!(request.hint, Some(Hint::Name(_) | Hint::Key(_)))
     {
@@ -236,7 +257,10 @@ fn choose(goal: Goal<'_>) -> Result<Plan, Failure> {
         return Ok(plan);
     }
     if let Some(hint) = &request.hint {
-        return hinted(state, request, sort, hint);
+        return hinted(goal, hint);
+    }
+    if matches!(goal.normalized, Some(Node::False)) {
+        return Ok(Plan::of(Access::Nothing, false));
     }
     let indexes = readable(state);
     let plain = goal.cheapest(&indexes)?;
@@ -273,12 +297,8 @@ fn by_id(filter: &Filter) -> Option<Access> {
     Some(Access::Document { key, id: id.clone() })
 }
 
-fn hinted(
-    state: &ShardState,
-    request: &ReadRequest,
-    sort: Option<&SortSpec>,
-    hint: &Hint,
-) -> Result<Plan, Failure> {
+fn hinted(goal: Goal<'_>, hint: &Hint) -> Result<Plan, Failure> {
+    let Goal { state, request, sort, .. } = goal;
     if let Hint::Natural(direction) = hint {
         let access = collection_scan(state, *direction);
         return Ok(Plan::of(access, sort.is_some()));
@@ -303,25 +323,29 @@ fn hinted(
         let access = range::access(index, &request.index_range, sort, request.filter.root())?;
         return Ok(finish(access, sort, Vec::new()));
     }
-    let conditions = Conditions::of(&request.filter);
-    let access = IndexAccess::new(index, &conditions, sort);
+    if matches!(goal.normalized, Some(Node::False)) {
+        return Ok(Plan::of(Access::Nothing, false));
+    }
+    let conditions = goal.conditions();
+    let access = goal.best_scan(index, &conditions)?;
     let unresolved =
         index.spec.properties().find(|properties| properties.has_many_paths && access.on_path.is_none());
     let Some(unresolved) = unresolved else {
         // A hint for a sparse or partial index restricts the read to its documents, as in MongoDB.
         return Ok(finish(access, sort, Vec::new()));
     };
-    let mut ors = (0..).zip(&conditions.ors);
-    let union = ors.find_map(|(or, branches)| Some((or, union_of(&[index], branches, &conditions, None)?)));
-    let Some((or, accesses)) = union else {
-        let message = format!(
-            "error processing query: planner returned error :: caused by :: No query solutions: the hinted \
-                       {} index has no path of the filter",
-            unresolved.name
-        );
-        return Err(Error::new(Code::NO_QUERY_EXECUTION_PLANS, message).into());
-    };
-    Ok(Plan::of(Access::Union { or, accesses }, sort.is_some()))
+    let unions = Unions { indexes: &[index], sort: None, goal: Some(goal) };
+    for or in (0..u16::MAX).take(conditions.ors.len()) {
+        if let Some(union) = unions.of(or, &conditions)? {
+            return Ok(Plan::of(union, sort.is_some()));
+        }
+    }
+    let message = format!(
+        "error processing query: planner returned error :: caused by :: No query solutions: the hinted \
+         {} index has no path of the filter",
+        unresolved.name
+    );
+    Err(Error::new(Code::NO_QUERY_EXECUTION_PLANS, message).into())
 }
 
 fn collection_scan(state: &ShardState, direction: Direction) -> Access {

@@ -33,6 +33,14 @@ pub(super) fn bounds(predicate: &Predicate, read: &Collation, index: &Collation)
     }
 }
 
+/// Those of [`bounds`] that hold in a field with arrays too. They change the entry at which a scan finds a document, so only a scan
+/// with a `Choice` has them.
+pub(super) fn with_arrays(predicate: &Predicate, read: &Collation, index: &Collation) -> Option<Bounds> {
+    // `{a: [1]}` has the entry null for `a.b`, and matches `{"a.b": {$ne: null}}`.
+    let is_negation = matches!(predicate, Predicate::Ne(_) | Predicate::Not(_));
+    bounds(predicate, read, index).filter(|bounds| !is_negation || bounds.include(&Bson::Null))
+}
+
 /// Whether the predicate is equivalent to its bounds.
 pub(super) fn are_exact(predicate: &Predicate, read: &Collation, index: &Collation) -> bool {
     match predicate {

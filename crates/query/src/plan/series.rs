@@ -114,7 +114,8 @@ pub(super) fn plan(goal: Goal<'_>, fields: &TimeSeries) -> Result<Plan, Failure>
 }
 
 /// The plan of a plain collection whose result the read must have, if there is one.
-fn followed(Goal { state, request, sort, .. }: Goal<'_>) -> Result<Option<Plan>, Failure> {
+fn followed(goal: Goal<'_>) -> Result<Option<Plan>, Failure> {
+    let Goal { state, request, sort, .. } = goal;
     let hint = request.hint.as_ref().filter(|hint| !matches!(hint, Hint::Natural(_)));
     let has_range = request.index_range != IndexRange::default();
     if has_range && hint.is_none() {
@@ -123,7 +124,7 @@ fn followed(Goal { state, request, sort, .. }: Goal<'_>) -> Result<Option<Plan>,
     if request.filter.is_search() {
         search::check_required(state, request)?;
     }
-    let by_hint = || hint.map(|hint| hinted(state, request, sort, hint)).transpose();
+    let by_hint = || hint.map(|hint| hinted(goal, hint)).transpose();
     match &request.after.0 {
         Place::Scan(position) if position.mark.key.first() == Some(&TAG_LOOSE) => {
             if sort.is_none() {
@@ -133,7 +134,7 @@ fn followed(Goal { state, request, sort, .. }: Goal<'_>) -> Result<Option<Plan>,
             }
         }
         Place::Scan(_) if has_range => by_hint(),
-        Place::Scan(position) => continued::plan(state, &request.filter, sort, position).map(Some),
+        Place::Scan(position) => continued::plan(goal, position).map(Some),
         Place::Sort(_) if sort.is_none() => Err(continued::foreign()),
         Place::Start | Place::Sort(_) => {
             Ok(by_hint()?.map(|plan| Plan { sort_needed: sort.is_some(), ..plan }))

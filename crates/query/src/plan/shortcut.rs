@@ -52,7 +52,7 @@ impl Goal<'_> {
 
     /// A scan that returns one document for each value at a path.
     fn by_values(&self, path: &str, plain: &Plan, indexes: &[&ShardIndex]) -> Result<Option<Plan>, Failure> {
-        let conditions = Conditions::of(&self.request.filter);
+        let conditions = self.conditions();
         for index in indexes {
             let Some((mut access, field)) = self.grouped(index, path, &conditions) else { continue };
             let is_plain =

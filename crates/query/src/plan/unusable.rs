@@ -3,12 +3,12 @@
 //! Always holds: an index is listed only if it has a field of the filter or of the sort, and the planner cannot use it,
 //! neither for the whole filter nor for a branch of an `$or`. An index that is usable but costs more is not listed.
 
-use document::filter::Node;
 use document::sort::SortSpec;
 use indexing::conditions::Conditions;
+use indexing::normal::normalized;
 
-use super::cost::UNION_BRANCHES_MAX;
-use super::{Gap, IndexAccess, Plan, coverage, readable, ready, union_of};
+use super::unions::{UNION_BRANCHES_MAX, Unions};
+use super::{Gap, IndexAccess, Plan, coverage, readable, ready};
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
@@ -37,23 +37,22 @@ fn uses(plan: &Plan, index: &ShardIndex) -> bool {
 
 /// `None` if the index is usable, or has nothing to do with the read. `indexes` are all that the planner knows.
 fn reason(index: &ShardIndex, request: &ReadRequest, indexes: &[&ShardIndex]) -> Option<&'static str> {
-    let root = request.filter.root();
+    let root = normalized(request.filter.root(), request.collation());
     let sort = request.sort.as_deref().filter(|sort| has_sort_field(index, sort));
-    let whole = Conditions::of_node(root, request.collation());
-    let collated = Conditions::of_node(root, index.spec.options.collation());
-    let of_branch = |branches: &[Node], branch: &Node| {
-        let conditions = Conditions::of_branch(branch, &whole);
-        has_filter_field(index, &conditions).then(|| {
-            obstacle(index, &conditions, &Conditions::of_branch(branch, &collated), None).or_else(|| {
-                let why = if branches.len() > UNION_BRANCHES_MAX { MANY_BRANCHES } else { OTHER_BRANCH };
-                union_of(indexes, branches, &whole, None).is_none().then_some(why)
-            })
-        })
-    };
+    let whole = Conditions::of_normalized(&root, request.collation());
+    let collated = Conditions::of_normalized(&root, index.spec.options.collation());
     // One item for each part of the read that has a field of the index: `None` if the index is usable for it.
     let mut obstacles: Vec<Option<&'static str>> = Vec::new();
-    for branches in &whole.ors {
-        obstacles.extend(branches.iter().filter_map(|branch| of_branch(branches, branch)));
+    let unions = Unions { indexes, sort: None, goal: None };
+    for (or, branches) in (0..u16::MAX).zip(&whole.ors) {
+        let why = if branches.len() > UNION_BRANCHES_MAX { MANY_BRANCHES } else { OTHER_BRANCH };
+        let of_union = (!matches!(unions.of(or, &whole), Ok(Some(_)))).then_some(why);
+        for (number, branch) in (0..u16::MAX).zip(*branches) {
+            if has_filter_field(index, &Conditions::of_branch(branch, &whole)) {
+                let (own, collated) = (whole.branch(or, number)?, collated.branch(or, number)?);
+                obstacles.push(obstacle(index, &own, &collated, None).or(of_union));
+            }
+        }
     }
     if sort.is_some() || has_filter_field(index, &whole) {
         obstacles.push(obstacle(index, &whole, &collated, sort));

@@ -75,9 +75,7 @@ pub fn to_backfill(
 ) -> Result<(Vec<Bytes>, Option<Span>)> {
     let (mut walk, by_source) = (Walk::new(span, Direction::Forward), of(series, index));
     let is_known = |keys: IndexKeys| {
-        let knows = |(field, at): &(u16, u16)| {
-            index.multikey.get(usize::from(*field)).is_some_and(|known| known.contains(at))
-        };
+        let knows = |(field, at): &(u16, u16)| index.knows_array(*field, *at);
         keys.arrays.iter().all(knows) && (index.has_cut_keys || !keys.has_cut)
     };
     let (mut addresses, mut examined) = (Vec::new(), 0);

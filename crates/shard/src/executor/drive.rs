@@ -66,7 +66,7 @@ impl Executor {
         (view, state): &ReadView<ShardState>,
         request: &ReadRequest,
     ) -> Result<Plan> {
-        let plan = self.views.step_of(members, plan(state, view, request))?;
+        let plan = self.views.step_of(members, plan(state, view, request, self.cluster.version()))?;
         // The primaries share a long scan, and its calls do not matter.
         if members.first.source == ReadSource::Leased
             && self.is_large_scan(members, &plan, request, view)?

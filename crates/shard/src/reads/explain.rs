@@ -133,7 +133,8 @@ impl Reader {
         let recorder = (!part.stages.is_empty()).then(|| StepRecorder::new(&self.cluster.clock));
         let (running, unusable) = match shard {
             Some((members, view, state)) => {
-                let plan = self.views.step_of(&members, plan(&state, &view, &request))?;
+                let plan =
+                    self.views.step_of(&members, plan(&state, &view, &request, self.cluster.version()))?;
                 let unusable = unusable_indexes(&state, &request, &plan);
                 let is_counted = request.demand == Demand::Number;
                 let observer = recorder.clone().map(|recorder| recorder as _);

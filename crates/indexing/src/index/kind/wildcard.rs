@@ -29,6 +29,11 @@ const WILDCARD_AS_KIND: Code = Code(7_246_202);
 /// A field beside a wildcard that the `wildcardProjection` does not exclude.
 const NOT_EXCLUDED: Code = Code(7_246_209);
 
+/// In place of the marks of a wildcard's arrays: they may be on any path. Earlier releases record only this.
+pub const ARRAYS_ANYWHERE: u16 = 0;
+/// The number of different marks for the paths of arrays. It limits the state of a shard, however many paths there are.
+const ARRAY_MARKS: u64 = 251;
+
 pub(super) const PROPERTIES: Properties = Properties {
     kind: &Wildcard,
     name: "wildcard",
@@ -133,6 +138,11 @@ impl IndexKind for Wildcard {
     fn has_path(&self, index: &IndexSpec, path: &str) -> bool {
         Ordered.has_path(index, path) || wildcard(index).is_some_and(|(_, scope)| scope.has(path))
     }
+}
+
+/// What a wildcard field records for an array at this path, where other fields record a component. Marks are stored.
+fn array_mark(path: &str) -> u16 {
+    1 + (key::hash(path.as_bytes()) % ARRAY_MARKS) as u16
 }
 
 fn is_wildcard(kind: KeyKind) -> bool {

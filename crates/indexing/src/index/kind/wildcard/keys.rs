@@ -5,11 +5,11 @@
 //! path, unless it is a document with fields, or an array in an array. Those have keys for their parts, or as a whole.
 
 use base::{Code, Error, Result};
-use document::key_values::{Arrays, Others, walk};
+use document::key_values::{Arrays, Others, add_arrays, walk};
 use document::{DocRef, Value};
 use smallvec::SmallVec;
 
-use super::{WildcardScope, is_wildcard, wildcard};
+use super::{WildcardScope, array_mark, is_wildcard, wildcard};
 use crate::index::kind::{Entry, VisitEntry};
 use crate::index::{IndexSpec, KeyKind};
 
@@ -27,17 +27,16 @@ pub(super) fn entries(spec: &IndexSpec, document: DocRef<'_>, visit: &mut VisitE
             return Err(array_beside_wildcard(beside().nth(usize::from(*field)).unwrap_or_default()));
         }
         let (before, after) = others.split_at(position.min(others.len()));
-        let mut visit_leaf = |path: Option<&str>, value: Option<Value<'_>>, in_array: bool| {
+        let mut visit_leaf = |path: Option<&str>, value: Option<Value<'_>>, arrays: &Arrays| {
             let wildcard = [path.map(Value::String), value];
             let values: SmallVec<[Option<Value<'_>>; 4]> =
                 before.iter().copied().chain(wildcard).chain(after.iter().copied()).collect();
-            let arrays = if in_array { SmallVec::from_slice(&[(field, 0)]) } else { Arrays::new() };
-            visit(&Entry { kinds: &kinds, values: &values, arrays: &arrays, payload: &[] })
+            visit(&Entry { kinds: &kinds, values: &values, arrays, payload: &[] })
         };
-        let mut leaves = Leaves { scope, found: false, visit: &mut visit_leaf };
-        leaves.document("", document, false)?;
+        let mut leaves = Leaves { scope, field, found: false, visit: &mut visit_leaf };
+        leaves.document("", document, &Arrays::new())?;
         // The other fields find every document, even one without a path for the wildcard.
-        if leaves.found || others.is_empty() { Ok(()) } else { visit_leaf(None, None, false) }
+        if leaves.found || others.is_empty() { Ok(()) } else { visit_leaf(None, None, &Arrays::new()) }
     })
 }
 
@@ -56,44 +55,50 @@ fn entry_kinds(spec: &IndexSpec) -> SmallVec<[KeyKind; 4]> {
 /// Finds the paths of a document that are indexed, and their values.
 struct Leaves<'s, 'v> {
     scope: WildcardScope<'s>,
+    /// The position of the wildcard in the key.
+    field: u16,
     /// Whether there was one.
     found: bool,
-    /// Gets a path, its value, and whether there is an array on the path.
+    /// Gets a path, its value, and the marks of the arrays on the path.
     visit: &'v mut Visit<'v>,
 }
 
-type Visit<'v> = dyn FnMut(Option<&str>, Option<Value<'_>>, bool) -> Result<()> + 'v;
+type Visit<'v> = dyn FnMut(Option<&str>, Option<Value<'_>>, &Arrays) -> Result<()> + 'v;
 
 impl Leaves<'_, '_> {
-    fn document(&mut self, prefix: &str, document: DocRef<'_>, in_array: bool) -> Result<()> {
+    fn document(&mut self, prefix: &str, document: DocRef<'_>, arrays: &Arrays) -> Result<()> {
         for (name, value) in document.iter() {
             let path = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") };
             match value {
-                Value::Array(array) if array.is_empty() => self.leaf(&path, Value::Undefined, true)?,
                 Value::Array(array) => {
+                    let mut arrays = arrays.clone();
+                    add_arrays(&mut arrays, &Arrays::from_slice(&[(self.field, array_mark(&path))]));
+                    if array.is_empty() {
+                        self.leaf(&path, Value::Undefined, &arrays)?;
+                    }
                     for element in array.iter() {
-                        self.value(&path, element, true)?;
+                        self.value(&path, element, &arrays)?;
                     }
                 }
-                value => self.value(&path, value, in_array)?,
+                value => self.value(&path, value, arrays)?,
             }
         }
         Ok(())
     }
 
-    fn value(&mut self, path: &str, value: Value<'_>, in_array: bool) -> Result<()> {
+    fn value(&mut self, path: &str, value: Value<'_>, arrays: &Arrays) -> Result<()> {
         match value {
-            Value::Document(document) if !document.is_empty() => self.document(path, document, in_array),
-            value => self.leaf(path, value, in_array),
+            Value::Document(document) if !document.is_empty() => self.document(path, document, arrays),
+            value => self.leaf(path, value, arrays),
         }
     }
 
-    fn leaf(&mut self, path: &str, value: Value<'_>, in_array: bool) -> Result<()> {
+    fn leaf(&mut self, path: &str, value: Value<'_>, arrays: &Arrays) -> Result<()> {
         if !self.scope.has(path) {
             return Ok(());
         }
         self.found = true;
-        (self.visit)(Some(path), Some(value), in_array)
+        (self.visit)(Some(path), Some(value), arrays)
     }
 }
 

@@ -3,12 +3,12 @@
 //! An entry has the path and the value, so a scan for `{a: 5}` visits the entries with the path `a` and the value 5. For
 //! a condition without bounds, such as `$exists`, it visits all entries of the path and of the paths below it. Always
 //! holds: as for other indexes, the bounds contain an entry of every matching document. Which path a scan uses follows
-//! from the filter and the arrays in the index, so that another shard can continue the scan.
+//! from the filter, the `Choice` and the arrays in the index, so that another shard can continue the scan.
 
 use bson::Bson;
 use document::path::Path;
 
-use super::{WildcardScope, wildcard};
+use super::{ARRAYS_ANYWHERE, WildcardScope, array_mark, wildcard};
 use crate::bounds::{Bounds, Interval};
 use crate::conditions::{Conditions, shows_presence};
 use crate::index::kind::{Layout, Resolved};
@@ -29,10 +29,11 @@ pub(super) fn on_best_path(
 ) -> Option<Resolved> {
     let (position, scope) = wildcard(index)?;
     let mut paths: Vec<&str> = conditions.all.iter().map(|condition| condition.path.as_str()).collect();
+    paths.retain(|path| conditions.preferred().is_none_or(|preferred| preferred.path == *path));
     paths.sort_unstable();
     paths.dedup();
     let with_values = paths.iter().filter(|path| scope.has(path) && !has_position(path)).filter_map(|path| {
-        let expanded = expand(index, multikey, position, path);
+        let expanded = expand(index, multikey, position, path, conditions);
         let mut bounds = bounds_of(&expanded);
         *bounds.get_mut(position)? = Bounds::point((*path).into());
         let looseness = bounds.get(position + 1).filter(|values| are_indexed(values))?.looseness();
@@ -50,7 +51,7 @@ pub(super) fn on_best_path(
         // Each document has an entry if the key has other fields.
         let whole = whole.or_else(|| (index.key.len() > 1).then(|| ("$**", Bounds::full())));
         let (path, path_bounds) = whole?;
-        let expanded = expand(index, multikey, position, path);
+        let expanded = expand(index, multikey, position, path, conditions);
         let mut bounds = bounds_of(&expanded);
         *bounds.get_mut(position)? = path_bounds;
         *bounds.get_mut(position + 1)? = Bounds::full();
@@ -59,7 +60,13 @@ pub(super) fn on_best_path(
 }
 
 /// The fields of the entries: the path and the value at `path` instead of the wildcard.
-fn expand(index: &IndexSpec, multikey: &[Vec<u16>], position: usize, path: &str) -> Layout {
+fn expand(
+    index: &IndexSpec,
+    multikey: &[Vec<u16>],
+    position: usize,
+    path: &str,
+    conditions: &Conditions<'_>,
+) -> Layout {
     let mut expanded = Layout { key: index.key.clone(), multikey: multikey.to_vec() };
     if let Some((name, kind)) = expanded.key.get_mut(position) {
         path.clone_into(name);
@@ -67,9 +74,14 @@ fn expand(index: &IndexSpec, multikey: &[Vec<u16>], position: usize, path: &str)
     }
     expanded.key.insert(position, (PATH_FIELD.to_owned(), KeyKind::Ascending));
     if let Some(arrays) = expanded.multikey.get_mut(position).filter(|arrays| !arrays.is_empty()) {
-        // The index only knows that there are arrays, not on which paths.
-        let components = u16::try_from(path.split('.').count()).unwrap_or(u16::MAX);
-        *arrays = (0..components).collect();
+        // The marks have no positions in their paths.
+        let is_unknown =
+            conditions.choice.is_none() || arrays.contains(&ARRAYS_ANYWHERE) || has_position(path);
+        let ends = path.match_indices('.').map(|(end, _)| end).chain([path.len()]);
+        let marked = (0..u16::MAX)
+            .zip(ends)
+            .filter(|(_, end)| is_unknown || arrays.contains(&array_mark(&path[..*end])));
+        *arrays = marked.map(|(component, _)| component).collect();
     }
     expanded.multikey.insert(position, Vec::new());
     expanded
