@@ -20,6 +20,7 @@ use crate::collation::Collation;
 use crate::memory::memory_bytes;
 use crate::metadata::{CurrentMetadata, Metadata};
 use crate::random::Random;
+use crate::script::Scripts;
 use crate::text::TextFields;
 use crate::value::{ArrayRef, DocRef, Value};
 
@@ -251,6 +252,8 @@ pub struct Variables {
     pub text_fields: Option<Arc<TextFields>>,
     /// How strings compare.
     pub collation: Collation,
+    /// Whether the command may have JavaScript, and what runs it.
+    pub scripts: Scripts,
     /// Counts the steps of parsing, and fails if the operation was cancelled.
     pub steps: StepCounter,
     /// Counts what was parsed with these variables. It is released with them.
@@ -269,6 +272,7 @@ impl Default for Variables {
             values,
             collation,
             text_fields: None,
+            scripts: Scripts::Forbidden,
             steps,
             memory,
             folding: Folding::default(),
@@ -316,6 +320,14 @@ impl Variables {
     #[must_use]
     pub fn with_collation(mut self, collation: Collation) -> Variables {
         self.collation = collation;
+        self
+    }
+
+    /// The same variables for a command that may have scripts, or may not.
+    #[must_use]
+    #[inline]
+    pub fn with_scripts(mut self, scripts: Scripts) -> Variables {
+        self.scripts = scripts;
         self
     }
 

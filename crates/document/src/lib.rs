@@ -28,6 +28,7 @@ mod ranking;
 pub mod metadata;
 mod random;
 pub mod text;
+pub mod script;
 pub mod context;
 pub mod batch;
 pub mod sort;

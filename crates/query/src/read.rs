@@ -16,6 +16,7 @@ use document::metadata::{Metadata, MetadataField};
 use document::number::Number;
 use document::pipeline::{NeededFields, fields_of_read};
 use document::projection::Projection;
+use document::script::Scripts;
 use document::sort::SortSpec;
 use document::vector::WantedVector;
 use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables};
@@ -163,11 +164,11 @@ impl ReadSpec {
     /// The values of `let`, parsed, and the collation.
     pub fn parse_variables(&self) -> Variables {
         if self.variables.is_none() && self.collation.is_none() {
-            return Variables::default();
+            return Variables::default().with_scripts(Scripts::Analysed);
         }
         let fields = self.variables.iter().flat_map(|document| document.as_doc().iter());
         let variables: Variables = fields.map(|(name, value)| (name.to_owned(), value.to_bson())).collect();
-        variables.with_collation(self.collation.clone().unwrap_or_default())
+        variables.with_collation(self.collation.clone().unwrap_or_default()).with_scripts(Scripts::Analysed)
     }
 
     /// The parsed filter. Fails with MongoDB's error code if it is invalid.

@@ -46,6 +46,8 @@ pub(crate) struct ConfigFile {
     pub(crate) log_format: Option<LogFormat>,
     /// Turns the change log off for the whole cluster.
     pub(crate) no_change_log: Option<bool>,
+    /// Whether queries may have JavaScript.
+    pub(crate) javascript: Option<bool>,
     /// Whether clients must sign in.
     pub(crate) auth: Option<bool>,
     /// Lets everybody who can reach the addresses read and change all data.

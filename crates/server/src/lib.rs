@@ -32,6 +32,7 @@ mod key_source;
 mod first_user;
 mod config;
 mod options;
+mod scripts;
 
 // The data directory and other files.
 mod files;

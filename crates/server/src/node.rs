@@ -113,6 +113,7 @@ impl Server {
             spill: Some(spill),
             segments: engines.segments.clone(),
         });
+        crate::scripts::host(&router, &ground.settings, ground.memory);
         described.get_or_init(|| Arc::downgrade(&router));
         ground.check_belonging(&router, &place)?;
         engines.begin_compressing(&ground.directory, &host);

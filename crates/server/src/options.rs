@@ -75,6 +75,8 @@ pub struct Options {
     pub audit_log: Option<PathBuf>,
     /// Single sign-on, what is audited, and the length of passwords.
     pub access: AccessOptions,
+    /// Allows JavaScript in queries.
+    pub javascript: bool,
     /// Enables `configureFailPoint`.
     pub test_commands: bool,
     /// The configuration file.
@@ -161,6 +163,8 @@ pub struct Settings {
     pub audit_log: Option<PathBuf>,
     /// Single sign-on, what is audited, and the length of passwords.
     pub access: wire::AccessPolicy,
+    /// Whether queries may have JavaScript.
+    pub javascript: bool,
     /// Whether `configureFailPoint` is enabled.
     pub test_commands: bool,
     /// Additional duration of every fsync of the Raft log.
@@ -282,6 +286,7 @@ impl Options {
             max_connections: self.max_connections.or(file.max_connections).unwrap_or(CONNECTIONS_MAX),
             audit_log,
             access,
+            javascript: self.javascript || file.javascript == Some(true),
             test_commands: self.test_commands,
             fsync_delay_us: self.fsync_delay_us.unwrap_or(0),
             disk_reserve_bytes: self

@@ -83,6 +83,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         spill: spill.ok().map(|files| files as _),
         segments,
     });
+    crate::scripts::host(&router, &settings, memory);
     let files = FileLimits::claim()?;
     let wire_settings = wire::Settings {
         connections_max: settings.max_connections.min(files.clients),

@@ -58,7 +58,7 @@ fn until_timeout(concern: &WriteConcern, call: &Call<'_>) -> OperationContext {
 fn written(call: &Call<'_>) -> Result<Vec<Namespace>> {
     match call.spec.name {
         "bulkWrite" => bulk_write::namespaces(call),
-        "aggregate" => Ok(Vec::from_iter(aggregate::output(call))),
+        "aggregate" | "mapReduce" => Ok(Vec::from_iter(aggregate::output(call))),
         _ if transaction::is_commit(call) => call.state.backend.committed_namespaces(&call.context),
         _ => call.namespace().map(|namespace| vec![series_of(&namespace).unwrap_or(namespace)]),
     }

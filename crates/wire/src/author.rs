@@ -8,8 +8,8 @@ use crate::command::reads::aggregate;
 use crate::profiler::shape;
 
 /// The commands that an undo must know of while they run.
-const WRITING_DOCUMENTS: [&str; 7] =
-    ["insert", "update", "delete", "findAndModify", "bulkWrite", "aggregate", "convertToCapped"];
+const WRITING_DOCUMENTS: [&str; 8] =
+    ["insert", "update", "delete", "findAndModify", "bulkWrite", "aggregate", "mapReduce", "convertToCapped"];
 
 /// `None` if the command writes nothing of its own, or if the cluster keeps no history. Also notes the stamp for `currentOp`.
 #[inline]

@@ -216,7 +216,8 @@ fn filter_knows(name: &str, argument: Bson) -> bool {
         operators.insert("$regex", "a");
     }
     let nested = single("a", Bson::Document(operators));
-    let parses = |filter: &Document| Filter::parse(DocRef::Tree(filter), &Variables::default()).is_ok();
+    let variables = Variables::default().with_scripts(document::script::Scripts::Analysed);
+    let parses = |filter: &Document| Filter::parse(DocRef::Tree(filter), &variables).is_ok();
     parses(&top) || parses(&nested)
 }
 

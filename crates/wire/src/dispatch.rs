@@ -320,7 +320,7 @@ fn reserve_parsed(call: &Call<'_>) -> Result<Reservation> {
         "aggregate" if message_bytes > SERVED_COMMAND_BYTES_MAX => {
             decoded_bytes().max(PARSED_FACTOR * message_bytes)
         }
-        "explain" if message_bytes > SERVED_COMMAND_BYTES_MAX => {
+        "explain" | "mapReduce" if message_bytes > SERVED_COMMAND_BYTES_MAX => {
             (3 * decoded_bytes()).max(PARSED_FACTOR * message_bytes)
         }
         _ => PARSED_FACTOR * message_bytes,

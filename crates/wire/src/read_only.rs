@@ -10,7 +10,7 @@ use crate::call::Call;
 /// Fails with `IllegalOperation` (20), as MongoDB does in its read-only mode.
 pub(crate) fn check(call: &Call<'_>) -> Result<()> {
     let name = call.spec.name;
-    let may_write = call.spec.writes || name == "aggregate";
+    let may_write = call.spec.writes || matches!(name, "aggregate" | "mapReduce");
     if !may_write || !call.state.facts.is_read_only() {
         return Ok(());
     }
@@ -20,6 +20,9 @@ pub(crate) fn check(call: &Call<'_>) -> Result<()> {
         ("aggregate", Some(Value::Array(stages))) => {
             let mut stages = stages.iter().filter_map(|stage| stage.as_document());
             stages.any(|stage| stage.get("$out").is_some() || stage.get("$merge").is_some())
+        }
+        ("mapReduce", _) => {
+            call.fields.value("out").and_then(|out| out.as_document()?.get("inline")).is_none()
         }
         _ => call.spec.writes,
     };

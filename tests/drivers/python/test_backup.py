@@ -180,5 +180,5 @@ def test_a_driver_validates_a_collection(db, coll):
 
 def test_an_unsupported_command_has_the_error_of_an_unknown_one(client, db):
     with pytest.raises(OperationFailure) as refused:
-        db.command("mapReduce", "things", map="", reduce="", out="other")
-    assert refused.value.code == 59 and str(refused.value).startswith("no such command: 'mapReduce'")
+        db.command("analyze", "things")
+    assert refused.value.code == 59 and str(refused.value).startswith("no such command: 'analyze'")

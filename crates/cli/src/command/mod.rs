@@ -137,6 +137,12 @@ enum Command {
 pub fn main() -> ExitCode {
     crate::secrets::hide_arguments();
     let mut words = Vec::from_iter(server::command_line::arguments());
+    if let [_, first, memory] = &words[..]
+        && first == script::WORKER_ARGUMENT
+        && let Ok(memory_bytes) = memory.to_string_lossy().parse()
+    {
+        return script::serve(memory_bytes);
+    }
     let name = words.first().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or_default();
     // Launchers keep their programs under names such as `mongod-x64-debian-8.0.16`.
     match name.split('-').next() {

@@ -164,6 +164,9 @@ pub(super) struct Arguments {
     /// The format of the log [default: text].
     #[arg(long, env = "PSDB_LOG_FORMAT", value_enum)]
     log_format: Option<LogFormat>,
+    /// Allow JavaScript in queries: $where, $function, $accumulator and mapReduce. Give it to every node.
+    #[arg(long, env = "PSDB_JAVASCRIPT")]
+    javascript: bool,
     /// Allow configureFailPoint, for driver tests.
     #[arg(long, env = "PSDB_ENABLE_TEST_COMMANDS")]
     enable_test_commands: bool,
@@ -286,6 +289,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
             audit_required: arguments.audit_required,
             password_min_length: arguments.password_min_length,
         },
+        javascript: arguments.javascript,
         test_commands: arguments.enable_test_commands,
         config: arguments.config,
         node: arguments.node,

@@ -38,6 +38,7 @@ use base::{
     BootId, Code, Entropy, Error, HybridClock, LogIndex, MemoryBudget, NodeId, RequestId, Result, ShardId,
     SpillArea,
 };
+use document::script::{Caller, ScriptHost, Scripts};
 use document::{EvalContext, Variables};
 use query::Failure;
 use query::read::{ReadRequest, ReadSpec};
@@ -92,6 +93,8 @@ pub struct Cluster {
     pub memory: MemoryBudget,
     /// Where pipelines put what exceeds the memory of their stages.
     pub spill: Option<&'static dyn SpillArea>,
+    /// Runs JavaScript, if this node allows it.
+    pub script_host: OnceLock<&'static dyn ScriptHost>,
     /// The operations of this node's clients, while it serves any.
     pub clients: OnceLock<Weak<dyn ClientOperations>>,
     /// The transactions whose writes are staged in shards.
@@ -166,6 +169,7 @@ impl Cluster {
             spawner,
             memory,
             spill,
+            script_host: OnceLock::new(),
             clients: OnceLock::new(),
             large_transactions: Default::default(),
             catalog_closed: Default::default(),
@@ -304,7 +308,15 @@ impl Cluster {
 
     /// A command's variables for parsing its parts.
     pub fn parse_context(&self, cx: &OperationContext, variables: Variables) -> Variables {
-        variables.for_operation(cx.interrupt.clone(), self.memory_of(cx))
+        variables.for_operation(cx.interrupt.clone(), self.memory_of(cx)).with_scripts(self.scripts(cx))
+    }
+
+    /// What runs the scripts of an operation.
+    #[inline]
+    pub fn scripts(&self, cx: &OperationContext) -> Scripts {
+        let Some(host) = self.script_host.get() else { return Scripts::Disabled };
+        let principal = cx.user.map(|user| user.0).or(cx.session.map(|session| session.0));
+        Scripts::Hosted(*host, Caller { principal, connection: cx.connection, operation: cx.account })
     }
 
     /// The node's budget, for the reservations of an operation.

@@ -189,7 +189,8 @@ impl ChangeStreams {
         }
         let options = Options::parse(&command.namespace, &command.pipeline)?;
         // The default collation of a collection does not apply to its events.
-        let context = self.cluster.read_context(cx, None, &command.read);
+        let mut context = self.cluster.read_context(cx, None, &command.read);
+        context.variables.scripts = document::script::Scripts::Forbidden;
         let pipeline = Pipeline::parse(&options.stages, &context.variables)?;
         if pipeline
             .stages

@@ -117,6 +117,7 @@ impl Writes {
                 .timeout_ms
                 .map(|left| self.cluster.clock.monotonic() + Duration::from_millis(left)),
             interrupt: interrupt.clone(),
+            account: self.cluster.memory.open_account(),
             session: request.session,
             connection: request.connection,
             txn_number: request.txn_number,

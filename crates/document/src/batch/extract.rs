@@ -87,6 +87,19 @@ impl Paths {
         }
     }
 
+    /// Asks for the whole documents, as the empty path.
+    pub(crate) fn add_root(&mut self) {
+        if self.0.len() < PATHS_MAX && !self.0.iter().any(Vec::is_empty) {
+            self.0.push(Vec::new());
+        }
+    }
+
+    /// For rows that are not stored as whole documents, which are then deferred.
+    pub(super) fn without_root(mut self) -> Paths {
+        self.0.retain(|path| !path.is_empty());
+        self
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

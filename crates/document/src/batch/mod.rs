@@ -328,7 +328,7 @@ impl Batch {
             Layout::Empty(rows) => Columns::extract(&vec![RawValue::MISSING; *rows], paths),
             Layout::Columnar(documents) => Columns::below((**documents).clone(), paths),
             Layout::Documents => Columns::extract(&roots, paths),
-            Layout::Unwound(unwound) => unwound.columns(&self.documents, &roots, paths),
+            Layout::Unwound(unwound) => unwound.columns(&self.documents, &roots, paths.without_root()),
         }
     }
 }

@@ -26,6 +26,7 @@ mod equalities;
 mod exponential;
 pub(crate) mod field;
 mod folding;
+mod function;
 mod limit;
 mod meta;
 mod needed;

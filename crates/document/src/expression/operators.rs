@@ -9,8 +9,9 @@ use base::Result;
 use super::parse::Parser;
 use super::{
     Call, Expression, Outcome, accumulate, arithmetic, array, bitwise, boolean, comparison, conditional,
-    conversion, date, date_arithmetic, date_format, date_parts, exponential, meta, object, quantile, random,
-    regex, select, set, string, string_search, timestamp, transform, trigonometry, trim, variable, zip,
+    conversion, date, date_arithmetic, date_format, date_parts, exponential, function, meta, object,
+    quantile, random, regex, select, set, string, string_search, timestamp, transform, trigonometry, trim,
+    variable, zip,
 };
 use crate::value::Value;
 
@@ -233,6 +234,7 @@ static OPERATORS: &[Operator] = &[
     positional("$first", 1, 1, array::first),
     late_with_arguments(custom("$firstN", select::parse_positions, select::first_n)),
     positional("$floor", 1, 1, arithmetic::floor),
+    impure(custom(function::NAME, function::parse, function::function)),
     late_with_arguments(custom("$getField", object::parse_get_field, object::get_field)),
     positional("$gt", 2, 2, comparison::gt),
     positional("$gte", 2, 2, comparison::gte),

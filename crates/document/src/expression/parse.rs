@@ -279,11 +279,6 @@ fn array_node(elements: Vec<Expression>) -> ExpressionNode {
 }
 
 fn unknown_operator(name: &str) -> Error {
-    if name == "$function" {
-        let message = "$function runs JavaScript, which PSDB does not. Use expression operators, for example $let, \
-                       $switch, $map and $reduce";
-        return Error::new(Code::COMMAND_NOT_SUPPORTED, message);
-    }
     Error::new(Code::INVALID_PIPELINE_OPERATOR, format!("Unrecognized expression '{name}'"))
 }
 

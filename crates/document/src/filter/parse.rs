@@ -180,11 +180,7 @@ fn top_level(name: &str, operand: &Value<'_>, level: Level, vars: &Variables) ->
             check_text_index(vars)?;
             return Err(Error::bad_value("$text cannot be inside $nor, $not or $elemMatch"));
         }
-        "$where" => {
-            return Err(Error::bad_value(
-                "$where is not supported, because it runs JavaScript. Use $expr with aggregation operators instead.",
-            ));
-        }
+        "$where" => Node::Expr(Box::new(Expression::parse_where(operand, vars)?)),
         "$jsonSchema" => schema(operand, vars)?,
         "$comment" => return Ok(None),
         "$alwaysTrue" => constant(name, operand, Node::True)?,

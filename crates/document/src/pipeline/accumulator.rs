@@ -9,14 +9,19 @@
 mod groups;
 mod parse;
 pub(crate) mod partial;
+mod scripted;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
 pub(crate) use self::groups::{Assignment, GroupsAccumulator, PackedStates};
+use self::scripted::Entries;
+pub use self::scripted::Scripted;
+pub(crate) use self::scripted::Settle;
 use crate::collation::Collation;
 use crate::display::show_bson;
 use crate::expression::{Expression, Fractions};
@@ -71,6 +76,8 @@ pub enum Accumulator {
     Percentile(Fractions),
     /// `$push`
     Push,
+    /// `$accumulator`, and the reduce function of `mapReduce`
+    Script(Arc<Scripted>),
     /// `$setUnion`
     SetUnion,
     /// `$stdDevPop`
@@ -107,6 +114,7 @@ static UNARY: &[(&str, Accumulator)] = &[
 
 /// The accumulators that have several arguments, or none. `parse` knows their forms.
 static OTHERS: &[&str] = &[
+    "$accumulator",
     "$bottom",
     "$bottomN",
     "$count",
@@ -129,8 +137,8 @@ pub fn accumulator_names() -> impl Iterator<Item = &'static str> {
 impl Accumulator {
     /// Whether its result shows the positions of its rows.
     pub(crate) fn takes_positions(&self) -> bool {
-        use Accumulator::{ConcatArrays, First, FirstN, Last, LastN, MergeObjects, Push};
-        matches!(self, ConcatArrays | First | FirstN(_) | Last | LastN(_) | MergeObjects | Push)
+        use Accumulator::{ConcatArrays, First, FirstN, Last, LastN, MergeObjects, Push, Script};
+        matches!(self, ConcatArrays | First | FirstN(_) | Last | LastN(_) | MergeObjects | Push | Script(_))
     }
 
     /// The order in which it takes the rows, if it has one of its own.
@@ -141,7 +149,7 @@ impl Accumulator {
         }
     }
 
-    /// Whether the number of values that it keeps depends on the key of the group.
+    /// Whether the number of values that it keeps, or its initial state, depends on the key of the group.
     pub(crate) fn reads_key(&self) -> bool {
         use Accumulator::{Bottom, FirstN, LastN, MaxN, MinN, Top};
         match self {
@@ -151,6 +159,7 @@ impl Accumulator {
             | MinN(count)
             | Top { count: Some(count), .. }
             | Bottom { count: Some(count), .. } => count.as_constant().is_none(),
+            Accumulator::Script(script) => script.reads_key(),
             _ => false,
         }
     }
@@ -203,6 +212,7 @@ impl Accumulator {
                 AccumulatorState::Percentile { digest: Digest::default(), fractions: Some(fractions.clone()) }
             }
             Accumulator::Push => AccumulatorState::Push(Vec::new()),
+            Accumulator::Script(script) => AccumulatorState::Script(Box::new(Entries::new(script))),
             Accumulator::StdDevPop => AccumulatorState::StdDev(Variance::of_population()),
             Accumulator::StdDevSamp => AccumulatorState::StdDev(Variance::of_sample()),
             Accumulator::Sum => AccumulatorState::Sum(Summation::default()),
@@ -249,6 +259,7 @@ pub(crate) enum AccumulatorState {
         ranking: Ranking,
         shape: RankingShape,
     },
+    Script(Box<Entries>),
     /// Different values. `unwinds` says that each row has an array of them.
     Set {
         unwinds: bool,
@@ -362,6 +373,7 @@ impl AccumulatorState {
                 };
                 return Ok(added.into_iter().map(|value| insert(keys, values, value, collation)).sum());
             }
+            AccumulatorState::Script(entries) => return entries.add(value),
             AccumulatorState::MergeObjects(merged) => return merge(merged, value),
             AccumulatorState::Percentile { digest, .. } => {
                 return Ok(number(&value).map_or(0, |number| digest.add(number.to_f64())));
@@ -408,6 +420,7 @@ impl AccumulatorState {
                     RankingShape::Single => values.next().unwrap_or(Bson::Null),
                 }
             }
+            AccumulatorState::Script(entries) => entries.into_items().pop().unwrap_or_default(),
             AccumulatorState::StdDev(variance) => variance.finish().map_or(Bson::Null, Bson::Double),
             AccumulatorState::Sum(sum) => sum.total().to_bson(),
         }

@@ -3,6 +3,7 @@
 use base::{SessionId, Timestamp, UserId};
 use bson::oid::ObjectId;
 use cluster::command::OperationContext;
+use document::script::Scripts;
 use futures::future::BoxFuture;
 
 use crate::Router;
@@ -13,6 +14,8 @@ pub trait ExecutionBackend: Send + Sync + 'static {
     fn spawn_query(&self, task: BoxFuture<'static, ()>);
     /// Moves an operation to the query threads, if it is not there yet.
     fn offload<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, ()>;
+    /// Whether an operation may have JavaScript, and what runs it.
+    fn scripts(&self, cx: &OperationContext) -> Scripts;
     /// A timestamp for an operation that ends now. It increases with every call.
     fn operation_time(&self) -> Timestamp;
     /// A new `_id`, which sorts after the earlier ones.
@@ -28,6 +31,10 @@ pub trait ExecutionBackend: Send + Sync + 'static {
 }
 
 impl ExecutionBackend for Router {
+    fn scripts(&self, cx: &OperationContext) -> Scripts {
+        self.cluster.scripts(cx)
+    }
+
     fn spawn_query(&self, task: BoxFuture<'static, ()>) {
         self.cluster.spawn_query(task);
     }

@@ -3,6 +3,7 @@
 
 mod first_use;
 mod members;
+mod scripts;
 mod serve;
 
 use std::sync::{Arc, Weak};

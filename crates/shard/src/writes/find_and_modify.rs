@@ -36,12 +36,15 @@ impl Writer {
         let result = self.send_alone(&context, prepared).await.map_err(|error| context.failure(error))?;
         let mut reply = reply(result)?;
         if let (Some(projection), Some(value)) = (projection, &reply.value) {
-            if projection.computes() {
+            if projection.computes() || filter.has_expression() {
                 self.cluster.offload(cx).await;
             }
             let cx = self.cluster.eval_context(cx, context.variables);
             let filter = filter.for_recheck();
-            let details = filter.matches_positional(value.as_doc(), &cx)?;
+            let details = match projection.is_positional() {
+                true => filter.matches_positional(value.as_doc(), &cx)?,
+                false => None,
+            };
             cx.set_metadata(filter.metadata(value.as_doc(), &cx)?.as_ref());
             reply.value = Some(projection.apply(value.as_doc(), details.as_ref(), &cx)?);
         }

@@ -145,7 +145,9 @@ fn selected(call: &Call<'_>, mut waiting: Vec<DataAccess>) -> Vec<DataAccess> {
     let is_administration = |access: &DataAccess| match access.operation {
         Operation::Read => access.database == "admin" && access.collection == "system.users",
         // `$out` and `$merge` replace or copy whole collections.
-        Operation::Write => access.database == CONFIG_DATABASE || call.spec.name == "aggregate",
+        Operation::Write => {
+            access.database == CONFIG_DATABASE || matches!(call.spec.name, "aggregate" | "mapReduce")
+        }
     };
     if all.iter().any(is_administration) || is_filtered(call, &all) {
         Vec::from_iter(all)

@@ -51,6 +51,15 @@ fn check(call: &Call<'_>, authority: Option<&Authority>) -> Result<Option<Vec<Na
     let Some(pipeline) = call.fields.value("pipeline").and_then(|pipeline| pipeline.as_array()) else {
         return Ok(None);
     };
+    Ok(check_stages(call, authority, pipeline))
+}
+
+/// The same for a command that runs as this pipeline.
+pub(crate) fn check_stages(
+    call: &Call<'_>,
+    authority: Option<&Authority>,
+    pipeline: ArrayRef<'_>,
+) -> Option<Vec<Namespace>> {
     let bypass = call.fields.bool("bypassDocumentValidation") == Some(true);
     let written = if bypass { BYPASS_VALIDATION } else { ActionSet::EMPTY };
     let is_allowed: IsAllowed<'_> =
@@ -60,7 +69,7 @@ fn check(call: &Call<'_>, authority: Option<&Authority>) -> Result<Option<Vec<Na
         Target::Collection(database, collection) => Some((database, collection)),
         _ => None,
     };
-    Ok(check.pipeline(input, pipeline).then(|| check.read.into_inner()))
+    check.pipeline(input, pipeline).then(|| check.read.into_inner())
 }
 
 /// Whether the user may read everything that a view reads, if the command creates or changes one. Whoever may read the

@@ -349,7 +349,9 @@ impl<'a> Call<'a> {
     /// The write concern. Fails with `InvalidOptions` (72) if the command writes nothing.
     fn read_write_concern(&self) -> Result<Option<WriteConcern>> {
         let Some(given) = self.common("writeConcern") else { return Ok(None) };
-        if !self.spec.writes && !matches!(self.spec.name, "aggregate" | "enableSharding" | "explain") {
+        if !self.spec.writes
+            && !matches!(self.spec.name, "aggregate" | "enableSharding" | "explain" | "mapReduce")
+        {
             return Err(Error::new(Code::INVALID_OPTIONS, "Command does not support writeConcern"));
         }
         WriteConcern::parse(given.as_raw()).map(Some)
@@ -495,7 +497,7 @@ impl<'a> Call<'a> {
             return Ok(None);
         }
         let mut context = self.eval_context();
-        let mut values = Variables::default();
+        let mut values = Variables::default().with_scripts(self.state.backend.scripts(&self.context));
         if needs_system {
             context.cluster_time = self.state.new_timestamp();
             values.define_system(&context, self.context.role_names());

@@ -90,6 +90,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &diagnostics::lock_info::SPEC,
     &diagnostics::log_rotate::SPEC,
     &users::logout::SPEC,
+    &reads::map_reduce::SPEC,
     &cluster::merge_chunks::SPEC,
     &cluster::move_chunk::SPEC,
     &diagnostics::ping::SPEC,
@@ -221,7 +222,10 @@ pub(crate) fn locate_request(state: &WireState, body: RawDoc<'_>) -> Result<(usi
 pub(crate) fn outlives_client(body: RawDoc<'_>) -> bool {
     let Some(spec) = body.iter().next().and_then(|(name, _)| find(name)) else { return false };
     let is_statement = spec.transactional && body.get("autocommit").is_some();
-    !is_statement && (spec.writes || spec.name == "aggregate" && has_output_stage(body))
+    !is_statement
+        && (spec.writes
+            || spec.name == "aggregate" && has_output_stage(body)
+            || spec.name == "mapReduce" && reads::map_reduce::has_output(body))
 }
 
 fn has_output_stage(aggregate: RawDoc<'_>) -> bool {

@@ -8,7 +8,6 @@ pub(crate) type Group = (&'static str, &'static [&'static str]);
 
 /// All unsupported commands, except those for communication between MongoDB servers and for MongoDB's own tests.
 pub(crate) const UNSUPPORTED: &[Group] = &[
-    ("use aggregate", &["mapReduce", "mapreduce"]),
     ("use aggregate with $match and $group", &["analyze"]),
     ("use psdbSuggestShardKey", &["analyzeShardKey", "configureQueryAnalyzer"]),
     (

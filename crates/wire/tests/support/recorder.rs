@@ -216,6 +216,10 @@ fn describe_shard(shard: &ShardSelector) -> String {
 }
 
 impl ExecutionBackend for Recorder {
+    fn scripts(&self, _: &OperationContext) -> document::script::Scripts {
+        document::script::Scripts::Disabled
+    }
+
     fn spawn_query(&self, task: futures::future::BoxFuture<'static, ()>) {
         tokio::spawn(task);
     }

@@ -154,6 +154,10 @@ impl Given {
         }
         if let Some((_, support)) = FILE_ONLY.iter().find(|(known, _)| *known == key) {
             self.check(*support, &value)?;
+            if key == "security.javascriptEnabled" {
+                return self
+                    .add_key("noscripting", GivenValue { text: (!value.flag()?).to_string(), ..value });
+            }
             if key == "systemLog.destination" {
                 self.log_destination = Some(value);
             }

@@ -57,6 +57,7 @@ pub(super) fn options(given: &Given) -> Result<Options, Failure> {
     mistakes.or_default(set_sign_in(given, &mut options));
     mistakes.or_default(set_tls(given, &mut options));
     mistakes.or_default(LogFile::of(given));
+    options.javascript = !given.is_on("noscripting");
     options.insecure |= given.is_on("insecure");
     if let Some(ip) = ips.iter().find(|ip| !ip.is_loopback() && !options.insecure) {
         mistakes.or_default(check_protected(&options, *ip));

@@ -16,7 +16,7 @@ use base::Result;
 use smallvec::SmallVec;
 
 use super::operators::Operator;
-use super::{Call, Expression, ExpressionNode, Operand, Scope};
+use super::{Call, Expression, ExpressionNode, Operand, Scope, function};
 use crate::batch::{
     Arrays, Batch, COLUMN_ROWS_MIN, Cell, Column, ColumnBuilder, Columns, Distinct, Paths, simd, tag,
 };
@@ -103,7 +103,8 @@ struct ColumnCall<'c, 'a> {
 }
 
 impl Expression {
-    /// Evaluates expressions, with one pass over each document for all of them. Fails only for the context's steps.
+    /// Evaluates expressions, with one pass over each document for all of them. Fails only for the context's steps, or if a script's
+    /// process is lost.
     pub(crate) fn columns<'a>(
         expressions: &[&'a Expression],
         batch: &'a Batch,
@@ -142,10 +143,10 @@ impl Expression {
     /// Asks for the paths that it reads in a batch of documents.
     pub(crate) fn add_kernel_paths(&self, paths: &mut Paths) {
         if self.fits(false, &mut { NODES_MAX }) {
-            self.visit(&mut |node| {
-                if let ExpressionNode::Field(path) = node {
-                    paths.add(path.parts());
-                }
+            self.visit(&mut |node| match node {
+                ExpressionNode::Field(path) => paths.add(path.parts()),
+                ExpressionNode::Call { operator, .. } if operator.name == function::NAME => paths.add_root(),
+                _ => {}
             });
         }
     }
@@ -157,6 +158,10 @@ impl Expression {
         let fits = match &self.node {
             ExpressionNode::Constant(value) => {
                 value.as_ref().is_none_or(|value| memory_bytes(value) <= CONSTANT_BYTES_MAX)
+            }
+            // The row evaluator computes the arguments of a script.
+            ExpressionNode::Call { operator, .. } if operator.name == function::NAME => {
+                return self.children().all(Expression::has_only_pure_calls);
             }
             ExpressionNode::Call { operator, .. } if is_columnar => operator.is_pure,
             ExpressionNode::Call { operator, .. } => FOR_DOCUMENTS.binary_search(&operator.name).is_ok(),
@@ -256,6 +261,12 @@ impl<'a> Rows<'_, 'a> {
             ("$let", [values @ .., Some(body)]) => self.bind(values, body),
             ("$map", [Some(input), Some(body)]) => self.map(input, body),
             ("$filter", [Some(input), Some(condition), None]) => self.filter(input, condition),
+            (function::NAME, _) => match self.source {
+                Source::Batch(columns) => {
+                    function::column(arguments, &columns.reach(&[]).0, &self.wanted_flags(), self.cx)
+                }
+                Source::Frame { .. } => Ok(self.constant(Cell::Deferred)),
+            },
             ("$filter", _) => Ok(self.constant(Cell::Deferred)),
             ("$reduce", [Some(input), Some(initial), Some(body)]) => self.reduce(input, initial, body),
             _ => {

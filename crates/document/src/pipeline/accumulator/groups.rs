@@ -19,9 +19,11 @@ use self::picks::Picks;
 use self::sets::Sets;
 use self::sums::Sums;
 use super::partial::invalid_partial;
+use super::scripted::{DUE_BYTES, Settle, settle_groups};
 use super::{Accumulator, AccumulatorState, Input};
 use crate::batch::{Cell, Column, ColumnBuilder, Types, double_of, simd, tag};
 use crate::collation::Collation;
+use crate::context::EvalContext;
 use crate::number::Numeric;
 use crate::value::Value;
 
@@ -37,6 +39,8 @@ pub(crate) struct GroupsAccumulator {
     groups: usize,
     /// What the general states have grown by.
     grown_bytes: usize,
+    /// The same when the states of a script were last settled.
+    settled_bytes: usize,
 }
 
 enum States {
@@ -130,6 +134,7 @@ impl GroupsAccumulator {
             states,
             groups: 0,
             grown_bytes: 0,
+            settled_bytes: 0,
         }
     }
 
@@ -183,6 +188,23 @@ impl GroupsAccumulator {
             states[group].1 += grown;
             self.grown_bytes += grown;
         }
+        Ok(())
+    }
+
+    /// Applies the entries of a script's groups (`scripted`). [`Settle::IfLarge`] refers to all groups together.
+    pub(crate) fn settle(&mut self, settle: Settle, cx: &EvalContext) -> Result<()> {
+        let (AccumulatorState::Script(_), States::General(states)) = (&self.empty, &mut self.states) else {
+            return Ok(());
+        };
+        let settle = match settle {
+            Settle::IfLarge if self.grown_bytes < self.settled_bytes + DUE_BYTES => return Ok(()),
+            Settle::IfLarge => Settle::Partly,
+            other => other,
+        };
+        settle_groups(states.iter_mut().map(|(state, _)| state), settle, cx)?;
+        states.iter_mut().for_each(|(state, bytes)| *bytes = state.script_bytes());
+        self.grown_bytes = states.iter().map(|(_, bytes)| *bytes).sum();
+        self.settled_bytes = self.grown_bytes;
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
-use super::{Accumulator, Input, UNARY};
+use super::{Accumulator, Input, UNARY, scripted};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::expression::{Counted, Expression, Fractions, value_count};
@@ -43,11 +43,8 @@ impl Accumulator {
                 Ok((Accumulator::Count, Expression::constant(Bson::Null)))
             }
             "$count" => Err(Error::type_mismatch("$count takes no arguments, i.e. $count:{}")),
-            "$accumulator" => Err(Error::new(
-                Code::COMMAND_NOT_SUPPORTED,
-                "$accumulator runs JavaScript, which PSDB does not. Collect the values with $push, and compute the \
-                 result with $reduce in a following $project",
-            )),
+            "$accumulator" if argument.as_array().is_none() => scripted::parse(argument, vars),
+            "$_internalJsReduce" => scripted::parse_reduce(argument, vars),
             _ => unary(operator, argument, vars),
         }
     }
@@ -82,6 +79,7 @@ impl Accumulator {
                     key: sort.key_in(document(), cx)?,
                 })
             }
+            Accumulator::Script(script) => script.input(value, group, cx).map(Input::from),
             _ => Ok(value.into()),
         }
     }

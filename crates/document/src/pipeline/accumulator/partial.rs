@@ -39,6 +39,7 @@ impl AccumulatorState {
                 let entries = entries.flat_map(|(key, value)| [key_to_bson(key), value]);
                 Bson::Array(std::iter::once(limit_to_bson(limit)).chain(entries).collect())
             }
+            AccumulatorState::Script(entries) => Bson::Array(entries.into_items()),
             AccumulatorState::StdDev(variance) => variance.to_partial(),
             AccumulatorState::Sum(sum) => sum.to_bson(),
         }
@@ -119,6 +120,7 @@ impl AccumulatorState {
             (state @ AccumulatorState::MergeObjects(_), partial @ Bson::Document(_)) => {
                 return state.add(Some(partial));
             }
+            (AccumulatorState::Script(entries), Bson::Array(items)) => return Ok(entries.append(items)),
             _ => return Err(invalid_partial()),
         }
         Ok(0)

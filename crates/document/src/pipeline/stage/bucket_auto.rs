@@ -18,7 +18,7 @@ use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::number::Numeric;
 use crate::order;
-use crate::pipeline::accumulator::AccumulatorState;
+use crate::pipeline::accumulator::{AccumulatorState, Settle};
 use crate::value::Value;
 
 /// A parsed `$bucketAuto`.
@@ -179,6 +179,8 @@ impl BucketAutoStep {
                 state.add(field.accumulator.input(value, &|| document, &Bson::Null, cx)?)?;
         }
         cx.release_to(held, 0)?;
+        self.memory_bytes =
+            AccumulatorState::settle_fields(&mut bucket.states, self.memory_bytes, Settle::IfLarge, cx)?;
         check_group("$bucketAuto", self.memory_bytes)?;
         cx.reserve(&mut self.reserved, self.memory_bytes)
     }
@@ -248,6 +250,7 @@ impl BucketAutoStep {
                 self.accumulate(&mut bucket, &row, cx)?;
             }
         }
+        AccumulatorState::settle_fields(&mut bucket.states, self.memory_bytes, Settle::Finally, cx)?;
         self.last_max = Some(bucket.max.clone());
         Ok(Some(bucket))
     }

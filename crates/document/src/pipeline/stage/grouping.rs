@@ -23,7 +23,7 @@ use super::{Part, Step};
 use crate::batch::{Batch, Flow, Row};
 use crate::context::EvalContext;
 use crate::expression::Expression;
-use crate::pipeline::accumulator::{Accumulator, AccumulatorState};
+use crate::pipeline::accumulator::{Accumulator, AccumulatorState, Settle};
 use crate::value::{ArrayRef, Value};
 
 /// A stage with more expressions takes its rows in smaller batches, so that their columns stay small.
@@ -44,6 +44,8 @@ pub(super) struct GroupStep {
 struct Groups {
     group: Arc<Group>,
     table: Option<GroupTable>,
+    /// How the states of scripts leave the stage.
+    last_settle: Settle,
     /// The memory of the groups in the node's budget.
     reserved: Option<Reservation>,
     /// Partial rows of groups that did not fit into memory, by the encoding of their keys.
@@ -97,6 +99,7 @@ impl Groups {
             self.table.get_or_insert_with(|| GroupTable::new(Arc::clone(&self.group), cx.collation()));
         let mut account = |bytes| cx.reserve_spillable(&mut self.reserved, bytes).map(|fits| !fits);
         let result = change(table, &mut account)?;
+        table.settle(Settle::IfLarge, cx)?;
         if account(table.memory_bytes())? {
             self.spill(cx)?;
         }
@@ -104,7 +107,16 @@ impl Groups {
     }
 
     fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
-        let Some(mut sorter) = self.spilled.take() else { return Ok(Flow::Done) };
+        let Some(mut sorter) = self.spilled.take() else {
+            if let Some(table) = &mut self.table {
+                let before = table.memory_bytes();
+                table.settle(self.last_settle, cx)?;
+                if table.memory_bytes() > before {
+                    cx.reserve(&mut self.reserved, table.memory_bytes())?;
+                }
+            }
+            return Ok(Flow::Done);
+        };
         self.unload(&mut sorter, cx)?;
         self.spilled.insert(sorter).finish(cx)
     }
@@ -134,6 +146,7 @@ impl Groups {
 
     /// Moves all groups to the sorter, as partial rows.
     fn unload(&mut self, sorter: &mut Sorter, cx: &EvalContext) -> Result<()> {
+        self.table.iter_mut().try_for_each(|table| table.settle(Settle::Partly, cx))?;
         while let Some(group) = self.take()? {
             let mut key = Vec::new();
             cx.collation().encode(&Value::from(&group.id), &mut key);
@@ -160,10 +173,12 @@ impl Groups {
                 break;
             }
             bytes += merge(&mut states, read_partial(&row, &self.group)?.1)?;
+            bytes = AccumulatorState::settle_fields(&mut states, bytes, Settle::IfLarge, cx)?;
             check_group("$group", bytes)?;
             cx.reserve(&mut self.reserved, bytes)?;
         }
         self.spilled = Some(sorter);
+        AccumulatorState::settle_fields(&mut states, bytes, self.last_settle, cx)?;
         Ok(Some(GroupState { id: id.to_bson(), states }))
     }
 }
@@ -188,6 +203,7 @@ impl GroupStep {
             },
             groups: Groups {
                 group: Arc::new(group),
+                last_settle: if part == Part::Shard { Settle::Partly } else { Settle::Finally },
                 table: None,
                 reserved: None,
                 spilled: None,

@@ -2,6 +2,7 @@
 
 use base::Result;
 use base::limits::DOCUMENT_BYTES_MAX;
+use document::script::Scripts;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
@@ -15,7 +16,7 @@ pub(crate) const SPEC: Spec = Spec {
     ..Spec::sync("buildInfo", "The emulated MongoDB version and the version of PSDB.", run)
 };
 
-fn run(_call: &Call<'_>) -> Result<Reply> {
+fn run(call: &Call<'_>) -> Result<Reply> {
     let mut reply = Reply::new();
     reply.str("version", MONGODB_VERSION);
     reply.values("versionArray", &MONGODB_VERSION_ARRAY.map(bson::Bson::Int32));
@@ -27,7 +28,8 @@ fn run(_call: &Call<'_>) -> Result<Reply> {
     reply.end();
     reply.values("modules", &[]);
     reply.str("allocator", "system");
-    reply.str("javascriptEngine", "none");
+    let has_scripts = matches!(call.state.backend.scripts(&call.context), Scripts::Hosted(..));
+    reply.str("javascriptEngine", if has_scripts { "quickjs" } else { "none" });
     reply.i32("bits", i32::try_from(usize::BITS).unwrap_or(64));
     reply.bool("debug", base::IS_DEBUG_BUILD);
     reply.count("maxBsonObjectSize", DOCUMENT_BYTES_MAX as u64);

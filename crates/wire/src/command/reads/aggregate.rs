@@ -14,8 +14,8 @@ use protocol::reply::Reply;
 use router::OperationContext;
 use router::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
 
-use super::explain;
 use super::find::first_batch;
+use super::{explain, map_reduce};
 use crate::authorization;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
@@ -105,6 +105,9 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<AggregateCommand> {
     check_unique_options(call)?;
     let pipeline = call.values("pipeline");
     check_stages(&pipeline)?;
+    if pipeline.iter().filter_map(|stage| stage.as_document()?.get("$match")).any(has_where) {
+        return Err(Error::bad_value("$where is not allowed in this context. Use $expr with $function"));
+    }
     check_read_concern(call, &pipeline)?;
     pipeline.iter().try_for_each(check_joins_no_stream)?;
     if call.generic.bool("apiStrict") == Some(true) {
@@ -130,8 +133,11 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<AggregateCommand> {
     })
 }
 
-/// The collection that `$out` or `$merge` writes. `None` for other pipelines and commands, and for `explain`.
+/// The collection that `$out`, `$merge` or `mapReduce` writes. `None` for other pipelines and commands, and for `explain`.
 pub(crate) fn output(call: &Call<'_>) -> Option<Namespace> {
+    if call.spec.name == map_reduce::SPEC.name {
+        return map_reduce::output(call);
+    }
     if call.spec.name != SPEC.name || call.fields.bool("explain") == Some(true) {
         return None;
     }
@@ -167,6 +173,14 @@ fn check_stages(pipeline: &[Bson]) -> Result<()> {
         return Ok(());
     }
     Err(Error::type_mismatch("Each element of the 'pipeline' array must be an object"))
+}
+
+/// Whether a filter has `$where`. The stage `$match` itself accepts it, because `mapReduce` and the reads of views run as pipelines.
+fn has_where(filter: &Bson) -> bool {
+    filter.as_document().into_iter().flatten().any(|(name, value)| match (name.as_str(), value) {
+        ("$and" | "$or" | "$nor", Bson::Array(branches)) => branches.iter().any(has_where),
+        (name, _) => name == "$where",
+    })
 }
 
 /// Fails if the pipeline of a `$lookup` or a `$unionWith` begins with `$changeStream`, which would never end.

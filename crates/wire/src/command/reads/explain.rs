@@ -80,6 +80,7 @@ fn parse(inner: &Call<'_>) -> Result<ExplainCommand> {
             let FindAndModifyCommand { namespace, statement, .. } = find_and_modify::parse(inner)?;
             Ok(ExplainCommand::Write { namespace, statement })
         }
+        "mapReduce" => super::map_reduce::parse(inner).map(ExplainCommand::Aggregate),
         "update" => only_statement(update::parse(inner)?),
         other => Err(Error::new(Code::ILLEGAL_OPERATION, format!("Cannot explain cmd: {other}"))),
     }

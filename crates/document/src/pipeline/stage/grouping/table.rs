@@ -16,7 +16,7 @@ use crate::batch::{Batch, Cell, Column, ColumnBuilder, simd, tag};
 use crate::collation::Collation;
 use crate::context::EvalContext;
 use crate::expression::{Expression, Operand};
-use crate::pipeline::accumulator::{Assignment, GroupsAccumulator};
+use crate::pipeline::accumulator::{Assignment, GroupsAccumulator, Settle};
 use crate::pipeline::key_table::KeyTable;
 use crate::pipeline::stage::group::{Group, check_group};
 use crate::value::{DocRef, Value};
@@ -294,6 +294,11 @@ impl GroupTable {
                     .collect(),
             ),
         }
+    }
+
+    /// Runs the scripts of the accumulators, if there are any.
+    pub(super) fn settle(&mut self, settle: Settle, cx: &EvalContext) -> Result<()> {
+        self.accumulators.iter_mut().try_for_each(|accumulator| accumulator.settle(settle, cx))
     }
 
     /// Takes out the next group.

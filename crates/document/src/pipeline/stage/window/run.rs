@@ -187,6 +187,7 @@ impl State {
             Accumulator::ConcatArrays
             | Accumulator::MergeObjects
             | Accumulator::Push
+            | Accumulator::Script(_)
             | Accumulator::SetUnion => State::Direct,
         }
     }

@@ -1,0 +1,18 @@
+//! Lets `server` provide the processes that run JavaScript. Without them, as in the simulator, scripts are refused.
+
+use base::versions::Feature;
+use document::script::ScriptHost;
+
+use super::Router;
+
+impl Router {
+    /// Allows scripts, which this host runs.
+    pub fn set_script_host(&self, host: &'static dyn ScriptHost) {
+        assert!(self.cluster.script_host.set(host).is_ok(), "a node has one host");
+    }
+
+    /// Whether the cluster's version has scripts.
+    pub fn knows_scripts(&self) -> bool {
+        self.cluster.has(Feature::Scripts)
+    }
+}

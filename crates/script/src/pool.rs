@@ -1,0 +1,247 @@
+//! The workers of a node, and who gets which.
+//!
+//! An operation has a worker for one batch at a time, so operations cannot deadlock, and an open cursor holds none. Its query thread
+//! blocks meanwhile. A watchdog thread kills the workers of cancelled operations, and ends idle workers. Without workers there is no
+//! watchdog, so the pool costs nothing until a script runs.
+//!
+//! Invariants: the memory of a worker is reserved in the node's budget while the worker lives. One connection has at most half of the
+//! workers. Apart from that, batches get workers in the order of their arrival.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fmt, io, thread};
+
+use base::{Code, Error, Interrupt, MemoryAccount, MemoryBudget, Reservation, Result};
+use document::DocBuf;
+use document::script::{Caller, ScriptHost};
+use parking_lot::{Condvar, Mutex};
+
+use crate::process::{Pipes, Process};
+
+/// A worker gets a fifth of the node's budget, within these bounds.
+const WORKER_BYTES_MIN: usize = 16 * 1024 * 1024;
+const WORKER_BYTES_MAX: usize = 160 * 1024 * 1024;
+/// The pool has as many workers as fit into a third of the budget, within these bounds.
+const WORKERS_MIN: usize = 2;
+const WORKERS_MAX: usize = 16;
+/// A call that takes longer fails, as in MongoDB.
+const CALL_MAX: Duration = Duration::from_secs(60);
+/// An idle worker ends after this time.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+/// How often interrupts are checked.
+const TICK: Duration = Duration::from_millis(20);
+
+/// What a pool needs of its node.
+pub struct PoolOptions {
+    /// The memory for the node's clients.
+    pub memory: MemoryBudget,
+    /// Whether clients must sign in. Otherwise they all count as one user.
+    pub has_users: bool,
+    /// Tells whether all nodes of the cluster know scripts.
+    pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// Runs scripts in child processes of this program.
+pub struct Pool {
+    options: PoolOptions,
+    worker_bytes: usize,
+    workers_max: usize,
+    state: Arc<Mutex<State>>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// By the ticket that has started them.
+    workers: BTreeMap<u64, Worker>,
+    /// The connections of the waiting batches, by their tickets.
+    waiting: BTreeMap<u64, u64>,
+    tickets: u64,
+    has_watchdog: bool,
+}
+
+struct Worker {
+    process: Process,
+    _memory: Reservation,
+    /// `None` while it runs a batch.
+    pipes: Option<Pipes>,
+    /// Of its last batch.
+    caller: Caller,
+    interrupt: Interrupt,
+    /// When it became busy or idle.
+    since: Instant,
+}
+
+impl State {
+    /// Whether no earlier batch could run in place of this one.
+    fn is_next(&self, ticket: u64, share: usize) -> bool {
+        let busy = |connection: u64| {
+            self.workers
+                .values()
+                .filter(|worker| worker.pipes.is_none() && worker.caller.connection == connection)
+                .count()
+        };
+        self.waiting
+            .iter()
+            .find(|(_, connection)| busy(**connection) < share)
+            .is_some_and(|(next, _)| *next == ticket)
+    }
+
+    /// Of the idle workers that suit, the one that was used last.
+    fn idle(&self, suits: impl Fn(&Worker) -> bool) -> Option<u64> {
+        let idle = self.workers.iter().filter(|(_, worker)| worker.pipes.is_some() && suits(worker));
+        idle.max_by_key(|(_, worker)| worker.since).map(|(id, _)| *id)
+    }
+}
+
+fn is_same_operation(last: Caller, next: Caller) -> bool {
+    last == next && next.operation != MemoryAccount::default()
+}
+
+impl Pool {
+    /// A pool without workers. They start when they are needed.
+    pub fn new(options: PoolOptions) -> Pool {
+        let budget = options.memory.bytes_max().unwrap_or(usize::MAX);
+        let worker_bytes = (budget / 5).clamp(WORKER_BYTES_MIN, WORKER_BYTES_MAX);
+        let workers_max = (budget / 3 / worker_bytes).clamp(WORKERS_MIN, WORKERS_MAX);
+        Pool { options, worker_bytes, workers_max, state: Arc::default(), changed: Condvar::new() }
+    }
+
+    /// Waits for a worker. Returns its id, its pipes, and whether it needs a new engine.
+    fn acquire(&self, caller: Caller, interrupt: &Interrupt) -> Result<(u64, Pipes, bool)> {
+        let mut state = self.state.lock();
+        state.tickets += 1;
+        let ticket = state.tickets;
+        state.waiting.insert(ticket, caller.connection);
+        let chosen = loop {
+            if let Err(error) = interrupt.check() {
+                break Err(error);
+            }
+            if state.is_next(ticket, self.workers_max / 2)
+                && let Some(chosen) = self.choose(&mut state, ticket, caller).transpose()
+            {
+                break chosen;
+            }
+            self.changed.wait_for(&mut state, TICK);
+        };
+        state.waiting.remove(&ticket);
+        self.changed.notify_all();
+        let id = chosen?;
+        let worker = state.workers.get_mut(&id).expect("it was chosen under this lock");
+        let resets = !is_same_operation(worker.caller, caller);
+        (worker.caller, worker.interrupt, worker.since) = (caller, interrupt.clone(), Instant::now());
+        Ok((id, worker.pipes.take().expect("it is idle"), resets))
+    }
+
+    /// An idle worker that may serve the caller, or a new one. `None` if the caller must wait.
+    fn choose(&self, state: &mut State, ticket: u64, caller: Caller) -> Result<Option<u64>> {
+        if let Some(id) = state.idle(|worker| is_same_operation(worker.caller, caller)) {
+            return Ok(Some(id));
+        }
+        state.workers.retain(|_, worker| worker.pipes.is_none() || worker.process.is_alive());
+        let is_same_user = |last: Caller| {
+            !self.options.has_users || caller.principal.is_some() && last.principal == caller.principal
+        };
+        // An operation that is between two batches keeps its engine, if the pool has room for another worker.
+        let is_unused =
+            |worker: &Worker| worker.caller.connection == caller.connection || worker.since.elapsed() > TICK;
+        if let Some(id) = state.idle(|worker| is_same_user(worker.caller) && is_unused(worker)) {
+            return Ok(Some(id));
+        }
+        let memory = self.options.memory.reservation();
+        if state.workers.len() >= self.workers_max || memory.set(self.worker_bytes).is_err() {
+            if let Some(id) = state.idle(|worker| is_same_user(worker.caller)) {
+                return Ok(Some(id));
+            }
+            match state.idle(|_| true) {
+                Some(of_another_user) => drop(state.workers.remove(&of_another_user)),
+                None if state.workers.is_empty() => {}
+                None => return Ok(None),
+            }
+            memory.set(self.worker_bytes)?;
+        }
+        let (process, pipes) = self.start(state).map_err(|error| {
+            Error::new(
+                Code::JS_INTERPRETER_FAILURE,
+                format!("The process for a script cannot start: {error}"),
+            )
+        })?;
+        let (pipes, interrupt, since) = (Some(pipes), Interrupt::default(), Instant::now());
+        state.workers.insert(ticket, Worker { process, _memory: memory, pipes, caller, interrupt, since });
+        Ok(Some(ticket))
+    }
+
+    fn start(&self, state: &mut State) -> io::Result<(Process, Pipes)> {
+        if !state.has_watchdog {
+            let watched = Arc::clone(&self.state);
+            thread::Builder::new().name("script-watchdog".to_owned()).spawn(move || watch(&watched))?;
+            state.has_watchdog = true;
+        }
+        Process::start(self.worker_bytes)
+    }
+
+    /// Ends a batch. Without pipes, it ends the worker too.
+    fn release(&self, id: u64, pipes: Option<Pipes>) -> Result<()> {
+        let mut state = self.state.lock();
+        self.changed.notify_all();
+        let mut worker = state.workers.remove(&id).expect("only its batch removes a busy worker");
+        // In these two cases the watchdog may have killed the worker, even after its reply.
+        worker.interrupt.check()?;
+        let message = if worker.since.elapsed() > CALL_MAX {
+            format!("The script was stopped, because one call took more than {} seconds", CALL_MAX.as_secs())
+        } else if pipes.is_none() {
+            let limit = self.worker_bytes >> 20;
+            format!(
+                "The process of the script has ended: it was killed, has crashed, or needed more than {limit} MiB of memory"
+            )
+        } else {
+            (worker.pipes, worker.since) = (pipes, Instant::now());
+            state.workers.insert(id, worker);
+            return Ok(());
+        };
+        Err(Error::new(Code::JS_INTERPRETER_FAILURE, message))
+    }
+}
+
+fn watch(state: &Mutex<State>) {
+    loop {
+        thread::sleep(TICK);
+        let mut state = state.lock();
+        state.workers.retain(|_, worker| worker.pipes.is_none() || worker.since.elapsed() < IDLE_MAX);
+        for worker in state.workers.values_mut().filter(|worker| worker.pipes.is_none()) {
+            if worker.interrupt.reason().is_some() || worker.since.elapsed() > CALL_MAX {
+                worker.process.kill();
+            }
+        }
+        if state.workers.is_empty() {
+            state.has_watchdog = false;
+            return;
+        }
+    }
+}
+
+impl ScriptHost for Pool {
+    fn is_ready(&self) -> bool {
+        (self.options.is_ready)()
+    }
+
+    fn run(
+        &self,
+        caller: Caller,
+        interrupt: &Interrupt,
+        program: &DocBuf,
+        calls: &[DocBuf],
+    ) -> Result<Vec<Result<DocBuf>>> {
+        let (id, mut pipes, resets) = self.acquire(caller, interrupt)?;
+        let outcomes = pipes.exchange(resets, program, calls);
+        self.release(id, outcomes.is_some().then_some(pipes))?;
+        Ok(outcomes.expect("a release without pipes fails"))
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pool").field("workers_max", &self.workers_max).finish_non_exhaustive()
+    }
+}
