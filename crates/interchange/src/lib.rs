@@ -37,6 +37,7 @@ mod excel;
 // Whole files.
 mod detect;
 mod reader;
+mod selection;
 mod writer;
 
 pub use name::{Compression, FileName};

@@ -15,7 +15,8 @@ use crate::excel::SheetWriter;
 use crate::formula;
 use crate::name::Compression;
 use crate::options::Format;
-use crate::table::{Scratch, has_syntax, is_deceptive, is_path};
+use crate::selection::Selection;
+use crate::table::{CELLS_MAX, Scratch, has_syntax, is_deceptive, is_path};
 
 /// Most bytes of the documents before the header that are kept in memory. The others wait in a temporary file.
 const WAITING_BYTES_MAX: usize = 8 << 20;
@@ -44,6 +45,8 @@ pub struct Written {
     pub omitted: Vec<String>,
     /// A sentence for each kind of value that a workbook has as text.
     pub as_text: Vec<String>,
+    /// A sentence for each given column that lacks values, and for a table that is too wide to be read again.
+    pub column_warnings: Vec<String>,
 }
 
 /// See the module's comment.
@@ -53,6 +56,8 @@ pub struct Writer {
     records: usize,
     /// The paths that the documents have had. `None` if the options give the columns.
     paths: Option<Paths>,
+    /// The columns that the options give.
+    selection: Selection,
     /// The BSON of the documents that wait until the columns are known. `None` after the header.
     waiting: Option<SpooledTempFile>,
     /// A workbook has it after the header.
@@ -79,7 +84,11 @@ impl Writer {
         Ok(Writer {
             out: BufWriter::with_capacity(1 << 16, sink),
             records: 0,
-            paths: options.columns.is_empty().then(Paths::default),
+            paths: options
+                .columns
+                .is_empty()
+                .then(|| Paths { is_for_sheet: options.format == Format::Xlsx, ..Paths::default() }),
+            selection: Selection::new(&options.columns),
             waiting: options.format.is_table().then(|| SpooledTempFile::new(WAITING_BYTES_MAX)),
             sheet: None,
             options,
@@ -102,7 +111,7 @@ impl Writer {
             _ => {
                 let Some(waiting) = &mut self.waiting else { return self.write_row(&document) };
                 if let Some(paths) = &mut self.paths {
-                    paths.place(&document, "", &mut []);
+                    paths.place(&document, "", &mut [])?;
                 }
                 waiting.write_all(&document.to_vec().map_err(io::Error::other)?)?;
                 if self.paths.is_none() || self.records == Writer::HEADER_DOCUMENTS {
@@ -128,7 +137,16 @@ impl Writer {
         .flush()?;
         let omitted =
             self.paths.map_or_else(Vec::new, |mut paths| paths.ordered.split_off(self.options.columns.len()));
-        Ok(Written { omitted, as_text })
+        let columns = &self.options.columns;
+        let mut column_warnings =
+            if self.records == 0 { Vec::new() } else { self.selection.warnings(columns) };
+        if columns.len() > CELLS_MAX {
+            column_warnings.push(format!(
+                "the table has {} columns, and an import reads only {CELLS_MAX}",
+                columns.len()
+            ));
+        }
+        Ok(Written { omitted, as_text, column_warnings })
     }
 
     /// Writes the header and the waiting documents, unless that was done.
@@ -158,8 +176,8 @@ impl Writer {
         let columns = &self.options.columns;
         let mut cells = vec![None; columns.len()];
         match &mut self.paths {
-            Some(paths) => paths.place(document, "", &mut cells),
-            None => cells.iter_mut().zip(columns).for_each(|(cell, path)| *cell = lookup(document, path)),
+            Some(paths) => paths.place(document, "", &mut cells)?,
+            None => self.selection.place(document, columns, &mut cells),
         }
         if let Some(sheet) = &mut self.sheet {
             return sheet.row(columns, &cells, &mut self.out);
@@ -205,32 +223,31 @@ fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptio
     line.push(if options.format == Format::Tsv { '\t' } else { ',' });
 }
 
-fn lookup<'d>(document: &'d Document, path: &str) -> Option<&'d Bson> {
-    document.get(path).or_else(|| {
-        // A name may have dots too.
-        path.match_indices('.')
-            .find_map(|(at, _)| lookup(document.get_document(path.get(..at)?).ok()?, path.get(at + 1..)?))
-    })
-}
-
 /// Dotted paths, in the order of their first occurrence.
 #[derive(Default)]
 struct Paths {
     ordered: Vec<String>,
     positions: HashMap<String, usize>,
+    /// Whether each path for the header must fit a sheet. One document can have more paths than the memory holds.
+    is_for_sheet: bool,
 }
 
 impl Paths {
     /// Adds the paths of `document`, and puts each value into one of the `cells`, which belong to the first paths. A nested document is
     /// one value if its names would not nest again, or if it has a cell and one of its fields has none.
-    fn place<'d>(&mut self, document: &'d Document, prefix: &str, cells: &mut [Option<&'d Bson>]) {
+    fn place<'d>(
+        &mut self,
+        document: &'d Document,
+        prefix: &str,
+        cells: &mut [Option<&'d Bson>],
+    ) -> io::Result<()> {
         let mut path = prefix.to_owned();
         for (name, value) in document {
             path.replace_range(prefix.len().., name);
             if let Some(inner) = nested(value, &path)
                 && (!self.has_cell(&path, cells.len()) || self.has_cells(inner, &path, cells.len()))
             {
-                self.place(inner, &format!("{path}."), cells);
+                self.place(inner, &format!("{path}."), cells)?;
                 continue;
             }
             if !cells.is_empty()
@@ -246,8 +263,11 @@ impl Paths {
             });
             if let Some(cell) = cells.get_mut(position) {
                 *cell = Some(value);
+            } else if self.is_for_sheet && cells.is_empty() {
+                SheetWriter::check_column(position, &path)?;
             }
         }
+        Ok(())
     }
 
     fn has_cell(&self, path: &str, width: usize) -> bool {

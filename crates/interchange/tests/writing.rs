@@ -174,3 +174,56 @@ fn what_a_spreadsheet_cannot_hold_is_reported_or_refused() {
     let wide = (0..16_385).map(|number| (format!("c{number}"), bson::Bson::Null)).collect();
     assert!(refusal(workbook([wide])).contains("16384 columns"));
 }
+
+#[test]
+fn a_double_that_may_be_an_id_keeps_its_digits() {
+    for number in [4_111_111_111_111_111.0, -1_000_000_000_000_001.0, 1e15 + 0.5, 2.0_f64.powi(64)] {
+        let documents = [doc! { "v": number }];
+        assert_eq!(workbook(documents.clone()).expect("writes").as_text.len(), 1, "{number}");
+        let back = &read("-", write("a.xlsx", false, &documents)).documents[0];
+        assert_eq!(back.get_f64("v").or(back.get_i64("v").map(|it| it as f64)).ok(), Some(number));
+    }
+    for number in [999_999_999_999_999.0, 1e15, 1.5e18, 0.1 + 0.2, 1e30 / 3.0] {
+        assert!(workbook([doc! { "v": number }]).expect("writes").as_text.is_empty(), "{number}");
+    }
+}
+
+#[test]
+fn too_many_columns_are_refused_at_the_document_that_adds_them() {
+    let mut documents = (0..10)
+        .map(|row| (0..6000).map(|key| (format!("u{row}_{key}"), bson::Bson::Null)).collect::<Document>());
+    assert!(workbook(&mut documents).expect_err("refused").to_string().contains("\"u2_4384\""));
+    assert_eq!(documents.len(), 7);
+}
+
+#[test]
+fn a_given_column_is_filled_or_reported() {
+    let document = doc! { "items": [{ "name": "tea" }], "m": [[1, 2]], "a.b": [3], "x[0]": 4, "d": { "0": 5 }, "n": null };
+    for (path, cell, warning) in [
+        ("items.0.name", "tea", ""),
+        ("items[0].name", "tea", ""),
+        ("m.0.1", "2", ""),
+        ("m[0][1]", "2", ""),
+        ("a.b.0", "3", ""),
+        ("x[0]", "4", ""),
+        ("d.0", "5", ""),
+        ("n", "\"\"", ""),
+        ("items.1.name", "\"\"", "no document has"),
+        ("itmes", "\"\"", "no document has"),
+        ("items.name", "\"\"", "such as \"items.0.name\""),
+    ] {
+        let (file, columns) = (tempfile::NamedTempFile::new().expect("a file"), vec![path.to_owned()]);
+        let options = WriteOptions {
+            format: Format::Csv,
+            compression: None,
+            canonical: false,
+            columns,
+            verbatim: false,
+        };
+        let mut writer = Writer::new(Box::new(file.reopen().expect("opens")), options).expect("a writer");
+        writer.write(document.clone()).and_then(|()| writer.write(doc! {})).expect("writes");
+        let said = writer.finish().expect("writes").column_warnings.concat();
+        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{path}: {said}");
+        assert_eq!(std::fs::read_to_string(file.path()).expect("reads"), format!("{path}\n{cell}\n\"\"\n"));
+    }
+}

@@ -19,6 +19,8 @@ const ROWS_MAX: u64 = 1 << 20;
 const COLUMNS_MAX: usize = 1 << 14;
 const CELL_CHARACTERS_MAX: usize = 32_767;
 const DIGITS_MAX: usize = 15;
+/// The doubles that have more digits before the point, and that JavaScript prints without an exponent.
+const LONG_IDS: std::ops::Range<f64> = 1e15..1e21;
 /// The number of 1 March 1900. Programs disagree about earlier days.
 const FIRST_DAY: f64 = 61.0;
 
@@ -51,14 +53,23 @@ pub(crate) struct SheetWriter {
 }
 
 impl SheetWriter {
-    /// Writes all that precedes the first row of data.
-    pub(crate) fn begin(columns: &[String], out: &mut dyn Write) -> io::Result<SheetWriter> {
-        if columns.len() > COLUMNS_MAX {
+    /// Fails unless a sheet can have a column with this position and name.
+    pub(crate) fn check_column(position: usize, name: &str) -> io::Result<()> {
+        if position >= COLUMNS_MAX {
             return Err(io::Error::other(format!(
-                "a sheet holds {COLUMNS_MAX} columns, and there are {}; export fewer fields, or as JSON",
-                columns.len()
+                "a sheet holds {COLUMNS_MAX} columns, and there are more, such as {}; export fewer fields, or as JSON",
+                excerpt(name)
             )));
         }
+        check_length(name, name, 1)
+    }
+
+    /// Writes all that precedes the first row of data.
+    pub(crate) fn begin(columns: &[String], out: &mut dyn Write) -> io::Result<SheetWriter> {
+        columns
+            .iter()
+            .enumerate()
+            .try_for_each(|(position, name)| SheetWriter::check_column(position, name))?;
         let mut archive = ZipWriter::default();
         for (name, content) in fixed_parts() {
             let mut file = ZipFile::begin(name, out)?;
@@ -147,7 +158,7 @@ impl SheetWriter {
             Bson::Int32(number) => (Ok(number.to_string()), CellStyle::Integer),
             Bson::Int64(number) => (exact(number.to_string()), CellStyle::Integer),
             Bson::Double(number) if number.is_normal() || *number == 0.0 => {
-                (Ok(format!("{number:?}")), CellStyle::General)
+                (double(*number), CellStyle::General)
             }
             Bson::Double(_) => (Err(as_json()), CellStyle::General),
             Bson::Decimal128(number) => (exact(number.to_string()), CellStyle::General),
@@ -178,13 +189,7 @@ impl SheetWriter {
     }
 
     fn text(&mut self, position: usize, column: &str, text: &str, style: CellStyle) -> io::Result<()> {
-        if text.len() > CELL_CHARACTERS_MAX && text.encode_utf16().count() > CELL_CHARACTERS_MAX {
-            return Err(io::Error::other(format!(
-                "a cell holds {CELL_CHARACTERS_MAX} characters, and {} in row {} has more; export other fields, or as CSV",
-                excerpt(column),
-                self.line
-            )));
-        }
+        check_length(text, column, self.line)?;
         self.open_cell(position, style);
         self.xml.push_str(" t=\"inlineStr\"><is><t xml:space=\"preserve\">");
         escape(text, &mut self.xml);
@@ -198,6 +203,27 @@ impl SheetWriter {
         push_letters(position, &mut self.xml);
         let _ = write!(self.xml, "{}\" s=\"{}\"", self.line, style as u8);
     }
+}
+
+fn check_length(text: &str, column: &str, line: u64) -> io::Result<()> {
+    if text.len() > CELL_CHARACTERS_MAX && text.encode_utf16().count() > CELL_CHARACTERS_MAX {
+        return Err(io::Error::other(format!(
+            "a cell holds {CELL_CHARACTERS_MAX} characters, and {} in row {line} has more; export other columns, or as CSV",
+            excerpt(column)
+        )));
+    }
+    Ok(())
+}
+
+/// `Ok` unless `number` may be an id of which a spreadsheet would change a digit. The last digits of a fraction, as in `0.1 + 0.2`, are
+/// rounding errors, and a spreadsheet must be able to calculate with such a number.
+fn double(number: f64) -> Result<String, String> {
+    let stored = format!("{number:?}");
+    let digits = || number.abs().to_string().trim_end_matches('0').len();
+    if !LONG_IDS.contains(&number.abs()) || digits() <= DIGITS_MAX {
+        return Ok(stored);
+    }
+    Err(stored.strip_suffix(".0").unwrap_or(&stored).to_owned())
 }
 
 /// `Ok` if a spreadsheet keeps all digits of `number`.
