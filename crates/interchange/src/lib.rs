@@ -42,7 +42,7 @@ mod writer;
 
 pub use name::{Compression, FileName};
 pub use options::{
-    ColumnType, DateOrder, DecimalMark, Encoding, Format, MergedCells, Quotes, ReadOptions, RowKind,
+    ColumnType, DateOrder, DecimalMark, Encoding, Format, MergedCells, Quotes, ReadOptions, RowKind, Spacing,
 };
 pub use problem::{Error, Problem, Setting};
 pub use reader::Reader;

@@ -99,6 +99,20 @@ impl Quotes {
         &[("doubled", Quotes::Doubled), ("backslash", Quotes::Backslash), ("plain", Quotes::Plain)];
 }
 
+/// What separates the cells of columns that are aligned with spaces. A tab always does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spacing {
+    /// One or more spaces.
+    Any,
+    /// Two or more spaces, so that a cell can have several words.
+    Wide,
+}
+
+impl Spacing {
+    /// Both spacings by their names.
+    pub const NAMES: &[(&str, Spacing)] = &[("spaces", Spacing::Any), ("wide-spaces", Spacing::Wide)];
+}
+
 /// The character before the fraction of a number. The other one may separate thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecimalMark {
@@ -197,6 +211,8 @@ pub struct ReadOptions {
     pub records: Option<String>,
     /// The character between cells.
     pub delimiter: Option<u8>,
+    /// How many spaces separate cells, if the `delimiter` is a space.
+    pub spacing: Option<Spacing>,
     /// The meaning of quotes.
     pub quotes: Option<Quotes>,
     /// The name of the sheet in a workbook.
@@ -209,7 +225,7 @@ pub struct ReadOptions {
     pub row_names: bool,
     /// The kinds of rows that are not data.
     pub skip_rows: Vec<RowKind>,
-    /// The kinds of rows that are data. So are the others, with a warning.
+    /// The kinds of rows that are data. So are the others, with a warning, except for evident comments.
     pub keep_rows: Vec<RowKind>,
     /// What becomes of merged cells.
     pub merged_cells: Option<MergedCells>,

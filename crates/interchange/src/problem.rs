@@ -30,6 +30,8 @@ pub enum Setting {
     RowNames,
     /// This entry in `skip_rows` or `keep_rows`.
     SkipRows(RowKind),
+    /// This entry in `keep_rows`.
+    KeepRows(RowKind),
     /// `merged_cells`
     MergedCells,
     /// `columns`
@@ -46,6 +48,8 @@ pub enum Setting {
     FirstYear,
     /// `missing`
     Missing,
+    /// This value of `missing`.
+    MissingTexts(Vec<String>),
     /// `flat`
     Flat,
     /// `array_indexes`
@@ -65,7 +69,9 @@ impl Setting {
             Setting::SkipLines => options.skip_lines.is_some(),
             Setting::Header(_) => options.header.is_some() || !options.columns.is_empty(),
             Setting::RowNames => options.row_names,
-            Setting::SkipRows(kind) => options.skip_rows.contains(kind) || options.keep_rows.contains(kind),
+            Setting::SkipRows(kind) | Setting::KeepRows(kind) => {
+                options.skip_rows.contains(kind) || options.keep_rows.contains(kind)
+            }
             Setting::MergedCells => options.merged_cells.is_some(),
             Setting::Columns => !options.columns.is_empty(),
             Setting::Type(column, _) => options.types.iter().any(|(name, _)| name == column),
@@ -74,6 +80,7 @@ impl Setting {
             Setting::DateOrder => options.date_order.is_some(),
             Setting::FirstYear => options.first_year.is_some(),
             Setting::Missing => options.missing.is_some(),
+            Setting::MissingTexts(texts) => options.missing.as_ref() == Some(texts),
             Setting::Flat => options.flat,
             Setting::ArrayIndexes => options.array_indexes,
         }

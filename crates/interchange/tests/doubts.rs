@@ -275,3 +275,67 @@ fn text_that_may_be_no_value_or_several_gets_a_warning() {
     csv("city,age\nBonn,NA\nNA,36\n").warns("\"city\" has text", Some(Setting::Missing));
     is_settled_by("name age\nAda 36\nBob 41\n", Setting::Delimiter);
 }
+
+#[test]
+fn a_comment_that_does_not_fit_the_table_is_skipped_with_a_warning() {
+    let rows = "{t: 1, x: 2}, {t: 3, x: 4}";
+    for comment in [
+        "# paused",
+        "#paused",
+        "#",
+        "#-----",
+        "// paused",
+        "  # paused",
+        "# paused,",
+        "# paused, by Ada",
+        "# a, b, c",
+    ] {
+        let text = format!("t,x\n{comment}\n1,2\n{comment}\n3,4\n{comment}");
+        read("-", &text).has(rows).warns("line 2 and 2 more", Some(Setting::KeepRows(RowKind::Comment)));
+        let kept = read_with("a.csv", &text, options!(keep_rows: vec![RowKind::Comment]));
+        assert_eq!(kept.documents.len() + kept.rejected.len(), 5, "{comment}");
+    }
+    read("-", format!("{}t;x\n1;2\n3;4\n", "# text\n".repeat(300)))
+        .has(rows)
+        .warns("line 301", Some(Setting::SkipLines));
+    read_with("-", "# text\n1;2\n3;4\n", options!(columns: vec!["t".into(), "x".into()]))
+        .has(rows)
+        .warns("is skipped", Some(Setting::SkipLines));
+}
+
+#[test]
+fn a_row_of_data_may_begin_like_a_comment() {
+    for text in [
+        "id,n\n1,2\n#12,3\n",
+        "id,n\n1,2\n#12\n",
+        "id,name\n1,Ada\n# 12,Bob\n",
+        "id,n\n1,2\n#N/A\n",
+        "id,n\n1,2\n\"# text\"\n",
+        "colour,n\n111,2\n#fff\n",
+        "tag,n\nrust,2\n#go\n",
+        "name,n\ndoors,4\n# of seats,\n",
+        "name,n\ndoors,4\n# of seats,many\n",
+        "name,n,note\ndoors,4,x\n# of seats,5\n",
+        "title\nIntro\n# Heading\n",
+    ] {
+        assert_eq!(csv(text).documents.len(), 2, "{text}");
+    }
+}
+
+#[test]
+fn the_advice_for_a_placeholder_keeps_every_row_and_type() {
+    for mark in ["?", ".", "--", "n.a.", "unknown", "x", "no data"] {
+        let text = format!("a,b,c\n1.5,NA,?\n{mark},2,?\n2.5,3,4\n");
+        let mut options = options!();
+        for setting in &csv(&text).warnings[0].settings {
+            match setting.clone() {
+                Setting::MissingTexts(texts) => options.missing = Some(texts),
+                Setting::Type(column, kind) => options.types.push((column, kind)),
+                other => panic!("{other:?} does not help"),
+            }
+        }
+        read_with("a.csv", &text, options).has("{a: 1.5}, {b: 2}, {a: 2.5, b: 3, c: 4}").is_clean();
+    }
+    csv("name,n\na,?\nb,?\nc,1\n").warns("is text", Some(Setting::MissingTexts(vec!["?".into()])));
+    csv("name,city\nAda,?\nBob,Ulm\n").is_clean();
+}

@@ -2,6 +2,7 @@
 
 mod support;
 
+mod aligned;
 mod containers;
 mod corpus;
 mod doubts;

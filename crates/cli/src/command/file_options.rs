@@ -5,7 +5,7 @@
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use interchange::{
     ColumnType, DateOrder, DecimalMark, Encoding, Error, Format, MergedCells, Problem, Quotes, ReadOptions,
-    RowKind, Setting,
+    RowKind, Setting, Spacing,
 };
 
 use crate::failure::Failure;
@@ -23,9 +23,10 @@ pub(super) struct FileOptions {
     /// their names as ids [default: ".", the outermost documents].
     #[arg(long, value_name = "PATH", value_parser = NonEmptyStringValueParser::new())]
     records: Option<String>,
-    /// The character between cells, or "tab" [default: by the content].
+    /// The character between cells, or "tab". For aligned columns, "spaces" is one or more spaces, and "wide-spaces" two or more
+    /// [default: by the content].
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter, help_heading = "Tables")]
-    delimiter: Option<u8>,
+    delimiter: Option<(u8, Option<Spacing>)>,
     /// How a quote is written in a quoted cell; "plain" if quotes do not enclose cells [default: by the content].
     #[arg(long, value_parser = one_of(Quotes::NAMES), help_heading = "Tables")]
     quotes: Option<Quotes>,
@@ -110,7 +111,8 @@ impl TryFrom<FileOptions> for ReadOptions {
             merged_cells: options.merged_cells,
             format: options.format,
             encoding: options.encoding,
-            delimiter: options.delimiter,
+            delimiter: options.delimiter.map(|(character, _)| character),
+            spacing: options.delimiter.and_then(|(_, spacing)| spacing),
             quotes: options.quotes,
             sheet: options.sheet,
             skip_lines: options.skip_lines,
@@ -157,12 +159,13 @@ fn encoding(label: &str) -> Result<Encoding, &'static str> {
     Encoding::named(label).ok_or("give a name such as utf-8, utf-16le, windows-1252 or shift_jis")
 }
 
-fn delimiter(text: &str) -> Result<u8, &'static str> {
+fn delimiter(text: &str) -> Result<(u8, Option<Spacing>), &'static str> {
     match text.as_bytes() {
-        b"tab" | b"\\t" => Ok(b'\t'),
+        b"tab" | b"\\t" => Ok((b'\t', None)),
         b"\"" | b"\n" | b"\r" => Err("a quote or a line end cannot separate cells"),
-        [byte] => Ok(*byte),
-        _ => Err("give one ASCII character, or \"tab\""),
+        [byte] => Ok((*byte, None)),
+        _ if let Some(spacing) = named(Spacing::NAMES, text) => Ok((b' ', Some(spacing))),
+        _ => Err("give one ASCII character, or \"tab\", \"spaces\" or \"wide-spaces\""),
     }
 }
 
@@ -205,6 +208,8 @@ fn option(setting: &Setting) -> String {
         }
         Setting::Records(path) => return with_value("--records", path),
         Setting::SkipRows(kind) => return with_value("--skip-rows", name_of(RowKind::NAMES, *kind)),
+        Setting::KeepRows(kind) => return with_value("--keep-rows", name_of(RowKind::NAMES, *kind)),
+        Setting::MissingTexts(texts) => return with_value("--missing", &texts.join(",")),
         Setting::RowNames => "--row-names",
         Setting::MergedCells => "--merged-cells",
         Setting::Format => "--format",

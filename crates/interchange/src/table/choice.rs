@@ -2,6 +2,8 @@
 //!
 //! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text.
 
+use std::collections::BTreeSet;
+
 use super::class::MissingWords;
 use super::column::Column;
 use super::header::Heading;
@@ -11,6 +13,9 @@ use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 use crate::warning::{Doubt, Warnings};
 use crate::words::{names_a_code, names_a_coordinate, names_a_time, names_an_amount};
+
+/// Most texts of other columns in the advice about missing values.
+const ADVISED_TEXTS_MAX: usize = 32;
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -28,6 +33,8 @@ pub(super) struct Chooser<'c> {
     has_decimal_points: bool,
     /// The words that may stand for a missing value even among text: this writer uses them so in other columns, or all do.
     missing_words: MissingWords,
+    /// What stands for no value in any column. A given list replaces the usual words, so the advice for one column must have all these.
+    missing_texts: BTreeSet<String>,
     warnings: &'c mut Warnings,
 }
 
@@ -51,7 +58,18 @@ impl<'c> Chooser<'c> {
                 && may_be_code(name, DecimalMark::Point, &profile.with_point).is_none()
                 && !(delimiter == Some(b';') && profile.with_point.may_be_times())
         });
+        let of_values = profiles.iter().filter(|profile| profile.has_only_values());
+        let found: BTreeSet<_> = of_values.flat_map(|profile| profile.placeholders.texts(false)).collect();
+        let given = options.missing.iter().flatten().filter(|text| !text.is_empty());
+        let null = profiles.iter().any(|profile| profile.nulls.any()).then(|| "\\N".to_owned());
         Chooser {
+            missing_texts: found
+                .into_iter()
+                .take(ADVISED_TEXTS_MAX)
+                .chain(given)
+                .cloned()
+                .chain(null)
+                .collect(),
             options,
             has_decimal_points,
             delimiter,
@@ -134,6 +152,16 @@ impl<'c> Chooser<'c> {
         };
         let as_type = Setting::Type(column.name.clone(), kind);
         let marked = profile.declared.count + if self.do_quotes_mean_text { profile.quoted } else { 0 };
+        // A value such as "1,5" needs its quotes, and so says nothing.
+        let is_marked = marked == values || (marked > 0 && !profile.has_bare);
+        if profile.texts.any()
+            && profile.has_only_values()
+            && !is_marked
+            && let Some(setting) = self.as_missing(profile, false)
+        {
+            self.warn(column, format!("is text because of {}", profile.texts), setting);
+            return ColumnType::String;
+        }
         if kind == ColumnType::String {
             let remark = |what| Problem::new(format!("{} {what}", usual.first));
             let as_type = |kind| Setting::Type(column.name.clone(), kind);
@@ -145,8 +173,7 @@ impl<'c> Chooser<'c> {
             };
             return ColumnType::String;
         }
-        // A value such as "1,5" needs its quotes, and so says nothing.
-        if marked == values || (marked > 0 && !profile.has_bare) {
+        if is_marked {
             if !self.has_bare && !profile.declared.any() {
                 self.warn(
                     column,
@@ -170,8 +197,16 @@ impl<'c> Chooser<'c> {
         if let Some((other, _)) = classes.iter().find(|(tally, other)| tally.any() && *other != kind) {
             // One word at the top is rather a second header, or a unit.
             let is_at_top = other.count == 1 && other.first_line == self.header_line + 1;
-            let doubt = doubt(column, format!("is text because of {other}"), as_type);
-            self.warnings.doubt(doubt.or(is_at_top.then_some(Setting::SkipLines)));
+            // Among booleans, a word such as `yes` is a value.
+            let takes_any = kind != ColumnType::Bool;
+            let related =
+                is_at_top.then_some(Setting::SkipLines).or_else(|| self.as_missing(profile, takes_any));
+            let keeps_rows = !is_at_top
+                && usual.count + profile.texts.count == values
+                && profile.placeholders.are_all(takes_any);
+            let caution = if keeps_rows { "" } else { ", and a given type refuses the rows that do not fit" };
+            self.warnings
+                .doubt(doubt(column, format!("is text because of {other}{caution}"), as_type).or(related));
             return ColumnType::String;
         }
         // The spreadsheet has not taken these texts for numbers, so their marks may be those of another country.
@@ -200,6 +235,12 @@ impl<'c> Chooser<'c> {
             self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
         }
         kind
+    }
+
+    /// The setting that makes missing values of a column's placeholders, if it has any.
+    fn as_missing(&self, profile: &Profile, takes_any: bool) -> Option<Setting> {
+        let own: BTreeSet<String> = profile.placeholders.texts(takes_any).cloned().collect();
+        (!own.is_empty()).then(|| Setting::MissingTexts(own.union(&self.missing_texts).cloned().collect()))
     }
 
     fn infer_number(&mut self, column: &mut Column, profile: &Profile) -> ColumnType {

@@ -2,6 +2,7 @@
 
 use bson::oid::ObjectId;
 
+use super::row::Row;
 use crate::date::WrittenDate;
 use crate::json::Transcoder;
 use crate::number;
@@ -83,6 +84,19 @@ impl Class {
             _ => Class::Text,
         }
     }
+}
+
+/// The class of all values of a column, unless it is text or they differ.
+pub(super) fn class_below<'r>(
+    rows: impl IntoIterator<Item = &'r Row>,
+    column: usize,
+    scratch: &mut Scratch,
+) -> Option<Class> {
+    let cells = rows.into_iter().map(|row| row.cell(column).text).filter(|text| !text.is_empty());
+    let mut classes =
+        cells.map(|text| Class::of(text, false, scratch)).filter(|class| *class != Class::Missing);
+    let first = classes.next().filter(|class| *class != Class::Text)?;
+    classes.all(|class| class == first).then_some(first)
 }
 
 /// Whether a column of such strings would be read as something else, unless they have quotes.

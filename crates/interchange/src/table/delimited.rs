@@ -5,7 +5,7 @@
 
 use super::row::{COMMENT_MARKS, Marking, Row, Rows};
 use crate::buffer::{Buffer, RECORD_BYTES_MAX, count_lines, next_line};
-use crate::options::Quotes;
+use crate::options::{Quotes, Spacing};
 use crate::problem::{Error, Problem, Setting, Tally};
 use crate::warning::{Doubt, Warnings};
 
@@ -16,6 +16,8 @@ pub(super) const FENCE: &str = "```";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dialect {
     pub(crate) delimiter: u8,
+    /// Set if the columns are aligned. The delimiter is then a space.
+    pub(super) spacing: Option<Spacing>,
     pub(crate) quotes: Quotes,
     /// The number of lines before the first row.
     pub(crate) skip_lines: u64,
@@ -115,7 +117,7 @@ impl Rows for Delimited<'_> {
             let bytes = row.begin(self.line);
             let mut split =
                 Split { window, complete, dialect: self.dialect, bytes, row, oddities: Vec::new() };
-            let length = split.row();
+            let length = if self.dialect.spacing.is_some() { split.aligned_row() } else { split.row() };
             let Split { bytes, oddities, .. } = split;
             let Some(length) = length else {
                 self.grow()?;
@@ -136,10 +138,22 @@ impl Rows for Delimited<'_> {
             }
             self.text.consume(length);
             self.line = row.next_line;
-            return Ok(true);
+            row.is_aligned = self.dialect.spacing.is_some();
+            if !(row.is_aligned && is_ruler(row)) {
+                return Ok(true);
+            }
         }
         Ok(false)
     }
+}
+
+/// Whether `row` is a line such as `-----  ---`, which programs draw below a header.
+fn is_ruler(row: &Row) -> bool {
+    row.fault.is_none()
+        && row
+            .cells()
+            .all(|cell| cell.marking == Marking::Bare && cell.text.bytes().all(|byte| b"-= ".contains(&byte)))
+        && row.cells().any(|cell| cell.text.contains("---") || cell.text.contains("==="))
 }
 
 /// Whether the `lines` of a row may be rows of their own: if a cell begins and ends with a quote that stands alone between delimiters, or
@@ -220,6 +234,30 @@ impl Split<'_> {
         }
     }
 
+    /// Returns the length of a row of aligned columns.
+    fn aligned_row(&mut self) -> Option<usize> {
+        let mut at = 0;
+        loop {
+            at = match self.window.get(at) {
+                Some(b' ' | b'\t') => at + 1,
+                Some(b'\n' | b'\r') => return next_line(self.window, at, self.complete),
+                Some(b'"') if self.dialect.quotes != Quotes::Plain => self.quoted(at)?,
+                Some(_) => self.bare(at, at)?,
+                None => {
+                    self.row.is_unterminated = true;
+                    return self.complete.then_some(at);
+                }
+            };
+        }
+    }
+
+    /// Whether `byte` may follow a cell.
+    fn is_boundary(&self, byte: u8) -> bool {
+        matches!(byte, b'\n' | b'\r')
+            || byte == self.dialect.delimiter
+            || (byte == b'\t' && self.dialect.spacing.is_some())
+    }
+
     fn skip_spaces(&self, from: usize) -> usize {
         let rest = self.window.get(from..).unwrap_or_default();
         from + rest.iter().take_while(|byte| **byte == b' ' && self.dialect.delimiter != b' ').count()
@@ -227,7 +265,15 @@ impl Split<'_> {
 
     /// Adds the text from `start` to the first delimiter or line end after `from`, and returns its end.
     fn bare(&mut self, start: usize, from: usize) -> Option<usize> {
-        let found = memchr::memchr3(self.dialect.delimiter, b'\n', b'\r', self.window.get(from..)?);
+        let rest = self.window.get(from..)?;
+        let is_boundary = |at: usize| rest.get(at).is_some_and(|byte| self.is_boundary(*byte));
+        let found = match self.dialect.spacing {
+            None => memchr::memchr3(self.dialect.delimiter, b'\n', b'\r', rest),
+            Some(Spacing::Any) => (0..rest.len()).find(|at| is_boundary(*at)),
+            Some(Spacing::Wide) => {
+                (0..rest.len()).find(|at| is_boundary(at + usize::from(rest.get(*at) == Some(&b' '))))
+            }
+        };
         let end = found.map(|length| from + length).or(self.complete.then_some(self.window.len()))?;
         self.bytes.extend_from_slice(self.window.get(start..end)?);
         self.row.end_cell(&self.bytes, Marking::Bare);
@@ -262,7 +308,7 @@ impl Split<'_> {
         let content = self.bytes.get(content_start..)?;
         let lines = count_lines(content);
         self.row.next_line += lines;
-        if self.window.get(end).is_some_and(|byte| !matches!(byte, b'\n' | b'\r') && *byte != delimiter) {
+        if self.window.get(end).is_some_and(|byte| !self.is_boundary(*byte)) {
             self.oddity(if content.ends_with(b"\\") { Oddity::Escaped } else { Oddity::Stray }, start);
             if lines > 0 {
                 self.fail(format!("a quote of line {line} is closed inside a cell of line {}", line + lines));

@@ -1,11 +1,15 @@
 //! Finds the syntax of delimited text: tries each usual delimiter on the first rows, and takes the one that gives the most regular table.
+//!
+//! Prose has spaces too. So columns count as aligned with spaces only if no delimiter gives a table, and nearly all rows agree.
 
+use super::class::{Class, Scratch};
+use super::comments::CommentRule;
 use super::delimited::{Delimited, Dialect, FENCE};
-use super::header::{has_row_names, table_start};
+use super::header::{has_comment_mark, has_row_names, table_start};
 use super::row::{self, Row};
 use crate::buffer::{Buffer, next_line};
 use crate::number;
-use crate::options::{DecimalMark, Format, Quotes, ReadOptions, RowKind};
+use crate::options::{DecimalMark, Format, Quotes, ReadOptions, RowKind, Spacing};
 use crate::problem::{Error, Setting};
 use crate::warning::{Doubt, Warnings};
 
@@ -20,6 +24,8 @@ const RARE_DELIMITERS: [char; 5] = [' ', ':', '^', '~', '\u{1f}'];
 pub(crate) struct Trial {
     pub(crate) dialect: Dialect,
     pub(crate) sample: Vec<Row>,
+    /// The number of rows above the table.
+    start: usize,
     /// The number of cells in the first row of the table.
     columns: usize,
     /// Up to 2 for each row that fits the first one.
@@ -37,9 +43,10 @@ impl Trial {
         let is_complete = text.peek(SAMPLE_BYTES)?.len() < SAMPLE_BYTES;
         let head = text.window();
         let (lead_lines, is_fenced, declared) = lead(head);
-        let run = |delimiter| {
+        let run_with = |delimiter, spacing| {
             let dialect = Dialect {
                 delimiter,
+                spacing,
                 quotes: options.quotes.unwrap_or(Quotes::Doubled),
                 skip_lines: options.skip_lines.unwrap_or_default().max(lead_lines),
                 is_fenced,
@@ -48,6 +55,23 @@ impl Trial {
             };
             Trial::run(head, is_complete, dialect, options)
         };
+        let run = |delimiter| run_with(delimiter, None);
+        let run_aligned = || -> Result<_, Error> {
+            Ok(aligned_tables([run_with(b' ', Some(Spacing::Wide))?, run_with(b' ', Some(Spacing::Any))?]))
+        };
+        if options.delimiter == Some(b' ') {
+            let given = run_with(b' ', options.spacing)?;
+            // Two spaces enclose an empty cell, unless only padding explains the lengths of the rows.
+            if options.spacing.is_none() && given.is_padded() && given.complete_rows() < given.table().len() {
+                return Ok(run_aligned()?
+                    .find(|trial| {
+                        trial.complete_rows() == trial.table().len()
+                            && trial.dialect.spacing == Some(Spacing::Any)
+                    })
+                    .unwrap_or(given));
+            }
+            return Ok(given);
+        }
         if let Some(delimiter) =
             options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or(declared)
         {
@@ -58,6 +82,24 @@ impl Trial {
             trials.push(run(delimiter)?);
         }
         trials.sort_by_key(|trial| std::cmp::Reverse((trial.columns > 1, trial.score)));
+        // A file that is called CSV may have one column of text.
+        let is_named = named.is_some_and(Format::is_delimited);
+        let has_delimiter =
+            |trial: &Trial| trial.is_convincing() || (is_named && trial.columns > 1 && trial.score > 0);
+        if options.format.is_none() && !trials.iter().any(has_delimiter) {
+            let (is_padded, mut aligned) = (run(b' ')?.is_padded(), run_aligned()?);
+            let is_evident = |trial: &Trial| match trial.value_columns() {
+                0 => is_padded && !is_named,
+                _ => is_padded || !is_named,
+            };
+            if let Some(best) = aligned.find(is_evident) {
+                if is_named || !is_padded || aligned.any(|other| other.columns != best.columns) {
+                    let text = format!("the delimiter is taken to be {}", best.dialect.delimiter_name());
+                    warnings.doubt(Doubt::new(text, Setting::Delimiter));
+                }
+                return Ok(best);
+            }
+        }
         let mut tables = trials.iter().filter(|trial| trial.columns > 1);
         match (tables.next(), tables.next()) {
             (Some(best), Some(second)) if best.score == second.score => {
@@ -79,11 +121,18 @@ impl Trial {
         if let Some(quotes) = rows.quote_use.better(dialect).filter(|_| options.quotes.is_none() && !is_cut) {
             return Trial::run(head, is_complete, Dialect { quotes, ..dialect }, options);
         }
-        let table = sample.get(table_start(&sample, options)..).unwrap_or_default();
+        // Comments between the rows say nothing about the table.
+        if let Some(rule) = CommentRule::of(&sample, options) {
+            let first_line = sample.iter().find(|row| !row.is_comment()).map_or(0, |row| row.line);
+            sample.retain(|row| row.line < first_line || !rule.matches(row));
+        }
+        let start = table_start(&sample, true, options);
+        let table = sample.get(start..).unwrap_or_default();
         let columns = match options.columns.len() {
             0 => {
                 table.first().map_or(0, Row::len)
                     + usize::from(has_row_names(table, dialect.delimiter, options))
+                    - usize::from(has_comment_mark(table))
             }
             given => given,
         };
@@ -92,13 +141,47 @@ impl Trial {
             false => 0,
         };
         let score = table.iter().map(fit).sum::<usize>().saturating_sub(rows.quote_use.strays() as usize);
-        Ok(Trial { dialect, sample, columns, score })
+        Ok(Trial { dialect, sample, start, columns, score })
     }
 
     /// Whether the text is a table beyond doubt: it has several columns, and most rows have them.
     pub(crate) fn is_convincing(&self) -> bool {
-        self.columns > 1 && self.score > self.sample.len()
+        let comments = self.sample.iter().take(self.start).filter(|row| row.is_comment()).count();
+        self.columns > 1 && self.score > self.sample.len() - comments
     }
+
+    fn table(&self) -> &[Row] {
+        self.sample.get(self.start..).unwrap_or_default()
+    }
+
+    /// The number of rows with one cell for each column. The first row defines the columns, and always counts.
+    fn complete_rows(&self) -> usize {
+        1 + self.table().iter().skip(1).filter(|row| row.fault.is_none() && row.len() == self.columns).count()
+    }
+
+    /// Whether a row has an empty cell before a value. Between single spaces, padding looks like that.
+    fn is_padded(&self) -> bool {
+        self.table().iter().any(|row| !row.is_comment() && row.filled() < row.width())
+    }
+
+    /// The number of columns in which most cells below the first row are not text.
+    fn value_columns(&self) -> usize {
+        let (below, mut scratch) = (self.table().get(1..).unwrap_or_default(), Scratch::default());
+        let has_values = |column: &usize| {
+            let classes = below.iter().map(|row| Class::of(row.cell(*column).text, false, &mut scratch));
+            classes.filter(|class| !matches!(class, Class::Text | Class::Missing)).count() * 2 > below.len()
+        };
+        (0..self.columns).filter(has_values).count()
+    }
+}
+
+/// The `trials` in which at least four of five rows are complete, from the best to the worst.
+fn aligned_tables(mut trials: [Trial; 2]) -> impl Iterator<Item = Trial> {
+    trials.sort_by_cached_key(|trial| std::cmp::Reverse((trial.complete_rows(), trial.value_columns())));
+    trials.into_iter().filter(|trial| {
+        let rows = trial.table().len();
+        trial.is_convincing() && rows > 1 && trial.complete_rows() * 5 >= rows * 4
+    })
 }
 
 /// The delimiter for a header with one name.
@@ -181,6 +264,8 @@ fn is_type_line(text: &[u8]) -> bool {
 impl Dialect {
     pub(crate) fn delimiter_name(self) -> String {
         match self.delimiter {
+            _ if self.spacing == Some(Spacing::Any) => "one or more spaces".to_owned(),
+            _ if self.spacing == Some(Spacing::Wide) => "two or more spaces".to_owned(),
             b'\t' => "a tab".to_owned(),
             other => format!("\"{}\"", other.escape_ascii()),
         }

@@ -1,9 +1,11 @@
 //! Rows below the header that may not be data: comments, repeated headers, sums, notes and hidden rows.
 //!
-//! Always holds: such a row is imported, with a doubt, unless the options skip its kind. The kind follows from the row and those above
-//! it, so both passes skip the same rows. The doubt also depends on the rows below.
+//! Always holds: such a row is imported, with a doubt, unless the options skip its kind. Only an evident comment is skipped by default,
+//! also with a doubt. The kind follows from the row and those above it, so both passes skip the same rows. The doubt also depends on the
+//! rows below.
 
 use super::class::is_missing;
+use super::comments::{CommentRule, is_number_or_colour};
 use super::header::Heading;
 use super::row::Row;
 use crate::options::{ReadOptions, RowKind};
@@ -17,6 +19,7 @@ pub(super) struct RowFilter {
     header: Vec<String>,
     columns: usize,
     skipped: Vec<RowKind>,
+    comments: Option<CommentRule>,
 }
 
 impl RowFilter {
@@ -25,6 +28,7 @@ impl RowFilter {
             header: heading.written.clone(),
             columns: heading.names.len(),
             skipped: options.skip_rows.clone(),
+            comments: heading.comments.clone(),
         }
     }
 
@@ -38,6 +42,10 @@ impl RowFilter {
 
     pub(super) fn skips(&self, row: &Row) -> bool {
         self.skipped.iter().any(|kind| self.is(*kind, row))
+    }
+
+    pub(super) fn is_evident_comment(&self, row: &Row) -> bool {
+        self.comments.as_ref().is_some_and(|rule| rule.matches(row))
     }
 
     fn is(&self, kind: RowKind, row: &Row) -> bool {
@@ -114,12 +122,6 @@ impl ExtraRows {
             warnings.doubt(Doubt::about(rows, what, Setting::SkipRows(kind)).filter(|_| is_doubtful));
         }
     }
-}
-
-/// As in `#12` or `#ff0000`.
-fn is_number_or_colour(text: &str) -> bool {
-    text.strip_prefix('#')
-        .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// As in `Source: census`, `* estimated` or `(3 rows)`.

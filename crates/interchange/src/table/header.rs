@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::class::{Class, Scratch, has_syntax};
+use super::class::{Class, Scratch, class_below, has_syntax};
+use super::comments::CommentRule;
 use super::evidence::{self, Verdict};
 use super::row::{Marking, Row};
 use crate::options::ReadOptions;
@@ -26,6 +27,8 @@ pub(crate) struct Heading {
     pub(super) names: Vec<String>,
     /// The cells of the header, if there is one.
     pub(super) written: Vec<String>,
+    /// Tells the comments among the rows.
+    pub(super) comments: Option<CommentRule>,
 }
 
 impl Heading {
@@ -37,7 +40,7 @@ impl Heading {
         warnings: &mut Warnings,
     ) -> Result<Heading, Error> {
         let given = options.header.or((!options.columns.is_empty()).then_some(false));
-        let (titles, table) = sample.split_at(table_start(sample, options));
+        let (titles, table) = sample.split_at(table_start(sample, delimiter.is_some(), options));
         let Some((first, below)) = table.split_first() else {
             return Ok(Heading {
                 line: 1,
@@ -45,6 +48,7 @@ impl Heading {
                 is_quoted: false,
                 names: options.columns.clone(),
                 written: Vec::new(),
+                comments: None,
             });
         };
         if let Some(title) = titles.first() {
@@ -65,13 +69,16 @@ impl Heading {
             );
             warnings.doubt(Doubt::new(text, Setting::RowNames).or(Setting::Columns));
         }
-        let has_header = given.unwrap_or_else(|| has_row_names || is_header(first, below, warnings));
+        let is_in_comment = first.is_aligned && first.is_plain_comment();
+        let has_header =
+            given.unwrap_or_else(|| has_row_names || is_in_comment || is_header(first, below, warnings));
         if has_header && let Some(fault) = &first.fault {
             return Err(Problem { text: format!("the header: {}", fault.text), ..fault.clone() }.into());
         }
         let is_alone = first.filled() == 1 && below.first().is_some_and(|row| row.filled() > first.width());
         let other = match first.cell(0).text.split_once(' ') {
             _ if is_alone => Some("has only one name and may be a title"),
+            _ if is_in_comment => Some("may be a comment"),
             Some(("#" | "//", _)) if first.is_comment() => Some("may be a comment"),
             _ => None,
         };
@@ -82,14 +89,19 @@ impl Heading {
         let written: Vec<_> = first.cells().filter(|_| has_header).map(|cell| cell.text.to_owned()).collect();
         let names = match (options.columns.is_empty(), has_header) {
             (false, _) => options.columns.clone(),
+            (true, true) if has_comment_mark(table) => written.iter().skip(1).cloned().collect(),
             (true, true) => has_row_names.then(String::new).into_iter().chain(written.clone()).collect(),
+            (true, false) if first.is_aligned => vec![String::new(); usual_width(table)],
             (true, false) => vec![String::new(); table.iter().map(Row::len).max().unwrap_or_default()],
         };
         check(&names)?;
         let is_quoted = has_header
             && first.cells().all(|cell| cell.text.is_empty() || cell.marking.has_quotes())
             && first.cells().any(|cell| cell.marking.has_quotes() && !has_syntax(cell.text));
-        Ok(Heading { line: first.line, has_header, is_quoted, names, written })
+        let comments = delimiter
+            .and_then(|_| CommentRule::of(table, options))
+            .map(|rule| rule.with_columns(names.len()));
+        Ok(Heading { line: first.line, has_header, is_quoted, names, written, comments })
     }
 
     /// Adds the columns that only the rows of `sample` have. A workbook stores no empty cells at the end of its header.
@@ -131,11 +143,23 @@ pub(super) fn has_row_names(table: &[Row], delimiter: u8, options: &ReadOptions)
             .all(|row| row.len() == header.len() + 1 && is_name(row) && names.insert(row.cell(0).text))
 }
 
+/// Whether the header has a cell that is above no column, as in the `# x y` that NumPy writes.
+pub(super) fn has_comment_mark(table: &[Row]) -> bool {
+    table.split_first().is_some_and(|(header, below)| {
+        header.is_aligned && header.cell(0).text == "#" && header.len() == usual_width(below) + 1
+    })
+}
+
 /// The number of rows above the table.
-pub(super) fn table_start(sample: &[Row], options: &ReadOptions) -> usize {
-    let has_no_header = !options.header.unwrap_or(options.columns.is_empty());
-    if options.skip_lines.is_some() || has_no_header {
+pub(super) fn table_start(sample: &[Row], is_delimited: bool, options: &ReadOptions) -> usize {
+    if options.skip_lines.is_some() {
         return 0;
+    }
+    if !options.header.unwrap_or(options.columns.is_empty()) {
+        let rule = CommentRule::of(sample, options)
+            .filter(|_| is_delimited)
+            .map(|rule| rule.with_columns(options.columns.len()));
+        return rule.map_or(0, |rule| sample.iter().take_while(|row| rule.matches(row)).count());
     }
     let comments = comment_rows(sample);
     comments + title_rows(sample.get(comments..).unwrap_or_default())
@@ -160,10 +184,20 @@ fn comment_rows(sample: &[Row]) -> usize {
         values(next, &classes(next, scratch)).is_empty()
             && matches!(evidence::weigh(next, below, scratch), Verdict::Header)
     };
-    let is_spaced = last.cell(0).text.contains(' ');
-    let fits = last.len() >= usual_width(rest)
-        && (last.len() <= next.len() || !is_spaced)
-        && last.filled() * 2 > usual_width(rest);
+    let is_split = last.is_aligned && last.is_plain_comment();
+    let is_spaced = is_split || last.cell(0).text.contains(' ');
+    let fits = if is_split {
+        // The mark stands before the names, or is the name of a column that numbers the rows.
+        let is_numbered = last.len() == next.len()
+            && last.cell(0).text == "#"
+            && are_labels(&rest.iter().map(Row::label).collect::<Vec<_>>());
+        (is_numbered || sample.get(comments.len() - 1..).is_some_and(has_comment_mark))
+            && values(last, &classes(last, &mut scratch)).is_empty()
+    } else {
+        last.len() >= usual_width(rest)
+            && (last.len() <= next.len() || !is_spaced)
+            && last.filled() * 2 > usual_width(rest)
+    };
     let is_comment =
         !fits || ((is_spaced || comments.len() > 1) && !below.is_empty() && is_header(next, &mut scratch));
     comments.len() - usize::from(!is_comment)
@@ -261,13 +295,4 @@ fn are_labels(values: &[&str]) -> bool {
 /// `None` for an empty cell.
 fn classes(row: &Row, scratch: &mut Scratch) -> Vec<Option<Class>> {
     row.cells().map(|cell| (!cell.text.is_empty()).then(|| Class::of(cell.text, false, scratch))).collect()
-}
-
-/// The class of all values of a column, unless it is text or they differ.
-fn class_below(rows: &[Row], column: usize, scratch: &mut Scratch) -> Option<Class> {
-    let cells = rows.iter().map(|row| row.cell(column).text).filter(|text| !text.is_empty());
-    let mut classes =
-        cells.map(|text| Class::of(text, false, scratch)).filter(|class| *class != Class::Missing);
-    let first = classes.next().filter(|class| *class != Class::Text)?;
-    classes.all(|class| class == first).then_some(first)
 }

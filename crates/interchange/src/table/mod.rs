@@ -6,12 +6,14 @@
 mod row;
 mod delimited;
 mod class;
+mod comments;
 mod evidence;
 mod header;
 mod totals;
 mod extra;
 mod dialect;
 mod column;
+mod placeholders;
 mod profile;
 mod choice;
 mod path;
@@ -19,11 +21,11 @@ mod shape;
 
 use std::collections::HashSet;
 
-use crate::options::{ColumnType, ReadOptions};
+use crate::options::{ColumnType, ReadOptions, RowKind};
 use crate::problem::{Error, Problem, Setting, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
-use crate::warning::{Notice, Warnings};
+use crate::warning::{Doubt, Notice, Warnings};
 use choice::Chooser;
 pub(crate) use class::{Scratch, has_syntax, is_deceptive};
 pub use column::Column;
@@ -55,6 +57,7 @@ pub(crate) struct Survey {
     filter: RowFilter,
     extra: ExtraRows,
     guessed_sums: Tally,
+    skipped_comments: Tally,
 }
 
 impl Survey {
@@ -84,9 +87,9 @@ impl Survey {
         let (mut short, mut cut_line, mut scratch) = (Tally::default(), None, Scratch::default());
         let (filter, mut extra) = (RowFilter::new(heading, options), ExtraRows::default());
         let mut totals = Totals::default();
-        each_row(rows, &filter, Some(&mut totals), &mut |row| {
+        let skipped_comments = each_row(rows, &filter, Some(&mut totals), &mut |row| {
             extra.add(row, &filter);
-            if row.fault.is_some() || row.width() > names.len() {
+            if row.fault.is_some() || row.width() > names.len() || row.is_misaligned(names.len()) {
                 return true;
             }
             if row.len() < named {
@@ -100,7 +103,16 @@ impl Survey {
             }
             true
         })?;
-        Ok(Survey { names, profiles, short, cut_line, filter, extra, guessed_sums: totals.guesses })
+        Ok(Survey {
+            names,
+            profiles,
+            short,
+            cut_line,
+            filter,
+            extra,
+            guessed_sums: totals.guesses,
+            skipped_comments,
+        })
     }
 
     /// Chooses the types. A workbook has no `delimiter`.
@@ -124,6 +136,11 @@ impl Survey {
         // A workbook stores no empty cells.
         warnings.notice(Notice::ShortRow, self.short.cases().filter(|_| delimiter.is_some()));
         warnings.notice(Notice::GuessedSum, self.guessed_sums.cases().filter(|_| self.filter.skips_totals()));
+        warnings.doubt(Doubt::about(
+            &self.skipped_comments,
+            "a line is skipped as a comment",
+            Setting::KeepRows(RowKind::Comment),
+        ));
         self.extra.conclude(warnings);
         Ok(Table {
             filter: self.filter,
@@ -161,24 +178,39 @@ impl Table {
                         problem
                     })
                 }
+                None if row.is_misaligned(columns) => {
+                    let text = format!(
+                        "line {} fills {} of {columns} columns, and spaces do not say which",
+                        row.line,
+                        row.len()
+                    );
+                    Err(Problem::new(text).see(Setting::Delimiter))
+                }
                 None => self.shape.document(row, &mut out, &mut scratch),
             };
             number += 1;
             take(Record { number, document })
         })
+        .map(drop)
     }
 }
 
 /// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true. Only `totals` can tell sums.
+/// Returns the evident comments, which it skips too.
 fn each_row(
     rows: &mut dyn Rows,
     filter: &RowFilter,
     mut totals: Option<&mut Totals>,
     visit: &mut dyn FnMut(&Row) -> bool,
-) -> Result<(), Error> {
+) -> Result<Tally, Error> {
+    let mut comments = Tally::default();
     let (mut row, mut is_header) = (Row::default(), filter.has_header());
     while rows.next(&mut row)? {
         if row.is_blank() || std::mem::take(&mut is_header) {
+            continue;
+        }
+        if filter.is_evident_comment(&row) {
+            comments.add(row.label(), row.line);
             continue;
         }
         row.is_total = totals.as_mut().is_some_and(|totals| totals.recognises(&row));
@@ -186,7 +218,7 @@ fn each_row(
             break;
         }
     }
-    Ok(())
+    Ok(comments)
 }
 
 /// The profile of the column for which the options give `what`.

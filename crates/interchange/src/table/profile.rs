@@ -1,6 +1,7 @@
 //! What all cells of one column look like, in constant memory. `choice` derives the column's type from it.
 
 use super::class::{Class, MissingWords, Scratch, has_syntax, is_deceptive, is_missing};
+use super::placeholders::Placeholders;
 use super::row::{Cell, Marking};
 use crate::date::WrittenDate;
 use crate::number;
@@ -167,6 +168,7 @@ pub(super) struct Profile {
     pub(super) texts: Tally,
     /// Those of the `missing` that the file does not mark as text.
     pub(super) bare_missing: MissingWords,
+    pub(super) placeholders: Placeholders,
     /// What the first text could be, if the user says so.
     pub(super) first_text: TextHint,
     pub(super) with_point: Numbers,
@@ -200,6 +202,9 @@ impl Profile {
         };
         if class == Class::Text && self.given.is_some_and(|given| given != ColumnType::Auto) {
             return self.add_number(Cell { text: &number::undecorated(text), ..cell }, line, scratch);
+        }
+        if matches!(class, Class::Missing | Class::Text) {
+            self.placeholders.add(text);
         }
         let tally = match class {
             Class::Missing if finds_missing => {
@@ -252,6 +257,12 @@ impl Profile {
         if date.is_too_precise {
             self.too_precise.add(text, line);
         }
+    }
+
+    /// Whether it has values, and each of its texts is known to stand for no value.
+    pub(super) fn has_only_values(&self) -> bool {
+        [&self.numbers, &self.bools, &self.instants, &self.object_ids, &self.json].into_iter().any(Tally::any)
+            && self.placeholders.are_all(false)
     }
 
     pub(super) fn with(&self, mark: DecimalMark) -> &Numbers {

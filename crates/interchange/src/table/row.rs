@@ -70,6 +70,8 @@ pub(crate) struct Row {
     pub(crate) is_unterminated: bool,
     /// Whether a workbook does not show it.
     pub(crate) is_hidden: bool,
+    /// Whether runs of spaces separate its cells. An empty cell then leaves no trace.
+    pub(super) is_aligned: bool,
     /// Whether it is labelled as a sum. The rows of a sample never are.
     pub(super) is_total: bool,
     /// Why it is invalid.
@@ -113,6 +115,22 @@ impl Row {
     pub(super) fn is_comment(&self) -> bool {
         let first = self.cell(0);
         !first.marking.has_quotes() && COMMENT_MARKS.iter().any(|mark| first.text.starts_with(mark))
+    }
+
+    /// Whether it begins like a comment and unlike a value: as `# text`, `##text` or `#----` do, and `#fff` and `# 12` do not.
+    pub(super) fn is_plain_comment(&self) -> bool {
+        let text = self.cell(0).text;
+        self.is_comment()
+            && match text.trim_start_matches(['#', '/']) {
+                "" => self.is_aligned || self.len() == 1,
+                rest if rest.trim().bytes().all(|byte| byte.is_ascii_digit()) => false,
+                rest => rest.starts_with([' ', '\t', '-', '=', '*']) || text.starts_with("##"),
+            }
+    }
+
+    /// Whether it is unknown to which of the `columns` its cells belong.
+    pub(super) fn is_misaligned(&self, columns: usize) -> bool {
+        self.is_aligned && self.len() < columns
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -170,13 +188,17 @@ impl Row {
     }
 }
 
-/// The first rows that are not blank, from which the layout of a table is found.
+/// The first rows that are not blank, from which the layout of a table is found. Comments at the start do not count as rows.
 pub(crate) fn sample(rows: &mut dyn Rows) -> Result<Vec<Row>, Error> {
     const ROWS: usize = 200;
+    const COMMENTS: usize = 10_000;
     const BYTES: usize = 4 << 20;
     let (mut sample, mut row, mut bytes) = (Vec::new(), Row::default(), 0);
-    while sample.len() < ROWS && bytes < BYTES && rows.next(&mut row)? {
+    let (mut comments, mut has_begun) = (0, false);
+    while sample.len() < ROWS + comments.min(COMMENTS) && bytes < BYTES && rows.next(&mut row)? {
         if !row.is_blank() {
+            has_begun |= !row.is_comment();
+            comments += usize::from(!has_begun && row.is_plain_comment());
             bytes += row.memory_bytes();
             sample.push(row.clone());
         }
