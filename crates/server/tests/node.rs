@@ -179,7 +179,7 @@ async fn a_read_ends_when_its_client_disconnects_and_a_write_at_its_deadline() {
     loop {
         let status = ask(&mut client, "admin", doc! { "serverStatus": 1 }).await;
         let connections = status.get_document("connections").expect("they are counted");
-        if connections.get_i64("current").ok() == Some(1) {
+        if connections.get_i32("current").ok() == Some(1) {
             break;
         }
         tokio::task::yield_now().await;

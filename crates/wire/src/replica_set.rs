@@ -71,6 +71,15 @@ impl ReplicaSet {
         Some(ReplicaSet { name, hosts, own: members.own, primary: members.leader, term: members.term, tags })
     }
 
+    /// The set that the status commands show while `hello` shows routers. It has the name of the cluster.
+    pub(crate) fn of_routers(own: Option<&OwnNode>, members: Members) -> ReplicaSet {
+        let nodes = members.nodes.iter().map(|node| (node.id, &node.facts));
+        let nodes = nodes.chain(own.map(|own| (members.own, &own.facts)));
+        let hosts = nodes.map(|(id, facts)| (id, facts.listen.clone())).collect();
+        let Members { cluster: name, own, leader: primary, term, .. } = members;
+        ReplicaSet { name, hosts, own, primary, term, tags: Document::new() }
+    }
+
     /// The change by which the only node gets this address.
     pub(crate) fn initiate(&self, host: &str) -> Result<SettingChange> {
         SettingChange::set(initiated_setting(self.own), host)

@@ -273,6 +273,12 @@ impl WireState {
         self.topologies.update(|| ReplicaSet::of(own, &self.backend.members(), &self.backend.settings()))
     }
 
+    /// The one source of `replSetGetStatus`, `replSetGetConfig` and `serverStatus.repl`, which monitors join by the members' names.
+    pub(crate) fn monitored_set(&self) -> Arc<ReplicaSet> {
+        let of_routers = || ReplicaSet::of_routers(self.settings.node.as_ref(), self.backend.members());
+        self.topology().set.unwrap_or_else(|| Arc::new(of_routers()))
+    }
+
     /// Closes the cursors of sessions that have been idle for too long.
     pub(crate) fn end_idle_sessions(&self) {
         let idle = self.cursor_sessions.take_idle(self.clock.monotonic(), self.settings.session_minutes());

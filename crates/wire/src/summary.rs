@@ -37,6 +37,20 @@ pub(crate) fn long(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
+/// A number for which MongoDB's replies have 32 bits. Java's `getInteger` throws for 64, so it gets these only if it needs them.
+pub(crate) fn narrow(number: i64) -> Bson {
+    i32::try_from(number).map_or(Bson::Int64(number), Bson::Int32)
+}
+
+/// Applies [`narrow`] to the numbers of a document, but not to those of the documents in it.
+pub(crate) fn narrow_fields(document: &mut Document) {
+    for (_, value) in document.iter_mut() {
+        if let Bson::Int64(number) = *value {
+            *value = narrow(number);
+        }
+    }
+}
+
 /// MongoDB's name for the kind of an operation.
 pub(crate) fn kind(command: &str) -> &str {
     match command {

@@ -10,6 +10,8 @@ use super::Cluster;
 /// The nodes of the cluster at one moment.
 #[derive(Clone, Debug)]
 pub struct Members {
+    /// The name of the cluster.
+    pub cluster: String,
     /// This node.
     pub own: NodeId,
     /// All members. A node that has just joined may not be among them yet.
@@ -35,8 +37,9 @@ impl Cluster {
         // Read first, so that a change of what follows ends `members_changed` at once.
         let source = (replica.applied_index(), replica.leader());
         let (leader, term) = (replica.leader_node(), replica.term());
-        let nodes = self.catalog_copy().nodes().filter(|node| node.is_member()).cloned().collect();
-        Members { own: self.node, nodes, leader, term, source }
+        let catalog = self.catalog_copy();
+        let nodes = catalog.nodes().filter(|node| node.is_member()).cloned().collect();
+        Members { cluster: catalog.cluster().name.clone(), own: self.node, nodes, leader, term, source }
     }
 
     /// Waits until the members may differ from `known`.

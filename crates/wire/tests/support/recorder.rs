@@ -551,7 +551,14 @@ impl ClusterBackend for Recorder {
 
     fn members(&self) -> router::Members {
         let (own, term) = (router::FIRST_NODE, base::Term(1));
-        router::Members { own, nodes: Vec::new(), leader: Some(own), term, source: (base::LogIndex(0), None) }
+        router::Members {
+            cluster: "test".to_owned(),
+            own,
+            nodes: Vec::new(),
+            leader: Some(own),
+            term,
+            source: (base::LogIndex(0), None),
+        }
     }
 
     fn members_changed<'a>(&'a self, _: &'a router::Members) -> BoxFuture<'a, ()> {

@@ -23,7 +23,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         reply.str("mode", if settings.enabled { "full" } else { "off" });
         // The balancer does not work in rounds.
         reply.bool("inBalancerRound", false);
-        reply.count("numBalancerRounds", 0);
+        reply.i64("numBalancerRounds", 0);
         Ok(reply.ok())
     }
     .boxed()

@@ -10,6 +10,7 @@ use protocol::reply::Reply;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::replica_set::ReplicaSet;
+use crate::summary::narrow;
 
 const FIELDS: &[Field] = &[field("commitmentStatus", Accepts::Bool)];
 
@@ -26,13 +27,13 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let status = call.state.backend.cluster_status().await;
         let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
-        let set = call.state.topology().set;
-        let members = nodes.iter().filter_map(Bson::as_document).map(|node| member(node, set.as_deref()));
+        let set = call.state.monitored_set();
+        let members = nodes.iter().filter_map(Bson::as_document).map(|node| member(node, &set));
         let members: Vec<Document> = members.collect();
         let config = doc! {
-            "_id": set.as_ref().map_or(status.get_str("cluster").unwrap_or_default(), |set| &set.name),
+            "_id": &set.name,
             "version": 1,
-            "term": set.as_ref().map_or(1, |set| set.term()),
+            "term": narrow(set.term()),
             "members": members,
             "protocolVersion": 1_i64,
             "writeConcernMajorityJournalDefault": true,
@@ -48,11 +49,11 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     .boxed()
 }
 
-fn member(node: &Document, set: Option<&ReplicaSet>) -> Document {
+fn member(node: &Document, set: &ReplicaSet) -> Document {
     let id = node.get_i64("node").unwrap_or_default();
     doc! {
-        "_id": id,
-        "host": set.and_then(|set| set.host(id)).unwrap_or(node.get_str("listen").unwrap_or_default()),
+        "_id": narrow(id),
+        "host": set.host(id).unwrap_or(node.get_str("listen").unwrap_or_default()),
         "arbiterOnly": false,
         "buildIndexes": true,
         "hidden": false,

@@ -1,11 +1,12 @@
 //! `replSetGetStatus`: shows the nodes of the cluster as members of a replica set.
 //!
-//! The leader of the catalog is shown as PRIMARY. Each shard has its own primary, which `psdbStatus` shows.
+//! The leader of the catalog is shown as PRIMARY. Each shard has its own primary, which `psdbStatus` shows. There is no
+//! oplog, and every node that is up reads current data, so all positions in the oplog are the present time of the hybrid clock.
 
 use access::action;
 use base::id::CATALOG_SHARD;
 use base::{Code, Error, Result, Timestamp};
-use bson::{Bson, Document, doc};
+use bson::{Bson, DateTime, Document, doc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
@@ -13,6 +14,7 @@ use protocol::reply::Reply;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, ignored};
 use crate::replica_set::ReplicaSet;
+use crate::summary::narrow;
 
 const FIELDS: &[Field] =
     &[ignored("initialSync", Accepts::BoolOrNumber, "there is no initial sync; the catalog places replicas")];
@@ -33,49 +35,59 @@ const DOWN: i32 = 8;
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
-        let status = call.state.backend.cluster_status().await;
-        let own = status.get_i64("answeredBy").unwrap_or_default();
-        let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
-        let mut members: Vec<Document> =
-            nodes.iter().filter_map(Bson::as_document).map(|node| member(node, own)).collect();
-        let set = call.state.topology().set;
-        if let Some(set) = &set {
-            // Health checks initiate the set, and so name the address for clients, only after this error.
-            if call.state.is_mongod() && set.lacks_initiation(&call.state.backend.settings()) {
-                return Err(Error::new(Code::NOT_YET_INITIALIZED, "no replset config has been received"));
-            }
-            members.iter_mut().for_each(|member| complete(member, set, call.state.backend.operation_time()));
+        let set = call.state.monitored_set();
+        // Health checks initiate the set, and so name the address for clients, only after this error.
+        if call.state.is_mongod()
+            && call.state.is_replica_set()
+            && set.lacks_initiation(&call.state.backend.settings())
+        {
+            return Err(Error::new(Code::NOT_YET_INITIALIZED, "no replset config has been received"));
         }
+        // Connectors open a change stream at this time. Asking the nodes advances their clocks past it, so later writes have later times.
+        let now = call.state.backend.operation_time();
+        let status = call.state.backend.cluster_status().await;
+        let date = DateTime::from_millis(call.state.clock.wall_ms());
+        let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
+        let members: Vec<Document> =
+            nodes.iter().filter_map(Bson::as_document).map(|node| member(node, &set, now, date)).collect();
         let state = |member: &Document| member.get_i32("state").unwrap_or(DOWN);
         let mine = members.iter().find(|member| member.contains_key("self")).map_or(DOWN, state);
         let voters = i32::try_from(members.len()).unwrap_or(i32::MAX);
-        let mut document = doc! {
-            "set": set.as_ref().map_or(status.get_str("cluster").unwrap_or_default(), |set| &set.name),
-            "date": bson::DateTime::from_millis(call.state.clock.wall_ms()),
+        let document = doc! {
+            "set": &set.name,
+            "date": date,
             "myState": mine,
+            "term": set.term(),
+            "syncSourceHost": "",
+            "syncSourceId": -1,
             "majorityVoteCount": voters / 2 + 1,
             "votingMembersCount": voters,
-            "members": members.into_iter().map(Bson::Document).collect::<Vec<_>>(),
+            "writableVotingMembersCount": voters,
+            "optimes": optimes(&set, now),
+            "members": members,
         };
-        document.extend(set.iter().map(|set| ("term".to_owned(), Bson::Int64(set.term()))));
         Ok(Reply::from_document(&document).ok())
     }
     .boxed()
 }
 
-/// Gives a member the address that `hello` names, and the times from which monitors compute its lag. A node that is up reads
-/// current data.
-fn complete(member: &mut Document, set: &ReplicaSet, now: Timestamp) {
-    if let Some(host) = member.get_i64("_id").ok().and_then(|id| set.host(id)) {
-        member.insert("name", host);
-    }
-    if member.get_i32("state").is_ok_and(|state| state != DOWN) {
-        member.insert("optime", set.operation_time(now));
-        member.insert("optimeDate", bson::DateTime::from_millis(now.millis()));
+fn optimes(set: &ReplicaSet, now: Timestamp) -> Document {
+    let (time, date) = (set.operation_time(now), DateTime::from_millis(now.millis()));
+    doc! {
+        "lastCommittedOpTime": &time,
+        "lastCommittedWallTime": date,
+        "readConcernMajorityOpTime": &time,
+        "appliedOpTime": &time,
+        "durableOpTime": &time,
+        "writtenOpTime": &time,
+        "lastAppliedWallTime": date,
+        "lastDurableWallTime": date,
+        "lastWrittenWallTime": date,
     }
 }
 
-fn member(node: &Document, own: i64) -> Document {
+/// `asked` is when the node has answered, or has failed to.
+fn member(node: &Document, set: &ReplicaSet, now: Timestamp, asked: DateTime) -> Document {
     let id = node.get_i64("node").unwrap_or_default();
     let up = node.get_str("health").is_ok_and(|health| health == "up");
     let replicas = node.get_array("replicas").map(Vec::as_slice).unwrap_or_default();
@@ -89,19 +101,32 @@ fn member(node: &Document, own: i64) -> Document {
         (true, true) => (PRIMARY, "PRIMARY"),
         (true, false) => (SECONDARY, "SECONDARY"),
     };
+    let (time, time_ms) = match up {
+        true => (set.operation_time(now), now.millis()),
+        // MongoDB's values for an unknown position.
+        false => (doc! { "ts": bson::Timestamp { time: 0, increment: 0 }, "t": -1_i64 }, 0),
+    };
     let mut member = doc! {
-        "_id": id,
-        "name": node.get_str("listen").unwrap_or_default(),
+        "_id": narrow(id),
+        "name": set.host(id).unwrap_or(node.get_str("listen").unwrap_or_default()),
         "health": if up { 1.0 } else { 0.0 },
         "state": state,
         "stateStr": words,
-        "uptime": node.get_i64("uptimeSeconds").unwrap_or_default(),
+        "uptime": narrow(node.get_i64("uptimeSeconds").unwrap_or_default()),
+        "optime": time,
+        "optimeDate": DateTime::from_millis(time_ms),
+        // No node copies from one other node: each shard has its own primary.
+        "syncSourceHost": "",
+        "syncSourceId": -1,
+        "infoMessage": "",
+        "configVersion": 1,
+        "configTerm": narrow(set.term()),
+        "lastHeartbeatMessage": node.get_str("reason").unwrap_or_default(),
     };
-    if let Ok(reason) = node.get_str("reason") {
-        member.insert("lastHeartbeatMessage", reason);
-    }
-    if id == own {
+    if id == i64::from(set.own.get()) {
         member.insert("self", true);
+    } else {
+        member.insert("lastHeartbeat", asked);
     }
     member
 }

@@ -22,6 +22,8 @@ fn run(call: &Call<'_>) -> Result<Reply> {
     reply.values("versionArray", &MONGODB_VERSION_ARRAY.map(bson::Bson::Int32));
     reply.str("psdb", env!("CARGO_PKG_VERSION"));
     reply.str("gitVersion", "");
+    // MongoDB 8.0 has this word too, and some programs require the field.
+    reply.str("sysInfo", "deprecated");
     reply.begin_document("buildEnvironment");
     reply.str("target_arch", std::env::consts::ARCH);
     reply.str("target_os", std::env::consts::OS);

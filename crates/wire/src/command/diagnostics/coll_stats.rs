@@ -12,6 +12,7 @@ use router::command::CollectionStats;
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
+use crate::summary::{long, narrow};
 
 const FIELDS: &[Field] = &[field("scale", Accepts::Integer)];
 
@@ -87,11 +88,8 @@ fn sizes(reply: &mut Reply, namespace: &str, stats: &CollectionStats, scale: u64
     }
     reply.count("storageSize", stats.document_bytes() / scale);
     reply.count("nindexes", stats.indexes.len() as u64);
-    let sizes: Document = stats
-        .indexes
-        .iter()
-        .map(|(name, bytes)| (name.clone(), Bson::Int64(i64::try_from(bytes / scale).unwrap_or(i64::MAX))))
-        .collect();
+    let sizes: Document =
+        stats.indexes.iter().map(|(name, bytes)| (name.clone(), narrow(long(bytes / scale)))).collect();
     reply.value("indexSizes", &Bson::Document(sizes));
     reply.count("totalIndexSize", stats.index_bytes() / scale);
     reply.count("totalSize", stats.storage_bytes / scale);

@@ -13,6 +13,7 @@ use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::audited;
 use crate::command::cluster::full_namespace::full_namespace;
 use crate::fields::{Accepts, Field, field, ignored};
+use crate::summary::long;
 
 const FIELDS: &[Field] = &[
     ignored("estimate", Accepts::BoolOrNumber, "the exact size is known"),
@@ -43,10 +44,10 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         };
         let mut reply = Reply::new();
         reply.bool("estimate", false);
-        reply.count("size", bytes);
-        reply.count("numObjects", documents);
+        reply.i64("size", long(bytes));
+        reply.i64("numObjects", long(documents));
         let elapsed = call.state.clock.monotonic().since(started);
-        reply.count("millis", u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX));
+        reply.i64("millis", i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
         Ok(reply.ok())
     }
     .boxed()

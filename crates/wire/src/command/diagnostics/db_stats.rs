@@ -10,6 +10,7 @@ use super::coll_stats::scale;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::is_gone;
 use crate::fields::{Accepts, Field, field, ignored};
+use crate::summary::long;
 
 const FIELDS: &[Field] = &[
     ignored("freeStorage", Accepts::Integer, "the store does not report its free space"),
@@ -42,17 +43,17 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let totals = totals(call).await?;
         let mut reply = Reply::new();
         reply.str("db", call.database);
-        reply.count("collections", totals.collections);
-        reply.count("views", totals.views);
-        reply.count("objects", totals.documents);
+        reply.i64("collections", long(totals.collections));
+        reply.i64("views", long(totals.views));
+        reply.i64("objects", long(totals.documents));
         reply.f64("avgObjSize", totals.data_bytes as f64 / totals.documents.max(1) as f64);
         reply.f64("dataSize", (totals.data_bytes / scale) as f64);
         reply.f64("storageSize", (totals.storage_bytes.saturating_sub(totals.index_bytes) / scale) as f64);
-        reply.count("indexes", totals.indexes);
+        reply.i64("indexes", long(totals.indexes));
         reply.f64("indexSize", (totals.index_bytes / scale) as f64);
         reply.f64("totalSize", (totals.storage_bytes / scale) as f64);
         reply.f64("psdbChangeLogSize", (totals.log_bytes / scale) as f64);
-        reply.count("scaleFactor", scale);
+        reply.i64("scaleFactor", long(scale));
         let (used, total) = call.state.facts.disk();
         reply.f64("fsUsedSize", (used / scale) as f64);
         reply.f64("fsTotalSize", (total / scale) as f64);

@@ -29,8 +29,8 @@ fn run(call: &Call<'_>) -> Result<Reply> {
             "cpuArch": std::env::consts::ARCH,
             "numaEnabled": false,
         },
-        "os": { "type": std::env::consts::OS, "name": machine.os_name, "version": machine.os_version },
-        "extra": {},
+        "os": { "type": std::env::consts::OS, "name": machine.os_name, "version": &machine.os_version },
+        "extra": { "kernelVersion": &machine.os_version },
     };
     Ok(Reply::from_document(&document).ok())
 }

@@ -13,6 +13,7 @@ use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::find;
 use crate::metrics::Counter;
 use crate::state::WireState;
+use crate::summary::{long, narrow};
 use crate::version::MONGODB_VERSION;
 
 pub(crate) const SPEC: Spec = Spec {
@@ -31,11 +32,6 @@ fn run(call: &Call<'_>) -> Result<Reply> {
     // Only on request, because exporters of metrics cannot name the elements of a list.
     if call.body().get(CHANGE_STREAMS).is_some_and(|value| is_truthy(&value)) {
         document.insert(CHANGE_STREAMS, call.state.backend.change_metrics().describe_with_streams());
-    }
-    if let Some(set) = call.state.topology().set {
-        let mut section = set.describe(call.state.backend.operation_time());
-        section.insert("isWritablePrimary", set.is_primary());
-        document.insert("repl", section);
     }
     select_sections(call, &mut document);
     Ok(Reply::from_document(&document).ok())
@@ -86,17 +82,36 @@ pub(crate) fn status(state: &WireState) -> Document {
         },
         "mem": {
             "bits": i32::try_from(usize::BITS).unwrap_or(64),
-            "resident": long(resident_bytes / MIB),
-            "virtual": long(virtual_bytes / MIB),
+            "resident": narrow(long(resident_bytes / MIB)),
+            "virtual": narrow(long(virtual_bytes / MIB)),
             "supported": true,
             "requests": long(state.settings.memory.reserved() as u64 / MIB),
         },
         "metrics": work(state),
         "transactions": transactions(state),
-        "storageEngine": { "name": "psdb", "persistent": true, "supportsCommittedReads": true },
+        "storageEngine": storage_engine(state),
+        "repl": replica_set(state),
         "psdb": state.facts.status(),
         CHANGE_STREAMS: state.backend.change_metrics().describe(),
     }
+}
+
+fn storage_engine(state: &WireState) -> Document {
+    doc! {
+        "name": "psdb",
+        "persistent": true,
+        "readOnly": state.facts.is_read_only(),
+        "supportsCommittedReads": true,
+        "supportsSnapshotReadConcern": true,
+    }
+}
+
+/// The section `repl`. Telegraf crashes without it if `replSetGetStatus` lists members, so a router has it too.
+fn replica_set(state: &WireState) -> Document {
+    let set = state.monitored_set();
+    let mut section = set.describe(state.backend.operation_time());
+    section.insert("isWritablePrimary", set.is_primary());
+    section
 }
 
 /// The section `metrics`.
@@ -155,18 +170,18 @@ fn select_sections(call: &Call<'_>, document: &mut Document) {
 /// MongoDB counts errors by their cause. Here, all are the fault of a user until the node stops.
 fn asserts(state: &WireState) -> Document {
     let failed = state.command_counts().map(|(_, counts)| counts.failed.get()).sum();
-    doc! { "regular": 0, "warning": 0, "msg": 0, "user": long(failed), "tripwire": 0, "rollovers": 0 }
+    doc! { "regular": 0, "warning": 0, "msg": 0, "user": narrow(long(failed)), "tripwire": 0, "rollovers": 0 }
 }
 
 /// The operations that run now. There is no global lock, and nobody waits for one.
 fn active_clients(state: &WireState, uptime: Duration) -> Document {
     let (readers, writers) = state.clients.active_by_kind(|name| Some(find(name)?.writes));
-    let long = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+    let number = |count: usize| narrow(long(count as u64));
     doc! {
         "totalTime": i64::try_from(uptime.as_micros()).unwrap_or(i64::MAX),
         "currentQueue": { "total": 0, "readers": 0, "writers": 0 },
         "activeClients": {
-            "total": long(readers + writers), "readers": long(readers), "writers": long(writers),
+            "total": number(readers + writers), "readers": number(readers), "writers": number(writers),
         },
     }
 }
@@ -181,11 +196,11 @@ fn connections(state: &WireState) -> Document {
     let current = state.metrics.connections.load(Ordering::Relaxed);
     let limit = i64::try_from(state.settings.connections_max).unwrap_or(i64::MAX);
     doc! {
-        "current": current,
-        "available": limit.saturating_sub(current),
-        "totalCreated": count(&state.metrics.connections_created),
-        "rejected": count(&state.metrics.connections_rejected),
-        "active": long(state.active_connections() as u64),
+        "current": narrow(current),
+        "available": narrow(limit.saturating_sub(current)),
+        "totalCreated": narrow(count(&state.metrics.connections_created)),
+        "rejected": narrow(count(&state.metrics.connections_rejected)),
+        "active": narrow(long(state.active_connections() as u64)),
     }
 }
 
@@ -219,8 +234,4 @@ fn commands(state: &WireState) -> Document {
 
 fn count(counter: &Counter) -> i64 {
     long(counter.get())
-}
-
-fn long(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -11,6 +11,7 @@ use protocol::reply::Reply;
 use router::ClientRequest;
 
 use crate::call::{Audit, Call, Needs, Spec};
+use crate::summary::narrow_fields;
 use crate::usage::add;
 
 pub(crate) const SPEC: Spec = Spec {
@@ -36,7 +37,10 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut reply = Reply::new();
         reply.begin_document("totals");
         reply.str("note", "all times in microseconds");
-        collections.into_iter().for_each(|(name, usage)| reply.value(&name, &Bson::Document(usage)));
+        for (name, mut usage) in collections {
+            usage.iter_mut().filter_map(|(_, kind)| kind.as_document_mut()).for_each(narrow_fields);
+            reply.value(&name, &Bson::Document(usage));
+        }
         reply.end();
         Ok(reply.ok())
     }

@@ -16,6 +16,7 @@ use crate::command::writes::{delete, find_and_modify, update};
 use crate::command::{rules, spec_of};
 use crate::fields::{Accepts, Field, field, missing_field, not_an_enumerator};
 use crate::query_settings::{hash, settings_of, shape_of};
+use crate::summary::narrow_fields;
 use crate::version::MONGODB_VERSION;
 
 const FIELDS: &[Field] = &[field("verbosity", Accepts::String)];
@@ -110,6 +111,9 @@ pub(super) fn with_settings(inner: &Call<'_>, mut explanation: Document) -> Resu
 pub(super) fn complete(call: &Call<'_>, mut command: Document, mut explanation: Document) -> Document {
     command.insert("$db", call.database);
     explanation.insert("command", command);
+    if let Ok(totals) = explanation.get_document_mut("executionStats") {
+        narrow_fields(totals);
+    }
     let facts = &call.state.facts;
     let options = facts.parsed_options();
     let port = options.get_document("net").ok().and_then(|net| net.get_i32("port").ok());
