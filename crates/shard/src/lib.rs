@@ -40,6 +40,7 @@ mod service;
 pub mod client;
 
 pub use executor::Executor;
+pub use executor::drive::is_export;
 pub use reads::Reader;
 pub use service::ShardService;
 pub use transactions::Participant;

@@ -92,6 +92,13 @@ impl Dispatcher {
         route
     }
 
+    /// Gets the leases with which an export reads this node's own replicas, if its route can use them.
+    pub(crate) async fn prepare_export(&self, cx: &OperationContext, record: &Arc<CollectionRecord>) {
+        if plan(Request::of_all(Kind::Find, record), &self.topology(cx)).wants_leases {
+            self.client.lease_for_export(record).await;
+        }
+    }
+
     /// The route of a request, after a lookup if that pays.
     pub(crate) async fn route(&self, cx: &OperationContext, request: Request) -> Routed {
         let (began, route) = (self.tables.now(), self.plan(cx, request));

@@ -216,6 +216,9 @@ impl Opening<'_> {
         }
         let chunk = chunk_read::take_hashes(record, &mut exchange.read)?;
         let kind = if pipeline.is_some() { Kind::Aggregate } else { Kind::Find };
+        if kind == Kind::Find && !single_batch && chunk.is_none() && shard::is_export(&exchange.read) {
+            reads.dispatcher.prepare_export(cx, record).boxed().await;
+        }
         let mut request = Request::of_read(kind, record, &exchange.read, exchange.filter.as_deref())?;
         // A chunk has only some of the documents with a key.
         request.keys.take_if(|_| chunk.is_some());

@@ -1,8 +1,8 @@
 //! Asks for the read leases with which reads run on this node's own replicas
 //! (`docs/decisions/071-reads-of-many-shards.md`).
 //!
-//! Frequent reads of a collection renew its leases in the background. Always holds: no read waits for a lease, and what is decided
-//! here affects only speed. A replica checks its lease again when it opens a view.
+//! Frequent reads of a collection renew its leases in the background. Always holds: only a large export waits for a lease, and
+//! what is decided here affects only speed. A replica checks its lease again when it opens a view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +12,14 @@ use base::{CollectionId, MonoTime, NodeId};
 use catalog::{Catalog, CollectionRecord};
 use cluster::peer::{PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
+use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
+use query::execute::collection_count;
 use replica::READ_LEASE_MAX;
 
 use super::ShardClient;
+use crate::executor::drive::DOCUMENTS_MIN;
 
 /// Fewer reads during a lease cost less than its request.
 const READS_MIN: u64 = 3;
@@ -26,6 +29,10 @@ const SIMPLE_READS_PER_READ: u64 = 8;
 const ENTRIES_PER_READ: u64 = 4;
 /// A shard may have so many more entries than its share by chance.
 const ENTRIES_SLACK: u64 = 8;
+/// How long an export waits for leases. The primaries then send the documents of the other shards.
+const EXPORT_WAIT_MAX: Duration = Duration::from_millis(50);
+/// About the time in which the leader of a quiesced group proves its leadership, within one region.
+const WAKE_TIME: Duration = Duration::from_millis(2);
 
 /// The recent reads of each collection that leases would serve.
 #[derive(Default)]
@@ -68,6 +75,17 @@ impl LeaseDemand {
         })
     }
 
+    /// Whether a single read may ask for leases now. The next request then has to wait, as after frequent reads.
+    fn admits_request(&self, collection: CollectionId, now: MonoTime) -> bool {
+        let mut collections = self.0.lock();
+        let reads = collections.entry(collection).or_default();
+        let is_due = now >= reads.next_request;
+        if is_due {
+            reads.next_request = now + READ_LEASE_MAX;
+        }
+        is_due
+    }
+
     pub(super) fn forget_dropped(&self, catalog: &Catalog) {
         self.0.lock().retain(|collection, _| catalog.collection(*collection).is_some());
     }
@@ -81,13 +99,54 @@ impl ShardClient {
             self.lease_demand.count(record.id, clock.monotonic(), is_simple, || host.has_spare_cache())
         {
             let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
-            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), reads)));
+            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), reads).map(drop)));
         }
+    }
+
+    /// Asks for the leases of a large collection that is about to be exported, and waits briefly. The export needs them only to open its views.
+    pub async fn lease_for_export(&self, record: &Arc<CollectionRecord>) {
+        let cluster = &self.cluster;
+        if !cluster.host.has_spare_cache() || cluster.peers.longest_round_trip() > EXPORT_WAIT_MAX / 2 {
+            return;
+        }
+        let ask =
+            || renew(Arc::clone(cluster), Arc::clone(&self.lease_demand), Arc::clone(record), READS_MIN);
+        let lease = async {
+            let is_large = estimated_documents(cluster, record).await >= Some(DOCUMENTS_MIN);
+            if is_large
+                && self.lease_demand.admits_request(record.id, cluster.clock.monotonic())
+                && !ask().await
+            {
+                // A quiesced group grants nothing, but the request has woken it.
+                tokio::time::sleep(WAKE_TIME).await;
+                ask().await;
+            }
+        };
+        let _ = tokio::time::timeout(EXPORT_WAIT_MAX, lease).await;
     }
 }
 
-/// Asks for leases of all shards of a collection that this node follows, with one call for each node.
-async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<CollectionRecord>, reads: u64) {
+/// The number of a collection's documents, judged by this node's replica of its first shard.
+async fn estimated_documents(cluster: &Cluster, record: &CollectionRecord) -> Option<u64> {
+    let shards = &record.shard_map.shards;
+    let shard = shards.first()?.shard;
+    let (view, _) = cluster.host.shard(shard)?.read_behind().await.ok()?;
+    Some(
+        cluster
+            .step(shard, collection_count(view.as_ref()))
+            .ok()?
+            .documents
+            .saturating_mul(shards.len() as u64),
+    )
+}
+
+/// Asks for leases of all shards of a collection that this node follows, with one call for each node. Returns whether it got any.
+async fn renew(
+    cluster: Arc<Cluster>,
+    demand: Arc<LeaseDemand>,
+    record: Arc<CollectionRecord>,
+    reads: u64,
+) -> bool {
     let mut by_leader = BTreeMap::<NodeId, Vec<ShardHandle>>::new();
     for replica in record.shard_map.shards.iter().filter_map(|placement| cluster.host.shard(placement.shard))
     {
@@ -103,6 +162,7 @@ async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<Coll
     if let Some((shortest, reads)) = shortest.zip(demand.0.lock().get_mut(&record.id)) {
         reads.next_request = asked + shortest * 3 / 4;
     }
+    shortest.is_some()
 }
 
 /// Returns the duration of the shortest lease that the node has granted.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use base::Result;
 use cluster::OperationContext;
-use cluster::command::ReadSource;
+use cluster::command::{ReadSource, ReadSpec};
+use document::DocBuf;
 use document::filter::Node;
 use futures::FutureExt;
 use query::Failure;
@@ -28,6 +29,16 @@ pub(crate) type RunSlice<'a> = &'a mut (dyn FnMut(&mut ShardRead) -> Result<Prog
 
 /// Fewer documents are grouped sooner than other threads have woken up.
 pub(crate) const DOCUMENTS_MIN: u64 = 30_000;
+
+/// Whether a find is an export: it returns all documents as they are stored. To send them to another node costs more than to read them.
+pub fn is_export(read: &ReadSpec) -> bool {
+    let is_empty =
+        |part: &Option<DocBuf>| part.as_ref().is_none_or(|part| part.as_doc().iter().next().is_none());
+    read.limit.is_none()
+        && read.skip == 0
+        && read.explained.is_none()
+        && [&read.filter, &read.sort, &read.projection].into_iter().all(is_empty)
+}
 
 impl Executor {
     /// Starts a client's read on a new view. `None` if the collection was dropped meanwhile.
@@ -51,7 +62,7 @@ impl Executor {
         request: Box<ReadRequest>,
         mut output: Output,
     ) -> Result<Box<ShardRead>> {
-        let plan = self.plan_on(cx, members, view, &request)?;
+        let plan = self.plan_on(cx, members, view, &request, false)?;
         output.columns = self.plan_columns(members, view, (&plan, &request, &output))?.map(Arc::new);
         let read = ShardRead::new(plan, request, output, Arc::clone(&view.0));
         read.pause_after(self.cluster.steps_allowed(cx));
@@ -65,10 +76,12 @@ impl Executor {
         members: &Members,
         (view, state): &ReadView<ShardState>,
         request: &ReadRequest,
+        is_export: bool,
     ) -> Result<Plan> {
         let plan = self.views.step_of(members, plan(state, view, request, self.cluster.version()))?;
-        // The primaries share a long scan, and its calls do not matter.
+        // The primaries share a long scan, and its calls do not matter, unless they carry every document.
         if members.first.source == ReadSource::Leased
+            && !(is_export && self.cluster.host.has_spare_cache())
             && self.is_large_scan(members, &plan, request, view)?
             && !members.shard_refs()?.iter().all(|shard_ref| self.cluster.leads(shard_ref))
         {

@@ -28,6 +28,7 @@ use storage::misses::Misses;
 
 use super::Reader;
 use super::point::ColdRead;
+use crate::executor::drive::is_export;
 use crate::views::members::Members;
 use crate::views::undecided::Footprint;
 
@@ -193,7 +194,9 @@ impl Reader {
         let (request, mut output) = self.parse_scan(cx, shard_ref, command)?;
         output.quota = quota;
         let Some((members, view)) = shard else { return Ok(Planned::Complete(Vec::new())) };
-        let plan = self.executor.plan_on(cx, &members, &view, &request)?;
+        let is_find = command.stages.is_none() && command.pipeline.is_empty();
+        let plan =
+            self.executor.plan_on(cx, &members, &view, &request, is_find && is_export(&command.read))?;
         output.columns =
             self.executor.plan_columns(&members, &view, (&plan, &request, &output))?.map(Arc::new);
         let view = view.0;
