@@ -88,13 +88,17 @@ fn has_a_field(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions<'_
     if kinds.zip(bounds).any(|(kind, bounds)| excludes_absent(kind, bounds)) {
         return true;
     }
-    let in_key = |path: &str| index.spec.key.iter().any(|(field, _)| field == path);
-    bounds.iter().all(Bounds::is_full)
-        && with_outer(conditions).any(|known| {
-            known.all.iter().any(|condition| {
-                in_key(&condition.path) && shows_presence(&condition.path, condition.predicate)
-            })
-        })
+    // Below an array, only some entries of a document may have the field.
+    let is_whole = bounds.iter().all(Bounds::is_full);
+    let in_key = |path: &str| {
+        (is_whole || !path.contains('.')) && index.spec.key.iter().any(|(field, _)| field == path)
+    };
+    with_outer(conditions).any(|known| {
+        known
+            .all
+            .iter()
+            .any(|condition| in_key(&condition.path) && shows_presence(&condition.path, condition.predicate))
+    })
 }
 
 /// Whether the entry of an absent field lies outside of the bounds.

@@ -62,6 +62,9 @@ impl Unions<'_> {
             let by_points = a.is_wide.cmp(&b.is_wide).then(b.point_fields().cmp(&a.point_fields()));
             by_points.then(b.provides_sort.cmp(&a.provides_sort)).then_with(|| by_shape(a, b))
         });
+        if let Some(empty) = scans.iter().position(|scan| scan.ranges.is_empty()) {
+            return Ok(Some(Access::of_index(IndexAccess { is_exact: true, ..scans.swap_remove(empty) })));
+        }
         let is_ideal = |scan: &IndexAccess| {
             scan.is_of_one_key()
                 || (scan.is_exact && scan.checks.is_empty() && (self.sort.is_none() || scan.provides_sort))

@@ -90,8 +90,13 @@ fn move_condition(
     arranged: &mut Vec<Node<'_>>,
     variables: &Variables,
 ) -> Result<bool> {
+    let mut is_exact = translate::fields(&text).is_some();
+    if !is_exact {
+        let Some(implied) = translate::without_expressions(&text, variables) else { return Ok(false) };
+        text = implied;
+    }
     let Some(mut fields) = translate::fields(&text) else { return Ok(false) };
-    let (mut position, mut is_exact) = (None, true);
+    let mut position = None;
     for at in (0..arranged.len()).rev() {
         variables.step(1)?;
         if matches!(arranged[at].stage, Stage::Match(_)) {
@@ -100,8 +105,8 @@ fn move_condition(
         if let Some(stages) = other_input(&mut arranged[at].stage) {
             add_filter(stages, &text, variables)?;
         } else if !leaves(&arranged[at].stage, &fields) {
+            restrict_join(&mut arranged[..=at], &text);
             let Some(earlier) = translate::before(&arranged[at].stage, &text, &variables.collation) else {
-                restrict_join(&mut arranged[..=at], &text);
                 break;
             };
             let Some(renamed) = translate::fields(&earlier.filter) else { break };

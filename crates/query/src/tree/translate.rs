@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
+use document::expression::Expression;
 use document::filter::is_operator_document;
 use document::path::Path;
 use document::pipeline::{Group, RouterStage, Stage};
-use document::{Collation, DocRef};
+use document::{Collation, DocRef, Value, Variables};
 
 /// A filter on the input of a stage.
 pub(super) struct Earlier {
@@ -45,64 +46,98 @@ pub(super) fn fields(filter: &Document) -> Option<BTreeSet<String>> {
     Some(found)
 }
 
+/// The conditions on paths that a filter with expressions implies. `None` if there are none.
+pub(super) fn without_expressions(filter: &Document, variables: &Variables) -> Option<Document> {
+    let of_condition = |(name, value): (&String, &Bson)| match name.as_str() {
+        // A copy of the variables counts the memory of the expression only while that exists.
+        "$expr" => of_expression(&Expression::parse(&Value::from(value), &variables.clone()).ok()?),
+        "$and" | "$or" => {
+            let branches = value.as_array()?.iter();
+            combined(name, branches.map(|branch| without_expressions(branch.as_document()?, variables)))
+        }
+        _ => Some(doc! { name: value.clone() }).filter(|condition| fields(condition).is_some()),
+    };
+    combined("$and", filter.iter().map(of_condition))
+}
+
+fn of_expression(expression: &Expression) -> Option<Document> {
+    for name in ["$and", "$or"] {
+        if let Some(operands) = expression.operands_of(name) {
+            return combined(name, operands.iter().flatten().map(of_expression));
+        }
+    }
+    let equality = expression.equalities().pop()?;
+    let (path, values) = (equality.path.to_string(), Vec::from_iter(equality.values.into_iter().cloned()));
+    Some(doc! { path: { "$in": values } })
+}
+
+/// A logical operator whose branches may be unknown. Only an `$and` still says something without those.
+fn combined(name: &str, branches: impl Iterator<Item = Option<Document>>) -> Option<Document> {
+    let mut known =
+        branches.filter(|branch| branch.is_some() || name != "$and").collect::<Option<Vec<_>>>()?;
+    if known.len() > 1 || name == "$nor" { Some(doc! { name: known }) } else { known.pop() }
+}
+
 /// The filter before a stage. `None` if there is none.
 pub(super) fn before(stage: &Stage, filter: &Document, collation: &Collation) -> Option<Earlier> {
-    let (mut is_exact, mut has_leaves) = (true, false);
-    let filter = renamed(filter, false, &mut |leaf| {
-        has_leaves = true;
+    let mut is_renamed = true;
+    let mut rename = |leaf: Leaf<'_>| {
         let (first, rest) = split(leaf.path);
         if let Stage::Project(projection) | Stage::AddFields(projection) = stage
             && let Some(source) = projection.source_of(first)
         {
             return Some(format!("{source}{rest}"));
         }
-        is_exact = false;
+        is_renamed = false;
         match stage {
             Stage::Group(group) if first == "_id" => before_group(group, rest, leaf, collation),
-            _ => (leaf.needs_scalar() && adds_no_value(stage, &Path::parse(leaf.path)))
-                .then(|| leaf.path.to_owned()),
+            _ => passes(stage, leaf).then(|| leaf.path.to_owned()),
         }
-    })?;
-    has_leaves.then_some(Earlier { filter, is_exact })
+    };
+    let earlier = renamed(filter, false, &mut rename)?;
+    Some(Earlier { is_exact: earlier.is_exact && is_renamed, ..earlier })
 }
 
-/// The filter for the document at a path, if it is only about the fields of this document.
+/// What a filter requires of the document at a path.
 pub(super) fn within(path: &Path, filter: &Document) -> Option<Document> {
     let prefix = format!("{path}.");
-    renamed(filter, false, &mut |leaf| leaf.path.strip_prefix(&prefix).map(str::to_owned))
+    Some(renamed(filter, false, &mut |leaf| leaf.path.strip_prefix(&prefix).map(str::to_owned))?.filter)
 }
 
-/// The filter with other paths. `None` if one of them has no translation.
+/// The filter with other paths, and without the conditions that have no translation. `None` if nothing is left.
 fn renamed(
     filter: &Document,
     is_negated: bool,
     rename: &mut dyn FnMut(Leaf<'_>) -> Option<String>,
-) -> Option<Document> {
-    let mut translated = Document::new();
+) -> Option<Earlier> {
+    let (mut all, mut is_exact) = (Vec::new(), true);
     for (name, value) in filter {
-        let replaced = match name.as_str() {
+        all.push(match name.as_str() {
             "$and" | "$or" | "$nor" => {
                 let mut branches = Vec::new();
                 for branch in value.as_array()? {
-                    branches.push(renamed(branch.as_document()?, is_negated || name == "$nor", rename)?);
+                    let branch = renamed(branch.as_document()?, is_negated || name == "$nor", rename);
+                    is_exact &= branch.as_ref().is_some_and(|branch| branch.is_exact);
+                    branches.push(branch.map(|branch| branch.filter));
                 }
-                translated.insert(name, branches)
+                combined(name, branches.into_iter())
             }
-            _ if name.starts_with('$') => return None,
-            _ => {
-                let path = rename(Leaf { path: name, value, is_negated })?;
-                if path.starts_with('$') || Path::parse_bounded(&path).is_err() {
-                    return None;
-                }
-                translated.insert(path, value.clone())
-            }
-        };
-        // Two fields may be copies of the same one.
-        if replaced.is_some() {
-            return None;
-        }
+            _ if name.starts_with('$') => None,
+            _ => rename(Leaf { path: name, value, is_negated })
+                .filter(|path| !path.starts_with('$') && Path::parse_bounded(path).is_ok())
+                .map(|path| doc! { path: value.clone() }),
+        });
     }
-    Some(translated)
+    is_exact &= all.iter().all(Option::is_some);
+    // The negation of fewer conditions would remove more rows.
+    if is_negated && !is_exact {
+        return None;
+    }
+    // Two fields may be copies of the same one.
+    let merged: Document = all.iter().flatten().cloned().flatten().collect();
+    let has_all =
+        !merged.is_empty() && merged.len() == all.iter().flatten().map(Document::len).sum::<usize>();
+    Some(Earlier { filter: if has_all { merged } else { combined("$and", all.into_iter())? }, is_exact })
 }
 
 /// The first part of a path, and the rest with its dot.
@@ -114,16 +149,38 @@ fn has_position(path: &Path) -> bool {
     path.parts().iter().any(|part| part.index.is_some())
 }
 
-/// Whether each value at a path after the stage was there before. The stage may change other fields of the same documents.
-fn adds_no_value(stage: &Stage, path: &Path) -> bool {
-    let is_apart = |changed: &Path| !changed.conflicts_with(path) && !has_position(changed);
-    !has_position(path)
-        && match stage {
-            Stage::Project(projection) | Stage::AddFields(projection) => projection.keeps_path(path),
-            Stage::Unwind(unwind) => is_apart(&unwind.path) && unwind.index_field.iter().all(is_apart),
-            Stage::Router(RouterStage::Lookup(lookup)) => is_apart(&lookup.as_field),
-            _ => false,
+/// Whether a condition that holds after a stage held before it, although the stage may change other fields of the same documents.
+fn passes(stage: &Stage, leaf: Leaf<'_>) -> bool {
+    let path = Path::parse(leaf.path);
+    let is_apart =
+        |changed: &Path| !has_position(&path) && !changed.conflicts_with(&path) && !has_position(changed);
+    // To set a field replaces the arrays above it, with their values.
+    let survives = |set: &Path| set.first() != path.first() || (is_apart(set) && leaf.needs_scalar());
+    match stage {
+        Stage::Project(projection) | Stage::AddFields(projection) => {
+            !has_position(&path) && projection.keeps_path(&path) && ignores_absence(leaf.value)
         }
+        Stage::Unwind(unwind) => survives(&unwind.path) && unwind.index_field.iter().all(survives),
+        Stage::Router(RouterStage::Lookup(lookup)) => survives(&lookup.as_field),
+        _ => false,
+    }
+}
+
+/// Whether a condition depends only on the values at its path, and not on how many documents in an array lack the field.
+fn ignores_absence(condition: &Bson) -> bool {
+    let Some(operators) = operators(condition) else { return !matches_absent(condition) };
+    operators.iter().all(|(name, operand)| match (name.as_str(), operand) {
+        ("$eq" | "$ne" | "$gt" | "$gte" | "$lt" | "$lte", _) => !matches_absent(operand),
+        ("$in" | "$nin" | "$all", Bson::Array(values)) => values.iter().all(ignores_absence),
+        ("$not", _) => ignores_absence(operand),
+        ("$exists" | "$type" | "$size" | "$elemMatch" | "$regex" | "$options", _) => true,
+        _ => false,
+    })
+}
+
+/// Whether a comparison with this value may hold for a missing field.
+fn matches_absent(operand: &Bson) -> bool {
+    matches!(operand, Bson::Null | Bson::Undefined | Bson::MinKey | Bson::MaxKey)
 }
 
 /// The path of the input that has the part `rest` of a group's key.
@@ -168,17 +225,8 @@ fn operators(condition: &Bson) -> Option<&Document> {
 impl Leaf<'_> {
     /// Whether only a scalar at the path can satisfy it, so that further values or another shape of the arrays never make it fail.
     fn needs_scalar(&self) -> bool {
-        let is_scalar = |value: &Bson| {
-            !matches!(
-                value,
-                Bson::Null
-                    | Bson::Undefined
-                    | Bson::MinKey
-                    | Bson::MaxKey
-                    | Bson::Array(_)
-                    | Bson::Document(_)
-            )
-        };
+        let is_scalar =
+            |value: &Bson| !matches_absent(value) && !matches!(value, Bson::Array(_) | Bson::Document(_));
         let is_positive = |(name, operand): (&String, &Bson)| match (name.as_str(), operand) {
             ("$eq" | "$gt" | "$gte" | "$lt" | "$lte" | "$regex" | "$options", _) => is_scalar(operand),
             ("$in" | "$all", Bson::Array(values)) => values.iter().all(is_scalar),
