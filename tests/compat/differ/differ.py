@@ -1,7 +1,7 @@
 """Sends the same random commands to PSDB and to a reference server, and compares their answers.
 
     differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 [--cases 1000] [--seed 1] [--shards 12 [--placement-keys]]
-    differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 --suite orders|dates|places
+    differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 --suite orders|dates|places|work
     differ.py --coverage docs/reference/COMPATIBILITY.md
 
 The reference is a MongoDB 8.0 server with `--setParameter internalQueryFrameworkControl=forceClassicEngine`, because its other
@@ -11,6 +11,8 @@ Each group of cases has new documents and indexes. A difference is reduced to th
 a script for mongosh; others of its kind are only counted. Make it a goldenscript with the right answer. Differences with a reason
 are in `explained.json`, and only counted. The exit code is 1 if there is another one. `--coverage` needs no server: it checks that
 the generator knows every operator and index type that the document lists as supported, and that `orders` has every pair of stages.
+
+In the suite `work`, it is a difference too if PSDB examines more than ten times the documents of the reference, plus 100.
 """
 
 import argparse
@@ -35,8 +37,8 @@ import statements
 from cases import CASES_PER_GROUP, Generator
 from literals import literal
 from pipelines import OTHER
-from servers import (COLLECTION, GENERATED, Server, equal, kind, sort_arrays, without_field_order, without_seconds, without_zeros,
-                     writes)
+from servers import (COLLECTION, GENERATED, MEASURED, Server, equal, kind, sort_arrays, without_field_order, without_seconds,
+                     without_zeros, writes)
 from shrink import shrink
 from suites import SUITES
 from values import FIELDS
@@ -44,6 +46,7 @@ from values import FIELDS
 # What an entry of `explained.json` can name as the only difference, and the function that removes it from an answer.
 WITHOUT = {"order of fields": without_field_order, "order of documents": sort_arrays,
            "zeros of decimals": without_zeros, "seconds of dates": without_seconds}
+WORK_FACTOR, WORK_MARGIN = 10, 100
 Difference = collections.namedtuple("Difference", "group case answers reason keys", defaults=[None])
 
 
@@ -73,7 +76,7 @@ class Comparison:
             answers, stale = self.answer(command), False
             if not equal(*answers):
                 found.append(self.difference(number, group._replace(command=command), answers))
-                stale = True
+                stale = command.get("comment") != MEASURED
             elif writes(command):
                 documents, other = answers[1]["after"]
                 if GENERATED in repr([documents, other]):
@@ -94,7 +97,12 @@ class Comparison:
     def answer(self, command):
         if writes(command):
             self.prepared = None
-        return [server.answer(command) for server in self.servers]
+        if command.get("comment") != MEASURED:
+            return [server.answer(command) for server in self.servers]
+        (tested, examined), (reference, needed) = (server.measured_answer(command) for server in self.servers)
+        if equal(tested, reference) and examined > WORK_FACTOR * needed + WORK_MARGIN:
+            return [{"examined": examined}, {"examined": needed}]
+        return [tested, reference]
 
     def answers(self, case):
         failed = self.prepare(case)
@@ -102,6 +110,9 @@ class Comparison:
 
     def difference(self, number, case, first_answers):
         """The smallest case with a difference of the same kind."""
+        if case.command.get("comment") == MEASURED:
+            # Its plans depend on all documents and indexes.
+            return Difference(number, case, first_answers, None)
         answers, agreed = self.answers(case), set()
         if equal(*answers):
             # It does not repeat, for example because MongoDB returns groups in another order each time.
@@ -178,7 +189,10 @@ def script(case):
     """The case for mongosh."""
     lines = [f"db.{name}.drop()" for name in (COLLECTION, OTHER)]
     for name, documents in ((COLLECTION, case.documents), (OTHER, case.other)):
-        lines += [f"db.{name}.insertMany({literal(documents)})"] if documents else []
+        if case.command.get("comment") == MEASURED:
+            lines.append(f"// {len(documents)} documents in {name}, which a run with --group leaves on both servers")
+        elif documents:
+            lines.append(f"db.{name}.insertMany({literal(documents)})")
     lines += [f"db.runCommand({literal({'createIndexes': COLLECTION, 'indexes': [index]})})" for index in case.indexes]
     return "\n".join([*lines, f"db.runCommand({literal(case.command)})"])
 
@@ -194,7 +208,7 @@ def connect(options):
     """Called once in each process. Only the first process ends at an interrupt, with the results so far."""
     global comparison
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    comparison = Comparison(options, f"differ{os.getpid()}")
+    comparison = Comparison(options, f"{options.database}{os.getpid()}")
 
 
 def run(seed, number):
@@ -219,9 +233,10 @@ def parse_arguments():
     arguments.add_argument("--uri", default="mongodb://localhost:27017")
     arguments.add_argument("--reference")
     arguments.add_argument("--suite", choices=SUITES, default="general")
-    arguments.add_argument("--cases", type=int, default=1000, help="of the general suite; the others run all of their combinations")
+    arguments.add_argument("--cases", type=int, default=1000, help="of the suites general and work; the others run all of their combinations")
     arguments.add_argument("--seed", type=int, default=1)
     arguments.add_argument("--group", type=int, help="run only the group of cases with this number")
+    arguments.add_argument("--database", default="differ", help="how the names of the databases begin")
     arguments.add_argument("--processes", type=int, default=6)
     arguments.add_argument("--shards", type=int, help="shard the collections of the tested server")
     arguments.add_argument("--placement-keys", action="store_true", help="place these shards by a random field, not by a shard key")

@@ -22,6 +22,8 @@ PRECISION = 1e-12
 GENERATED = "generated"
 # The comment of a command whose documents and arrays all have a defined order.
 EXACT = "in this order"
+# The comment of a command for which the servers' examined documents are compared too.
+MEASURED = "measured"
 # The field of a command with the pipeline that the reference runs instead, because it lacks a stage.
 MODEL = "model"
 DECIMAL_CONTEXT = decimal.Context(prec=34)
@@ -108,6 +110,18 @@ class Server:
         kept = {name: reply[name] for name in ("n", "nModified", "value", "upserted") if name in reply}
         errors = [(error["index"], error["code"]) for error in reply.get("writeErrors", [])]
         return without_generated(kept | ({"errors": errors} if errors else {})) | self.after(command)
+
+    def measured_answer(self, command):
+        """The answer, and the number of documents that the server has examined for it. Other clients do not change that number."""
+        if self.is_reference:
+            # The plan of an earlier query with other values may be a bad one.
+            self.database.command("planCacheClear", COLLECTION)
+        comment = str(ObjectId())
+        self.database.command("profile", 2)
+        answer = self.answer(command | {"comment": comment})
+        self.database.command("profile", 0)
+        entry = self.database["system.profile"].find_one({"command.comment": comment}, sort=[("$natural", -1)])
+        return answer, 0 if "error" in answer else entry["docsExamined"]
 
     def after(self, command):
         """The documents that a write leaves."""

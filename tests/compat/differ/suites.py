@@ -7,6 +7,7 @@ import locations
 import orders
 from cases import Case, Generator
 from servers import COLLECTION, EXACT, MODEL
+from work import Workload
 
 COUNT = {"count": COLLECTION}
 
@@ -43,5 +44,10 @@ def places(seed, number):
     return Case(locations.documents(source, center, key, number % 3 == 0), [], [{"name": "place", "key": key}], COUNT), commands
 
 
+def work(seed, number):
+    return Workload(f"{seed}.{number}").group()
+
+
 # Each with the number of groups that has all of its combinations, if there is one.
-SUITES = {"general": (general, None), "orders": (pairs, 3), "dates": (dates, len(clocks.YEARS)), "places": (places, 20)}
+SUITES = {"general": (general, None), "orders": (pairs, 3), "dates": (dates, len(clocks.YEARS)), "places": (places, 20),
+          "work": (work, None)}
