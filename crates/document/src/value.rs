@@ -7,10 +7,12 @@
 //! Invariant: reading never panics. Malformed bytes end the iteration early. So code that receives bytes from a network
 //! must validate them first (`validate`), and code that reads them from disk must verify their checksum.
 
+mod canonical;
 mod writer;
 
 use bson::{Bson, Document};
 use bytes::Bytes;
+pub(crate) use canonical::is_canonical;
 pub use writer::{DocWriter, ElementNames};
 
 /// A BSON document whose bytes are known to be valid: validated on receipt, or read from disk with a correct checksum.

@@ -7,7 +7,7 @@ use bson::{Bson, Document};
 use super::column::{Cell, Column, Entries, Types};
 use super::extract::RawValue;
 use super::stored::{Dictionary, Tags, tag};
-use crate::value::{ArrayRef, DocBuf, DocRef, DocWriter, Value};
+use crate::value::{ArrayRef, DocBuf, DocRef, DocWriter, RawElement, Value};
 
 /// The entries of a column that is computed for one batch. Further values are deferred.
 const ENTRY_BYTES_MAX: usize = 1024 * 1024;
@@ -47,6 +47,14 @@ impl ColumnBuilder {
                 self.push_encoded(DocWriter::of([("", Value::from(&value))]), || value)
             }
             _ => self.push(Cell::Value(Value::from(&value))),
+        }
+    }
+
+    /// Adds a value of a document, without decoding it.
+    pub(super) fn push_raw(&mut self, value: RawValue<'_>) {
+        match Types::ENTRIES.has(value.tag) {
+            true => self.push_entry(value.tag, value.entry()),
+            false => self.push(RawElement { tag: value.tag, name: &[], value: value.bytes }.decode().into()),
         }
     }
 

@@ -333,6 +333,13 @@ impl<'a> Column<'a> {
         Some(self.entries.count()).filter(|count| *count < self.rows())
     }
 
+    /// The array or the document, if all rows share one entry.
+    pub(crate) fn shared_value(&self) -> Option<Value<'_>> {
+        let is_shared =
+            matches!(self.only_tag(), Some(tag::ARRAY | tag::DOCUMENT)) && self.shared_entries() == Some(1);
+        is_shared.then(|| self.get(0))?.known()?
+    }
+
     /// The cell of a row. A shredded value is deferred: [`Column::read`] assembles it.
     #[inline(always)]
     pub(crate) fn get(&self, row: usize) -> Cell<'_> {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::extract::{self, Columns, Found, Paths, RawValue};
-use super::{Batch, Layout, Row};
+use super::{Batch, Column, ColumnBuilder, Layout, Row};
 use crate::path::Path;
 use crate::value::{DocRef, RawDoc, RawElement, RawFields};
 
@@ -34,7 +34,7 @@ pub(crate) struct UnwoundBuilder {
     written_bytes: usize,
 }
 
-/// Where the bytes of a document have the elements of an array that are not unwound yet. There is at least one.
+/// Where the bytes of a document have the elements of an array that are not unwound yet.
 #[derive(Clone, Copy)]
 pub(crate) struct ArrayPlace {
     next: usize,
@@ -54,6 +54,20 @@ impl ArrayPlace {
             end: start + array.len(),
             other_bytes: document.len() - array.len(),
         })
+    }
+
+    /// Takes out the next elements, at most `count`. `document` has the bytes in which the array was found.
+    pub(crate) fn take(&mut self, document: &[u8], count: usize) -> Column<'static> {
+        let mut fields = RawFields::at(document.get(self.next..self.end).unwrap_or_default());
+        let mut elements = ColumnBuilder::default();
+        for RawElement { tag, value, .. } in std::iter::from_fn(|| fields.next_element()).take(count) {
+            elements.push_raw(RawValue { tag, bytes: value });
+            if elements.is_full() {
+                break;
+            }
+        }
+        self.next = self.end - fields.rest().len();
+        elements.finish()
     }
 }
 

@@ -1,22 +1,29 @@
 //! `$unwind`: one row for each element of an array.
 //!
 //! The rows of a stored document refer to it and to their elements, and are written out only if a later stage needs that.
-//! Those of a columnar batch stay columns.
+//! Those of a columnar batch stay columns. A large document with many elements becomes columnar too, so that later stages can change and
+//! select its rows without a copy of the document for each.
 
 use std::sync::Arc;
 
-use base::{Code, Error, Result};
+use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 
 use super::step::Input;
 use super::{Stage, Step};
 use crate::batch::{
-    ArrayPlace, Arrays, Batch, Column, Row, Types, UnwoundBuilder, remove_path, set_path, simd, tag,
+    ArrayPlace, Arrays, Batch, Cell, Column, Row, Types, UnwoundBuilder, remove_path, set_path, simd, tag,
 };
 use crate::context::{BYTES_PER_STEP, EvalContext, Variables};
 use crate::metadata::Metadata;
 use crate::path::{Path, parse_field_path};
-use crate::value::{ArrayRef, DocRef, Value};
+use crate::value::{ArrayRef, DocBuf, DocRef, Value, is_canonical};
+
+/// The rows of a document share it as a column if it has so many elements, and if each row would be a tree or copy so many bytes.
+const SHARED_ELEMENTS_MIN: usize = 32;
+const SHARED_BYTES_MIN: usize = 8 * 1024;
+/// The size of one batch of such rows if they were written out. It bounds the time of a loop over the batch.
+const SHARED_BATCH_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// A parsed `$unwind`.
 #[derive(Clone, Debug)]
@@ -155,6 +162,72 @@ pub(super) struct UnwindStep {
     columns: Option<(Column<'static>, Column<'static>, usize)>,
     /// The row whose elements did not all fit into the last batch.
     unfinished: Option<Elements>,
+    /// It comes before `input`.
+    shared: Option<SharedDocument>,
+}
+
+/// A document whose rows are columnar batches.
+struct SharedDocument {
+    /// Its only row is the document.
+    column: Column<'static>,
+    elements: ArrayPlace,
+    /// That of the next element.
+    index: i64,
+}
+
+impl SharedDocument {
+    /// `None` if the row is better unwound one by one, or if columns would give other rows.
+    fn of(row: &Row, array: ArrayRef<'_>, unwind: &Unwind) -> Option<SharedDocument> {
+        if let (DocRef::Raw(document), ArrayRef::Raw(array), None) =
+            (row.as_doc(), array, &unwind.index_field)
+            && document.bytes().len() - array.bytes().len() < SHARED_BYTES_MIN
+        {
+            return None;
+        }
+        array.iter().nth(SHARED_ELEMENTS_MIN - 1)?;
+        let bytes = match row {
+            _ if unwind.index_field.as_ref().is_some_and(|field| field.parts().len() > 1) => return None,
+            Row::Raw(bytes) => bytes.clone(),
+            Row::Tree(tree) => DocBuf::encode(tree).ok()?,
+            Row::Annotated(_) => return None,
+        };
+        let document = Some(Value::Document(bytes.as_doc()))
+            .filter(|document| is_canonical(document, limits::NESTING_MAX))?;
+        let Value::Array(ArrayRef::Raw(array)) = nested(bytes.as_doc(), &unwind.path)? else { return None };
+        let (column, elements) =
+            (Column::constant(Cell::Value(document), 1), ArrayPlace::of(bytes.as_raw(), array)?);
+        let shared = SharedDocument { column, elements, index: 0 };
+        // No elements are larger than the document.
+        let largest = shared.rows(shared.column.clone(), unwind);
+        (largest.is_writable() && !largest.has(tag::DEFERRED)).then_some(shared)
+    }
+
+    fn rows(&self, elements: Column<'static>, unwind: &Unwind) -> Column<'static> {
+        let count = elements.rows();
+        let rows = self.column.gather(&vec![0; count]).with_values_at(unwind.path.parts(), elements);
+        match &unwind.index_field {
+            Some(field) => rows.with_values_at(
+                field.parts(),
+                Column::uniform(tag::INT64, (self.index..).take(count).collect()),
+            ),
+            None => rows,
+        }
+    }
+
+    /// The next rows. `None` after the last element.
+    fn advance(&mut self, unwind: &Unwind, cx: &EvalContext) -> Result<Option<Batch>> {
+        let document = self.column.entry(0);
+        let most = (SHARED_BATCH_BYTES_MAX / document.len()).clamp(1, Batch::COLUMNAR_ROWS_MAX);
+        let elements = self.elements.take(document, most);
+        let count = elements.rows();
+        if count == 0 {
+            return Ok(None);
+        }
+        cx.step(count + document.len() / BYTES_PER_STEP)?;
+        let rows = self.rows(elements, unwind);
+        self.index += count as i64;
+        Ok(Some(Batch::of_column(rows)))
+    }
 }
 
 /// A row with the elements that it has left.
@@ -177,6 +250,7 @@ impl UnwindStep {
             input: Input::default(),
             columns: None,
             unfinished: None,
+            shared: None,
         }
     }
 
@@ -202,7 +276,7 @@ impl UnwindStep {
     /// Unwinds the next rows of `input`.
     fn advance_rows(&mut self, cx: &EvalContext) -> Result<Batch> {
         let mut out = UnwoundBuilder::new(Arc::clone(&self.path), self.input.len());
-        while !out.is_full() {
+        while !out.is_full() && self.shared.is_none() {
             self.unfinished = match self.unfinished.take() {
                 Some(elements) => self.advance(elements, cx, &mut out)?,
                 None => {
@@ -217,9 +291,15 @@ impl UnwindStep {
         Ok(out.finish())
     }
 
-    /// The elements of a row. A row without any goes to `out` if it stays.
-    fn begin(&self, row: Row, out: &mut UnwoundBuilder) -> Option<Elements> {
+    /// The elements of a row. A row without any goes to `out` if it stays, and a large one to `shared`.
+    fn begin(&mut self, row: Row, out: &mut UnwoundBuilder) -> Option<Elements> {
         let (value, has_index) = (nested(row.as_doc(), &self.path), self.unwind.index_field.is_some());
+        if let Some(Value::Array(array)) = value
+            && let Some(shared) = SharedDocument::of(&row, array, &self.unwind)
+        {
+            self.shared = Some(shared);
+            return None;
+        }
         if let (DocRef::Raw(document), Some(Value::Array(ArrayRef::Raw(array))), false) =
             (row.as_doc(), value, has_index)
             && let Some(place) = ArrayPlace::of(document, array)
@@ -290,7 +370,16 @@ impl Step for UnwindStep {
 
     fn next(&mut self, _: usize, cx: &EvalContext) -> Result<Option<Batch>> {
         loop {
+            if let Some(shared) = &mut self.shared {
+                match shared.advance(&self.unwind, cx)? {
+                    None => self.shared = None,
+                    batch => return Ok(batch),
+                }
+            }
             let mut batch = self.advance_rows(cx)?;
+            if batch.is_empty() && self.shared.is_some() {
+                continue;
+            }
             if batch.is_empty() && self.columns.is_none() {
                 return Ok(None);
             }
