@@ -6,6 +6,7 @@
 //! Invariant: work that grows with the size of a document, an array or a string is counted before it is done. So an
 //! evaluation ends soon after its operation was cancelled. The memory of all values that it holds at a time is limited.
 
+mod cache;
 mod folding;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use base::{Code, Error, Interrupt, MemoryBudget, Reservation, Result, SpillArea, StepCounter, limits};
 use bson::{Bson, Document};
 
+use self::cache::CompiledCache;
 pub(crate) use self::folding::Folding;
 use crate::DocBuf;
 use crate::collation::Collation;
@@ -47,6 +49,8 @@ pub struct EvalContext {
     /// Where stages put rows that exceed their memory limit. Without it, they fail.
     pub spill: Option<&'static dyn SpillArea>,
     metadata: CurrentMetadata,
+    /// The patterns that documents have supplied.
+    pub(crate) compiled: CompiledCache,
 }
 
 impl EvalContext {
@@ -62,6 +66,7 @@ impl EvalContext {
             memory: Reservation::default(),
             spill: None,
             metadata: CurrentMetadata::default(),
+            compiled: CompiledCache::default(),
         }
     }
 

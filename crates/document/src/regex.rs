@@ -7,11 +7,13 @@
 //! steps of compiling it, and the memory of its compiled form, are counted.
 
 mod pcre;
+mod interpret;
 
 use std::sync::{Arc, OnceLock};
 
 use base::{Code, Error, Result, StepCounter, limits};
 
+pub(crate) use self::interpret::{INTERPRET_STEPS, interpret};
 use self::pcre::{TextKind, translate};
 use crate::context::{BYTES_PER_STEP, EvalContext, Variables};
 use crate::value::{RawDoc, Value};

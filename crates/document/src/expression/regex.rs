@@ -1,6 +1,10 @@
 //! `$regexMatch $regexFind $regexFindAll`.
 //!
-//! Invariant: a constant pattern is compiled only once, when the expression is parsed.
+//! Invariant: a constant pattern is compiled only once, when the expression is parsed. A pattern from a document is interpreted if
+//! that is enough, and otherwise compiled and kept in the context.
+
+use std::borrow::Cow;
+use std::sync::Arc;
 
 use base::{Code, Error, Result, StepCounter};
 use bson::{Bson, doc};
@@ -9,7 +13,7 @@ use super::limit::Budget;
 use super::operators::{Arguments, optional, required};
 use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome, is_nullish, null, value};
-use crate::regex::Regex;
+use crate::regex::{INTERPRET_STEPS, Regex, interpret};
 use crate::value::Value;
 
 static ARGUMENTS: Arguments = Arguments {
@@ -23,7 +27,7 @@ const INVALID_PATTERN: Code = Code(51_091);
 
 /// A constant pattern, compiled when the expression is parsed.
 #[derive(Clone, Debug)]
-pub(crate) struct CompiledRegex(Regex);
+pub(crate) struct CompiledRegex(Arc<Regex>);
 
 impl PartialEq for CompiledRegex {
     fn eq(&self, other: &CompiledRegex) -> bool {
@@ -53,8 +57,8 @@ pub(crate) fn parse(value: &Value<'_>, parser: &mut Parser<'_>) -> Result<Vec<Op
         let pattern_operand = Some(Operand::Borrowed(Value::from(constant)));
         let options_operand = Some(Operand::Borrowed(Value::from(constant_options)));
         let variables = parser.variables();
-        if let Some(compiled) = compile("$regexMatch", &pattern_operand, &options_operand, &variables.steps)?
-        {
+        if let Some((text, letters)) = source("$regexMatch", &pattern_operand, &options_operand)? {
+            let compiled = compile(text, letters, &variables.steps)?;
             variables.hold(compiled.memory_bytes())?;
             *pattern = Some(Expression::compiled_regex(CompiledRegex(compiled)));
             *options = None;
@@ -65,9 +69,11 @@ pub(crate) fn parse(value: &Value<'_>, parser: &mut Parser<'_>) -> Result<Vec<Op
 
 pub(crate) fn matches<'a>(call: &Call<'a>) -> Outcome<'a> {
     let input = call.get(0)?;
-    match (text_of(call, &input)?, pattern(call)?) {
-        (Some(text), Some(regex)) => value(regex.is_match(text, call.context())?),
-        _ => value(false),
+    let text = text_of(call, &input)?;
+    match (text, search(call, text, false)?) {
+        (_, Search::Decided(is_match)) => value(is_match),
+        (Some(text), Search::With(regex)) => value(regex.is_match(text, call.context())?),
+        (None, _) => value(false),
     }
 }
 
@@ -83,7 +89,8 @@ pub(crate) fn find_all<'a>(call: &Call<'a>) -> Outcome<'a> {
 /// At most `limit` matches as `{match, idx, captures}`. The index counts code points.
 fn all(call: &Call<'_>, limit: usize) -> Result<Vec<Bson>> {
     let input = call.get(0)?;
-    let (Some(text), Some(regex)) = (text_of(call, &input)?, pattern(call)?) else {
+    let text = text_of(call, &input)?;
+    let (Some(text), Search::With(regex)) = (text, search(call, text, true)?) else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
@@ -115,20 +122,51 @@ fn all(call: &Call<'_>, limit: usize) -> Result<Vec<Bson>> {
     Ok(found)
 }
 
-/// The compiled pattern; `None` when it is null.
-fn pattern(call: &Call<'_>) -> Result<Option<Regex>> {
-    match call.compiled_regex(1) {
-        Some(compiled) => Ok(Some(compiled.0.clone())),
-        None => compile(call.name(), &call.get(1)?, &call.get(2)?, &call.context().steps),
+enum Search<'a> {
+    /// Whether the pattern occurs. A null pattern does not.
+    Decided(bool),
+    With(Cow<'a, Arc<Regex>>),
+}
+
+/// How to search a text. An invalid pattern fails also without a text.
+fn search<'a>(call: &Call<'a>, text: Option<&str>, needs_captures: bool) -> Result<Search<'a>> {
+    if let Some(compiled) = call.compiled_regex(1) {
+        return Ok(Search::With(Cow::Borrowed(&compiled.0)));
+    }
+    let (pattern, options, cx) = (call.get(1)?, call.get(2)?, call.context());
+    let Some((pattern, options)) = source(call.name(), &pattern, &options)? else {
+        return Ok(Search::Decided(false));
+    };
+    let key = [options, pattern].join("\0");
+    if let Some(regex) = cx.compiled.get::<Regex>(&key) {
+        return Ok(Search::With(Cow::Owned(regex)));
+    }
+    cx.step(INTERPRET_STEPS)?;
+    match interpret(pattern, options, text.unwrap_or_default()) {
+        Some(is_match) if !(is_match && needs_captures) => Ok(Search::Decided(is_match && text.is_some())),
+        _ => {
+            let regex = compile(pattern, options, &cx.steps)?;
+            cx.compiled.insert(key, Arc::clone(&regex), regex.memory_bytes(), &cx.memory);
+            Ok(Search::With(Cow::Owned(regex)))
+        }
     }
 }
 
-fn compile(
+fn compile(pattern: &str, options: &str, steps: &StepCounter) -> Result<Arc<Regex>> {
+    Regex::new(pattern, options, steps).map(Arc::new).map_err(|mut error| {
+        if error.code == INVALID_PATTERN {
+            error.code = Code(51111);
+        }
+        error
+    })
+}
+
+/// The pattern and its option letters; `None` when the pattern is null.
+fn source<'o>(
     name: &str,
-    pattern: &Option<Operand<'_>>,
-    options: &Option<Operand<'_>>,
-    steps: &StepCounter,
-) -> Result<Option<Regex>> {
+    pattern: &'o Option<Operand<'_>>,
+    options: &'o Option<Operand<'_>>,
+) -> Result<Option<(&'o str, &'o str)>> {
     let is_pattern = |operand: &Operand<'_>| {
         operand.is_null() || matches!(operand.value(), Value::String(_) | Value::Regex { .. })
     };
@@ -146,23 +184,15 @@ fn compile(
         let message = format!("{name}:  regular expression options cannot contain an embedded null byte");
         return Err(Error::new(Code(51110), message));
     }
-    let compile = |pattern: &str, options: &str| {
-        Regex::new(pattern, options, steps).map(Some).map_err(|mut error| {
-            if error.code == INVALID_PATTERN {
-                error.code = Code(51111);
-            }
-            error
-        })
-    };
     match pattern.as_ref().map(Operand::value) {
-        Some(Value::String(pattern)) => compile(pattern, given),
+        Some(Value::String(pattern)) => Ok(Some((pattern, given))),
         Some(Value::Regex { options: own, .. }) if !own.is_empty() && !is_nullish(options) => {
             let message =
                 format!("{name}: found regex option(s) specified in both 'regex' and 'option' fields");
             Err(Error::new(Code(51107), message))
         }
         Some(Value::Regex { pattern, options }) => {
-            compile(pattern, if given.is_empty() { options } else { given })
+            Ok(Some((pattern, if given.is_empty() { options } else { given })))
         }
         _ => Ok(None),
     }
