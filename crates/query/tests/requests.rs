@@ -281,8 +281,7 @@ fn the_counters_are_written_once_for_an_entry_and_loaded_by_a_new_evaluator() {
 /// An update pipeline whose number of steps is quadratic in `numbers`.
 fn count_slowly(numbers: i32) -> Update {
     let range = bson!({ "$range": [0, numbers] });
-    let count =
-        bson!({ "$size": { "$filter": { "input": range.clone(), "cond": { "$in": ["$$this", range] } } } });
+    let count = bson!({ "$size": { "$filter": { "input": range.clone(), "cond": { "$in": ["$$this", { "$concatArrays": [range, ["$$this"]] }] } } } });
     let stages = bson!([{ "$set": { "n": count } }]);
     Update::parse(document::Value::from(&stages), &[], &Variables::default()).expect("valid")
 }

@@ -6,16 +6,17 @@ use bson::Bson;
 use super::limit::Budget;
 use super::{Call, Operand, Outcome, is_nullish, kind_name, null, value};
 use crate::display::show_value;
+use crate::ranking::End;
 use crate::value::Value;
 
 pub(crate) fn size<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let operand = call.peek(0)?;
+    let (operand, access) = call.access(0)?;
     let array = operand.as_ref().and_then(Operand::array).ok_or_else(|| {
         let message =
             format!("The argument to $size must be an array, but was of type: {}", kind_name(&operand));
         Error::new(Code(17124), message)
     })?;
-    value(i32::try_from(array.len()).unwrap_or(i32::MAX))
+    value(i32::try_from(access.count(array)).unwrap_or(i32::MAX))
 }
 
 pub(crate) fn is_array<'a>(call: &Call<'a>) -> Outcome<'a> {
@@ -23,7 +24,7 @@ pub(crate) fn is_array<'a>(call: &Call<'a>) -> Outcome<'a> {
 }
 
 pub(crate) fn element_at<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let (array, index) = (call.peek(0)?, call.get(1)?);
+    let ((array, access), index) = (call.access(0)?, call.get(1)?);
     if is_nullish(&array) || is_nullish(&index) {
         return null();
     }
@@ -46,21 +47,21 @@ pub(crate) fn element_at<'a>(call: &Call<'a>) -> Outcome<'a> {
     let position = if index >= 0 {
         usize::try_from(index).ok()
     } else {
-        elements.len().checked_sub(index.unsigned_abs() as usize)
+        access.count(elements).checked_sub(index.unsigned_abs() as usize)
     };
-    Ok(position.and_then(|position| array.and_then(|array| array.into_element(position))))
+    Ok(position.and_then(|position| access.element(array?, position)))
 }
 
 pub(crate) fn first<'a>(call: &Call<'a>) -> Outcome<'a> {
-    end_of(call, |_| Some(0))
+    end_of(call, End::First)
 }
 
 pub(crate) fn last<'a>(call: &Call<'a>) -> Outcome<'a> {
-    end_of(call, |len| len.checked_sub(1))
+    end_of(call, End::Last)
 }
 
-fn end_of<'a>(call: &Call<'a>, position: fn(usize) -> Option<usize>) -> Outcome<'a> {
-    let array = call.peek(0)?;
+fn end_of<'a>(call: &Call<'a>, end: End) -> Outcome<'a> {
+    let (array, access) = call.access(0)?;
     if is_nullish(&array) {
         return null();
     }
@@ -68,12 +69,12 @@ fn end_of<'a>(call: &Call<'a>, position: fn(usize) -> Option<usize>) -> Outcome<
         let message = format!("{}'s argument must be an array, but is {}", call.name(), kind_name(&array));
         return Err(Error::new(Code(28689), message));
     };
-    let position = position(elements.len());
-    Ok(position.and_then(|position| array.and_then(|array| array.into_element(position))))
+    let position = if end == End::First { Some(0) } else { access.count(elements).checked_sub(1) };
+    Ok(position.and_then(|position| access.element(array?, position)))
 }
 
 pub(crate) fn contains<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let (wanted, array) = (call.get(0)?, call.get(1)?);
+    let (wanted, (array, access)) = (call.get(0)?, call.access(1)?);
     let elements = array.as_ref().and_then(Operand::array).ok_or_else(|| {
         Error::new(
             Code(40081),
@@ -83,8 +84,7 @@ pub(crate) fn contains<'a>(call: &Call<'a>) -> Outcome<'a> {
     let Some(wanted) = wanted else {
         return value(false);
     };
-    let collation = call.context().collation();
-    value(elements.iter().any(|element| collation.equal(&element, &wanted.value())))
+    value(access.position(elements, &wanted.value(), 0..usize::MAX, call.context())?.is_some())
 }
 
 pub(crate) fn concat<'a>(call: &Call<'a>) -> Outcome<'a> {
@@ -129,7 +129,7 @@ pub(crate) fn reverse<'a>(call: &Call<'a>) -> Outcome<'a> {
 }
 
 pub(crate) fn slice<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let (array, second) = (call.get(0)?, call.get(1)?);
+    let ((array, access), second) = (call.access(0)?, call.get(1)?);
     if is_nullish(&array) || is_nullish(&second) {
         return null();
     }
@@ -138,7 +138,7 @@ pub(crate) fn slice<'a>(call: &Call<'a>) -> Outcome<'a> {
             format!("First argument to $slice must be an array, but is of type: {}", kind_name(&array));
         Error::new(Code(28724), message)
     })?;
-    let len = i64::try_from(elements.len()).unwrap_or(i64::MAX);
+    let len = i64::try_from(access.count(elements)).unwrap_or(i64::MAX);
     let second = slice_number(&second, "Second", 28725, 28726)?;
     let from_end = |index: i64| if index < 0 { (len + index).max(0) } else { index.min(len) };
     let (start, end) = match call.len() {
@@ -159,7 +159,8 @@ pub(crate) fn slice<'a>(call: &Call<'a>) -> Outcome<'a> {
         }
     };
     let (start, count) = (to_usize(start), to_usize(end - start));
-    value(elements.iter().skip(start).take(count).map(|element| element.to_bson()).collect::<Vec<_>>())
+    let copy = |element: Value<'_>| call.context().read(&element).map(|()| element.to_bson());
+    value(access.elements(elements, start).take(count).map(copy).collect::<Result<Vec<_>>>()?)
 }
 
 fn slice_number(operand: &Option<Operand<'_>>, which: &str, not_number: i32, not_int: i32) -> Result<i64> {
@@ -217,7 +218,7 @@ pub(crate) fn check_index_of(call: &Call<'_>) -> Result<()> {
 }
 
 pub(crate) fn index_of<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let array = call.get(0)?;
+    let (array, access) = call.access(0)?;
     if is_nullish(&array) {
         return null();
     }
@@ -229,15 +230,9 @@ pub(crate) fn index_of<'a>(call: &Call<'a>) -> Outcome<'a> {
     let Some(wanted) = call.get(1)? else {
         return value(-1);
     };
-    let (start, end) = index_bounds(call, elements.len(), (9_711_600, 9_711_601))?;
-    let collation = call.context().collation();
-    let found = elements
-        .iter()
-        .enumerate()
-        .take(end)
-        .skip(start)
-        .find(|(_, element)| collation.equal(element, &wanted.value()));
-    value(found.map_or(-1, |(index, _)| i32::try_from(index).unwrap_or(i32::MAX)))
+    let (start, end) = index_bounds(call, usize::MAX, (9_711_600, 9_711_601))?;
+    let found = access.position(elements, &wanted.value(), start..end, call.context())?;
+    value(found.map_or(-1, |index| i32::try_from(index).unwrap_or(i32::MAX)))
 }
 
 /// The optional third and fourth arguments of `$indexOfArray` and the like: the start and the end of the search. `codes`

@@ -38,8 +38,14 @@ pub(crate) fn parse_cond(value: &Value<'_>, parser: &mut Parser<'_>) -> Result<V
 }
 
 pub(crate) fn cond<'a>(call: &Call<'a>) -> Outcome<'a> {
+    call.peek(cond_branch(call)?)
+}
+
+/// The argument that has the result.
+#[inline]
+pub(super) fn cond_branch(call: &Call<'_>) -> Result<usize> {
     let is_true = call.peek(0)?.is_some_and(|condition| condition.is_true());
-    call.peek(if is_true { 1 } else { 2 })
+    Ok(if is_true { 1 } else { 2 })
 }
 
 pub(crate) fn if_null<'a>(call: &Call<'a>) -> Outcome<'a> {
@@ -129,13 +135,19 @@ fn parse_branch(branch: &Value<'_>, parser: &mut Parser<'_>, is_reachable: bool)
 }
 
 pub(crate) fn switch<'a>(call: &Call<'a>) -> Outcome<'a> {
+    call.peek(switch_branch(call)?)
+}
+
+/// The argument that has the result.
+#[inline]
+pub(super) fn switch_branch(call: &Call<'_>) -> Result<usize> {
     for case in (1..call.len()).step_by(2) {
         if call.peek(case)?.is_some_and(|condition| condition.is_true()) {
-            return call.peek(case + 1);
+            return Ok(case + 1);
         }
     }
     if call.has(0) {
-        return call.peek(0);
+        return Ok(0);
     }
     let message = "$switch could not find a matching branch for an input, and no default was specified.";
     Err(Error::new(Code(40066), message))

@@ -75,7 +75,7 @@ impl<'v> Folder<'v> {
             let constants: Vec<_> = std::iter::from_fn(|| rest.next_if(is_constant)).collect();
             match constants.len() {
                 0 | 1 => grouped.extend(constants),
-                _ => grouped.push(Some(Expression { node: self.evaluate(operator, constants) })),
+                _ => grouped.push(Some(Expression::of(self.evaluate(operator, constants)))),
             }
             match operator.grouping {
                 Grouping::Leading => grouped.extend(&mut rest),
@@ -97,7 +97,7 @@ impl<'v> Folder<'v> {
             }
             return ExpressionNode::Call { operator, arguments };
         }
-        let call = Expression { node: ExpressionNode::Call { operator, arguments } };
+        let call = Expression::of(ExpressionNode::Call { operator, arguments });
         let result = call.eval(&scope).map(|value| value.map(Operand::into_bson));
         match result {
             Ok(Some(value))
@@ -129,7 +129,7 @@ fn is_constant(argument: &Option<Expression>) -> bool {
 /// The arguments of an inner call of the same associative operator, in place of the call.
 fn flatten(operator: &Operator, argument: Option<Expression>) -> Vec<Option<Expression>> {
     match argument {
-        Some(Expression { node: ExpressionNode::Call { operator: inner, arguments } })
+        Some(Expression { node: ExpressionNode::Call { operator: inner, arguments }, .. })
             if inner == operator && arguments.len() > 1 =>
         {
             arguments

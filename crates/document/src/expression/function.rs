@@ -49,12 +49,11 @@ impl Expression {
             _ => Error::bad_value("$where got bad type"),
         })?;
         variables.hold(source.len())?;
-        let root =
-            Expression { node: ExpressionNode::Array(vec![Expression { node: ExpressionNode::Root }]) };
+        let root = Expression::of(ExpressionNode::Array(vec![Expression::of(ExpressionNode::Root)]));
         let arguments =
             vec![Some(Expression::constant(program("where", vec![source], None).into())), Some(root)];
         let operator = operators::find(NAME).expect("the table has it");
-        Ok(Expression { node: ExpressionNode::Call { operator, arguments } })
+        Ok(Expression::of(ExpressionNode::Call { operator, arguments }))
     }
 
     /// The source of a function. Fails with one of the codes unless the expression is a constant string or code.

@@ -34,6 +34,11 @@ pub(super) fn check_depth_of(value: &Value<'_>) -> Result<()> {
     ))
 }
 
+/// Whether a value may be within so many documents and arrays.
+pub(super) fn fits_below(value: &Bson, levels: usize) -> bool {
+    is_within(&Value::from(value), DEPTH_MAX.saturating_sub(levels))
+}
+
 fn is_within(value: &Value<'_>, depth: usize) -> bool {
     /// A length, a type, the end of a name, and the end of a document.
     const LEVEL_BYTES_MIN: usize = 7;
@@ -86,10 +91,11 @@ impl<'c, 'a> Budget<'c, 'a> {
 
     /// Counts one more value that an argument returned for an element, which the evaluation has counted already.
     pub(crate) fn add(&mut self, value: &Bson) -> Result<()> {
-        self.limit(bytes_with::<ELEMENT_BYTES>(value))
+        self.limit(limited_bytes(value))
     }
 
-    fn limit(&mut self, more: usize) -> Result<()> {
+    /// The same for a value whose [`limited_bytes`] are known.
+    pub(super) fn limit(&mut self, more: usize) -> Result<()> {
         self.bytes = self.bytes.saturating_add(more);
         if self.bytes <= limits::SORT_MEMORY_BYTES_MAX {
             return Ok(());
@@ -102,6 +108,11 @@ impl<'c, 'a> Budget<'c, 'a> {
         );
         Err(Error::new(Code::EXCEEDED_MEMORY_LIMIT, message))
     }
+}
+
+/// What a value counts for the limit of a result.
+pub(super) fn limited_bytes(value: &Bson) -> usize {
+    bytes_with::<ELEMENT_BYTES>(value)
 }
 
 /// The memory that the result of a call takes. Values that are read in place take none.

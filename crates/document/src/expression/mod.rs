@@ -28,6 +28,7 @@ pub(crate) mod field;
 mod folding;
 mod function;
 mod limit;
+mod memo;
 mod meta;
 mod needed;
 mod object;
@@ -36,6 +37,7 @@ mod operators;
 mod parse;
 mod quantile;
 mod random;
+mod reduction;
 mod regex;
 mod select;
 mod set;
@@ -47,17 +49,20 @@ mod timezone;
 mod transform;
 mod trigonometry;
 mod trim;
+mod value_index;
 mod variable;
 mod vectorized;
 mod zip;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use base::Result;
 use bson::{Bson, Document};
 
 pub(crate) use date_arithmetic::TimeUnit;
 pub use equalities::{Equality, FieldRange};
+use memo::Memo;
 pub(crate) use operand::{Operand, is_nullish, kind_name};
 use operators::Operator;
 pub(crate) use operators::is_operator;
@@ -66,6 +71,7 @@ pub use quantile::Fractions;
 pub(crate) use quantile::element_at;
 pub(crate) use select::{Counted, value_count};
 pub use system::refers_to_system_variables;
+use value_index::{Access, ValueIndex};
 pub(crate) use variable::check_name as check_variable_name;
 pub use variable::command_variables;
 
@@ -77,9 +83,23 @@ pub use crate::path::parse_field_path;
 use crate::value::{DocRef, Value};
 
 /// A parsed expression.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone)]
 pub struct Expression {
     node: ExpressionNode,
+    /// For a constant that is a long array.
+    index: Option<Arc<ValueIndex>>,
+}
+
+impl PartialEq for Expression {
+    fn eq(&self, other: &Expression) -> bool {
+        self.node == other.node
+    }
+}
+
+impl std::fmt::Debug for Expression {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Expression").field("node", &self.node).finish()
+    }
 }
 
 /// One node of the tree.
@@ -120,9 +140,18 @@ pub(crate) struct Scope<'a> {
 struct Frame<'a> {
     values: &'a [Option<Operand<'a>>],
     parent: Option<&'a Frame<'a>>,
+    /// How many of the parser's frames it stands for. That is one, except for the frames of `memo`, which have no values.
+    levels: usize,
+    memo: Option<&'a dyn Memo>,
 }
 
 impl Expression {
+    fn of(node: ExpressionNode) -> Expression {
+        let is_long =
+            matches!(&node, ExpressionNode::Constant(Some(value)) if ValueIndex::suits(&Value::from(value)));
+        Expression { node, index: is_long.then(Arc::default) }
+    }
+
     /// Parses an expression. `variables` are the command's `let` variables, whose values become constants.
     ///
     /// Errors are MongoDB's, for example 168 for an unknown operator and 17276 for an undefined variable.
@@ -132,11 +161,11 @@ impl Expression {
 
     /// A constant expression.
     pub fn constant(value: Bson) -> Expression {
-        Expression { node: ExpressionNode::Constant(Some(value)) }
+        Expression::of(ExpressionNode::Constant(Some(value)))
     }
 
     pub(crate) fn compiled_regex(regex: regex::CompiledRegex) -> Expression {
-        Expression { node: ExpressionNode::Regex(regex) }
+        Expression::of(ExpressionNode::Regex(regex))
     }
 
     /// The value for one document; `None` when it is missing. The context counts its memory until the caller releases it.
@@ -179,7 +208,7 @@ impl Expression {
         values: &[Option<Operand<'_>>],
         cx: &EvalContext,
     ) -> Result<Option<Bson>> {
-        let frame = Frame { values, parent: None };
+        let frame = Frame { values, parent: None, levels: 1, memo: None };
         let value = self.eval(&Scope { root, cx, frame: Some(&frame) })?;
         value.map(|value| value.keep(cx)).transpose()
     }
@@ -261,6 +290,11 @@ impl Expression {
 
     /// Evaluates the expression. The value is read in place where possible.
     pub(crate) fn eval<'a>(&'a self, scope: &Scope<'a>) -> Result<Option<Operand<'a>>> {
+        if let Some(memo) = scope.memo()
+            && let Some(kept) = memo.value(self)
+        {
+            return kept;
+        }
         Ok(match &self.node {
             ExpressionNode::Constant(value) => {
                 value.as_ref().map(|value| Operand::Borrowed(Value::from(value)))
@@ -303,6 +337,22 @@ impl Expression {
 }
 
 impl<'a> Scope<'a> {
+    #[inline]
+    fn memo(&self) -> Option<&'a dyn Memo> {
+        self.frame?.memo
+    }
+
+    /// An inner frame with these variables.
+    #[inline]
+    fn binding(self, values: &'a [Option<Operand<'a>>]) -> Frame<'a> {
+        Frame { values, parent: self.frame, levels: 1, memo: self.memo() }
+    }
+
+    #[inline]
+    fn within(self, frame: &'a Frame<'a>) -> Scope<'a> {
+        Scope { frame: Some(frame), ..self }
+    }
+
     /// Counts the steps of a value that was read at a path. A path through an array creates a new array.
     fn found(&self, value: Option<Operand<'a>>) -> Result<Option<Operand<'a>>> {
         match &value {
@@ -315,12 +365,13 @@ impl<'a> Scope<'a> {
         Ok(value)
     }
 
-    fn variable(&self, depth: usize, slot: usize, path: Option<&Path>) -> Option<Operand<'a>> {
-        let mut frame = self.frame;
-        for _ in 0..depth {
-            frame = frame?.parent;
+    fn variable(&self, mut depth: usize, slot: usize, path: Option<&Path>) -> Option<Operand<'a>> {
+        let mut frame = self.frame?;
+        while depth >= frame.levels {
+            depth -= frame.levels;
+            frame = frame.parent?;
         }
-        let value = frame?.values.get(slot)?.as_ref()?.value();
+        let value = frame.values.get(slot)?.as_ref()?.value();
         path.map_or(Some(Operand::Borrowed(value)), |path| field::read_value(value, path.parts()))
     }
 }
@@ -392,12 +443,30 @@ impl<'a> Call<'a> {
         Ok(operand)
     }
 
+    /// Like [`Call::peek`], for an operator that looks for parts of the value. It must find them through the access.
+    #[inline]
+    fn access(&self, position: usize) -> Result<(Option<Operand<'a>>, Access<'a>)> {
+        let (operand, cx) = (self.evaluate(position)?, self.scope.cx);
+        if let Some(Operand::Borrowed(value)) = &operand
+            && ValueIndex::suits(value)
+            && let Some(Some(argument)) = self.arguments.get(position)
+            && let Some(index) = argument.index.as_deref().or_else(|| self.scope.memo()?.index(value))
+            && let Some(access) = index.access(value, cx)?
+        {
+            return Ok((operand, access));
+        }
+        operand.iter().try_for_each(|operand| cx.touch(&operand.value()))?;
+        Ok((operand, Access::default()))
+    }
+
     /// The value of an argument that is a constant or a top-level field, and so needs no evaluation. It may be missing.
     #[inline]
     fn in_place(&self, index: usize) -> Option<Option<Value<'a>>> {
         match &self.arguments.get(index)?.as_ref()?.node {
             ExpressionNode::Constant(value) => Some(value.as_ref().map(Value::from)),
-            ExpressionNode::Field(path) if path.parts().len() == 1 && self.given.is_empty() => {
+            ExpressionNode::Field(path)
+                if path.parts().len() == 1 && self.given.is_empty() && self.scope.memo().is_none() =>
+            {
                 Some(self.scope.root.get(path.first()))
             }
             _ => None,
@@ -429,8 +498,8 @@ impl<'a> Call<'a> {
         let Some(Some(argument)) = self.arguments.get(index) else {
             return Ok(None);
         };
-        let frame = Frame { values, parent: self.scope.frame };
-        let scope = Scope { root: self.scope.root, cx: self.scope.cx, frame: Some(&frame) };
+        let frame = self.scope.binding(values);
+        let scope = self.scope.within(&frame);
         argument.eval(&scope)?.map(|value| value.keep(self.scope.cx)).transpose()
     }
 
@@ -439,9 +508,9 @@ impl<'a> Call<'a> {
         let Some(Some(argument)) = self.arguments.get(index) else {
             return Ok(false);
         };
-        let frame = Frame { values, parent: self.scope.frame };
+        let frame = self.scope.binding(values);
         let cx = self.scope.cx;
-        let scope = Scope { root: self.scope.root, cx, frame: Some(&frame) };
+        let scope = self.scope.within(&frame);
         let held = cx.memory.used();
         let is_true = argument.eval(&scope)?.is_some_and(|value| value.is_true());
         cx.release_to(held, 0)?;

@@ -1,6 +1,6 @@
 //! `$mergeObjects $objectToArray $arrayToObject $getField $setField $unsetField $bsonSize`.
 
-use base::{Code, Error, Result};
+use base::{Code, Error, Result, limits};
 use bson::{Bson, Document, doc};
 
 use super::limit::Budget;
@@ -8,7 +8,7 @@ use super::operators::{Arguments, required};
 use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome, is_nullish, kind_name, null, value};
 use crate::display::show_value;
-use crate::value::{DocBuf, Value};
+use crate::value::{DocBuf, DocRef, Value, is_canonical};
 
 pub(crate) fn merge<'a>(call: &Call<'a>) -> Outcome<'a> {
     let mut merged = Document::new();
@@ -161,7 +161,7 @@ pub(crate) fn parse_get_field(value: &Value<'_>, parser: &mut Parser<'_>) -> Res
 }
 
 pub(crate) fn get_field<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let (field, input) = (call.get(0)?, call.peek(1)?);
+    let (field, (input, access)) = (call.get(0)?, call.access(1)?);
     let Some(name) = field.as_ref().and_then(Operand::text) else {
         let message =
             format!("$getField requires 'field' to evaluate to type String, but got {}", kind_name(&field));
@@ -170,7 +170,7 @@ pub(crate) fn get_field<'a>(call: &Call<'a>) -> Outcome<'a> {
     if input.as_ref().is_some_and(Operand::is_null) {
         return null();
     }
-    Ok(input.and_then(|input| input.into_field(name)))
+    input.map_or(Ok(None), |input| access.field(input, name, call.context()))
 }
 
 /// Parses the arguments into `[field, input, value]`.
@@ -266,6 +266,12 @@ pub(crate) fn bson_size<'a>(call: &Call<'a>) -> Outcome<'a> {
         let kind = kind_name(&operand);
         Error::new(Code(31393), format!("$bsonSize requires a document input, found: {kind}"))
     })?;
-    let bytes = DocBuf::encode(&document.to_document())?;
-    value(i32::try_from(bytes.bytes().len()).unwrap_or(i32::MAX))
+    let bytes = match document {
+        DocRef::Raw(raw) if is_canonical(&Value::Document(document), limits::NESTING_MAX) => {
+            raw.bytes().len()
+        }
+        DocRef::Raw(_) => DocBuf::encode(&document.to_document())?.bytes().len(),
+        DocRef::Tree(tree) => DocBuf::encode(tree)?.bytes().len(),
+    };
+    value(i32::try_from(bytes).unwrap_or(i32::MAX))
 }

@@ -78,17 +78,6 @@ impl<'a> Operand<'a> {
         self.value().as_array()
     }
 
-    /// One element of an array, without copying the others.
-    pub(crate) fn into_element(self, index: usize) -> Option<Operand<'a>> {
-        match self {
-            Operand::Borrowed(Value::Array(array)) => array.get(index).map(Operand::Borrowed),
-            Operand::Owned(Bson::Array(mut array)) => {
-                (index < array.len()).then(|| Operand::Owned(array.swap_remove(index)))
-            }
-            _ => None,
-        }
-    }
-
     /// One field of a document, without copying the others.
     pub(crate) fn into_field(self, name: &str) -> Option<Operand<'a>> {
         match self {

@@ -61,7 +61,7 @@ impl<'v> Parser<'v> {
             _ => self.constant(value),
         };
         self.depth -= 1;
-        node.map(|node| Expression { node })
+        node.map(Expression::of)
     }
 
     fn constant(&self, value: &Value<'_>) -> Result<ExpressionNode> {

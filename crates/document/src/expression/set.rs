@@ -95,13 +95,21 @@ pub(crate) fn difference<'a>(call: &Call<'a>) -> Outcome<'a> {
 }
 
 pub(crate) fn is_subset<'a>(call: &Call<'a>) -> Outcome<'a> {
-    let (left, right) = (call.get(0)?, call.get(1)?);
+    let (left, (right, access)) = (call.get(0)?, call.access(1)?);
     let message = "both operands of $setIsSubset must be arrays. First argument is of type: ";
     let left = array(&left, 17046, message)?;
     let message = "both operands of $setIsSubset must be arrays. Second argument is of type: ";
-    let keys = keys_of(call, array(&right, 17042, message)?)?;
+    let (right, cx, mut keys) = (array(&right, 17042, message)?, call.context(), None);
+    if !access.is_hashed(right, cx)? {
+        cx.read(&Value::Array(right))?;
+        keys = Some(keys_of(call, right)?);
+    }
     for element in left.iter() {
-        if !keys.contains(&key_of(call, &element)?) {
+        let is_member = match &keys {
+            Some(keys) => keys.contains(&key_of(call, &element)?),
+            None => access.position(right, &element, 0..usize::MAX, cx)?.is_some(),
+        };
+        if !is_member {
             return value(false);
         }
     }

@@ -7,12 +7,13 @@ use std::cmp::Ordering;
 use base::{Code, Error, Result};
 use bson::Bson;
 
-use super::limit::{self, Budget};
+use super::limit::Budget;
 use super::parse::{Parser, not_an_object};
+use super::reduction::{self, Reduction};
 use super::variable::check_name;
 use super::{Call, Expression, Operand, Outcome, field, is_nullish, kind_name, null, value};
+use crate::batch::Flow;
 use crate::collation::Collation;
-use crate::memory::memory_bytes;
 use crate::number::Numeric;
 use crate::sort::{SortDirection, SortSpec};
 use crate::value::Value;
@@ -50,11 +51,12 @@ pub(crate) fn map<'a>(call: &Call<'a>) -> Outcome<'a> {
     })?;
     let mut mapped = Vec::new();
     let mut budget = Budget::new(call);
-    for element in elements.iter() {
+    call.for_each(1, elements, |call, element| {
         let result = call.get_with(1, &[Some(Operand::Borrowed(element))])?.unwrap_or(Bson::Null);
         budget.add(&result)?;
         mapped.push(result);
-    }
+        Ok(Flow::More)
+    })?;
     value(mapped)
 }
 
@@ -94,14 +96,12 @@ pub(crate) fn filter<'a>(call: &Call<'a>) -> Outcome<'a> {
     }
     let limit = filter_limit(call)?;
     let mut kept = Vec::new();
-    for element in elements.iter() {
-        if kept.len() >= limit {
-            break;
-        }
+    call.for_each(1, elements, |call, element| {
         if call.is_true_with(1, &[Some(Operand::Borrowed(element))])? {
             kept.push(Operand::Borrowed(element).keep(call.context())?);
         }
-    }
+        Ok(Flow::done_if(kept.len() >= limit))
+    })?;
     value(kept)
 }
 
@@ -151,19 +151,11 @@ pub(crate) fn reduce<'a>(call: &Call<'a>) -> Outcome<'a> {
         let kind = kind_name(&input);
         Error::new(Code(40080), format!("$reduce requires that 'input' be an array, found: {kind}"))
     })?;
-    let mut accumulated = call.get(1)?.map(Operand::into_bson);
-    let before = call.context().memory.used();
-    for element in elements.iter() {
-        let held = accumulated.take().map(Operand::Owned);
-        accumulated = call.get_with(2, &[Some(Operand::Borrowed(element)), held])?;
-        if let Some(accumulated) = &accumulated {
-            limit::check_depth(accumulated)?;
-            Budget::new(call).add(accumulated)?;
-        }
-        // The previous value is gone.
-        call.context().release_to(before, accumulated.as_ref().map_or(0, memory_bytes))?;
-    }
-    Ok(accumulated.map(Operand::Owned))
+    let mut reduction = Reduction::new(call.get(1)?.map(Operand::into_bson), call.context());
+    call.for_each(reduction::BODY, elements, |call, element| {
+        reduction.add(call, element).map(|()| Flow::More)
+    })?;
+    Ok(reduction.value.map(Operand::Owned))
 }
 
 /// Parses the arguments into `[input, sortBy]`, with the sort order as a constant.

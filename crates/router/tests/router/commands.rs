@@ -400,7 +400,8 @@ async fn an_interrupted_operation_ends() {
 /// Stages that exceed the step limit of the owner loop. They copy `n` to `seen` and count 600 numbers.
 fn slow_stages() -> UpdateSpec {
     let numbers = bson!({ "$range": [0, 600] });
-    let count = bson!({ "$size": { "$filter": { "input": numbers.clone(), "cond": { "$in": ["$$this", numbers] } } } });
+    let copy = bson!({ "$concatArrays": [numbers.clone(), ["$$this"]] });
+    let count = bson!({ "$size": { "$filter": { "input": numbers, "cond": { "$in": ["$$this", copy] } } } });
     UpdateSpec::Pipeline(vec![encode(&doc! { "$set": { "seen": "$n", "count": count } })])
 }
 

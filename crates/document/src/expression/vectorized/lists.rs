@@ -9,6 +9,7 @@ use super::logic::{booleans, truths};
 use super::{ColumnCall, Rows, Source};
 use crate::batch::{Arrays, Cell, Column, Columns, Distinct, Paths, Tags, Types, simd, tag};
 use crate::collation::Collation;
+use crate::expression::memo::SHORT_LOOP_MAX;
 use crate::expression::{Expression, ExpressionNode};
 use crate::number::Numeric;
 use crate::number::summation::Summation;
@@ -46,6 +47,23 @@ pub(super) fn follow<'a>(column: Column<'a>, path: &[Part], wanted: Option<&[boo
     }
 }
 
+/// For each element, the value of the row that owns it. In a long loop, arrays and documents are deferred: kernels would read them
+/// once for each element, but the row evaluator indexes them.
+pub(super) fn spread_to_elements<'a>(values: &Column<'a>, owners: &[i64]) -> Column<'a> {
+    let (spread, nested) = (values.gather(owners), Types::ARRAYS.or(Types::DOCUMENTS));
+    if !spread.has_any(nested) {
+        return spread;
+    }
+    let (mut tags, mut start) = (spread.tags().into_owned(), 0);
+    for run in owners.chunk_by(|a, b| a == b) {
+        if run.len() > 2 * SHORT_LOOP_MAX && nested.has(tags[start]) {
+            tags[start..start + run.len()].fill(tag::DEFERRED);
+        }
+        start += run.len();
+    }
+    spread.with_tags(Tags::Mixed(tags))
+}
+
 pub(super) fn kernel<'a>(call: &ColumnCall<'_, 'a>) -> Option<Column<'a>> {
     let (name, collation) = (call.operator.name, call.rows.cx.collation());
     let of_arrays = |input: &Column<'a>, compute: &dyn Fn(&Arrays<'a>) -> Option<Column<'a>>| {
@@ -54,6 +72,8 @@ pub(super) fn kernel<'a>(call: &ColumnCall<'_, 'a>) -> Option<Column<'a>> {
         Some(only_listed(compute(&arrays)?, &arrays.is_listed))
     };
     match (name, &call.columns[..]) {
+        // The row evaluator's function reads a shared array once for all rows.
+        (_, columns) if columns.iter().any(|column| column.shared_value().is_some()) => None,
         ("$size", [input]) if input.only_tag() == Some(tag::ELEMENTS) => {
             Some(Column::uniform(tag::INT32, simd::map(input.words(), |word| (word as u32).into())))
         }

@@ -15,8 +15,10 @@ mod numbers;
 use base::Result;
 use smallvec::SmallVec;
 
+use super::memo::{Memo, SharedValue};
 use super::operators::Operator;
-use super::{Call, Expression, ExpressionNode, Operand, Scope, function};
+use super::value_index::ValueIndex;
+use super::{Call, Expression, ExpressionNode, Frame, Operand, Scope, function};
 use crate::batch::{
     Arrays, Batch, COLUMN_ROWS_MIN, Cell, Column, ColumnBuilder, Columns, Distinct, Paths, simd, tag,
 };
@@ -199,9 +201,8 @@ impl<'a> Source<'_, 'a> {
             (Source::Batch(columns), _) => *columns,
             (Source::Frame { variables, .. }, Some((0, slot))) => &variables[slot],
             (Source::Frame { outer, owners, .. }, _) => {
-                return outer
-                    .read(variable.map(|(depth, slot)| (depth - 1, slot)), path, None)
-                    .gather(&owners());
+                let values = outer.read(variable.map(|(depth, slot)| (depth - 1, slot)), path, None);
+                return lists::spread_to_elements(&values, &owners());
             }
         };
         let (column, rest) = columns.reach(path);
@@ -325,6 +326,14 @@ impl<'a> ColumnCall<'_, 'a> {
         let (cx, varying) = (self.rows.cx, self.varying().collect::<Vec<_>>());
         let (mut results, mut buffers) = (ColumnBuilder::default(), vec![Vec::new(); varying.len()]);
         let (held, mut has_failed) = (cx.memory.used(), false);
+        let shared = varying.iter().find_map(|(_, column)| column.shared_value());
+        let shared = shared.map(|value| SharedValue(value, ValueIndex::default()));
+        let frame = Frame {
+            values: &[],
+            parent: None,
+            levels: 0,
+            memo: shared.as_ref().map(|shared| shared as &dyn Memo),
+        };
         for row in rows {
             let mut given: SmallVec<[Cell<'_>; 4]> = smallvec::smallvec![Cell::Deferred; self.columns.len()];
             let is_known = !(has_failed || results.is_full())
@@ -332,7 +341,7 @@ impl<'a> ColumnCall<'_, 'a> {
                     given[*position] = column.read(row, buffer);
                     given[*position].known().is_some()
                 });
-            let scope = Scope { root: DocRef::Raw(RawDoc::new(&[])), cx, frame: None };
+            let scope = Scope { root: DocRef::Raw(RawDoc::new(&[])), cx, frame: Some(&frame) };
             let call = Call { operator: self.operator, arguments: self.arguments, given: &given, scope };
             match is_known.then(|| (self.operator.apply)(&call)) {
                 Some(Ok(None)) => results.push(Cell::Missing),
