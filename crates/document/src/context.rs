@@ -9,7 +9,7 @@
 mod cache;
 mod folding;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{Code, Error, Interrupt, MemoryBudget, Reservation, Result, SpillArea, StepCounter, limits};
@@ -30,6 +30,8 @@ use crate::value::{ArrayRef, DocRef, Value};
 pub(crate) const BYTES_PER_STEP: usize = 32;
 /// Number of fields of a decoded document that are moved in one step.
 const MOVED_FIELDS_PER_STEP: usize = 8;
+/// More fields are removed by building the document again, which takes one pass.
+const SINGLE_REMOVALS_MAX: usize = 8;
 
 /// The context of one command's evaluation on one node.
 #[derive(Clone, Debug)]
@@ -193,6 +195,18 @@ impl EvalContext {
             Some(_) => self.step(document.len() / MOVED_FIELDS_PER_STEP),
             None => Ok(()),
         }
+    }
+
+    /// The same for any number of fields.
+    pub(crate) fn remove_fields(&self, document: &mut Document, names: &[impl AsRef<str>]) -> Result<()> {
+        if names.len() <= SINGLE_REMOVALS_MAX {
+            return names.iter().try_for_each(|name| self.remove_field(document, name.as_ref()));
+        }
+        self.step(document.len())?;
+        let names: BTreeSet<&str> = names.iter().map(AsRef::as_ref).collect();
+        *document =
+            std::mem::take(document).into_iter().filter(|(name, _)| !names.contains(name.as_str())).collect();
+        Ok(())
     }
 
     /// Counts the steps of reading a whole document.

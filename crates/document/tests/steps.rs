@@ -198,14 +198,19 @@ fn updates_of_many_fields_and_elements_are_interrupted() {
     let of_elements: Document =
         fields.keys().map(|name| (format!("documents.$[].{name}"), bson!(1))).collect();
     for (what, update) in [
-        ("$unset", doc! { "$unset": &fields }),
         ("$unset in elements", doc! { "$unset": of_elements }),
-        ("$rename", doc! { "$rename": wide(2_000, |number| bson!(format!("g{number}"))) }),
         ("$push", doc! { "$push": { "documents": { "$each": [], "$sort": &fields } } }),
         ("$addToSet", doc! { "$addToSet": { "arrays.$[]": { "$each": (0..1_000).collect::<Vec<i32>>() } } }),
     ] {
         let update = parse_update(&update, &Variables::default()).expect("parses");
         gives_up(what, update.apply(DocRef::Tree(&old), None, &limited()));
+    }
+    // These take a few steps for each field.
+    for operator in ["$unset", "$rename"] {
+        let update = doc! { operator: wide(2_000, |number| bson!(format!("g{number}"))) };
+        let (update, cx) = (parse_update(&update, &Variables::default()).expect("parses"), context());
+        cx.steps.set_limit(Some(5_000));
+        gives_up(operator, update.apply(DocRef::Tree(&old), None, &cx));
     }
 }
 

@@ -8,7 +8,7 @@ use bson::{Bson, Document};
 use crate::context::{EvalContext, Variables};
 use crate::display;
 use crate::filter::Filter;
-use crate::value::{DocRef, Value};
+use crate::value::{DocRef, DocWriter, RawElement, Value};
 
 /// The filters by identifier.
 #[derive(Debug, Default)]
@@ -61,6 +61,19 @@ impl ArrayFilters {
         let chosen = filter.matches(DocRef::Tree(&wrapped), cx);
         *element = wrapped.remove(identifier).unwrap_or(Bson::Null);
         chosen
+    }
+
+    /// The same for an encoded element.
+    pub(super) fn chooses_encoded(
+        &self,
+        identifier: &str,
+        element: &RawElement<'_>,
+        cx: &EvalContext,
+    ) -> Result<bool> {
+        let Some(filter) = self.0.get(identifier) else { return Ok(identifier.is_empty()) };
+        let mut wrapped = DocWriter::with_capacity(identifier.len() + element.value.len() + 7);
+        wrapped.element(&RawElement { name: identifier.as_bytes(), ..*element });
+        filter.matches(wrapped.finish().expect("a part of a document fits into one").as_doc(), cx)
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! `query` uses them to evaluate writes. `router` parses them early to check them and to find out whether they change
 //! the shard key. `parse` builds a tree of the fields to write. `splice` applies simple updates to the encoded
-//! document, and `walk` applies all others to a decoded one. `finish` checks the result. Each family of operators has
-//! its own file.
+//! document, and `walk` applies all others to its decoded fields, or to an `excerpt` of a large one.
+//! `finish` checks the result. Each family of operators has its own file.
 //!
 //! Invariants: an update is applied completely or not at all. The result is a valid document that starts with the
 //! unchanged `_id`. A result equal to the old document counts as "no change".
@@ -13,6 +13,7 @@ mod arithmetic;
 mod array_filters;
 mod assign;
 mod bit;
+mod excerpt;
 mod finish;
 mod min_max;
 mod operator;
@@ -28,21 +29,26 @@ mod tree;
 mod upsert;
 mod walk;
 
-use base::{Error, Result};
+use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::edit::{self, Edit};
 use crate::filter::{Filter, MatchDetails};
 use crate::path::Path;
 use crate::pipeline::Pipeline;
-use crate::value::{DocBuf, DocRef, RawDoc, Value};
+use crate::value::{DocBuf, DocRef, RawDoc, Value, is_canonical};
 
+use self::excerpt::{Excerpter, LARGE_BYTES_MIN};
 use self::parse::Modifiers;
 pub use self::parse::OPERATORS;
 pub use self::reach::Reach;
 pub use self::stages::STAGES;
 use self::tree::Step;
+
+/// A pipeline gets a document with more fields as a tree, in which it finds each field without a scan.
+const SCANNED_FIELDS_MAX: usize = 256;
 
 /// A parsed update.
 #[derive(Debug)]
@@ -72,7 +78,7 @@ impl Update {
     pub fn parse(update: Value<'_>, array_filters: &[DocRef<'_>], variables: &Variables) -> Result<Update> {
         match update {
             Value::Document(document) => {
-                Update::parse_document(&document.to_document(), array_filters, variables)
+                Update::parse_document(document.to_document(), array_filters, variables)
             }
             Value::Array(_) if !array_filters.is_empty() => {
                 Err(Error::failed_to_parse("arrayFilters may not be specified for pipeline-style updates"))
@@ -135,12 +141,11 @@ impl Update {
         cx: &EvalContext,
     ) -> Result<Option<DocBuf>> {
         match &self.form {
-            Form::Replacement(new) => replace(&old.to_document(), new.clone()),
-            Form::Pipeline(pipeline) => {
-                let old = old.to_document();
-                let new = stages::run(pipeline, old.clone(), cx)?;
-                replace(&old, new)
-            }
+            Form::Replacement(new) => match canonical_bytes(old) {
+                Some(old) => replace_bytes(old, Row::Tree(new.clone())),
+                None => replace(&old.to_document(), new.clone()),
+            },
+            Form::Pipeline(pipeline) => apply_pipeline(pipeline, old, cx),
             Form::Revert(edits) => {
                 let DocRef::Raw(old) = old else {
                     return self.apply(DocBuf::encode(&old.to_document())?.as_doc(), positional, cx);
@@ -183,7 +188,9 @@ impl Update {
         let id = base.get("_id").cloned();
         let mut document = match &self.form {
             Form::Replacement(new) => with_id(id.as_ref(), new.clone())?,
-            Form::Pipeline(pipeline) => with_id(id.as_ref(), stages::run(pipeline, base, cx)?)?,
+            Form::Pipeline(pipeline) => {
+                with_id(id.as_ref(), stages::run(pipeline, Row::Tree(base), cx)?.into_tree())?
+            }
             Form::Revert(_) => return Err(Error::bad_value("An undo cannot be an upsert")),
             Form::Modifiers { modifiers, .. } => {
                 let mut document = base;
@@ -199,12 +206,12 @@ impl Update {
     }
 
     fn parse_document(
-        update: &Document,
+        update: Document,
         array_filters: &[DocRef<'_>],
         variables: &Variables,
     ) -> Result<Update> {
         if update.keys().next().is_some_and(|first| first.starts_with('$')) {
-            let modifiers = parse::modifiers(update, array_filters, variables)?;
+            let modifiers = parse::modifiers(&update, array_filters, variables)?;
             let splices = splice::suits(&modifiers.fields);
             return Ok(Update { form: Form::Modifiers { modifiers, splices } });
         }
@@ -216,7 +223,7 @@ impl Update {
         if let Some(name) = update.keys().find(|name| name.starts_with('$')) {
             return Err(finish::dollar_prefixed(name));
         }
-        Ok(Update { form: Form::Replacement(update.clone()) })
+        Ok(Update { form: Form::Replacement(update) })
     }
 }
 
@@ -245,15 +252,56 @@ fn apply_to_fields(
     positional: Option<&MatchDetails>,
     cx: &EvalContext,
 ) -> Result<Option<DocBuf>> {
-    let mut document = splice::decode_fields(old, &modifiers.top_level);
-    let id = document.get("_id").cloned();
     let array_index = positional.and_then(|details| details.array_index);
-    if !walk::apply(modifiers, &mut document, array_index, false, cx)? {
-        return Ok(None);
+    let apply = |excerpter: Option<&Excerpter<'_>>| -> Result<Option<DocBuf>> {
+        let (mut document, excerpts) = splice::decode_fields(old, &modifiers.top_level, excerpter)?;
+        let id = document.get("_id").cloned();
+        if !walk::apply(modifiers, &mut document, array_index, false, cx)? {
+            return Ok(None);
+        }
+        check_names(modifiers, DocRef::Raw(old), &document)?;
+        check_id(modifiers, id.as_ref(), &mut document)?;
+        splice::replace_fields(old, &modifiers.top_level, document, &excerpts).map(Some)
+    };
+    if old.bytes().len() >= LARGE_BYTES_MIN {
+        match apply(Some(&Excerpter { modifiers, array_index, cx })) {
+            // Only whole values give the right message, and tell whether writing the same bytes counts as a change.
+            Err(error) if error.code != Code::STEP_LIMIT_EXCEEDED => cx.steps.check()?,
+            Ok(Some(new)) if new.bytes() == old.bytes() => {}
+            outcome => return outcome,
+        }
     }
-    check_names(modifiers, DocRef::Raw(old), &document)?;
-    check_id(modifiers, id.as_ref(), &mut document)?;
-    splice::replace_fields(old, &modifiers.top_level, document).map(Some)
+    apply(None)
+}
+
+fn apply_pipeline(pipeline: &Pipeline, old: DocRef<'_>, cx: &EvalContext) -> Result<Option<DocBuf>> {
+    if let Some(old) = canonical_bytes(old).filter(|old| old.iter().nth(SCANNED_FIELDS_MAX).is_none()) {
+        let row = Row::Raw(DocBuf::from_validated(old.bytes().to_vec().into()));
+        return replace_bytes(old, stages::run(pipeline, row, cx)?);
+    }
+    let old = old.to_document();
+    replace(&old, stages::run(pipeline, Row::Tree(old.clone()), cx)?.into_tree())
+}
+
+/// The bytes of a large document, if they can stand for its tree.
+fn canonical_bytes(document: DocRef<'_>) -> Option<RawDoc<'_>> {
+    let DocRef::Raw(raw) = document else { return None };
+    (raw.bytes().len() >= LARGE_BYTES_MIN && is_canonical(&Value::Document(document), limits::NESTING_MAX))
+        .then_some(raw)
+}
+
+/// As [`replace`], for a document from [`canonical_bytes`].
+fn replace_bytes(old: RawDoc<'_>, new: Row) -> Result<Option<DocBuf>> {
+    let begins_with_id = |new: RawDoc<'_>| {
+        let firsts = old.iter().next_element().zip(new.iter().next_element());
+        firsts.is_some_and(|(a, b)| a.name == b"_id" && (a.tag, a.name, a.value) == (b.tag, b.name, b.value))
+    };
+    let new = match new {
+        Row::Raw(new) if canonical_bytes(new.as_doc()).is_some_and(begins_with_id) => new,
+        new => finish::updated(with_id(old.get("_id").map(|id| id.to_bson()).as_ref(), new.into_tree())?)?,
+    };
+    finish::check_size(new.bytes().len())?;
+    Ok((new.bytes() != old.bytes()).then_some(new))
 }
 
 /// Fails when the operators wrote a top-level field whose name starts with `$`. They may remove one.

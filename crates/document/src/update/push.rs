@@ -41,6 +41,11 @@ impl Push {
         self.position.is_none() && self.sort.is_none()
     }
 
+    /// The values, unless it sorts the array.
+    pub(super) fn unsorted_values(&self) -> Option<&[Bson]> {
+        self.sort.is_none().then_some(&self.values[..])
+    }
+
     /// An absent field counts as an empty array.
     pub(super) fn create(&self, site: &Site<'_>) -> Result<Bson> {
         let mut elements = Vec::new();

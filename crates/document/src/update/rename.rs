@@ -3,6 +3,8 @@
 //! The tree of fields contains both paths. First, [`Rename::source`] reads the old field. Then the update writes its
 //! value to the new path, and finally [`remove`] removes the old field.
 
+use std::collections::BTreeMap;
+
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
@@ -66,16 +68,24 @@ impl Rename {
     }
 }
 
-/// Removes the field. [`Rename::source`] has checked that there is no array along the path.
-pub(super) fn remove(document: &mut Document, path: &[String], cx: &EvalContext) -> Result<()> {
-    match path {
-        [last] => cx.remove_field(document, last),
-        [first, rest @ ..] => match document.get_mut(first) {
-            Some(Bson::Document(inner)) => remove(inner, rest, cx),
-            _ => Ok(()),
-        },
-        [] => Ok(()),
+/// Removes the old fields. [`Rename::source`] has checked that there is no array along their paths.
+pub(super) fn remove<'r>(
+    document: &mut Document,
+    renames: impl Iterator<Item = &'r Rename>,
+    cx: &EvalContext,
+) -> Result<()> {
+    let mut by_parent: BTreeMap<&[String], Vec<&String>> = BTreeMap::new();
+    for (name, parent) in renames.filter_map(|rename| rename.from.split_last()) {
+        by_parent.entry(parent).or_default().push(name);
     }
+    for (path, names) in by_parent {
+        if let Some(parent) =
+            path.iter().try_fold(&mut *document, |parent, name| parent.get_mut(name)?.as_document_mut())
+        {
+            cx.remove_fields(parent, &names)?;
+        }
+    }
+    Ok(())
 }
 
 fn plain(path: &str, role: &str) -> Result<Vec<String>> {

@@ -4,12 +4,13 @@
 //! all other updates, `walk` runs between [`decode_fields`] and [`replace_fields`]. The result equals that of decoding
 //! the whole document (a property test checks this), and the bytes of all other fields stay the same.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Error, Result};
 use bson::{Bson, Document};
 use smallvec::SmallVec;
 
+use super::excerpt::{Excerpt, Excerpter};
 use super::finish;
 use super::operator::{Change, Operator, Site};
 use super::tree::{Fields, UpdateNode};
@@ -51,24 +52,40 @@ pub(super) fn apply(fields: &Fields, old: RawDoc<'_>, cx: &EvalContext) -> Resul
     splices.assemble(&appended).map(Some)
 }
 
-/// Decodes the fields with these names, and `_id`.
-pub(super) fn decode_fields(old: RawDoc<'_>, names: &BTreeSet<String>) -> Document {
-    let mut document = Document::new();
+/// The fields of which only excerpts were decoded, by their names.
+pub(super) type Excerpts<'a> = BTreeMap<&'a str, Excerpt<'a>>;
+
+/// Decodes the fields with these names, and `_id`. Without an excerpter, it decodes each as a whole.
+pub(super) fn decode_fields<'a>(
+    old: RawDoc<'a>,
+    names: &BTreeSet<String>,
+    excerpter: Option<&Excerpter<'_>>,
+) -> Result<(Document, Excerpts<'a>)> {
+    let (mut document, mut excerpts) = (Document::new(), Excerpts::new());
     let mut elements = old.iter();
     while let Some(element) = elements.next_element() {
         let Some(name) = name_of(&element) else { continue };
         if (names.contains(name) || name == "_id")
             && let Some(value) = element.decode()
         {
-            document.entry(name).or_insert_with(|| value.to_bson());
+            let excerpter = excerpter.filter(|_| !document.contains_key(name));
+            let (part, excerpt) =
+                excerpter.map_or(Ok(None), |excerpter| excerpter.of_field(name, element))?.unzip();
+            excerpts.extend(excerpt.map(|excerpt| (name, excerpt)));
+            document.entry(name).or_insert_with(|| part.unwrap_or_else(|| value.to_bson()));
         }
     }
-    document
+    Ok((document, excerpts))
 }
 
 /// The old document with these fields replaced by those of `new`: existing fields keep their position, fields that are
 /// absent in `new` are removed, and new ones are appended.
-pub(super) fn replace_fields(old: RawDoc<'_>, names: &BTreeSet<String>, mut new: Document) -> Result<DocBuf> {
+pub(super) fn replace_fields(
+    old: RawDoc<'_>,
+    names: &BTreeSet<String>,
+    mut new: Document,
+    excerpts: &Excerpts<'_>,
+) -> Result<DocBuf> {
     let mut bytes = Vec::with_capacity(old.bytes().len() + 64);
     bytes.extend_from_slice(&[0; 4]);
     let mut written = BTreeSet::new();
@@ -77,13 +94,14 @@ pub(super) fn replace_fields(old: RawDoc<'_>, names: &BTreeSet<String>, mut new:
         match name_of(&element) {
             Some(name) if names.contains(name) && written.insert(name) => {
                 if let Some(value) = new.get_mut(name) {
-                    push_field(name, std::mem::take(value), &mut bytes)?;
+                    match excerpts.get(name) {
+                        Some(excerpt) => excerpt.write(std::mem::take(value), &mut bytes)?,
+                        None => push_field(name, std::mem::take(value), &mut bytes)?,
+                    }
                 }
             }
             _ => {
-                bytes.push(element.tag);
-                bytes.extend_from_slice(element.name);
-                bytes.push(0);
+                push_header(element.tag, element.name, &mut bytes);
                 bytes.extend_from_slice(element.value);
             }
         }
@@ -104,11 +122,20 @@ fn name_of<'a>(element: &RawElement<'a>) -> Option<&'a str> {
     std::str::from_utf8(element.name).ok()
 }
 
-fn push_field(name: &str, value: Bson, out: &mut Vec<u8>) -> Result<()> {
+/// Appends the start of a field.
+pub(super) fn push_header(tag: u8, name: &[u8], out: &mut Vec<u8>) {
+    out.push(tag);
+    out.extend_from_slice(name);
+    out.push(0);
+}
+
+/// Appends a field. Fails if it nests too deep for a top-level field.
+pub(super) fn push_field(name: &str, value: Bson, out: &mut Vec<u8>) -> Result<()> {
     finish::check_depth(finish::depth(&value))?;
-    let mut bytes = Vec::new();
-    let tag = encode_value(value, &mut bytes)?;
-    out.extend_from_slice(&element(tag, name, &bytes));
+    let start = out.len();
+    push_header(0, name.as_bytes(), out);
+    let tag = encode_value(value, out)?;
+    out[start] = tag;
     Ok(())
 }
 
@@ -127,6 +154,7 @@ pub(super) fn encode_value(value: Bson, out: &mut Vec<u8>) -> Result<u8> {
             out.extend_from_slice(&number.to_le_bytes());
             Ok(0x01)
         }
+        Bson::Null => Ok(0x0A),
         other => {
             let wrapped = DocBuf::encode(&[(String::new(), other)].into_iter().collect())?;
             let element = wrapped.as_raw().iter().next_element();
@@ -277,9 +305,7 @@ fn append(operator: &Operator, name: &str, site: &Site<'_>, out: &mut Vec<u8>) -
 
 fn element(tag: u8, name: &str, value: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(name.len() + value.len() + 2);
-    bytes.push(tag);
-    bytes.extend_from_slice(name.as_bytes());
-    bytes.push(0);
+    push_header(tag, name.as_bytes(), &mut bytes);
     bytes.extend_from_slice(value);
     bytes
 }

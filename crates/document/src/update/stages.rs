@@ -1,7 +1,7 @@
 //! Updates that are pipelines: stages compute the new document.
 
 use base::{Code, Error, Result};
-use bson::{Bson, Document};
+use bson::Bson;
 
 use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
@@ -39,7 +39,7 @@ fn not_allowed(stage: &str) -> Error {
 }
 
 /// Computes the new document.
-pub(super) fn run(pipeline: &Pipeline, document: Document, cx: &EvalContext) -> Result<Document> {
-    let row = RowFunction::new(&pipeline.stages).apply(Row::Tree(document), cx)?;
-    Ok(row.expect("every stage of an update returns one row for each row").into_tree())
+pub(super) fn run(pipeline: &Pipeline, old: Row, cx: &EvalContext) -> Result<Row> {
+    let row = RowFunction::new(&pipeline.stages).apply(old, cx)?;
+    Ok(row.expect("every stage of an update returns one row for each row"))
 }

@@ -38,13 +38,9 @@ pub(super) fn apply(
         padding: 0,
     };
     walk.document(&modifiers.fields, document)?;
-    for (rename, value) in modifiers.renames.iter().zip(&walk.site.renamed) {
-        if value.is_some() {
-            super::rename::remove(document, &rename.from, cx)?;
-            walk.changed = true;
-        }
-    }
-    Ok(walk.changed)
+    let moved = modifiers.renames.iter().zip(&walk.site.renamed).filter(|(_, value)| value.is_some());
+    super::rename::remove(document, moved.map(|(rename, _)| rename), cx)?;
+    Ok(walk.changed || walk.site.renamed.iter().any(Option::is_some))
 }
 
 struct Walk<'a> {
@@ -61,7 +57,11 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn document(&mut self, fields: &Fields, document: &mut Document) -> Result<()> {
-        self.each_child(fields, &mut |walk, name, node| walk.child_of_document(name, node, document))
+        let mut removed = Vec::new();
+        self.each_child(fields, &mut |walk, name, node| {
+            walk.child_of_document(name, node, document, &mut removed)
+        })?;
+        self.site.cx.remove_fields(document, &removed)
     }
 
     /// Calls `f` for each child in the order of application, with `$` replaced.
@@ -81,12 +81,20 @@ impl Walk<'_> {
         children.iter().try_for_each(|(name, node)| f(self, &name.0, node))
     }
 
-    fn child_of_document(&mut self, name: &str, node: &UpdateNode, document: &mut Document) -> Result<()> {
+    /// Adds the name to `removed` if the caller must remove the field.
+    fn child_of_document(
+        &mut self,
+        name: &str,
+        node: &UpdateNode,
+        document: &mut Document,
+        removed: &mut Vec<String>,
+    ) -> Result<()> {
         self.site.path.push(name.to_owned());
         match document.get_mut(name) {
             Some(value) => {
                 if self.node(node, value)? == Change::Removed {
-                    self.site.cx.remove_field(document, name)?;
+                    removed.extend(self.site.path.pop());
+                    return Ok(());
                 }
             }
             None => {
