@@ -12,7 +12,22 @@ pub fn memory_bytes(value: &Bson) -> usize {
     bytes_with::<{ size_of::<Bson>() }>(value)
 }
 
-/// The same if each value took `VALUE` bytes in addition to its content.
+/// The same for the tree that decoding would give, if no name is repeated.
+pub(crate) fn memory_bytes_if_decoded(value: &Value<'_>) -> usize {
+    let content = match value {
+        Value::String(text) | Value::Symbol(text) | Value::JavaScript(text) => text.len(),
+        Value::Binary { bytes, .. } => bytes.len(),
+        Value::Array(array) => array.iter().map(|element| memory_bytes_if_decoded(&element)).sum(),
+        Value::Document(document) => document
+            .iter()
+            .map(|(name, value)| 2 * name.len() + FIELD_BYTES + memory_bytes_if_decoded(&value))
+            .sum(),
+        _ => 0,
+    };
+    size_of::<Bson>() + content
+}
+
+/// Like [`memory_bytes`], if each value took `VALUE` bytes in addition to its content.
 pub(crate) fn bytes_with<const VALUE: usize>(value: &Bson) -> usize {
     let content = match value {
         Bson::String(text) | Bson::Symbol(text) | Bson::JavaScriptCode(text) => text.len(),

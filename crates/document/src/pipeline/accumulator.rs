@@ -6,6 +6,7 @@
 //!
 //! Invariant: the result depends only on the values and their order.
 
+mod documents;
 mod groups;
 mod parse;
 pub(crate) mod partial;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
+use self::documents::EncodedDocuments;
 pub(crate) use self::groups::{Assignment, GroupsAccumulator, PackedStates};
 use self::scripted::Entries;
 pub use self::scripted::Scripted;
@@ -233,6 +235,7 @@ pub(crate) enum AccumulatorState {
         count: u64,
     },
     Count(i64),
+    Documents(EncodedDocuments),
     Extreme {
         wanted: Ordering,
         best: Option<Bson>,
@@ -298,6 +301,7 @@ impl AccumulatorState {
     pub(crate) fn needs_input(&self) -> bool {
         match self {
             AccumulatorState::First(first) => first.is_none(),
+            AccumulatorState::Documents(documents) => documents.needs_input(),
             AccumulatorState::Positions { end: End::First, has_overflowed, .. } => !has_overflowed,
             _ => true,
         }
@@ -334,6 +338,10 @@ impl AccumulatorState {
             | AccumulatorState::Avg { .. }
             | AccumulatorState::StdDev(_) => {
                 self.add_borrowed(value.as_ref().map(Value::from).as_ref());
+            }
+            AccumulatorState::Documents(documents) => {
+                *self = documents.decode();
+                return self.add(Input { value, limit, key });
             }
             AccumulatorState::Extreme { wanted, best, collation } => {
                 return Ok(keep_extreme(*wanted, best, value, collation));
@@ -398,6 +406,7 @@ impl AccumulatorState {
             | AccumulatorState::Push(values) => Bson::Array(values),
             AccumulatorState::Avg { sum, count } => sum.mean(count).map_or(Bson::Null, Numeric::to_bson),
             AccumulatorState::Count(count) => Numeric::int_or_long(count).to_bson(),
+            AccumulatorState::Documents(documents) => documents.decode().finish(),
             AccumulatorState::Extreme { best: value, .. }
             | AccumulatorState::First(value)
             | AccumulatorState::Last(value) => value.unwrap_or(Bson::Null),

@@ -150,7 +150,7 @@ impl DocWriter {
 }
 
 /// Counts the elements of an array, whose names are their positions.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ElementNames {
     next: u64,
     digits: [u8; 20],

@@ -24,6 +24,7 @@ use super::{Accumulator, AccumulatorState, Input};
 use crate::batch::{Cell, Column, ColumnBuilder, Types, double_of, simd, tag};
 use crate::collation::Collation;
 use crate::context::EvalContext;
+use crate::expression::Operand;
 use crate::number::Numeric;
 use crate::value::Value;
 
@@ -233,6 +234,22 @@ impl GroupsAccumulator {
         self.change(group, |state| state.add(input))
     }
 
+    /// Adds a copy of an encoded document. Returns false if the group must get the value from [`GroupsAccumulator::add`].
+    pub(crate) fn add_encoded(&mut self, group: usize, value: &Value<'_>, cx: &EvalContext) -> Result<bool> {
+        let state = match &self.states {
+            States::General(states) => &states[group].0,
+            States::Picks(picks) if picks.get(group).is_none() => &self.empty,
+            _ => return Ok(false),
+        };
+        let Some(document) = state.takes_encoded(value) else { return Ok(false) };
+        cx.read(value)?;
+        self.change(group, |state| {
+            let grown = state.add_encoded(document);
+            cx.hold(grown).map(|()| grown)
+        })?;
+        Ok(true)
+    }
+
     /// Adds rows to a group of an accumulator that only counts.
     pub(crate) fn count(&mut self, group: usize, rows: usize) {
         if let States::Counts(_, counts) = &mut self.states {
@@ -295,18 +312,18 @@ impl GroupsAccumulator {
             States::Sums(sums) => sums.finish(groups, matches!(self.empty, AccumulatorState::Avg { .. })),
             States::Picks(picks) => picks.column(groups).or_null(),
             States::Sets(sets) => sets.finish(groups),
-            States::General(_) => self.take_column(groups, AccumulatorState::finish)?,
+            States::General(_) => self.take_column(groups, AccumulatorState::take_result)?,
         })
     }
 
     fn take_column(
         &mut self,
         groups: Range<usize>,
-        value: fn(AccumulatorState) -> bson::Bson,
+        value: fn(&mut AccumulatorState) -> Operand<'_>,
     ) -> Result<Column<'static>> {
         let mut column = ColumnBuilder::default();
         for group in groups {
-            column.push_owned(value(self.take(group)?));
+            value(&mut self.take(group)?).push_to(&mut column);
         }
         Ok(column.finish())
     }
@@ -318,7 +335,7 @@ impl GroupsAccumulator {
             States::Sums(sums) => sums.pack(groups),
             States::Picks(picks) => vec![picks.column(groups)],
             States::Sets(sets) => sets.pack(groups),
-            States::General(_) => vec![self.take_column(groups, AccumulatorState::into_partial)?],
+            States::General(_) => vec![self.take_column(groups, AccumulatorState::take_partial)?],
         };
         Ok(PackedStates { is_flat: !matches!(self.states, States::General(_)), columns })
     }

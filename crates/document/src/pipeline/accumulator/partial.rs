@@ -25,6 +25,7 @@ impl AccumulatorState {
                 Bson::Array(vec![sum.to_bson(), Bson::Int64(count.cast_signed())])
             }
             AccumulatorState::Count(count) => Bson::Int64(count),
+            AccumulatorState::Documents(documents) => documents.decode().into_partial(),
             // Wrap the value, because a null differs from no value.
             AccumulatorState::Extreme { best: value, .. }
             | AccumulatorState::First(value)
@@ -59,6 +60,7 @@ impl AccumulatorState {
             AccumulatorState::Extreme { best: value, .. }
             | AccumulatorState::First(value)
             | AccumulatorState::Last(value) => writer.array(name, value.iter().map(Value::from)),
+            AccumulatorState::Documents(documents) => writer.value(name, &Value::Array(documents.array())),
             _ => return false,
         }
         true
@@ -80,15 +82,19 @@ impl AccumulatorState {
                 sum.merge(&summation(&partial)?);
                 *count = count.saturating_add(more.cast_unsigned());
             }
+            (state, Value::Array(values)) if state.keeps_all() => {
+                return values.iter().map(|value| state.add_copy(&value)).sum();
+            }
             (
                 state @ (AccumulatorState::Extreme { .. }
+                | AccumulatorState::Documents(_)
                 | AccumulatorState::First(_)
                 | AccumulatorState::Last(_)),
                 Value::Array(values),
             ) => {
                 let mut values = values.iter();
                 let (value, None) = (values.next(), values.next()) else { return Err(invalid_partial()) };
-                return value.map_or(Ok(0), |value| state.add(Some(value.to_bson())));
+                return value.map_or(Ok(0), |value| state.add_copy(&value));
             }
             (state, partial) => return state.merge_owned(partial.to_bson()),
         }
@@ -100,9 +106,6 @@ impl AccumulatorState {
         match (self, partial) {
             (AccumulatorState::StdDev(variance), partial) => {
                 variance.merge(&Variance::from_partial(&partial).ok_or_else(invalid_partial)?)
-            }
-            (state @ AccumulatorState::Push(_), Bson::Array(values)) => {
-                return values.into_iter().map(|value| state.add(Some(value))).sum();
             }
             (AccumulatorState::Set { keys, values, collation, .. }, Bson::Array(more)) => {
                 return Ok(more.into_iter().map(|value| insert(keys, values, value, collation)).sum());

@@ -22,9 +22,9 @@ use super::step::Output;
 use super::{Part, Step};
 use crate::batch::{Batch, Flow, Row};
 use crate::context::EvalContext;
-use crate::expression::Expression;
+use crate::expression::{Expression, Operand};
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState, Settle};
-use crate::value::{ArrayRef, Value};
+use crate::value::{ArrayRef, DocWriter, Value};
 
 /// A stage with more expressions takes its rows in smaller batches, so that their columns stay small.
 const EXPRESSIONS_MAX: usize = 64;
@@ -260,7 +260,7 @@ impl Step for GroupStep {
             }));
         }
         output.collect(wanted, cx, &mut || {
-            let Some(group) = self.groups.next_group(cx)? else {
+            let Some(mut group) = self.groups.next_group(cx)? else {
                 self.groups.reserved = None;
                 return Ok(None);
             };
@@ -268,11 +268,15 @@ impl Step for GroupStep {
                 return Ok(Some(group.into_partial()));
             }
             let names = self.groups.group.fields.iter().map(|field| field.name.as_str());
-            let fields = std::iter::once(("_id", group.id))
-                .chain(names.zip(group.states.into_iter().map(AccumulatorState::finish)));
-            Ok(Some(match self.has_repeated_names {
-                true => Row::Tree(fields.map(|(name, value)| (name.to_owned(), value)).collect()),
-                false => Row::of_fields(fields),
+            let fields: Vec<_> = std::iter::once(("_id", Operand::Owned(group.id)))
+                .chain(names.zip(group.states.iter_mut().map(AccumulatorState::take_result)))
+                .collect();
+            let written = DocWriter::of(fields.iter().map(|(name, value)| (*name, value.value())));
+            Ok(Some(match written.filter(|_| !self.has_repeated_names) {
+                Some(written) => Row::Raw(written),
+                None => Row::Tree(
+                    fields.into_iter().map(|(name, value)| (name.to_owned(), value.into_bson())).collect(),
+                ),
             }))
         })
     }

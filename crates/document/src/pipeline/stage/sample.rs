@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use base::{Code, Error, Result};
-use bson::{Bson, Document};
+use base::{Code, Error, Result, limits};
+use bson::Document;
 
 use super::sorter::Sorter;
 use super::{Part, RowStep, Stage};
@@ -15,7 +15,7 @@ use crate::context::{EvalContext, Variables};
 use crate::metadata::MetadataField;
 use crate::number::arithmetic::{Numeric, Rounding};
 use crate::pipeline::accumulator::partial::invalid_partial;
-use crate::value::Value;
+use crate::value::{DocBuf, DocRef, DocWriter, Value, is_canonical};
 
 pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {
     let refuse = |code, message: String| Err(Error::new(Code(code), message));
@@ -88,19 +88,21 @@ impl SampleStep {
     }
 }
 
+/// The rank and the document of a row that a shard has returned.
+fn read_ranked(row: &Row) -> Option<(u64, Row)> {
+    let Value::Int64(rank) = row.as_doc().get(RANK_FIELD)? else { return None };
+    let document = match row.as_doc().get(ROW_FIELD)?.as_document()? {
+        DocRef::Raw(raw) => Row::Raw(DocBuf::from_validated(raw.bytes().to_vec().into())),
+        DocRef::Tree(tree) => Row::Tree(tree.clone()),
+    };
+    Some((rank.cast_unsigned(), document))
+}
+
 impl RowStep for SampleStep {
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let (rank, row) = match self.part {
             Part::Whole | Part::Shard => (self.next_rank(cx), row),
-            Part::Router => {
-                let mut row = row.into_tree();
-                match (row.remove(RANK_FIELD), row.remove(ROW_FIELD)) {
-                    (Some(Bson::Int64(rank)), Some(Bson::Document(row))) => {
-                        (rank.cast_unsigned(), Row::Tree(row))
-                    }
-                    _ => return Err(invalid_partial()),
-                }
-            }
+            Part::Router => read_ranked(&row).ok_or_else(invalid_partial)?,
         };
         self.sorter.add(rank.to_be_bytes().to_vec(), row, cx)?;
         Ok(None)
@@ -118,6 +120,13 @@ impl RowStep for SampleStep {
             // A sort by it is descending, and must keep the order.
             let metadata = metadata.with(MetadataField::RandomValue, !rank as f64 / u64::MAX as f64);
             return Ok(Some(row.with_metadata(Some(&Arc::new(metadata)))));
+        }
+        let document = Value::Document(row.as_doc());
+        if is_canonical(&document, limits::NESTING_MAX)
+            && let Some(written) =
+                DocWriter::of([(RANK_FIELD, Value::Int64(rank.cast_signed())), (ROW_FIELD, document)])
+        {
+            return Ok(Some(Row::Raw(written)));
         }
         let mut ranked = Document::new();
         ranked.insert(RANK_FIELD, rank.cast_signed());

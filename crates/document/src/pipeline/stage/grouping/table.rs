@@ -217,6 +217,11 @@ impl GroupTable {
         if self.accumulators[position].add_borrowed(group, value.as_ref().map(Operand::value)) {
             return Ok(false);
         }
+        if let Some(Operand::Borrowed(value)) = &value
+            && self.accumulators[position].add_encoded(group, value, row.cx)?
+        {
+            return Ok(true);
+        }
         let value = value.map(|value| value.check_depth().and_then(|()| value.keep(row.cx))).transpose()?;
         let id = if field.accumulator.reads_key() { self.id(group) } else { Bson::Null };
         let input = field.accumulator.input(value, row.document, &id, row.cx).map_err(group_error)?;
