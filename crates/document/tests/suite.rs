@@ -6,6 +6,7 @@ mod collation;
 mod corpus;
 mod expression;
 mod filter;
+mod large_values;
 mod memory;
 mod order;
 mod pipeline;

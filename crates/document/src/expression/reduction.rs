@@ -26,7 +26,7 @@ const IN_PLACE_BYTES_MIN: usize = 1024;
 const MOVED_ELEMENTS_PER_STEP: usize = 8;
 
 pub(super) struct Reduction {
-    pub(super) value: Option<Bson>,
+    value: Option<Bson>,
     /// Zero until the body was evaluated once.
     size: Size,
     /// The memory that the evaluation holds besides.
@@ -91,6 +91,13 @@ impl Reduction {
         }
         // The previous value is gone.
         call.context().release_to(self.held, self.size.memory)
+    }
+
+    pub(super) fn finish(self) -> Option<Bson> {
+        debug_assert!(
+            self.size.memory == 0 || Some(self.size.memory) == self.value.as_ref().map(memory_bytes)
+        );
+        self.value
     }
 
     /// Returns false, and leaves the value as it is, if the body needs the ordinary evaluation.

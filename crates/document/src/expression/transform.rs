@@ -155,7 +155,7 @@ pub(crate) fn reduce<'a>(call: &Call<'a>) -> Outcome<'a> {
     call.for_each(reduction::BODY, elements, |call, element| {
         reduction.add(call, element).map(|()| Flow::More)
     })?;
-    Ok(reduction.value.map(Operand::Owned))
+    Ok(reduction.finish().map(Operand::Owned))
 }
 
 /// Parses the arguments into `[input, sortBy]`, with the sort order as a constant.
