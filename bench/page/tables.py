@@ -4,6 +4,7 @@ A table's function gets the output of each of its commands. The worst rows are f
 """
 
 import dataclasses
+import statistics
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,6 +15,7 @@ BOTH = "--program {psdb} --mongod {mongod}"
 # Left out unless `bench/run` is given a baseline.
 BASELINE = "--baseline {baseline}"
 WORST_ROWS = 3
+SWEEP_RATIO_MAX = 3
 
 
 @dataclasses.dataclass(frozen=True)
@@ -140,6 +142,18 @@ def patterns(one_node: Output, three_nodes: Output) -> Table:
     ]
     headline = {"the same for patterns of applications, one node / three nodes with 12 shards": " / ".join(means[:2])}
     return Table(["ratio to MongoDB", "CPU, one node", "CPU, three nodes", "time, three nodes"], rows, headline)
+
+
+@measured_by(f"{{python}} -m bench.sweep_bench {BOTH}")
+def sweep(output: Output) -> Table:
+    ratios = {row[0]: (number(row[-2]), number(row[-1])) for row in output.rows[1:]}
+    sizes = list(zip(*ratios.values(), strict=True))
+    rows = [
+        bold([f"{len(ratios)} cases, geometric mean", *(rounded(statistics.geometric_mean(size)) for size in sizes)]),
+        [f"cases above {SWEEP_RATIO_MAX} times", *(str(sum(ratio > SWEEP_RATIO_MAX for ratio in size)) for size in sizes)],
+        *([f"worst: `{name}`", *map(rounded, ratios[name])] for name in worst(ratios)),
+    ]
+    return Table(["CPU against MongoDB", *output.cells("ratio at")[-2:]], rows)
 
 
 @measured_by(f"bench/reports {BOTH} --only first --only space")
