@@ -153,15 +153,22 @@ fn a_column_has_the_first_of_several_fields_with_one_name() {
 
 #[test]
 fn stages_that_enlarge_rows_return_small_batches() {
-    let rows = stored(vec![doc! { "a": vec![1; 100], "text": "x".repeat(20_000) }; 10]);
-    for (stage, expected) in
-        [(doc! { "$unwind": "$a" }, 1_000), (doc! { "$set": { "b": vec!["$text"; 8] } }, 10)]
-    {
+    let rows = stored(vec![doc! { "a": vec![1; 100], "text": "x".repeat(20_000), "few": vec![1; 20] }; 10]);
+    for (stage, expected) in [
+        (doc! { "$unwind": "$few" }, 200),
+        (doc! { "$unwind": "$a" }, 1_000),
+        (doc! { "$set": { "b": vec!["$text"; 8] } }, 10),
+    ] {
         let (mut step, cx, mut count) = (parsed(vec![stage]).stages[0].step(), context(), 0);
         step.push(Batch::from(rows.clone()), &cx).expect("takes rows");
-        while let Some(batch) = step.next(usize::MAX, &cx).expect("runs") {
-            count += batch.len();
-            assert!(Batch::from(batch.into_rows()).memory_bytes() < 2 * Batch::BYTES_MAX);
+        while let Some(mut batch) = step.next(usize::MAX, &cx).expect("runs") {
+            assert!(batch.memory_bytes() < 2 * Batch::BYTES_MAX);
+            // Like any operator, it writes a columnar batch out in pieces, and another batch at once.
+            while !batch.is_empty() {
+                let written = Batch::from(batch.take_written().into_rows());
+                count += written.len();
+                assert!(written.memory_bytes() < 2 * Batch::BYTES_MAX);
+            }
         }
         assert_eq!(count, expected);
     }
