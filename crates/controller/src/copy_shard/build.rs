@@ -138,6 +138,7 @@ impl Build {
             &source_key,
             &hashes.ok_or_else(ended)?,
             SortSpace { memory_bytes: self.sort_bytes(), spill: cluster.spill },
+            catalog.cluster().version,
         );
         drop(catalog);
         let keyspace =

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, Result};
 use bytes::Bytes;
 use document::{HashRange, RawDoc, ShardKey};
@@ -61,6 +62,7 @@ pub struct TargetBuilder {
     entries: AllEntries,
     count: Count,
     sorter: Sorter,
+    version: ClusterVersion,
 }
 
 impl TargetBuilder {
@@ -70,6 +72,7 @@ impl TargetBuilder {
         source_key: &ShardKey,
         sources: &[HashRange],
         space: SortSpace,
+        version: ClusterVersion,
     ) -> TargetBuilder {
         let input =
             |&hashes: &HashRange| Input { hashes, reached: Reached::default(), waiting: VecDeque::new() };
@@ -80,6 +83,7 @@ impl TargetBuilder {
             count: Count::default(),
             sorter: Sorter::new(space),
             state: Some(state),
+            version,
         }
     }
 
@@ -182,6 +186,9 @@ impl TargetBuilder {
             for &(field, component) in &marks.arrays {
                 index.multikey[usize::from(field)].push(component);
             }
+        }
+        if !self.version.has(Feature::ChosenBounds) {
+            state.forget_array_marks();
         }
         state
     }

@@ -132,6 +132,8 @@ impl IndexAccess {
         let by_range = sort.filter(|_| sorted.is_none() && is_plain && index.spec.id != IndexId(0));
         let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort, false));
         let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
+        let begins_with_values = is_plain
+            || (on_path.is_some() && index.spec.key.first().is_some_and(|(_, kind)| kind.is_plain()));
         let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
         let mut access = IndexAccess {
             index: index.clone(),
@@ -140,7 +142,7 @@ impl IndexAccess {
             provides_sort: sorted.is_some(),
             orders_ranges: by_range.is_some(),
             distinct_field: None,
-            is_wide: is_plain && is_wide(index, conditions, &bounds),
+            is_wide: begins_with_values && is_wide(index, conditions, &bounds),
             is_exact: !has_other_fields && is_exact(scanned, conditions, is_plain),
             repeats: (index.is_multikey() && !is_one_key) || has_other_fields,
             patterns,
@@ -459,10 +461,11 @@ fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool
         let (read, own) = (&conditions.collation, index.spec.options.collation());
         let has_more_bounds =
             conditions.choice.is_some() && !has_all_combinations && !path.split('.').any(index::is_position);
-        let has_nulls = is_plain && !index.spec.options.sparse;
+        // A wildcard has no entries for missing values. Without arrays, a negation still narrows the other conditions on its path.
+        let allows_nulls = !index.spec.options.sparse && (is_plain || arrays_of(index, field).is_empty());
         let bounds_of = |predicate: &Predicate| {
             let more = has_more_bounds.then(|| scalar::with_arrays(predicate, read, own)).flatten();
-            more.filter(|bounds| has_nulls || !bounds.include(&Bson::Null))
+            more.filter(|bounds| allows_nulls || !bounds.include(&Bson::Null))
                 .or_else(|| collation::bounds(predicate, read, own))
         };
         let best = alternatives(arrays_of(index, field), &on_field, conditions.preferred(), &bounds_of)
