@@ -9,7 +9,8 @@ use std::borrow::Cow;
 use base::Result;
 use base::limits::PIPELINE_STAGES_MAX;
 use bson::{Bson, Document, doc};
-use document::filter::Filter;
+use document::expression::Expression;
+use document::filter::{self, Filter};
 use document::pipeline::{RouterStage, Stage};
 use document::{DocRef, Value, Variables};
 
@@ -40,8 +41,10 @@ pub(super) fn filter_early(plan: &mut LogicalPlan<'_>, variables: &Variables) ->
         }
         let mut position = arranged.len();
         if let Some(fields) = filter.top_level_fields().filter(|_| position > 0) {
+            // Joined with a `$match` before a union, an expression may be evaluated before the condition that guards it.
+            let passes_unions = cannot_fail(filter.root());
             for before in arranged.iter_mut().rev() {
-                if let Some(stages) = other_input(&mut before.stage) {
+                if let Some(stages) = other_input(&mut before.stage).filter(|_| passes_unions) {
                     texts.iter().try_for_each(|text| add_filter(stages, text, variables))?;
                 } else if !leaves(&before.stage, &fields) {
                     break;
@@ -69,6 +72,24 @@ pub(super) fn filter_early(plan: &mut LogicalPlan<'_>, variables: &Variables) ->
     }
     *nodes = arranged;
     Ok(())
+}
+
+/// Whether the expressions of a filter only compare fields and constants.
+fn cannot_fail(node: &filter::Node) -> bool {
+    use filter::Node::{And, Expr, False, Field, Nor, Or, True};
+    match node {
+        And(nodes) | Or(nodes) | Nor(nodes) => nodes.iter().all(cannot_fail),
+        Expr(expression) => only_compares(expression),
+        other => matches!(other, True | False | Field { .. }),
+    }
+}
+
+fn only_compares(expression: &Expression) -> bool {
+    let names = ["$and", "$or", "$not", "$eq", "$ne", "$gt", "$gte", "$lt", "$lte"];
+    match names.into_iter().find_map(|name| expression.operands_of(name)) {
+        Some(operands) => operands.iter().flatten().all(only_compares),
+        None => expression.as_field_path().is_some() || expression.as_constant().is_some(),
+    }
 }
 
 /// Adds the conditions of a filter that must all hold, each as its name and its value.
