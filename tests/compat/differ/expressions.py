@@ -78,8 +78,8 @@ OPERATORS = {
         "$toObjectId": [ANY], "$toUUID": [STRING], "$meta": "metadata",
     },
 }
-# Random, or newer than the reference.
-NOT_GENERATED = {"$rand", "$sigmoid"}
+# Random, newer than the reference, or left to tests/javascript/compare.py.
+NOT_GENERATED = {"$function", "$rand", "$sigmoid"}
 WRONG_TYPE = 0.06
 
 

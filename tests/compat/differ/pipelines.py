@@ -19,8 +19,8 @@ WINDOW_FUNCTIONS = {
 }
 # Those that take no window.
 WITHOUT_WINDOW = {"$rank", "$denseRank", "$documentNumber", "$shift", "$expMovingAvg", "$linearFill", "$locf"}
-# About the server, newer than the reference, or in need of a program that it does not have.
-NOT_GENERATED = {"$listClusterCatalog", "$listSearchIndexes", "$rankFusion", "$vectorSearch",
+# About the server, newer than the reference, or in need of a program that it does not have. tests/javascript/compare.py has scripts.
+NOT_GENERATED = {"$accumulator", "$listClusterCatalog", "$listSearchIndexes", "$rankFusion", "$vectorSearch",
                  "$score", "$scoreFusion", "$search", "$searchMeta",
                  "$collStats", "$indexStats", "$currentOp", "$listSessions", "$listLocalSessions", "$planCacheStats",
                  "$shardedDataDistribution", "$querySettings", "$queryStats", "$concatArrays", "$setUnion",

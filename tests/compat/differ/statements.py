@@ -19,7 +19,7 @@ UPDATE_OPERATORS = {
 }
 # Others that the generator writes: modifiers and logical operators.
 MODIFIERS = {"$text", "$jsonSchema", "$each", "$position", "$slice", "$sort", "$options", "$expr", "$comment", "$", "$[]", "$[<identifier>]", *LOGICAL}
-# Random or refused.
+# Random, or left to tests/javascript/compare.py.
 NOT_GENERATED = {"$where", "$sampleRate"}
 INDEX_TYPES = {"single field", "compound", "multikey", "ascending", "descending", "hashed", "wildcard", "text", "2dsphere", "2d",
                "unique", "sparse", "partial", "hidden", "TTL"}

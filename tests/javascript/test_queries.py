@@ -1,0 +1,166 @@
+"""Scripts in all kinds of statements, on three nodes, with one shard and with 12. `psdb` must be on the PATH."""
+
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import bson
+import pytest
+from pymongo.errors import OperationFailure
+
+from tests.harness import Cluster, Processes
+
+COUNT = 120
+SUM = {
+    "init": "function (start) { return {sum: 0, start} }",
+    "initArgs": ["$kind"],
+    "accumulate": "function (state, n) { state.sum += n; return state }",
+    "accumulateArgs": ["$_id"],
+    "merge": "function (a, b) { return {...a, sum: a.sum + b.sum} }",
+    "finalize": "function (state) { return [state.start, state.sum] }",
+}
+COUNTING = {"map": "function () { emit(this.kind, step) }", "reduce": "function (k, v) { return Array.sum(v) }", "scope": {"step": 2}}
+
+
+def function(body, *arguments):
+    return {"$function": {"body": f"function (a, b) {{ {body} }}", "args": list(arguments), "lang": "js"}}
+
+
+def values(documents, field="v"):
+    return {document["_id"]: document[field] for document in documents}
+
+
+@pytest.fixture(scope="module")
+def db(tmp_path_factory):
+    with Processes(tmp_path_factory.mktemp("queries")) as processes:
+        cluster = Cluster(processes, "psdb", count=3, options=["--javascript"])
+        cluster.await_replicas()
+        with cluster[1].connect() as client:
+            yield client.shop
+
+
+@pytest.fixture(scope="module", params=[1, 12])
+def orders(db, request):
+    collection = db[f"orders{request.param}"]
+    db.client.admin.command("shardCollection", collection.full_name, key={"_id": "hashed"}, numInitialChunks=request.param)
+    collection.insert_many({"_id": n, "kind": n % 3, "items": [n, -n]} for n in range(COUNT))
+    collection.create_index("kind")
+    return collection
+
+
+def evaluate(db, expression):
+    return db.aggregate([{"$documents": [{}]}, {"$project": {"v": expression}}]).next()["v"]
+
+
+@pytest.mark.parametrize(
+    ("body", "given", "expected"),
+    [
+        ("return a", 1, 1.0),
+        ("return a", {"x": 1, "2": [1]}, {"x": 1, "2": [1]}),
+        ("a.x++; a.n = 1; return a", {"x": 1, "2": [1]}, {"x": 2, "2": [1.0], "n": 1.0}),
+        ("return [a, a + 1, NumberInt(3.7)]", bson.Int64(2**60 + 1), [bson.Int64(2**60 + 1), 2.0**60, 3]),
+        ("return {b: a.len, _id: a}", b"abcd", {"_id": b"abcd", "b": 4.0}),
+        ("return [a, a.test('A')]", bson.Regex("a", "i"), [bson.Regex("a", "i"), True]),
+        ("return [ObjectId().str.length, UUID().len]", None, [24.0, 16.0]),
+        ("return a[0] + new Date(0)", "😀", "\ufffdThu Jan 01 1970 00:00:00 GMT+0000 (UTC)"),
+        ("", 1, None),
+    ],
+)
+def test_values_have_the_types_of_mongodb(db, body, given, expected):
+    assert bson.encode({"v": evaluate(db, function(body, {"$literal": given}))}) == bson.encode({"v": expected})
+
+
+@pytest.mark.parametrize(
+    ("body", "code"),
+    [("(", 139), ("throw 1", 8), ("a = {}; a.a = a; return a", 17279), ("return 1n", 2), ("return {'\\0': 1}", 16985), ("(function f() { f() })()", 139),
+     ("return Array(20).fill('x'.repeat(1e6))", 10334), ("throw Object.assign(Error(), {code: 11000})", 139)],
+)  # fmt: skip
+def test_errors_have_the_codes_of_mongodb(db, body, code):
+    with pytest.raises(OperationFailure) as failure:
+        evaluate(db, function(body))
+    assert failure.value.code == code
+
+
+def test_reads(db, orders):
+    where, expected = {"$where": "var n = this.items[0]; n % 10 == 0"}, list(range(0, COUNT, 10))
+    view = db.create_collection(uuid.uuid4().hex, viewOn=orders.name, pipeline=[{"$set": {"v": function("return -a", "$_id")}}])
+    assert values(view.find(where)) == {n: -n for n in expected}
+    assert [found["_id"] for found in orders.find(where, batch_size=2).sort("_id")] == expected
+    assert sorted(orders.distinct("_id", {"kind": 0, **where})) == expected[::3]
+    assert db.command("count", orders.name, query={"$nor": [where]})["n"] == COUNT - len(expected)
+    assert orders.find_one({"_id": 10, **where}, {"v": function("return a + 1", "$_id")}) == {"_id": 10, "v": 11}
+    assert orders.find(where).explain()["executionStats"]["nReturned"] == len(expected)
+    assert orders.count_documents({"$expr": {"$lt": [function("return a", "$_id"), "$$n"]}}, let={"n": function("return 7")}) == 7
+
+
+def test_a_function_equals_the_operator_in_every_place(orders):
+    def pipelines(double):
+        yield [{"$set": {"v": {"$cond": ["$kind", double("$_id"), None]}}}]
+        yield [{"$set": {"v": {"$map": {"input": "$items", "in": double("$$this")}}}}]
+        yield [{"$unwind": "$items"}, {"$group": {"_id": double("$items"), "v": {"$sum": double(double("$_id"))}}}]
+        yield [{"$group": {"_id": "$_id", "n": {"$sum": "$kind"}}}, {"$set": {"v": double("$n")}}]
+        inner = [{"$match": {"$expr": {"$eq": ["$_id", double("$$n")]}}}]
+        yield [{"$match": {"_id": {"$lt": 2}}}, {"$lookup": {"from": orders.name, "let": {"n": "$_id"}, "pipeline": inner, "as": "v"}}]
+
+    for scripted, native in zip(pipelines(lambda n: function("return 2 * a", n)), pipelines(lambda n: {"$multiply": [2, n]}), strict=True):
+        assert values(orders.aggregate(scripted)) == values(orders.aggregate(native))
+
+
+def test_one_failing_document_fails_its_batch(orders):
+    with pytest.raises(OperationFailure, match="Error: 77"):
+        list(orders.find({"$where": "if (this._id == 77) throw Error(this._id)"}))
+
+
+def test_writes(db, orders):
+    assert orders.update_many({"$where": "this._id < 9"}, [{"$set": {"w": function("return a + 1", "$_id")}}]).modified_count == 9
+    assert values(orders.find({"w": {"$gt": 0}}), "w") == {n: n + 1 for n in range(9)}
+    orders.update_one({"_id": -1}, [{"$set": {"w": function("return {x: 1}")}}], upsert=True)
+    # The script would fail for the new document.
+    assert orders.find_one_and_update({"_id": -1, "$where": "this.w.x"}, {"$unset": {"w": 1}}, {"w": 1}, return_document=True) == {"_id": -1}
+    with db.client.start_session() as session, session.start_transaction():
+        assert orders.update_one({"$where": "this._id < 0"}, [{"$set": {"w": function("return 'x'")}}], session=session).modified_count == 1
+    assert orders.delete_one({"$where": "this.w == 'x'"}).deleted_count == 1
+
+
+def test_a_condition_holds_when_its_update_is_applied(orders):
+    def take(_):
+        return orders.update_one({"_id": 5, "$where": "sleep(5); !(this.taken >= 3)"}, {"$inc": {"taken": 1}}).modified_count
+
+    with ThreadPoolExecutor(8) as threads:
+        assert sum(threads.map(take, range(8))) == 3
+
+
+def test_accumulators(orders):
+    groups = orders.aggregate([{"$group": {"_id": {"kind": "$kind"}, "v": {"$accumulator": SUM}}}])
+    assert sorted(group["v"] for group in groups) == [[kind, sum(range(kind, COUNT, 3))] for kind in range(3)]
+    buckets = orders.aggregate([{"$bucketAuto": {"groupBy": "$_id", "buckets": 2, "output": {"v": {"$accumulator": SUM}}}}])
+    assert [bucket["v"][1] for bucket in buckets] == [sum(range(60)), sum(range(60, COUNT))]
+    # So much input is applied in several batches.
+    padded = {**SUM, "accumulateArgs": ["$_id", "$pad"]}
+    assert orders.aggregate([{"$set": {"pad": "x" * 100_000}}, {"$group": {"_id": 0, "v": {"$accumulator": padded}}}]).next()["v"][1] == sum(range(COUNT))
+
+
+def test_map_reduce(db, orders):
+    def run(out, **options):
+        return db.command("mapReduce", orders.name, out=out, **{**COUNTING, **options})
+
+    inline, name = {"inline": 1}, uuid.uuid4().hex
+    last = run(inline, query={"$where": "this.kind"}, sort={"_id": -1}, limit=3, finalize="function (k, v) { return v + step }")
+    assert values(last["results"], "value") == {1: 4, 2: 6}
+    assert len(run(inline, map="emit(this._id, 1)")["results"]) == COUNT
+    large = run(inline, map="emit('k', {n: 1, pad: 'x'.repeat(1e5)})", reduce="function (k, v) { return {k, n: Array.sum(v.map(e => e.n))} }")
+    assert large["results"] == [{"_id": "k", "value": {"k": "k", "n": COUNT}}]
+    assert run(name)["result"] == name
+    run({"reduce": name}, query={"kind": 1})
+    assert run({"merge": name, "db": db.name}, query={"_id": 2})["result"] == {"db": db.name, "collection": name}
+    assert values(db[name].find(), "value") == {0: 80, 1: 160, 2: 2}
+
+
+def test_stored_conditions_and_streams_refuse_scripts(db):
+    for condition in ({"$where": "true"}, {"$expr": function("return true")}):
+        for command in (
+            {"create": "c", "validator": condition},
+            {"createIndexes": "c", "indexes": [{"name": "a", "key": {"a": 1}, "partialFilterExpression": condition}]},
+            {"aggregate": "c", "pipeline": [{"$changeStream": {}}, {"$match": condition}], "cursor": {}},
+        ):
+            with pytest.raises(OperationFailure, match="not allowed in this context"):
+                db.command(command)

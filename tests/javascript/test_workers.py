@@ -1,0 +1,135 @@
+"""The setting, and the processes that run scripts. It needs Linux, and `psdb` and `mongod` on the PATH."""
+
+import contextlib
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from pymongo.errors import AutoReconnect, OperationFailure
+
+from tests.harness import Mongod, Node, Processes, until
+
+ENDLESS = {"$where": "for (;;);"}
+MAP_REDUCE = {"mapReduce": "c", "map": "emit(1, 1)", "reduce": "1", "out": {"inline": 1}}
+
+
+def status(pid):
+    """Empty if the process has ended."""
+    with contextlib.suppress(OSError):
+        fields = dict(line.split(":\t", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines() if ":\t" in line)
+        return {} if fields["State"].startswith("Z") else fields
+    return {}
+
+
+def workers(node):
+    return {int(name) for name in os.listdir("/proc") if name.isdigit() and status(name).get("PPid") == str(node.process.pid)}
+
+
+def confined_worker(node):
+    until(lambda: any(status(pid).get("Threads") == "2" and status(pid).get("Seccomp") == "2" for pid in workers(node)), "a worker")
+    (pid,) = workers(node)
+    return pid
+
+
+@pytest.fixture
+def processes(tmp_path):
+    with Processes(tmp_path) as processes:
+        yield processes
+
+
+@pytest.fixture
+def node(processes):
+    node = Node(processes, "psdb", "n", ["--javascript", "--request-memory", "128MiB"])
+    node.environment["A_SECRET"] = "1"
+    return node.start()
+
+
+@pytest.fixture
+def c(node):
+    with node.connect(retryReads=False) as client:
+        client.shop.c.insert_one({"_id": 1})
+        yield client.shop.c
+
+
+def test_the_setting(processes, tmp_path):
+    config = tmp_path / "mongod.conf"
+    config.write_text("security:\n  javascriptEnabled: false\n")
+    stages = [{"$set": {"a": {"$function": {"body": "1", "args": [], "lang": "js"}}}}]
+    commands = [{"find": "c", "filter": {"$where": "1"}}, {"aggregate": "c", "pipeline": stages, "cursor": {}}, MAP_REDUCE]
+    commands.append({"create": "v", "viewOn": "c", "pipeline": stages})
+    for server in (Node(processes, "psdb", "a"), Mongod(processes, "mongod", "b", ["--noscripting"]), Mongod(processes, "mongod", "c", ["-f", config])):
+        with server.start().connect() as client:
+            for command, code in zip(commands, [2, 115, 59, 115], strict=True):
+                with pytest.raises(OperationFailure, match="--javascript") as failure:
+                    client.shop.command(command)
+                assert failure.value.code == code
+    with Mongod(processes, "mongod", "d").start().connect() as client:
+        client.shop.c.insert_one({})
+        assert all(client.shop.command(command)["ok"] for command in commands)
+
+
+def test_a_worker_has_only_its_pipes_and_keeps_no_state(node, c):
+    assert not workers(node)
+    assert c.find_one({"$where": "Object.prototype.left = globalThis.kept = 1"})
+    assert c.find_one({"$where": "typeof kept == 'undefined' && !({}).left"})
+    folder = Path(f"/proc/{confined_worker(node)}")
+    assert sorted(os.listdir(folder / "fd")) == ["0", "1", "2"]
+    assert b"SECRET" not in (folder / "environ").read_bytes()
+    limits = {line[:26].strip(): line[26:].split()[1] for line in (folder / "limits").read_text().splitlines()}
+    assert limits["Max open files"] == "0" and int(limits["Max data size"]) < 64 << 20
+
+
+def test_limits_fail_one_operation(c):
+    with pytest.raises(OperationFailure, match="time limit"):
+        c.find_one(ENDLESS, max_time_ms=200)
+    for item in ("'x'.repeat(1e5) + all.length", "new ArrayBuffer(1e6)", "Array(500).fill(0)"):
+        with pytest.raises(OperationFailure, match="memory"):
+            c.find_one({"$where": f"for (const all = [];;) all.push({item})"})
+        assert c.find_one({"$where": "true"})
+
+
+@pytest.mark.parametrize(("end", "message"), [("killOp", "interrupted"), ("signal", "was killed")])
+def test_others_go_on_beside_an_endless_write(node, c, end, message):
+    admin = c.database.client.admin
+    with ThreadPoolExecutor() as threads:
+        endless = threads.submit(c.update_one, {"_id": 1, **ENDLESS}, {"$set": {"a": 1}})
+        pid = confined_worker(node)
+        c.insert_one({"_id": 2})
+        assert c.delete_one({"$where": "this._id == 2"}).deleted_count == 1
+        if end == "signal":
+            os.kill(pid, signal.SIGKILL)
+        else:
+            (operation,) = admin.command({"currentOp": 1, "ns": c.full_name})["inprog"]
+            admin.command("killOp", op=operation["opid"])
+        with pytest.raises(OperationFailure, match=message):
+            endless.result()
+    assert not status(pid)
+    assert c.find_one({"$where": "true"}) == {"_id": 1}
+
+
+def test_a_worker_ends_with_its_node(node, c):
+    with ThreadPoolExecutor() as threads:
+        endless = threads.submit(c.find_one, ENDLESS)
+        pid = confined_worker(node)
+        node.kill()
+        assert isinstance(endless.exception(), AutoReconnect)
+    until(lambda: not status(pid), "the end of the worker")
+
+
+def test_users_have_their_own_workers_and_privileges(processes):
+    node = Node(processes, "psdb", "n", ["--javascript", "--auth", "--request-memory", "128MiB"]).start()
+    with node.connect() as client:
+        client.admin.command("createUser", "root", pwd="password", roles=["root"])
+    with node.connect(username="root", password="password") as root:
+        root.shop.c.insert_one({})
+        for name in ("ada", "bob", "cyd"):
+            root.admin.command("createUser", name, pwd="password", roles=[{"role": "read", "db": "shop"}])
+            with node.connect(username=name, password="password") as client:
+                before = workers(node)
+                assert client.shop.command(MAP_REDUCE)["results"]
+                assert len(workers(node) - before) == 1 and len(workers(node)) <= 2
+                for database, out in [("other", {"inline": 1}), ("shop", "d"), ("shop", {"merge": "d"}), ("shop", {"reduce": "d"})]:
+                    with pytest.raises(OperationFailure, match="not authorized"):
+                        client[database].command({**MAP_REDUCE, "out": out})
