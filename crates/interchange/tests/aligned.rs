@@ -47,7 +47,7 @@ fn a_value_never_moves_to_another_column() {
 
 #[test]
 fn a_comment_may_have_the_names() {
-    for top in ["# x y", "#  x  y", "# by Ada\nx  y", "# made by Ada today\n# x y"] {
+    for top in ["# x y", "#  x  y", "# by Ada\nx  y", "# made by \"Ada today\n# x y"] {
         read("-", format!("{top}\n5  2\n# run 2\n3  4\n")).has("{x: 5, y: 2}, {x: 3, y: 4}");
     }
     read("-", "#  name\n1  Ada\n2  Bob\n").has("{'#': 1, name: 'Ada'}, {'#': 2, name: 'Bob'}");
@@ -60,4 +60,9 @@ fn text_is_no_table() {
     }
     csv("home address\nHauptstr. 5\n").has("{'home address': 'Hauptstr. 5'}");
     read_with("-", "a  b\nx  2\n", options!(format: Some(Format::Csv))).has("{'a  b': 'x  2'}");
+}
+
+#[test]
+fn spaces_beside_tabs_get_a_warning() {
+    read("-", "18.5   8\tford\n15.5   4\tfiat\n").warns("more columns", Some(Setting::Delimiter));
 }

@@ -339,3 +339,11 @@ fn the_advice_for_a_placeholder_keeps_every_row_and_type() {
     csv("name,n\na,?\nb,?\nc,1\n").warns("is text", Some(Setting::MissingTexts(vec!["?".into()])));
     csv("name,city\nAda,?\nBob,Ulm\n").is_clean();
 }
+
+#[test]
+fn the_comments_above_a_table_end_at_its_header() {
+    for comments in ["# see, \"Notes on\n# units\"\n".to_owned(), "#some text\n".repeat(250)] {
+        csv(&format!("{comments}t,x\n1,2\n3,4\n")).has("{t: 1, x: 2}, {t: 3, x: 4}");
+    }
+    assert_eq!(csv("#,name\n#12,Ada\n#13,Bob\n14,Cy\n15,Di\n").documents.len(), 4);
+}

@@ -114,9 +114,16 @@ impl Rows for Delimited<'_> {
                 }
                 continue;
             }
+            let quotes = if is_comment_with_open_quote(window) { Quotes::Plain } else { self.dialect.quotes };
             let bytes = row.begin(self.line);
-            let mut split =
-                Split { window, complete, dialect: self.dialect, bytes, row, oddities: Vec::new() };
+            let mut split = Split {
+                window,
+                complete,
+                dialect: Dialect { quotes, ..self.dialect },
+                bytes,
+                row,
+                oddities: Vec::new(),
+            };
             let length = if self.dialect.spacing.is_some() { split.aligned_row() } else { split.row() };
             let Split { bytes, oddities, .. } = split;
             let Some(length) = length else {
@@ -145,6 +152,14 @@ impl Rows for Delimited<'_> {
         }
         Ok(false)
     }
+}
+
+/// Whether `text` begins with a line such as `# see "Notes on`, whose quote must not join it with the rows below.
+fn is_comment_with_open_quote(text: &[u8]) -> bool {
+    let Some(rest) = text.strip_prefix(b"# ") else { return false };
+    let line = next_line(rest, 0, true).and_then(|end| rest.get(..end)).unwrap_or(rest);
+    let mut parts = line.split(|byte| *byte == b'"');
+    parts.next().is_some_and(|before| matches!(before, [] | [.., b' '])) && parts.count() % 2 == 1
 }
 
 /// Whether `row` is a line such as `-----  ---`, which programs draw below a header.

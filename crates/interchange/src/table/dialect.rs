@@ -93,7 +93,11 @@ impl Trial {
                 _ => is_padded || !is_named,
             };
             if let Some(best) = aligned.find(is_evident) {
-                if is_named || !is_padded || aligned.any(|other| other.columns != best.columns) {
+                if is_named
+                    || !is_padded
+                    || best.value_columns() == 0
+                    || aligned.any(|other| other.columns != best.columns)
+                {
                     let text = format!("the delimiter is taken to be {}", best.dialect.delimiter_name());
                     warnings.doubt(Doubt::new(text, Setting::Delimiter));
                 }
@@ -105,6 +109,14 @@ impl Trial {
             (Some(best), Some(second)) if best.score == second.score => {
                 let (best, second) = (best.dialect.delimiter_name(), second.dialect.delimiter_name());
                 let text = format!("the delimiter is taken to be {best}, but {second} fits as well");
+                warnings.doubt(Doubt::new(text, Setting::Delimiter));
+            }
+            (Some(best), _)
+                if best.dialect.delimiter == b'\t'
+                    && best.table().iter().all(|row| row.cells().any(|cell| cell.text.contains("  ")))
+                    && run_aligned()?.any(|other| other.value_columns() > best.value_columns()) =>
+            {
+                let text = "the delimiter is taken to be a tab, but \"spaces\" would give more columns";
                 warnings.doubt(Doubt::new(text, Setting::Delimiter));
             }
             (Some(_), _) => {}

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::class::{Class, Scratch, class_below, has_syntax};
-use super::comments::CommentRule;
+use super::comments::{CommentRule, is_number_or_colour};
 use super::evidence::{self, Verdict};
 use super::row::{Marking, Row};
 use crate::options::ReadOptions;
@@ -173,7 +173,15 @@ fn usual_width(rows: &[Row]) -> usize {
 
 /// The number of comments at the start. The last one may be the header, as in `#name,age`.
 fn comment_rows(sample: &[Row]) -> usize {
-    let (comments, rest) = sample.split_at(sample.iter().take_while(|row| row.is_comment()).count());
+    // A complete row that begins with `#12` or `#fff` is data. `#a` is rather a name.
+    let is_data = |row: &Row| {
+        let first = row.cell(0).text;
+        is_number_or_colour(first)
+            && (first.len() > 3 || first.ends_with(char::is_numeric))
+            && sample.last().is_some_and(|last| last.len() == row.len())
+    };
+    let (comments, rest) =
+        sample.split_at(sample.iter().take_while(|row| row.is_comment() && !is_data(row)).count());
     let (Some(last), Some((next, below))) = (comments.last(), rest.split_first()) else { return 0 };
     // They are values, such as `#12`.
     if below.iter().filter(|row| row.is_comment()).count() * 2 > below.len() {

@@ -194,11 +194,16 @@ pub(crate) fn sample(rows: &mut dyn Rows) -> Result<Vec<Row>, Error> {
     const COMMENTS: usize = 10_000;
     const BYTES: usize = 4 << 20;
     let (mut sample, mut row, mut bytes) = (Vec::new(), Row::default(), 0);
+    let is_sentence = |row: &Row| {
+        row.len() == 1
+            && row.label().contains(' ')
+            && row.label().trim_start_matches('#').starts_with(char::is_alphabetic)
+    };
     let (mut comments, mut has_begun) = (0, false);
     while sample.len() < ROWS + comments.min(COMMENTS) && bytes < BYTES && rows.next(&mut row)? {
         if !row.is_blank() {
             has_begun |= !row.is_comment();
-            comments += usize::from(!has_begun && row.is_plain_comment());
+            comments += usize::from(!has_begun && (row.is_plain_comment() || is_sentence(&row)));
             bytes += row.memory_bytes();
             sample.push(row.clone());
         }
