@@ -222,8 +222,10 @@ def test_the_certificate_of_a_provider_is_checked(own, tmp_path):
 def test_mongod_takes_the_parameter(own, provider, tmp_path):
     (tmp_path / "mongod").symlink_to(PROGRAM)
     options = ["--auth", "--setParameter", f"oidcIdentityProviders={provider.parameter()}", "--setParameter"]
-    done = psdb("mongod", "--dbpath", tmp_path, "--port", "0", *options, "authenticationMechanisms=MONGODB-OIDC")
-    assert "the mechanisms follow from" in done.stderr
-    options.append("authenticationMechanisms=SCRAM-SHA-1,SCRAM-SHA-256,MONGODB-OIDC")
-    with Mongod(own.processes, str(tmp_path / "mongod"), "single", options).start().connect() as client:
-        assert sign_in(client, provider.token())
+    done = psdb("mongod", "--dbpath", tmp_path, "--port", "0", *options, "authenticationMechanisms=SCRAM-SHA-256")
+    assert "so add MONGODB-OIDC" in done.stderr
+    for name, others in {"all": ["SCRAM-SHA-1", "SCRAM-SHA-256"], "tokens": []}.items():
+        listed = "authenticationMechanisms=" + ",".join([*others, "MONGODB-OIDC"])
+        with Mongod(own.processes, str(tmp_path / "mongod"), name, [*options, listed]).start().connect() as client:
+            assert client.admin.command("hello", saslSupportedMechs="admin.ada")["saslSupportedMechs"] == others
+            assert sign_in(client, provider.token())
