@@ -128,8 +128,8 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     switch("enableEncryption", "security.enableEncryption", Only(OFF, "set PSDB_ENCRYPTION_KEY_FILE to encrypt the data directory")),
     switch("transitionToAuth", "security.transitionToAuth", Only(OFF, "without --auth, clients may sign in and need not")),
     switch("notablescan", "", Only(OFF, "the console shows the queries that need an index")),
-    switch("syslog", "", Only(OFF, "use --logpath or standard output")),
-    switch("repair", "", Only(OFF, "use 'psdb recover'")),
+    switch("syslog", "", Only(OFF, "PSDB cannot send its log to syslog; use --logpath, or let the service manager collect standard output")),
+    switch("repair", "", Only(OFF, "a normal start recovers from a crash; for damaged data, run 'psdb recover', which first says what may be lost")),
     switch("configsvr", "", Only(OFF, ROLES)),
     switch("shardsvr", "", Only(OFF, ROLES)),
 ];

@@ -144,6 +144,8 @@ fn one_start_names_all_mistakes() {
 fn what_cannot_be_honoured_is_refused_with_its_place() {
     for (flags, file, expected) in [
         ("--shardsvr", "", "--shardsvr: this is not supported"),
+        ("--repair", "", "a normal start recovers from a crash"),
+        ("--syslog", "", "cannot send its log to syslog"),
         ("--storageEngine inMemory", "", "--storageEngine: this is not supported"),
         ("--wiredTigerCollectionBlockCompressor lzma", "", "is not a block compressor"),
         ("--tlsCRLFile x", "", "PSDB does not have the option '--tlsCRLFile'"),
