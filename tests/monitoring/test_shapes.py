@@ -11,27 +11,36 @@ from tests.monitoring.shapes import MODES, RECORD, commands, shape_of, start
 
 # An operation's id names its node, as that of a mongos names its shard.
 OWN_TYPES = {"currentOp.inprog.[].opid": "str", "$currentOp.[].opid": "str"}
+# The record has the types of a mongod. A mongos has these.
+ROUTER_TYPES = {f"dbStats.{name}": "int" for name in ("collections", "indexes", "objects", "scaleFactor", "views")}
 
 
 @pytest.fixture(scope="module", params=MODES)
-def clients(request, tmp_path_factory):
+def mode(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def clients(mode, tmp_path_factory):
     """One for each node."""
     with Processes(tmp_path_factory.mktemp("nodes")) as processes:
-        connected = [server.connect() for server in start(processes, os.environ["PSDB_PROGRAM"], request.param)]
+        connected = [server.connect() for server in start(processes, os.environ["PSDB_PROGRAM"], mode)]
         yield connected
         for client in connected:
             client.close()
 
 
-def test_fields_have_the_types_of_mongodb(clients):
+def test_fields_have_the_types_of_mongodb(clients, mode):
+    exceptions = OWN_TYPES | (ROUTER_TYPES if mode == "router" else {})
     shape = shape_of(clients[0])
     faults = [f"{name} fails" for name, _, _ in commands() if name not in shape]
     for parent, kinds in json.loads(RECORD.read_text()).items():
         for kind, fields in kinds.items():
             for name, types in fields.items():
                 path = f"{parent}.{name}"
-                if not shape[path] <= set(OWN_TYPES.get(path, types).split()) or (kind == "always" and not shape[path]):
-                    faults.append(f"{path} is {shape[path] or 'missing'}, not {types}")
+                expected = exceptions.get(path, types)
+                if not shape[path] <= set(expected.split()) or (kind == "always" and not shape[path]):
+                    faults.append(f"{path} is {shape[path] or 'missing'}, not {expected}")
     assert not faults, "\n".join(faults)
 
 

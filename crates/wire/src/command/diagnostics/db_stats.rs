@@ -2,6 +2,7 @@
 
 use access::action;
 use base::{Namespace, Result};
+use bson::Bson;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
@@ -10,7 +11,7 @@ use super::coll_stats::scale;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::collections::list_collections::is_gone;
 use crate::fields::{Accepts, Field, field, ignored};
-use crate::summary::long;
+use crate::summary::{long, narrow};
 
 const FIELDS: &[Field] = &[
     ignored("freeStorage", Accepts::Integer, "the store does not report its free space"),
@@ -41,19 +42,22 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let scale = scale(call)?;
         let totals = totals(call).await?;
+        // These counts have 64 bits in the reply of a `mongod`, and 32 in the reply of a `mongos`.
+        let is_router = !call.state.is_mongod() && !call.state.is_replica_set();
+        let count = |number: u64| if is_router { narrow(long(number)) } else { Bson::Int64(long(number)) };
         let mut reply = Reply::new();
         reply.str("db", call.database);
-        reply.i64("collections", long(totals.collections));
-        reply.i64("views", long(totals.views));
-        reply.i64("objects", long(totals.documents));
+        reply.value("collections", &count(totals.collections));
+        reply.value("views", &count(totals.views));
+        reply.value("objects", &count(totals.documents));
         reply.f64("avgObjSize", totals.data_bytes as f64 / totals.documents.max(1) as f64);
         reply.f64("dataSize", (totals.data_bytes / scale) as f64);
         reply.f64("storageSize", (totals.storage_bytes.saturating_sub(totals.index_bytes) / scale) as f64);
-        reply.i64("indexes", long(totals.indexes));
+        reply.value("indexes", &count(totals.indexes));
         reply.f64("indexSize", (totals.index_bytes / scale) as f64);
         reply.f64("totalSize", (totals.storage_bytes / scale) as f64);
         reply.f64("psdbChangeLogSize", (totals.log_bytes / scale) as f64);
-        reply.i64("scaleFactor", long(scale));
+        reply.value("scaleFactor", &count(scale));
         let (used, total) = call.state.facts.disk();
         reply.f64("fsUsedSize", (used / scale) as f64);
         reply.f64("fsTotalSize", (total / scale) as f64);
