@@ -177,6 +177,8 @@ pub struct LegacyQuery {
     pub namespace: String,
     /// The query: a command, or `{$query: command}`.
     pub query: DocBuf,
+    /// How many documents the client asks for. For a command, it is 1 or -1.
+    pub number_to_return: i32,
 }
 
 impl LegacyQuery {
@@ -190,10 +192,11 @@ impl LegacyQuery {
 pub fn parse_op_query(message: &Bytes) -> Result<LegacyQuery, MessageError> {
     let name_start = HEADER_BYTES + 4;
     let (namespace, after_name) = take_cstring(message, name_start, message.len())?;
-    // Skips `numberToSkip` and `numberToReturn`, which have no effect on commands.
+    // `numberToSkip`, which has no effect on commands, and `numberToReturn` come first.
     let query = take_document(message, after_name + 8, message.len())?;
     check_body_size(query.len())?;
-    Ok(LegacyQuery { namespace, query: checked_command(query)? })
+    let number_to_return = i32_at(message, after_name + 4).expect("a document follows the number");
+    Ok(LegacyQuery { namespace, query: checked_command(query)?, number_to_return })
 }
 
 /// Writes the header and the flags of an OP_MSG to the first `REPLY_PREFIX_BYTES` of the buffer.

@@ -123,6 +123,32 @@ fn legacy_queries_sign_in_with_the_same_checks_and_audit() {
 }
 
 #[test]
+fn legacy_queries_have_the_checks_of_mongodb_except_for_the_handshake() {
+    let fixture = Fixture::start();
+    let mut client = fixture.connect();
+    let mut query = |command: &Document, number_to_return: i32| {
+        let mut payload = op_query("admin.$cmd", command);
+        let at = 4 + "admin.$cmd\0".len() + 4;
+        payload[at..at + 4].copy_from_slice(&number_to_return.to_le_bytes());
+        fixture.exchange(&mut client, &frame(1, 2004, &payload))
+    };
+    for (command, number_to_return, error) in [
+        (doc! { "buildinfo": 1 }, 1, None),
+        (doc! { "buildinfo": 1 }, 0, Some(16_979)),
+        (doc! { "saslStart": 1 }, -2, Some(16_979)),
+        (doc! { "query": { "saslStart": 1 } }, 1, Some(352)),
+        (doc! { "hello": 1, "$db": "admin" }, 0, None),
+        (doc! { "hello": 1, "query": { "ping": 1 } }, 1, None),
+        (doc! { "ping": 1, "$query": { "isMaster": 1 } }, 2, None),
+    ] {
+        assert_eq!(code(&query(&command, number_to_return)), error, "{command}");
+    }
+    let hello = query(&doc! { "hello": 1 }, 1);
+    let process = hello.get_document("topologyVersion").expect("a version").get("processId").expect("an id");
+    assert_eq!(query(&doc! { "_isSelf": 1 }, 1).get("id"), Some(process));
+}
+
+#[test]
 fn without_skip_empty_exchange_the_user_is_signed_in_after_a_third_message() {
     let fixture = Fixture::start();
     let mut client = fixture.connect();

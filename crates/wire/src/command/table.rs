@@ -13,6 +13,7 @@ use crate::state::WireState;
 
 /// All commands, sorted by name.
 pub(crate) static TABLE: &[&Spec] = &[
+    &diagnostics::is_self::SPEC,
     &cluster::abort_reshard_collection::SPEC,
     &sessions::end_transaction::ABORT,
     &reads::aggregate::SPEC,

@@ -12,6 +12,7 @@ pub(super) mod get_cmd_line_opts;
 pub(super) mod get_diagnostic_data;
 pub(super) mod get_log;
 pub(super) mod host_info;
+pub(super) mod is_self;
 pub(super) mod kill_op;
 pub(super) mod list_commands;
 pub(super) mod lock_info;
