@@ -70,15 +70,18 @@ def test_the_setting(processes, tmp_path):
         assert all(client.shop.command(command)["ok"] for command in commands)
 
 
-def test_a_worker_has_only_its_pipes_and_keeps_no_state(node, c):
-    assert not workers(node)
+def test_no_state_passes_between_operations(c):
     assert c.find_one({"$where": "Object.prototype.left = globalThis.kept = 1"})
     assert c.find_one({"$where": "typeof kept == 'undefined' && !({}).left"})
-    folder = Path(f"/proc/{confined_worker(node)}")
-    assert sorted(os.listdir(folder / "fd")) == ["0", "1", "2"]
-    assert b"SECRET" not in (folder / "environ").read_bytes()
-    limits = {line[:26].strip(): line[26:].split()[1] for line in (folder / "limits").read_text().splitlines()}
-    assert limits["Max open files"] == "0" and int(limits["Max data size"]) < 64 << 20
+
+    # There are more operations than workers, and each has many batches.
+    def sees_only_itself(number):
+        body = f"function (a) {{ return a && (globalThis.owner ??= {number}) == {number} }}"
+        calls = {"input": {"$range": [0, 20]}, "initialValue": True, "in": {"$function": {"body": body, "args": ["$$value"], "lang": "js"}}}
+        return c.find_one({"$expr": {"$reduce": calls}})
+
+    with ThreadPoolExecutor(5) as threads:
+        assert all(threads.map(sees_only_itself, range(5)))
 
 
 def test_limits_fail_one_operation(c):
@@ -101,21 +104,33 @@ def test_others_go_on_beside_an_endless_write(node, c, end, message):
         if end == "signal":
             os.kill(pid, signal.SIGKILL)
         else:
-            (operation,) = admin.command({"currentOp": 1, "ns": c.full_name})["inprog"]
+            (operation,) = admin.command({"currentOp": 1, "ns": c.full_name, "op": "update"})["inprog"]
             admin.command("killOp", op=operation["opid"])
         with pytest.raises(OperationFailure, match=message):
             endless.result()
-    assert not status(pid)
+    until(lambda: not status(pid), "the end of the worker")
     assert c.find_one({"$where": "true"}) == {"_id": 1}
 
 
-def test_a_worker_ends_with_its_node(node, c):
+def test_a_worker_has_only_its_pipes_and_ends_with_its_node(node, c):
+    assert not workers(node)
     with ThreadPoolExecutor() as threads:
         endless = threads.submit(c.find_one, ENDLESS)
         pid = confined_worker(node)
+        folder = Path(f"/proc/{pid}")
+        assert sorted(os.listdir(folder / "fd")) == ["0", "1", "2"]
+        assert b"SECRET" not in (folder / "environ").read_bytes()
+        limits = {line[:26].strip(): line[26:].split()[1] for line in (folder / "limits").read_text().splitlines()}
+        assert limits["Max open files"] == "0" and int(limits["Max data size"]) < 64 << 20
         node.kill()
         assert isinstance(endless.exception(), AutoReconnect)
     until(lambda: not status(pid), "the end of the worker")
+
+
+def new_workers(node, client):
+    """Those that a script starts. It is repeated if its idle worker has ended before it was seen."""
+    before = workers(node)
+    return until(lambda: client.shop.command(MAP_REDUCE)["results"] and workers(node) - before, "the start of a worker")
 
 
 def test_users_have_their_own_workers_and_privileges(processes):
@@ -127,9 +142,7 @@ def test_users_have_their_own_workers_and_privileges(processes):
         for name in ("ada", "bob", "cyd"):
             root.admin.command("createUser", name, pwd="password", roles=[{"role": "read", "db": "shop"}])
             with node.connect(username=name, password="password") as client:
-                before = workers(node)
-                assert client.shop.command(MAP_REDUCE)["results"]
-                assert len(workers(node) - before) == 1 and len(workers(node)) <= 2
+                assert len(new_workers(node, client)) == 1 and len(workers(node)) <= 2
                 for database, out in [("other", {"inline": 1}), ("shop", "d"), ("shop", {"merge": "d"}), ("shop", {"reduce": "d"})]:
                     with pytest.raises(OperationFailure, match="not authorized"):
                         client[database].command({**MAP_REDUCE, "out": out})

@@ -18,7 +18,7 @@ use crate::messages::{Message, REPLY_BYTES};
 /// The stack that scripts may use.
 pub(crate) const STACK_BYTES: usize = 2 * 1024 * 1024;
 /// A batch begins no further call after this time, so that other operations get the worker.
-const TURN: Duration = Duration::from_millis(100);
+pub(crate) const TURN: Duration = Duration::from_millis(100);
 
 /// Each module imports only those before it. `js/bridge.js` follows.
 const MODULES: [(&str, &str); 5] = [

@@ -4,8 +4,11 @@
 //! blocks meanwhile. A watchdog thread kills the workers of cancelled operations, and ends idle workers. Without workers there is no
 //! watchdog, so the pool costs nothing until a script runs.
 //!
+//! A change of the operation costs a new engine, which takes as long as a thousand short calls. So an operation gets a worker for a
+//! *turn*, and keeps it between batches that follow closely on each other.
+//!
 //! Invariants: the memory of a worker is reserved in the node's budget while the worker lives. One connection has at most half of the
-//! workers. Apart from that, batches get workers in the order of their arrival.
+//! workers. Apart from that, operations get turns in the order of their arrival.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +20,7 @@ use document::DocBuf;
 use document::script::{Caller, ScriptHost};
 use parking_lot::{Condvar, Mutex};
 
+use crate::engine::TURN;
 use crate::process::{Pipes, Process};
 
 /// A worker gets a fifth of the node's budget, within these bounds.
@@ -29,6 +33,8 @@ const WORKERS_MAX: usize = 16;
 const CALL_MAX: Duration = Duration::from_secs(60);
 /// An idle worker ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(5);
+/// A turn ends early if its worker is idle for so long.
+const PAUSE_MAX: Duration = Duration::from_millis(1);
 /// How often interrupts are checked.
 const TICK: Duration = Duration::from_millis(20);
 
@@ -71,15 +77,26 @@ struct Worker {
     interrupt: Interrupt,
     /// When it became busy or idle.
     since: Instant,
+    turn_ends: Instant,
+}
+
+impl Worker {
+    fn is_in_turn(&self, now: Instant) -> bool {
+        now < self.turn_ends && (self.pipes.is_none() || now < self.since + PAUSE_MAX)
+    }
+
+    fn is_free(&self, now: Instant) -> bool {
+        self.pipes.is_some() && !self.is_in_turn(now)
+    }
 }
 
 impl State {
     /// Whether no earlier batch could run in place of this one.
-    fn is_next(&self, ticket: u64, share: usize) -> bool {
+    fn is_next(&self, ticket: u64, share: usize, now: Instant) -> bool {
         let busy = |connection: u64| {
             self.workers
                 .values()
-                .filter(|worker| worker.pipes.is_none() && worker.caller.connection == connection)
+                .filter(|worker| !worker.is_free(now) && worker.caller.connection == connection)
                 .count()
         };
         self.waiting
@@ -118,43 +135,55 @@ impl Pool {
             if let Err(error) = interrupt.check() {
                 break Err(error);
             }
-            if state.is_next(ticket, self.workers_max / 2)
-                && let Some(chosen) = self.choose(&mut state, ticket, caller).transpose()
+            let now = Instant::now();
+            if let Some(id) =
+                state.idle(|worker| worker.is_in_turn(now) && is_same_operation(worker.caller, caller))
             {
-                break chosen;
+                break Ok((id, false));
             }
-            self.changed.wait_for(&mut state, TICK);
+            if state.is_next(ticket, self.workers_max / 2, now)
+                && let Some(chosen) = self.choose(&mut state, ticket, caller, now).transpose()
+            {
+                break chosen.map(|id| (id, true));
+            }
+            // A pause ends a turn without a notification.
+            let may_pause = state.workers.values().any(|worker| worker.is_in_turn(now));
+            self.changed.wait_for(&mut state, if may_pause { PAUSE_MAX } else { TICK });
         };
         state.waiting.remove(&ticket);
-        self.changed.notify_all();
-        let id = chosen?;
+        let (id, begins_turn) = chosen?;
         let worker = state.workers.get_mut(&id).expect("it was chosen under this lock");
+        if begins_turn {
+            worker.turn_ends = Instant::now() + TURN;
+            self.changed.notify_all();
+        }
         let resets = !is_same_operation(worker.caller, caller);
         (worker.caller, worker.interrupt, worker.since) = (caller, interrupt.clone(), Instant::now());
         Ok((id, worker.pipes.take().expect("it is idle"), resets))
     }
 
-    /// An idle worker that may serve the caller, or a new one. `None` if the caller must wait.
-    fn choose(&self, state: &mut State, ticket: u64, caller: Caller) -> Result<Option<u64>> {
+    /// A free worker that may serve the caller, or a new one. `None` if the caller must wait.
+    fn choose(&self, state: &mut State, ticket: u64, caller: Caller, now: Instant) -> Result<Option<u64>> {
         if let Some(id) = state.idle(|worker| is_same_operation(worker.caller, caller)) {
             return Ok(Some(id));
         }
         state.workers.retain(|_, worker| worker.pipes.is_none() || worker.process.is_alive());
-        let is_same_user = |last: Caller| {
-            !self.options.has_users || caller.principal.is_some() && last.principal == caller.principal
+        let may_serve = |worker: &Worker| {
+            let is_same_user = caller.principal.is_some() && worker.caller.principal == caller.principal;
+            worker.is_free(now) && (is_same_user || !self.options.has_users)
         };
         // An operation that is between two batches keeps its engine, if the pool has room for another worker.
         let is_unused =
             |worker: &Worker| worker.caller.connection == caller.connection || worker.since.elapsed() > TICK;
-        if let Some(id) = state.idle(|worker| is_same_user(worker.caller) && is_unused(worker)) {
+        if let Some(id) = state.idle(|worker| may_serve(worker) && is_unused(worker)) {
             return Ok(Some(id));
         }
         let memory = self.options.memory.reservation();
         if state.workers.len() >= self.workers_max || memory.set(self.worker_bytes).is_err() {
-            if let Some(id) = state.idle(|worker| is_same_user(worker.caller)) {
+            if let Some(id) = state.idle(may_serve) {
                 return Ok(Some(id));
             }
-            match state.idle(|_| true) {
+            match state.idle(|worker| worker.is_free(now)) {
                 Some(of_another_user) => drop(state.workers.remove(&of_another_user)),
                 None if state.workers.is_empty() => {}
                 None => return Ok(None),
@@ -168,7 +197,10 @@ impl Pool {
             )
         })?;
         let (pipes, interrupt, since) = (Some(pipes), Interrupt::default(), Instant::now());
-        state.workers.insert(ticket, Worker { process, _memory: memory, pipes, caller, interrupt, since });
+        state.workers.insert(
+            ticket,
+            Worker { process, _memory: memory, pipes, caller, interrupt, since, turn_ends: since },
+        );
         Ok(Some(ticket))
     }
 
@@ -184,8 +216,10 @@ impl Pool {
     /// Ends a batch. Without pipes, it ends the worker too.
     fn release(&self, id: u64, pipes: Option<Pipes>) -> Result<()> {
         let mut state = self.state.lock();
-        self.changed.notify_all();
         let mut worker = state.workers.remove(&id).expect("only its batch removes a busy worker");
+        if !worker.is_in_turn(Instant::now()) {
+            self.changed.notify_all();
+        }
         // In these two cases the watchdog may have killed the worker, even after its reply.
         worker.interrupt.check()?;
         let message = if worker.since.elapsed() > CALL_MAX {
