@@ -98,6 +98,8 @@ def test_a_function_equals_the_operator_in_every_place(orders):
         yield [{"$set": {"v": {"$map": {"input": "$items", "in": double("$$this")}}}}]
         yield [{"$unwind": "$items"}, {"$group": {"_id": double("$items"), "v": {"$sum": double(double("$_id"))}}}]
         yield [{"$group": {"_id": "$_id", "n": {"$sum": "$kind"}}}, {"$set": {"v": double("$n")}}]
+        yield [{"$set": {"v": {"$let": {"vars": {"n": double("$kind")}, "in": {"a": [{"$toInt": double("$$n")}], "b": "$$ROOT"}}}}}]
+        yield [{"$set": {"v": {"$reduce": {"input": "$items", "initialValue": "$_id", "in": double("$$value")}}}}]
         inner = [{"$match": {"$expr": {"$eq": ["$_id", double("$$n")]}}}]
         yield [{"$match": {"_id": {"$lt": 2}}}, {"$lookup": {"from": orders.name, "let": {"n": "$_id"}, "pipeline": inner, "as": "v"}}]
 
@@ -105,9 +107,26 @@ def test_a_function_equals_the_operator_in_every_place(orders):
         assert values(orders.aggregate(scripted)) == values(orders.aggregate(native))
 
 
-def test_one_failing_document_fails_its_batch(orders):
+@pytest.mark.parametrize("bounds", [{"kind": {"$gt": 0}}, {"_id": {"$in": list(range(50))}}, {"$or": [{"kind": 1}, {"_id": {"$gt": 90}}]}])
+def test_a_script_behind_an_index_equals_the_operator(orders, bounds):
+    for options in ({"batch_size": 17}, {"skip": 3, "limit": 9}):
+        scripted, native = (
+            list(orders.find({**bounds, "$expr": rest}, {"v": rest}, sort=[("kind", 1)], **options))
+            for rest in (function("return a % 4", "$_id"), {"$mod": ["$_id", 4]})
+        )
+        assert scripted == native
+
+
+def test_a_script_gets_no_row_that_a_condition_excludes(orders):
+    endless_for_zero = {"$map": {"input": "$items", "in": function("while (!a); return a", "$$this")}}
+    found = orders.find({}, {"v": {"$cond": ["$_id", endless_for_zero, "$items"]}})
+    assert values(found) == values(orders.find(), "items")
+
+
+@pytest.mark.parametrize("hint", ["_id_", "kind_1"])
+def test_one_failing_document_fails_its_batch(orders, hint):
     with pytest.raises(OperationFailure, match="Error: 77"):
-        list(orders.find({"$where": "if (this._id == 77) throw Error(this._id)"}))
+        list(orders.find({"$where": "if (this._id == 77) throw Error(this._id)"}, hint=hint))
 
 
 def test_writes(db, orders):
@@ -116,8 +135,9 @@ def test_writes(db, orders):
     orders.update_one({"_id": -1}, [{"$set": {"w": function("return {x: 1}")}}], upsert=True)
     # The script would fail for the new document.
     assert orders.find_one_and_update({"_id": -1, "$where": "this.w.x"}, {"$unset": {"w": 1}}, {"w": 1}, return_document=True) == {"_id": -1}
-    with db.client.start_session() as session, session.start_transaction():
-        assert orders.update_one({"$where": "this._id < 0"}, [{"$set": {"w": function("return 'x'")}}], session=session).modified_count == 1
+    with db.client.start_session() as session:
+        update = [{"$set": {"w": function("return 'x'")}}]
+        assert session.with_transaction(lambda _: orders.update_one({"$where": "this._id < 0"}, update, session=session)).modified_count == 1
     assert orders.delete_one({"$where": "this.w == 'x'"}).deleted_count == 1
 
 

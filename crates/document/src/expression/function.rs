@@ -8,8 +8,8 @@ use bson::{Bson, Document};
 use smallvec::SmallVec;
 
 use super::parse::Parser;
-use super::{Call, Expression, ExpressionNode, Operand, Outcome, Scope, operators, value};
-use crate::batch::{Cell, Column, ColumnBuilder, Types};
+use super::{Call, Expression, ExpressionNode, Operand, Outcome, operators, value};
+use crate::batch::{Cell, Column, ColumnBuilder};
 use crate::context::{EvalContext, Variables};
 use crate::memory::decoded_bytes;
 use crate::script::{encode_call, program, source_of};
@@ -63,10 +63,10 @@ impl Expression {
         source_of(&Value::from(constant)).ok_or_else(|| refusal(not_code, "a string or code"))
     }
 
-    /// Whether its value depends on the document alone.
-    pub(super) fn has_only_pure_calls(&self) -> bool {
-        !matches!(&self.node, ExpressionNode::Call { operator, .. } if !operator.is_pure)
-            && self.children().all(Expression::has_only_pure_calls)
+    /// Whether it has a `$function`, or is a `$where`.
+    pub(crate) fn has_script(&self) -> bool {
+        matches!(&self.node, ExpressionNode::Call { operator, .. } if operator.name == NAME)
+            || self.children().any(Expression::has_script)
     }
 }
 
@@ -76,20 +76,21 @@ fn parts(arguments: &[Option<Expression>]) -> (&Document, &Expression) {
     (program.as_constant().and_then(Bson::as_document).expect("the program is a constant"), array)
 }
 
-/// Evaluates the array for a program. The elements of a literal array are not copied to a tree.
-fn encode<'a>(array: &'a Expression, scope: &Scope<'a>) -> Result<DocBuf> {
-    if let ExpressionNode::Array(elements) = &array.node {
-        let operands: SmallVec<[_; 4]> =
-            elements.iter().map(|element| element.eval(scope)).collect::<Result<_>>()?;
-        let values: SmallVec<[_; 4]> =
-            operands.iter().map(|operand| operand.as_ref().map_or(Value::Null, Operand::value)).collect();
-        // Many elements may name the same large field.
-        values.iter().try_for_each(|value| scope.cx.hold(encoded_bytes(value)))?;
-        return encode_call(&values);
+/// What is evaluated of the array for a program: the elements of a literal, which so are not copied, or else the array itself.
+fn inputs(array: &Expression) -> &[Expression] {
+    match &array.node {
+        ExpressionNode::Array(elements) => elements,
+        _ => std::slice::from_ref(array),
     }
-    let operand = array.eval(scope)?;
-    match operand.as_ref().map(Operand::value) {
-        Some(Value::Array(values)) => encode_call(&Vec::from_iter(values.iter())),
+}
+
+/// The call for these values of the array's [`inputs`].
+fn encode(array: &Expression, values: &[Value<'_>], cx: &EvalContext) -> Result<DocBuf> {
+    // Many elements may name the same large field.
+    values.iter().try_for_each(|value| cx.hold(encoded_bytes(value)))?;
+    match (&array.node, values) {
+        (ExpressionNode::Array(_), _) => encode_call(values),
+        (_, [Value::Array(elements)]) => encode_call(&Vec::from_iter(elements.iter())),
         _ => Err(Error::new(Code(31266), "The args field must be of type array")),
     }
 }
@@ -103,7 +104,11 @@ fn encoded_bytes(value: &Value<'_>) -> usize {
 
 pub(crate) fn function<'a>(call: &Call<'a>) -> Outcome<'a> {
     let ((program, array), cx) = (parts(call.arguments), call.context());
-    let (mut calls, mut result) = (std::iter::once(encode(array, &call.scope)), Bson::Null);
+    let operands: Vec<_> =
+        inputs(array).iter().map(|input| input.eval(&call.scope)).collect::<Result<_>>()?;
+    let values =
+        Vec::from_iter(operands.iter().map(|operand| operand.as_ref().map_or(Value::Null, Operand::value)));
+    let (mut calls, mut result) = (std::iter::once(encode(array, &values, cx)), Bson::Null);
     cx.variables.scripts.run(program, &cx.steps, &mut calls, &mut |outcome| {
         let returned = outcome?;
         cx.hold(decoded_bytes(&returned))?;
@@ -113,21 +118,26 @@ pub(crate) fn function<'a>(call: &Call<'a>) -> Outcome<'a> {
     value(result)
 }
 
-/// The results for the wanted documents, from as few batches as possible. The rows from the first one that fails are deferred.
+/// The results for the wanted rows, from as few batches as possible. The rows from the first one that fails are deferred.
 pub(super) fn column<'a>(
     arguments: &[Option<Expression>],
-    documents: &Column<'_>,
+    evaluate: &dyn Fn(&Expression) -> Result<Column<'a>>,
     wanted: &[bool],
     cx: &EvalContext,
 ) -> Result<Column<'a>> {
-    let ((program, array), held) = (parts(arguments), cx.memory.used());
-    let (mut rows, mut buffer, mut results) =
-        (documents.rows_of(Types::DOCUMENTS), Vec::new(), ColumnBuilder::default());
-    rows.retain(|row| wanted[*row as usize]);
-    let mut calls = rows.iter().map_while(|row| {
-        let root = documents.read(*row as usize, &mut buffer).known()??.as_document()?;
-        let call = encode(array, &Scope { root, cx, frame: None });
-        cx.memory.set(held).and(call).ok().map(Ok)
+    let (program, array) = parts(arguments);
+    let columns: Vec<Column<'a>> = inputs(array).iter().map(evaluate).collect::<Result<_>>()?;
+    let (mut buffers, held) = (vec![Vec::<u8>::new(); columns.len()], cx.memory.used());
+    let (mut rows, mut results) = (Vec::new(), ColumnBuilder::default());
+    let mut calls = (0..wanted.len()).filter(|row| wanted[*row]).filter_map(|row| {
+        let mut values: SmallVec<[Value<'_>; 4]> = SmallVec::new();
+        for (column, buffer) in columns.iter().zip(&mut buffers) {
+            values.push(column.read(row, buffer).known()?.unwrap_or(Value::Null));
+        }
+        let call = encode(array, &values, cx);
+        let call = cx.memory.set(held).and(call).ok()?;
+        rows.push(row as u32);
+        Some(Ok(call))
     });
     cx.variables.scripts.run(program, &cx.steps, &mut calls, &mut |outcome| {
         let Ok(returned) = outcome else { return Ok(false) };

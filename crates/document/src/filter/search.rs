@@ -64,6 +64,18 @@ impl Filter {
         Ok(metadata.map(Arc::new))
     }
 
+    /// Whether the filter runs JavaScript.
+    pub fn has_script(&self) -> bool {
+        fn of_node(node: &Node) -> bool {
+            match node {
+                Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => nodes.iter().any(of_node),
+                Node::Expr(expression) => expression.has_script(),
+                _ => false,
+            }
+        }
+        of_node(&self.root)
+    }
+
     /// Whether the filter has an `$expr`.
     pub fn has_expression(&self) -> bool {
         super::fields::has_expression(&self.root)

@@ -170,6 +170,13 @@ impl Projection {
         self.root.computes
     }
 
+    /// Whether it runs JavaScript, and a stage can apply it.
+    pub fn is_scripted_stage(&self) -> bool {
+        self.computes()
+            && !self.is_positional()
+            && self.expressions().is_some_and(|all| all.into_iter().any(Expression::has_script))
+    }
+
     /// Whether the projection has a positional `.$`, so that it needs [`MatchDetails`].
     pub fn is_positional(&self) -> bool {
         self.positional.is_some()

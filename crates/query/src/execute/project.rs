@@ -6,8 +6,8 @@ use base::Result;
 use document::batch::Batch;
 use document::filter::Filter;
 use document::metadata::{Metadata, MetadataField};
-use document::pipeline::Row;
-use document::pipeline::operator::{Context, Flow, Input, NextBatch, Operator, Tree};
+use document::pipeline::operator::{Apply, Context, Flow, Input, NextBatch, Operator, Tree};
+use document::pipeline::{Row, Stage};
 use document::projection::Projection;
 use document::{DocBuf, DocRef, Value};
 
@@ -99,6 +99,14 @@ impl Project {
         let whole_fields = whole_fields(request, &shown);
         let reads = |field| shown.projection.as_ref().is_some_and(|parsed| request.projects(parsed, field));
         let reads_keys = (reads(MetadataField::SortKey), reads(MetadataField::IndexKey));
+        // The stage calls a script for a whole batch, but knows no keys.
+        if let Shown { projection: Some(projection), index_key: false, record_id: false } = &shown
+            && projection.is_scripted_stage()
+            && reads_keys == (false, false)
+            && !request.filter.is_search()
+        {
+            return Apply::tree(input, &[Stage::Project(projection.clone())]);
+        }
         Box::new(Project {
             input: Input::new(input),
             rows: KeyedRows::default(),

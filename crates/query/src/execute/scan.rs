@@ -1,8 +1,8 @@
 //! The leaf of most reads: returns the documents of an access path that match the filter.
 //!
 //! A range of documents is filtered a chunk at a time, in the blocks of the store, so a document that does not match is never copied or
-//! shared. Index entries are taken one by one, because a fetch costs far more than its filter. Always holds: a scan neither counts the documents
-//! after the last row that is wanted, nor fails for them.
+//! shared. Index entries are taken one by one, because a fetch costs far more than its filter, unless that runs a script.
+//! Always holds: a scan neither counts the documents after the last row that is wanted, nor fails for them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use document::pipeline::operator::{Context, Flow, NextBatch, Operator};
 use document::{DocBuf, DocRef, RawDoc, Value};
 
 use super::context::{ShardContext, fetch_steps};
-use super::keys::RowKeys;
+use super::keys::{BatchKeys, RowKeys};
 use super::source::{Next, Repeats, Source};
 use crate::Failure;
 use crate::demand::Demand;
@@ -57,6 +57,15 @@ pub(super) struct Scan {
     /// The documents since the last match. A chunk may be as long, so that a rare match is searched in whole chunks too.
     misses: usize,
     selected: Vec<u32>,
+    /// Only for a filter with a script.
+    candidates: Option<Box<Candidates>>,
+}
+
+/// Fetched documents that are filtered together. There are none between two batches.
+#[derive(Default)]
+struct Candidates {
+    documents: Batch,
+    keys: BatchKeys,
 }
 
 /// The batch that a scan is filling.
@@ -130,6 +139,9 @@ impl Scan {
             }
             None => Vec::new(),
         };
+        // To pass over the entries of a value, a scan must know at once whether a document matches.
+        let collects =
+            request.filter.has_script() && access.scans().iter().all(|scan| scan.distinct_field.is_none());
         Scan {
             source: Source::new(access, request),
             rows: Rows { yields, skip, batch: Batch::default(), len: 0, last_len: 0 },
@@ -141,6 +153,7 @@ impl Scan {
 
             misses: 0,
             selected: Vec::new(),
+            candidates: collects.then(Box::default),
         }
     }
 
@@ -157,7 +170,16 @@ impl Scan {
         if let Some(document) = self.unfinished.take() {
             self.offer(cx, document)?;
         }
+        let mut flow = Flow::More;
         while self.rows.len < wanted && !self.rows.batch.is_full() {
+            if let Some(Candidates { documents, .. }) = self.candidates.as_deref()
+                && (documents.is_full() || self.rows.len + documents.len() >= wanted)
+            {
+                self.filter_candidates(cx)?;
+                if self.rows.len > 0 {
+                    break;
+                }
+            }
             if self.source.cursor.wants_ahead > 0 {
                 // As many documents as have not matched so far may follow before the next match.
                 let unmatched = cx.counters.docs_examined.saturating_sub(cx.counters.matched);
@@ -177,6 +199,7 @@ impl Scan {
                 }
                 Next::Document(document) => self.offer(cx, document)?,
                 Next::Documents { through_index } => {
+                    self.filter_candidates(cx)?;
                     self.take_chunk(cx, wanted, through_index)?;
                     // To fill the batch up would take ever shorter chunks.
                     if self.rows.len >= Batch::ROWS_MAX / 4 {
@@ -184,10 +207,30 @@ impl Scan {
                     }
                 }
                 Next::Paused => break,
-                Next::Done => return Ok((self.rows.take(), Flow::Done)),
+                Next::Done => {
+                    flow = Flow::Done;
+                    break;
+                }
             }
         }
-        Ok((self.rows.take(), Flow::More))
+        self.filter_candidates(cx)?;
+        Ok((self.rows.take(), flow))
+    }
+
+    /// Adds the candidates that match.
+    fn filter_candidates(&mut self, cx: &mut ShardContext) -> Result<(), Failure> {
+        let Some(candidates) = self.candidates.as_deref_mut() else { return Ok(()) };
+        let Candidates { documents, keys } = std::mem::take(candidates);
+        self.selected.clear();
+        cx.request
+            .filter
+            .select(&documents, cx.eval(), &mut self.selected)
+            .map_err(|failure| failure.error)?;
+        for &row in &self.selected {
+            let document = documents.row(row as usize).into_owned().into_docbuf()?;
+            self.rows.add(cx, keys.get(row as usize), || document);
+        }
+        Ok(())
     }
 
     /// Decides on the document of an index entry, and fetches it only if the entry does not tell enough.
@@ -223,6 +266,16 @@ impl Scan {
     #[inline]
     fn offer(&mut self, cx: &mut ShardContext, document: DocBuf) -> Result<(), Failure> {
         if self.source.repeats.came_earlier(&self.source.reached.document_key, document.as_doc()) {
+            return Ok(());
+        }
+        // With a step limit, the first script pauses the read instead.
+        if let Some(candidates) = &mut self.candidates
+            && cx.eval().steps.for_blocking().is_ok()
+        {
+            if cx.is_in_scopes(document.as_doc())? {
+                candidates.keys.push(self.source.reached.keys());
+                candidates.documents.push(Row::Raw(document));
+            }
             return Ok(());
         }
         match cx.is_wanted(&document, self.needs_no_filter(cx))? {

@@ -144,33 +144,31 @@ impl Expression {
 
     /// Asks for the paths that it reads in a batch of documents.
     pub(crate) fn add_kernel_paths(&self, paths: &mut Paths) {
-        if self.fits(false, &mut { NODES_MAX }) {
+        if self.fits(self.has_script(), &mut { NODES_MAX }) {
             self.visit(&mut |node| match node {
                 ExpressionNode::Field(path) => paths.add(path.parts()),
-                ExpressionNode::Call { operator, .. } if operator.name == function::NAME => paths.add_root(),
+                ExpressionNode::Root => paths.add_root(),
                 _ => {}
             });
         }
     }
 
-    /// Whether columns can evaluate it, with so many nodes.
-    fn fits(&self, is_columnar: bool, nodes_left: &mut usize) -> bool {
+    /// Whether columns can evaluate it, with so many nodes. `rows_are_costly` if each would be assembled, or wait for a script.
+    fn fits(&self, rows_are_costly: bool, nodes_left: &mut usize) -> bool {
         let Some(left) = nodes_left.checked_sub(1) else { return false };
         *nodes_left = left;
         let fits = match &self.node {
             ExpressionNode::Constant(value) => {
                 value.as_ref().is_none_or(|value| memory_bytes(value) <= CONSTANT_BYTES_MAX)
             }
-            // The row evaluator computes the arguments of a script.
-            ExpressionNode::Call { operator, .. } if operator.name == function::NAME => {
-                return self.children().all(Expression::has_only_pure_calls);
+            ExpressionNode::Call { operator, .. } if rows_are_costly => {
+                operator.is_pure || operator.name == function::NAME
             }
-            ExpressionNode::Call { operator, .. } if is_columnar => operator.is_pure,
             ExpressionNode::Call { operator, .. } => FOR_DOCUMENTS.binary_search(&operator.name).is_ok(),
-            ExpressionNode::Root | ExpressionNode::Object(_) | ExpressionNode::Array(_) => is_columnar,
+            ExpressionNode::Root | ExpressionNode::Object(_) | ExpressionNode::Array(_) => rows_are_costly,
             _ => true,
         };
-        fits && self.children().all(|child| child.fits(is_columnar, nodes_left))
+        fits && self.children().all(|child| child.fits(rows_are_costly, nodes_left))
     }
 
     fn visit(&self, visit: &mut dyn FnMut(&ExpressionNode)) {
@@ -188,7 +186,7 @@ fn evaluate_all<'a>(
     let rows = Rows { source: Source::Batch(columns), count: columns.rows(), wanted, cx };
     let (mut results, mut nodes_left) = (Vec::with_capacity(expressions.len()), NODES_MAX);
     for expression in expressions {
-        let fits = expression.fits(columns.is_columnar(), &mut nodes_left);
+        let fits = expression.fits(columns.is_columnar() || expression.has_script(), &mut nodes_left);
         results.push(if fits { rows.evaluate(expression)? } else { rows.constant(Cell::Deferred) });
     }
     Ok(results)
@@ -262,12 +260,9 @@ impl<'a> Rows<'_, 'a> {
             ("$let", [values @ .., Some(body)]) => self.bind(values, body),
             ("$map", [Some(input), Some(body)]) => self.map(input, body),
             ("$filter", [Some(input), Some(condition), None]) => self.filter(input, condition),
-            (function::NAME, _) => match self.source {
-                Source::Batch(columns) => {
-                    function::column(arguments, &columns.reach(&[]).0, &self.wanted_flags(), self.cx)
-                }
-                Source::Frame { .. } => Ok(self.constant(Cell::Deferred)),
-            },
+            (function::NAME, _) => {
+                function::column(arguments, &|input| self.evaluate(input), &self.wanted_flags(), self.cx)
+            }
             ("$filter", _) => Ok(self.constant(Cell::Deferred)),
             ("$reduce", [Some(input), Some(initial), Some(body)]) => self.reduce(input, initial, body),
             _ => {
