@@ -16,9 +16,8 @@ use super::finish;
 use super::operator::Operator;
 use super::parse::Modifiers;
 use super::splice::{push_field, push_header};
-use super::tree::{Fields, Name, UpdateNode};
+use super::tree::{Fields, Name, UpdateNode, element_index};
 use crate::context::EvalContext;
-use crate::path::Part;
 use crate::value::{ArrayRef, ElementNames, RawDoc, RawElement, is_canonical};
 
 /// A smaller value is decoded as a whole.
@@ -93,8 +92,7 @@ impl Excerpter<'_> {
 
     fn named<'a>(&self, fields: &Fields, old: RawElement<'a>) -> Decoded<'a> {
         let children = fields.resolved(&self.array_index.unwrap_or(0).to_string(), &[])?;
-        let is_alias =
-            |name: &Name| Part::new(&name.0).index.is_some_and(|index| index.to_string() != name.0);
+        let is_alias = |name: &Name| element_index(&name.0).is_some_and(|index| index.to_string() != name.0);
         if old.is_array() && children.keys().any(is_alias) {
             return Ok(None);
         }

@@ -38,7 +38,7 @@ use crate::edit::{self, Edit};
 use crate::filter::{Filter, MatchDetails};
 use crate::path::Path;
 use crate::pipeline::Pipeline;
-use crate::value::{DocBuf, DocRef, RawDoc, Value, is_canonical};
+use crate::value::{DocBuf, DocRef, DocWriter, RawDoc, Value, is_canonical};
 
 use self::excerpt::{Excerpter, LARGE_BYTES_MIN};
 use self::parse::Modifiers;
@@ -59,7 +59,7 @@ pub struct Update {
 #[derive(Debug)]
 enum Form {
     /// A document that replaces the old one.
-    Replacement(Document),
+    Replacement(Row),
     /// Pipeline stages that compute the new document.
     Pipeline(Pipeline),
     /// Operators.
@@ -77,9 +77,7 @@ impl Update {
     /// `EmptyFieldName` (56), `DollarPrefixedFieldName` (52).
     pub fn parse(update: Value<'_>, array_filters: &[DocRef<'_>], variables: &Variables) -> Result<Update> {
         match update {
-            Value::Document(document) => {
-                Update::parse_document(document.to_document(), array_filters, variables)
-            }
+            Value::Document(document) => Update::parse_document(document, array_filters, variables),
             Value::Array(_) if !array_filters.is_empty() => {
                 Err(Error::failed_to_parse("arrayFilters may not be specified for pipeline-style updates"))
             }
@@ -142,8 +140,8 @@ impl Update {
     ) -> Result<Option<DocBuf>> {
         match &self.form {
             Form::Replacement(new) => match canonical_bytes(old) {
-                Some(old) => replace_bytes(old, Row::Tree(new.clone())),
-                None => replace(&old.to_document(), new.clone()),
+                Some(old) => replace_bytes(old, new.clone()),
+                None => replace(&old.to_document(), new.as_doc().to_document()),
             },
             Form::Pipeline(pipeline) => apply_pipeline(pipeline, old, cx),
             Form::Revert(edits) => {
@@ -187,7 +185,7 @@ impl Update {
         let base = upsert::equality_fields(filter, scope)?;
         let id = base.get("_id").cloned();
         let mut document = match &self.form {
-            Form::Replacement(new) => with_id(id.as_ref(), new.clone())?,
+            Form::Replacement(new) => with_id(id.as_ref(), new.as_doc().to_document())?,
             Form::Pipeline(pipeline) => {
                 with_id(id.as_ref(), stages::run(pipeline, Row::Tree(base), cx)?.into_tree())?
             }
@@ -206,12 +204,12 @@ impl Update {
     }
 
     fn parse_document(
-        update: Document,
+        update: DocRef<'_>,
         array_filters: &[DocRef<'_>],
         variables: &Variables,
     ) -> Result<Update> {
-        if update.keys().next().is_some_and(|first| first.starts_with('$')) {
-            let modifiers = parse::modifiers(&update, array_filters, variables)?;
+        if update.iter().next().is_some_and(|(first, _)| first.starts_with('$')) {
+            let modifiers = parse::modifiers(&update.to_document(), array_filters, variables)?;
             let splices = splice::suits(&modifiers.fields);
             return Ok(Update { form: Form::Modifiers { modifiers, splices } });
         }
@@ -220,10 +218,11 @@ impl Update {
                 "arrayFilters may not be specified for replacement-style updates",
             ));
         }
-        if let Some(name) = update.keys().find(|name| name.starts_with('$')) {
+        if let Some((name, _)) = update.iter().find(|(name, _)| name.starts_with('$')) {
             return Err(finish::dollar_prefixed(name));
         }
-        Ok(Update { form: Form::Replacement(update) })
+        let new = canonical_bytes(update).map_or_else(|| Row::Tree(update.to_document()), copied);
+        Ok(Update { form: Form::Replacement(new) })
     }
 }
 
@@ -265,9 +264,8 @@ fn apply_to_fields(
     };
     if old.bytes().len() >= LARGE_BYTES_MIN {
         match apply(Some(&Excerpter { modifiers, array_index, cx })) {
-            // Only whole values give the right message, and tell whether writing the same bytes counts as a change.
+            // Only whole values give the right message.
             Err(error) if error.code != Code::STEP_LIMIT_EXCEEDED => cx.steps.check()?,
-            Ok(Some(new)) if new.bytes() == old.bytes() => {}
             outcome => return outcome,
         }
     }
@@ -275,30 +273,53 @@ fn apply_to_fields(
 }
 
 fn apply_pipeline(pipeline: &Pipeline, old: DocRef<'_>, cx: &EvalContext) -> Result<Option<DocBuf>> {
-    if let Some(old) = canonical_bytes(old).filter(|old| old.iter().nth(SCANNED_FIELDS_MAX).is_none()) {
-        let row = Row::Raw(DocBuf::from_validated(old.bytes().to_vec().into()));
-        return replace_bytes(old, stages::run(pipeline, row, cx)?);
+    if let DocRef::Raw(raw) = old
+        && raw.bytes().len() >= LARGE_BYTES_MIN
+        && raw.iter().nth(SCANNED_FIELDS_MAX).is_none()
+        && canonical_bytes(old).is_some()
+    {
+        let new = match stages::run(pipeline, copied(raw), cx)? {
+            Row::Raw(new) if canonical_bytes(new.as_doc()).is_none() => Row::Tree(new.to_document()),
+            new => new,
+        };
+        return replace_bytes(raw, new);
     }
     let old = old.to_document();
     replace(&old, stages::run(pipeline, Row::Tree(old.clone()), cx)?.into_tree())
 }
 
-/// The bytes of a large document, if they can stand for its tree.
-fn canonical_bytes(document: DocRef<'_>) -> Option<RawDoc<'_>> {
-    let DocRef::Raw(raw) = document else { return None };
-    (raw.bytes().len() >= LARGE_BYTES_MIN && is_canonical(&Value::Document(document), limits::NESTING_MAX))
-        .then_some(raw)
+fn copied(document: RawDoc<'_>) -> Row {
+    Row::Raw(DocBuf::from_validated(document.bytes().to_vec().into()))
 }
 
-/// As [`replace`], for a document from [`canonical_bytes`].
+/// The bytes of a document, if they can stand for its tree.
+fn canonical_bytes(document: DocRef<'_>) -> Option<RawDoc<'_>> {
+    let DocRef::Raw(raw) = document else { return None };
+    is_canonical(&Value::Document(document), limits::NESTING_MAX).then_some(raw)
+}
+
+/// As [`with_id`], with `_id` as the first field. `None` if the values of `_id` must be compared.
+fn bytes_with_id(old: RawDoc<'_>, new: RawDoc<'_>) -> Option<DocBuf> {
+    let id = old.iter().next_element().filter(|first| first.name == b"_id")?;
+    let mut writer = DocWriter::with_capacity(new.bytes().len() + id.value.len() + 5);
+    writer.element(&id);
+    let mut fields = new.iter();
+    while let Some(field) = fields.next_element() {
+        if field.name != id.name {
+            writer.element(&field);
+        } else if (field.tag, field.value) != (id.tag, id.value) {
+            return None;
+        }
+    }
+    writer.finish()
+}
+
+/// As [`replace`]. The bytes of both documents must be [`canonical_bytes`].
 fn replace_bytes(old: RawDoc<'_>, new: Row) -> Result<Option<DocBuf>> {
-    let begins_with_id = |new: RawDoc<'_>| {
-        let firsts = old.iter().next_element().zip(new.iter().next_element());
-        firsts.is_some_and(|(a, b)| a.name == b"_id" && (a.tag, a.name, a.value) == (b.tag, b.name, b.value))
-    };
-    let new = match new {
-        Row::Raw(new) if canonical_bytes(new.as_doc()).is_some_and(begins_with_id) => new,
-        new => finish::updated(with_id(old.get("_id").map(|id| id.to_bson()).as_ref(), new.into_tree())?)?,
+    let written = if let Row::Raw(new) = &new { bytes_with_id(old, new.as_raw()) } else { None };
+    let new = match written {
+        Some(written) => written,
+        None => finish::updated(with_id(old.get("_id").map(|id| id.to_bson()).as_ref(), new.into_tree())?)?,
     };
     finish::check_size(new.bytes().len())?;
     Ok((new.bytes() != old.bytes()).then_some(new))

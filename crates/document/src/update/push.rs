@@ -63,22 +63,12 @@ impl Push {
                 site.shown_id()
             )));
         };
-        // Without a sort or a slice, new elements always change the array.
-        if self.sort.is_none() && self.slice.is_none() {
-            self.apply(elements, site.cx)?;
-            return Ok(if self.values.is_empty() { Change::Same } else { Change::Written });
-        }
-        if self.sort.is_some() {
-            // A sort counts as a change, also if the elements were in order.
-            let is_empty = elements.is_empty() && self.values.is_empty();
-            self.apply(elements, site.cx)?;
-            return Ok(if is_empty { Change::Same } else { Change::Written });
-        }
-        let before = elements.clone();
+        let before = elements.len();
         self.apply(elements, site.cx)?;
-        let same = before.len() == elements.len()
-            && before.iter().zip(&*elements).all(|(a, b)| super::assign::identical(a, b));
-        Ok(if same { Change::Same } else { Change::Written })
+        // As in MongoDB, an insertion or a sort counts as a change, also if the array ends up the same.
+        let is_same =
+            self.values.is_empty() && elements.len() == before && (self.sort.is_none() || before == 0);
+        Ok(if is_same { Change::Same } else { Change::Written })
     }
 
     fn apply(&self, elements: &mut Vec<Bson>, cx: &EvalContext) -> Result<()> {

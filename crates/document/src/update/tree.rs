@@ -15,6 +15,9 @@ use base::{Code, Error, Result};
 
 use super::operator::Leaf;
 
+/// A larger number is only a name, as in `path::Part`.
+const ELEMENT_INDEX_MAX: usize = 999_999_999;
+
 /// One step of an update path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -35,6 +38,12 @@ impl Name {
         let numeric = !self.0.is_empty() && self.0.bytes().all(|byte| byte.is_ascii_digit());
         numeric.then(|| self.0.trim_start_matches('0'))
     }
+}
+
+/// The element of an array that a name selects. An update allows leading zeros, unlike a filter.
+pub(super) fn element_index(name: &str) -> Option<usize> {
+    let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
+    name.parse().ok().filter(|index| is_number && *index <= ELEMENT_INDEX_MAX)
 }
 
 impl Ord for Name {

@@ -9,7 +9,7 @@ use bson::{Bson, Document};
 use super::array_filters::ArrayFilters;
 use super::operator::{Blocked, Change, Site};
 use super::parse::Modifiers;
-use super::tree::{Fields, UpdateNode, merge};
+use super::tree::{Fields, UpdateNode, element_index, merge};
 use crate::context::EvalContext;
 use crate::display;
 use crate::value::Value;
@@ -133,7 +133,7 @@ impl Walk<'_> {
     }
 
     fn child_of_array(&mut self, name: &str, node: &UpdateNode, value: &mut Bson) -> Result<()> {
-        let Some(index) = crate::path::Part::new(name).index.map(|index| index as usize) else {
+        let Some(index) = element_index(name) else {
             return self.blocked(name, node, value);
         };
         let Bson::Array(elements) = value else { return Ok(()) };
