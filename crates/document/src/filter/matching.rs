@@ -13,6 +13,9 @@ use crate::context::EvalContext;
 use crate::path::{self, Leaf, Path};
 use crate::value::{DocRef, Value};
 
+/// `$all` scans the values for so many of its operands, at which most documents fail. If as many are left, they share one scan.
+pub(super) const SCANNED_OPERANDS_MAX: usize = 16;
+
 impl Node {
     /// Whether the document satisfies this condition. `details` is meaningful only when it does.
     pub(super) fn matches_with(
@@ -116,6 +119,11 @@ fn field_matches(
             let found = some_value(values, Leaf::Whole, cx, details, |value, _| Ok(value.is_some()))?;
             Ok(found == *wanted)
         }
+        Predicate::All(inner) if inner.len() >= 2 * SCANNED_OPERANDS_MAX => {
+            let (first, rest) = inner.split_at(SCANNED_OPERANDS_MAX);
+            Ok(all(first, |predicate| field_matches(values, predicate, cx, details))?
+                && all_in_one_scan(values, rest, cx, details)?)
+        }
         Predicate::All(inner) => {
             let all = all(inner, |predicate| field_matches(values, predicate, cx, details))?;
             Ok(all && !inner.is_empty())
@@ -141,6 +149,48 @@ fn field_matches(
         }
         _ => some_value(values, Leaf::Traverse, cx, details, |value, _| value_matches(predicate, value, cx)),
     }
+}
+
+/// Whether all predicates hold. One scan finds the values that equal their operands, and only the other predicates scan again.
+fn all_in_one_scan(
+    values: Values<'_, '_>,
+    predicates: &[Predicate],
+    cx: &EvalContext,
+    details: &mut MatchDetails,
+) -> Result<bool> {
+    let mut operands = Vec::new();
+    for (position, predicate) in predicates.iter().enumerate() {
+        // Null also matches a missing value.
+        if let Predicate::Eq(operand) = predicate
+            && !matches!(operand, Bson::Null)
+        {
+            cx.read(&Value::from(operand))?;
+            operands.push((operand, position));
+        }
+    }
+    let compare = |operand: &Bson, value: &Value<'_>| cx.collation().compare(&Value::from(operand), value);
+    operands.sort_unstable_by(|a, b| compare(a.0, &Value::from(b.0)));
+    // For each predicate, the array index of its first match.
+    let mut found: Vec<Option<Option<u32>>> = vec![None; predicates.len()];
+    some_value(values, Leaf::Traverse, cx, details, |value, index| {
+        let Some(value) = value else { return Ok(false) };
+        let first = operands.partition_point(|(operand, _)| compare(operand, value).is_lt());
+        for (operand, position) in &operands[first..] {
+            if found[*position].is_some() || compare(operand, value).is_ne() {
+                break;
+            }
+            found[*position] = Some(*index);
+        }
+        Ok(false)
+    })?;
+    for (predicate, found) in predicates.iter().zip(found) {
+        match found {
+            Some(index) => details.array_index = index.or(details.array_index),
+            None if field_matches(values, predicate, cx, details)? => {}
+            None => return Ok(false),
+        }
+    }
+    Ok(true)
 }
 
 /// Whether one of the values passes the test, which may refine the array index of its value.

@@ -9,6 +9,7 @@ use base::Result;
 use bson::Bson;
 
 use super::kernel::{Test, Verdict, has, narrow_by};
+use super::matching::SCANNED_OPERANDS_MAX;
 use super::matching::leaf_matches;
 use super::{Filter, Node, Predicate};
 use crate::batch::{Arrays, Batch, COLUMN_ROWS_MIN, Column, Columns, Paths, RowError, Types, simd, tag};
@@ -173,6 +174,9 @@ fn compose(
     };
     let test = Test { predicate, cx };
     match predicate {
+        Predicate::All(inner) if inner.len() >= 2 * SCANNED_OPERANDS_MAX => {
+            all_of(&inner[..SCANNED_OPERANDS_MAX], verdicts).map(|()| decide(verdicts, Verdict::Deferred))
+        }
         Predicate::All(inner) if !inner.is_empty() => all_of(inner, verdicts),
         Predicate::Not(inner) => negate(verdicts, &|verdicts| all_of(inner, verdicts)),
         Predicate::Near(_) => {
