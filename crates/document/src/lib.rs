@@ -22,6 +22,7 @@ pub mod key;
 pub mod key_values;
 mod index_hash;
 mod hash_range;
+mod kept_value;
 mod ranking;
 
 // What an evaluation knows besides the document, batches of rows, and sorts.

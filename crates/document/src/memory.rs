@@ -2,7 +2,7 @@
 
 use bson::Bson;
 
-use crate::value::Value;
+use crate::value::{DocRef, Value};
 
 /// Approximate memory that a field of a document takes, in addition to its value and twice its name.
 pub(crate) const FIELD_BYTES: usize = 40;
@@ -18,6 +18,18 @@ pub(crate) fn memory_bytes_if_decoded(value: &Value<'_>) -> usize {
         Value::String(text) | Value::Symbol(text) | Value::JavaScript(text) => text.len(),
         Value::Binary { bytes, .. } => bytes.len(),
         Value::Array(array) => array.iter().map(|element| memory_bytes_if_decoded(&element)).sum(),
+        Value::Document(DocRef::Raw(raw)) => {
+            // Checking that names and strings are UTF-8 would take most of the time.
+            let (mut fields, mut bytes) = (raw.iter(), 0);
+            while let Some(field) = fields.next_element() {
+                bytes += 2 * field.name.len() + FIELD_BYTES;
+                bytes += match field.tag {
+                    0x02 => size_of::<Bson>() + field.value.len().saturating_sub(5),
+                    _ => field.decode().map_or(0, |value| memory_bytes_if_decoded(&value)),
+                };
+            }
+            bytes
+        }
         Value::Document(document) => document
             .iter()
             .map(|(name, value)| 2 * name.len() + FIELD_BYTES + memory_bytes_if_decoded(&value))

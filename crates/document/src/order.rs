@@ -114,6 +114,12 @@ fn compare_within_rank(a: &Value<'_>, b: &Value<'_>, collation: &Collation) -> O
         (Value::String(a) | Value::Symbol(a), Value::String(b) | Value::Symbol(b)) => {
             collation.compare_text(a, b)
         }
+        (Value::Document(DocRef::Raw(a)), Value::Document(DocRef::Raw(b)))
+        | (Value::Array(ArrayRef::Raw(a)), Value::Array(ArrayRef::Raw(b)))
+            if a == b =>
+        {
+            Ordering::Equal
+        }
         (Value::Document(a), Value::Document(b)) => compare_documents_by(*a, *b, collation),
         (Value::Array(a), Value::Array(b)) => compare_arrays(*a, *b, collation),
         (Value::Binary { subtype: a_subtype, bytes: a }, Value::Binary { subtype: b_subtype, bytes: b }) => {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bson::Bson;
 
-use crate::memory::memory_bytes;
+use crate::kept_value::KeptValue;
 
 /// Approximate memory of an entry, in addition to its key and its value.
 const ENTRY_BYTES: usize = 64;
@@ -31,7 +31,7 @@ pub(crate) struct Ranking {
     limit: usize,
     arrivals: u64,
     /// By key, then by arrival.
-    entries: BTreeMap<(Vec<u8>, u64), Bson>,
+    entries: BTreeMap<(Vec<u8>, u64), KeptValue>,
 }
 
 impl Ranking {
@@ -40,7 +40,7 @@ impl Ranking {
     }
 
     /// Adds a value, if it belongs to the `limit` best ones. Returns the growth in bytes.
-    pub(crate) fn add(&mut self, limit: usize, key: Vec<u8>, value: Bson) -> usize {
+    pub(crate) fn add(&mut self, limit: usize, key: Vec<u8>, value: KeptValue) -> usize {
         self.limit = limit;
         let mut freed = 0;
         if self.entries.len() >= limit {
@@ -68,7 +68,7 @@ impl Ranking {
     }
 
     /// Removes the value with the lowest key, and of several the one that came last.
-    fn pop_lowest(&mut self) -> Option<((Vec<u8>, u64), Bson)> {
+    fn pop_lowest(&mut self) -> Option<((Vec<u8>, u64), KeptValue)> {
         let ((lowest, _), _) = self.entries.first_key_value()?;
         let mut place = (lowest.clone(), u64::MAX);
         let ((_, arrival), _) = self.entries.range(..=&place).next_back()?;
@@ -78,15 +78,20 @@ impl Ranking {
 
     /// The values in the order of their keys.
     pub(crate) fn into_values(self) -> impl DoubleEndedIterator<Item = Bson> {
-        self.entries.into_values()
+        self.entries.into_values().map(KeptValue::into_bson)
     }
 
     /// The limit, and the keys with their values in order.
     pub(crate) fn into_entries(self) -> (usize, impl Iterator<Item = (Vec<u8>, Bson)>) {
-        (self.limit, self.entries.into_iter().map(|((key, _), value)| (key, value)))
+        (self.limit, self.entries.into_iter().map(|((key, _), value)| (key, value.into_bson())))
+    }
+
+    /// Like [`Ranking::into_entries`], for reading.
+    pub(crate) fn entries(&self) -> (usize, impl Iterator<Item = (&[u8], &KeptValue)>) {
+        (self.limit, self.entries.iter().map(|((key, _), value)| (&key[..], value)))
     }
 }
 
-fn entry_bytes(key: &[u8], value: &Bson) -> usize {
-    ENTRY_BYTES + key.len() + memory_bytes(value)
+fn entry_bytes(key: &[u8], value: &KeptValue) -> usize {
+    ENTRY_BYTES + key.len() + value.memory_bytes()
 }

@@ -3,7 +3,7 @@
 use base::{Code, MemoryBudget, Result};
 use bson::{Bson, Document, bson, doc};
 use document::expression::Expression;
-use document::filter::MatchDetails;
+use document::filter::{Filter, MatchDetails};
 use document::pipeline::{Pipeline, Row};
 use document::update::Update;
 use document::{DocBuf, DocRef, EvalContext, Value, Variables};
@@ -77,6 +77,8 @@ const UPDATES: &str = r#"
 const AFTER_UNWIND: &str = r#"
     [{$set: {"state.seen": true}}, {$group: {_id: {$mod: ["$a", 2]}, x: {$last: "$$ROOT"}, y: {$first: "$map"}}}]
     [{$match: {a: {$gt: 30}}}, {$project: {at: 1, x: {$arrayElemAt: ["$b", "$a"]}, y: {$size: "$b"}, z: {$indexOfArray: ["$b", "$a"]}}}]
+    [{$group: {_id: {$mod: ["$a", 2]}, x: {$max: "$$ROOT"}, y: {$min: "$$ROOT"}, z: {$lastN: {input: "$$ROOT", n: 2}}}}]
+    [{$set: {_id: {$mod: ["$a", 7]}, "deep.x": {$mod: ["$a", 3]}}}, {$unset: "a"}, {$group: {_id: 1, x: {$maxN: {input: "$$ROOT", n: 3}}}}]
     [{$skip: 1}, {$group: {_id: 1, x: {$top: {sortBy: {a: -1}, output: "$$ROOT"}}}}]"#;
 
 fn each(lines: &str) -> impl Iterator<Item = Bson> {
@@ -174,6 +176,10 @@ fn ten_times_the_elements_take_about_ten_times_the_steps() {
             bson!({ "$set": { "b": mapped("$b".into(), &bson!({ "$arrayElemAt": ["$b", "$$this"] })) } }),
         ];
         aggregate(&stages, (0..n).map(|n| doc! { "n": n }.into()).collect(), cx);
+    });
+    is_linear("$all", &|n, document, cx| {
+        let stage = bson!({ "$match": { "a": { "$all": Vec::from_iter((0..n).rev()) } } });
+        assert_eq!(aggregate(&[stage], vec![document.clone().into(); 4], cx).len(), 4);
     });
     is_linear("a constant list", &|n, _, cx| {
         let stage = bson!({ "$project": { "n": { "$indexOfArray": [Vec::from_iter((0..n).rev()), "$n"] } } });
@@ -337,7 +343,9 @@ fn rows_that_share_a_document_equal_copies_of_it() {
 #[test]
 fn groups_keep_encoded_documents_like_decoded_ones() {
     let stages = Vec::from_iter(each(
-        r#"{$group: {_id: {$mod: ["$n", 90]}, a: {$first: "$v"}, b: {$last: "$v"}, c: {$push: "$v"}, d: {$push: "$$ROOT"}}}"#,
+        r#"{$group: {_id: {$mod: ["$n", 90]}, a: {$first: "$v"}, b: {$last: "$v"}, c: {$push: "$v"}, d: {$push: "$$ROOT"}}}
+        {$group: {_id: {$mod: ["$n", 90]}, a: {$min: "$v"}, b: {$max: "$$ROOT"}, c: {$lastN: {input: "$v", n: 2}}, d: {$firstN: {input: "$$ROOT", n: 2}}}}
+        {$group: {_id: {$mod: ["$n", 90]}, a: {$top: {sortBy: {k: 1}, output: "$$ROOT"}}, b: {$bottomN: {sortBy: {k: 1}, output: "$v", n: 3}}}}"#,
     ));
     let document = large(&Generator::new(seed()), 300, true);
     let items = document.as_doc().get("items").and_then(|items| items.as_array()).expect("an array");
@@ -347,6 +355,46 @@ fn groups_keep_encoded_documents_like_decoded_ones() {
         }
         _ => None,
     }));
-    let trees = rows.iter().map(|row| Row::Tree(row.clone().into_tree())).collect();
-    assert_eq!(aggregate(&stages, rows, &mut context()), aggregate(&stages, trees, &mut context()));
+    let trees: Vec<_> = rows.iter().map(|row| Row::Tree(row.clone().into_tree())).collect();
+    for stage in stages.chunks(1) {
+        assert_eq!(
+            aggregate(stage, rows.clone(), &mut context()),
+            aggregate(stage, trees.clone(), &mut context())
+        );
+    }
+}
+
+#[test]
+fn a_long_all_matches_like_one_without_repeated_operands() {
+    let operands = Vec::from_iter(each("1\n0.0\nnull\n\"A\"\n\"absent\"\n[1]\n{twinA: 1}\n[]"));
+    for generator in generators(100) {
+        let (document, cx) = (large(&generator, 20, false), context().with_variables(generator.variables()));
+        let path = generator.pick(&["b", "items.v", "items.list", "absent"]);
+        let chosen = [(); 3].map(|()| generator.pick(&operands));
+        let [short, long] = [1, 16].map(|copies| {
+            let all = Vec::from_iter(chosen.iter().flat_map(|operand| vec![operand.clone(); copies]));
+            let filter =
+                Filter::parse(DocRef::Tree(&doc! { path: { "$all": all } }), &cx.variables).expect("parses");
+            filter
+                .matches_positional(document.as_doc(), &cx)
+                .expect("runs")
+                .map(|details| details.array_index)
+        });
+        assert_eq!(short, long, "{path}: {chosen:?}");
+    }
+}
+
+#[test]
+fn an_encoded_replacement_equals_a_decoded_one() {
+    let documents = each("{_id: 1, a: 1}\n{a: 1, _id: 1}\n{a: 1}\n{_id: 1.0, a: 2}\n{_id: 2}\n{}");
+    let mut documents =
+        Vec::from_iter(documents.map(|value| encode(value.as_document().expect("a document"))));
+    documents.extend([false, true].map(|has_twins| large(&Generator::new(1), 20, has_twins)));
+    for new in &documents {
+        let update =
+            Update::parse(Value::Document(new.as_doc()), &[], &Variables::default()).expect("parses");
+        for old in documents.iter().map(DocBuf::as_doc) {
+            assert_eq!(update.apply(old, None, &context()), update.apply_decoded(old, None, &context()));
+        }
+    }
 }

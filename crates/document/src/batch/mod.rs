@@ -20,6 +20,7 @@ mod row;
 pub(crate) mod simd;
 mod stored;
 mod unwound;
+mod variants;
 mod write;
 
 use std::borrow::Cow;

@@ -7,6 +7,7 @@ use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome, value};
 use crate::context::Variables;
 use crate::display::{show_bson, show_value};
+use crate::kept_value::KeptValue;
 use crate::number::Number;
 use crate::ranking::{End, Ranking};
 use crate::value::{ArrayRef, Value};
@@ -92,7 +93,7 @@ fn rank(call: &Call<'_>, end: End, limit: usize, array: ArrayRef<'_>) -> Result<
         call.step(1)?;
         let mut encoded = Vec::new();
         call.context().collation().encode(&element, &mut encoded);
-        let grown = ranking.add(limit, encoded, element.to_bson());
+        let grown = ranking.add(limit, encoded, KeptValue::Tree(element.to_bson()));
         call.context().hold(grown)?;
     }
     Ok(ranking)

@@ -27,6 +27,7 @@ pub(crate) use self::scripted::Settle;
 use crate::collation::Collation;
 use crate::display::show_bson;
 use crate::expression::{Expression, Fractions};
+use crate::kept_value::KeptValue;
 use crate::memory::memory_bytes;
 use crate::number::Numeric;
 use crate::number::digest::Digest;
@@ -143,6 +144,12 @@ impl Accumulator {
         matches!(self, ConcatArrays | First | FirstN(_) | Last | LastN(_) | MergeObjects | Push | Script(_))
     }
 
+    /// Whether its state takes [`AccumulatorState::select`], with an [`Input`] whose other parts do not depend on the value.
+    pub(crate) fn selects_values(&self) -> bool {
+        use Accumulator::{Bottom, FirstN, LastN, Max, Min, Top};
+        matches!(self, Bottom { .. } | FirstN(_) | LastN(_) | Max | Min | Top { .. })
+    }
+
     /// The order in which it takes the rows, if it has one of its own.
     pub(crate) fn sort(&self) -> Option<&SortSpec> {
         match self {
@@ -238,7 +245,7 @@ pub(crate) enum AccumulatorState {
     Documents(EncodedDocuments),
     Extreme {
         wanted: Ordering,
-        best: Option<Bson>,
+        best: Option<KeptValue>,
         collation: Collation,
     },
     First(Option<Bson>),
@@ -253,7 +260,7 @@ pub(crate) enum AccumulatorState {
     Positions {
         end: End,
         limit: usize,
-        values: VecDeque<Bson>,
+        values: VecDeque<KeptValue>,
         /// Whether there was a value beyond the limit. MongoDB evaluates the input of `$firstN` until then.
         has_overflowed: bool,
     },
@@ -322,7 +329,7 @@ impl AccumulatorState {
             (AccumulatorState::Sum(_) | AccumulatorState::Avg { .. } | AccumulatorState::StdDev(_), None) => {
             }
             (AccumulatorState::Extreme { wanted, best: Some(best), collation }, _) => {
-                return value.is_none_or(|value| collation.compare(value, &Value::from(&*best)) != *wanted);
+                return value.is_none_or(|value| collation.compare(value, &best.value()) != *wanted);
             }
             _ => return false,
         }
@@ -342,9 +349,6 @@ impl AccumulatorState {
             AccumulatorState::Documents(documents) => {
                 *self = documents.decode();
                 return self.add(Input { value, limit, key });
-            }
-            AccumulatorState::Extreme { wanted, best, collation } => {
-                return Ok(keep_extreme(*wanted, best, value, collation));
             }
             AccumulatorState::First(first) => {
                 if first.is_none() {
@@ -386,16 +390,30 @@ impl AccumulatorState {
             AccumulatorState::Percentile { digest, .. } => {
                 return Ok(number(&value).map_or(0, |number| digest.add(number.to_f64())));
             }
-            AccumulatorState::Positions { end, limit: kept, values, has_overflowed } => {
-                *has_overflowed = values.len() >= limit;
-                *kept = limit;
-                return Ok(keep_position(*end, limit, values, value.unwrap_or(Bson::Null)));
+            AccumulatorState::Positions { .. } => {
+                return Ok(self.select(limit, key, KeptValue::Tree(value.unwrap_or(Bson::Null))));
             }
-            AccumulatorState::Ranking { ranking, .. } => {
-                return Ok(value.map_or(0, |value| ranking.add(limit, key, value)));
+            AccumulatorState::Extreme { .. } | AccumulatorState::Ranking { .. } => {
+                return Ok(value.map_or(0, |value| self.select(limit, key, KeptValue::Tree(value))));
             }
         }
         Ok(0)
+    }
+
+    /// Offers a value to a state that keeps only the best, the first or the last values. Returns the growth in bytes.
+    fn select(&mut self, limit: usize, key: Vec<u8>, value: KeptValue) -> usize {
+        match self {
+            AccumulatorState::Extreme { wanted, best, collation } => {
+                keep_extreme(*wanted, best, value, collation)
+            }
+            AccumulatorState::Positions { end, limit: kept, values, has_overflowed } => {
+                *has_overflowed = values.len() >= limit;
+                *kept = limit;
+                keep_position(*end, limit, values, value)
+            }
+            AccumulatorState::Ranking { ranking, .. } => ranking.add(limit, key, value),
+            _ => unreachable!("the caller has checked the kind of the accumulator"),
+        }
     }
 
     /// The group's result.
@@ -407,9 +425,8 @@ impl AccumulatorState {
             AccumulatorState::Avg { sum, count } => sum.mean(count).map_or(Bson::Null, Numeric::to_bson),
             AccumulatorState::Count(count) => Numeric::int_or_long(count).to_bson(),
             AccumulatorState::Documents(documents) => documents.decode().finish(),
-            AccumulatorState::Extreme { best: value, .. }
-            | AccumulatorState::First(value)
-            | AccumulatorState::Last(value) => value.unwrap_or(Bson::Null),
+            AccumulatorState::Extreme { best, .. } => best.map_or(Bson::Null, KeptValue::into_bson),
+            AccumulatorState::First(value) | AccumulatorState::Last(value) => value.unwrap_or(Bson::Null),
             AccumulatorState::MergeObjects(merged) => Bson::Document(merged),
             AccumulatorState::Percentile { digest, fractions: Some(Fractions(fractions)) } => {
                 let found = digest.percentiles(&fractions);
@@ -420,7 +437,9 @@ impl AccumulatorState {
                 let median = digest.percentiles(&[0.5]).and_then(|found| found.first().copied());
                 median.map_or(Bson::Null, Bson::Double)
             }
-            AccumulatorState::Positions { values, .. } => Bson::Array(values.into()),
+            AccumulatorState::Positions { values, .. } => {
+                Bson::Array(values.into_iter().map(KeptValue::into_bson).collect())
+            }
             AccumulatorState::Ranking { ranking, shape } => {
                 let mut values = ranking.into_values();
                 match shape {
@@ -446,35 +465,31 @@ fn number(value: &Option<Bson>) -> Option<Numeric> {
     value.as_ref().and_then(|value| Numeric::of(&Value::from(value)))
 }
 
-/// Keeps the lesser or the greater value. Ignores null and missing ones. Returns the growth in bytes.
+/// Keeps the lesser or the greater value. Ignores null. Returns the growth in bytes.
 fn keep_extreme(
     wanted: Ordering,
-    best: &mut Option<Bson>,
-    value: Option<Bson>,
+    best: &mut Option<KeptValue>,
+    value: KeptValue,
     collation: &Collation,
 ) -> usize {
-    let Some(value) = value.filter(|value| !matches!(value, Bson::Null | Bson::Undefined)) else {
-        return 0;
-    };
-    let beats = |best: &Bson| collation.compare(&Value::from(&value), &Value::from(best)) == wanted;
-    let wins = best.as_ref().is_none_or(beats);
-    if !wins {
+    let loses = |best: &KeptValue| collation.compare(&value.value(), &best.value()) != wanted;
+    if matches!(value.value(), Value::Null | Value::Undefined) || best.as_ref().is_some_and(loses) {
         return 0;
     }
-    let before = best.as_ref().map_or(0, memory_bytes);
-    memory_bytes(best.insert(value)).saturating_sub(before)
+    let before = best.as_ref().map_or(0, KeptValue::memory_bytes);
+    best.insert(value).memory_bytes().saturating_sub(before)
 }
 
 /// Adds a value to the first or the last ones. Returns the growth in bytes.
-fn keep_position(end: End, limit: usize, values: &mut VecDeque<Bson>, value: Bson) -> usize {
+fn keep_position(end: End, limit: usize, values: &mut VecDeque<KeptValue>, value: KeptValue) -> usize {
     let mut freed = 0;
     if values.len() >= limit {
         if end == End::First {
             return 0;
         }
-        freed = values.pop_front().as_ref().map_or(0, memory_bytes);
+        freed = values.pop_front().as_ref().map_or(0, KeptValue::memory_bytes);
     }
-    let bytes = memory_bytes(&value);
+    let bytes = value.memory_bytes();
     values.push_back(value);
     bytes.saturating_sub(freed)
 }

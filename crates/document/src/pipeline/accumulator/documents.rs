@@ -1,17 +1,19 @@
 //! The state of `$first`, `$last` or `$push` while all its values are encoded documents. They are copied without being decoded.
 //!
-//! Any other value turns the state into the ordinary one.
+//! Any other value turns the state into the ordinary one. The documents that other accumulators have selected leave their groups in this
+//! form too.
 //!
 //! Invariant: its result, its partial state and its counted memory are those of the ordinary state.
 
 use base::{Result, limits};
 use bson::Bson;
 
-use super::AccumulatorState;
+use super::{AccumulatorState, RankingShape};
 use crate::batch::tag;
 use crate::expression::Operand;
+use crate::kept_value::KeptValue;
 use crate::memory::memory_bytes_if_decoded;
-use crate::value::{ArrayRef, DocRef, ElementNames, RawDoc, Value, is_canonical};
+use crate::value::{ArrayRef, DocRef, DocWriter, ElementNames, RawDoc, Value, is_canonical};
 
 const EMPTY_ARRAY: [u8; 5] = [5, 0, 0, 0, 0];
 
@@ -116,6 +118,9 @@ impl AccumulatorState {
     pub(super) fn add_copy(&mut self, value: &Value<'_>) -> Result<usize> {
         match self.takes_encoded(value) {
             Some(document) => Ok(self.add_encoded(document)),
+            None if matches!(self, AccumulatorState::Extreme { .. }) => {
+                Ok(self.select(1, Vec::new(), KeptValue::of(value)))
+            }
             None => self.add(Some(value.to_bson())),
         }
     }
@@ -127,6 +132,7 @@ impl AccumulatorState {
 
     /// Like [`AccumulatorState::finish`], but encoded documents stay in the state.
     pub(crate) fn take_result(&mut self) -> Operand<'_> {
+        self.encode_selected(false);
         match self {
             AccumulatorState::Documents(documents) => Operand::Borrowed(match documents.kept {
                 Kept::All => Value::Array(documents.array()),
@@ -138,9 +144,41 @@ impl AccumulatorState {
 
     /// The same for [`AccumulatorState::into_partial`].
     pub(super) fn take_partial(&mut self) -> Operand<'_> {
+        self.encode_selected(true);
         match self {
             AccumulatorState::Documents(documents) => Operand::Borrowed(Value::Array(documents.array())),
             other => Operand::Owned(other.take_with(AccumulatorState::into_partial)),
+        }
+    }
+
+    /// If the state has selected an encoded document, replaces it by its encoded result or partial state.
+    fn encode_selected(&mut self, is_partial: bool) {
+        let (values, kept): (Vec<_>, _) = match &*self {
+            AccumulatorState::Extreme { best: Some(best), .. } if best.is_encoded() => {
+                (vec![best], Kept::First)
+            }
+            AccumulatorState::Positions { values, .. } => (values.iter().collect(), Kept::All),
+            AccumulatorState::Ranking { ranking, shape } if *shape != RankingShape::ReversedArray => {
+                let kept = if *shape == RankingShape::Single { Kept::First } else { Kept::All };
+                (ranking.entries().1.map(|(_, value)| value).collect(), kept)
+            }
+            _ => return,
+        };
+        if !values.iter().any(|value| value.is_encoded()) {
+            return;
+        }
+        let mut writer = DocWriter::with_capacity(256);
+        if is_partial {
+            self.write_partial(&mut writer, b"");
+        } else {
+            writer.array(b"", values.into_iter().map(KeptValue::value));
+        }
+        let written = writer.finish();
+        if let Some(array) = written.as_ref().and_then(|written| written.as_raw().iter().next_element()) {
+            *self = AccumulatorState::Documents(EncodedDocuments {
+                array: array.value.to_vec(),
+                ..EncodedDocuments::new(kept)
+            });
         }
     }
 

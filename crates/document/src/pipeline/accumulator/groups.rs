@@ -25,6 +25,7 @@ use crate::batch::{Cell, Column, ColumnBuilder, Types, double_of, simd, tag};
 use crate::collation::Collation;
 use crate::context::EvalContext;
 use crate::expression::Operand;
+use crate::kept_value::KeptValue;
 use crate::number::Numeric;
 use crate::value::Value;
 
@@ -232,6 +233,11 @@ impl GroupsAccumulator {
 
     pub(crate) fn add(&mut self, group: usize, input: Input) -> Result<()> {
         self.change(group, |state| state.add(input))
+    }
+
+    /// Adds an input with this value, if [`Accumulator::selects_values`].
+    pub(crate) fn select(&mut self, group: usize, input: Input, value: KeptValue) -> Result<()> {
+        self.change(group, |state| Ok(state.select(input.limit, input.key, value)))
     }
 
     /// Adds a copy of an encoded document. Returns false if the group must get the value from [`GroupsAccumulator::add`].

@@ -9,10 +9,11 @@ use base::{Code, Error, Result};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson};
 
-use super::{AccumulatorState, Input, insert};
+use super::{AccumulatorState, insert};
+use crate::kept_value::KeptValue;
 use crate::number::summation::Summation;
 use crate::number::variance::Variance;
-use crate::value::{DocWriter, Value};
+use crate::value::{ArrayRef, DocWriter, Value};
 
 impl AccumulatorState {
     /// The state as a value for `merge_partial`.
@@ -27,14 +28,19 @@ impl AccumulatorState {
             AccumulatorState::Count(count) => Bson::Int64(count),
             AccumulatorState::Documents(documents) => documents.decode().into_partial(),
             // Wrap the value, because a null differs from no value.
-            AccumulatorState::Extreme { best: value, .. }
-            | AccumulatorState::First(value)
-            | AccumulatorState::Last(value) => Bson::Array(value.into_iter().collect()),
+            AccumulatorState::Extreme { best, .. } => {
+                Bson::Array(best.into_iter().map(KeptValue::into_bson).collect())
+            }
+            AccumulatorState::First(value) | AccumulatorState::Last(value) => {
+                Bson::Array(value.into_iter().collect())
+            }
             AccumulatorState::MergeObjects(merged) => Bson::Document(merged),
             AccumulatorState::Percentile { digest, .. } => digest.into_partial(),
-            AccumulatorState::Positions { limit, values, .. } => {
-                Bson::Array(std::iter::once(limit_to_bson(limit)).chain(values).collect())
-            }
+            AccumulatorState::Positions { limit, values, .. } => Bson::Array(
+                std::iter::once(limit_to_bson(limit))
+                    .chain(values.into_iter().map(KeptValue::into_bson))
+                    .collect(),
+            ),
             AccumulatorState::Ranking { ranking, .. } => {
                 let (limit, entries) = ranking.into_entries();
                 let entries = entries.flat_map(|(key, value)| [key_to_bson(key), value]);
@@ -57,9 +63,24 @@ impl AccumulatorState {
                 write_sum(writer, b"0", sum);
                 writer.field("1", &Value::Int64(count.cast_signed()));
             }),
-            AccumulatorState::Extreme { best: value, .. }
-            | AccumulatorState::First(value)
-            | AccumulatorState::Last(value) => writer.array(name, value.iter().map(Value::from)),
+            AccumulatorState::Extreme { best, .. } => writer.array(name, best.iter().map(KeptValue::value)),
+            AccumulatorState::Positions { limit, values, .. } => {
+                let limit = limit_to_bson(*limit);
+                writer.array(
+                    name,
+                    std::iter::once(Value::from(&limit)).chain(values.iter().map(KeptValue::value)),
+                );
+            }
+            AccumulatorState::Ranking { ranking, .. } => {
+                let (limit, entries) = ranking.entries();
+                let limit = limit_to_bson(limit);
+                let entries =
+                    entries.flat_map(|(bytes, kept)| [Value::Binary { subtype: 0, bytes }, kept.value()]);
+                writer.array(name, std::iter::once(Value::from(&limit)).chain(entries));
+            }
+            AccumulatorState::First(value) | AccumulatorState::Last(value) => {
+                writer.array(name, value.iter().map(Value::from))
+            }
             AccumulatorState::Documents(documents) => writer.value(name, &Value::Array(documents.array())),
             _ => return false,
         }
@@ -96,6 +117,10 @@ impl AccumulatorState {
                 let (value, None) = (values.next(), values.next()) else { return Err(invalid_partial()) };
                 return value.map_or(Ok(0), |value| state.add_copy(&value));
             }
+            (
+                state @ (AccumulatorState::Positions { .. } | AccumulatorState::Ranking { .. }),
+                Value::Array(parts),
+            ) => return merge_counted(state, parts),
             (state, partial) => return state.merge_owned(partial.to_bson()),
         }
         Ok(0)
@@ -116,10 +141,6 @@ impl AccumulatorState {
             (AccumulatorState::Percentile { digest, .. }, partial) => {
                 return digest.merge_partial(&partial).ok_or_else(invalid_partial);
             }
-            (
-                state @ (AccumulatorState::Positions { .. } | AccumulatorState::Ranking { .. }),
-                Bson::Array(parts),
-            ) => return merge_counted(state, parts),
             (state @ AccumulatorState::MergeObjects(_), partial @ Bson::Document(_)) => {
                 return state.add(Some(partial));
             }
@@ -131,19 +152,21 @@ impl AccumulatorState {
 }
 
 /// Merges `[limit, value, ..]`, or `[limit, key, value, ..]` for a ranking.
-fn merge_counted(state: &mut AccumulatorState, parts: Vec<Bson>) -> Result<usize> {
-    let mut parts = parts.into_iter();
-    let limit = parts.next().and_then(|limit| limit.as_i64()).and_then(|limit| usize::try_from(limit).ok());
-    let limit = limit.filter(|limit| *limit > 0).ok_or_else(invalid_partial)?;
+fn merge_counted(state: &mut AccumulatorState, parts: ArrayRef<'_>) -> Result<usize> {
+    let mut parts = parts.iter();
+    let Some(Value::Int64(limit @ 1..)) = parts.next() else { return Err(invalid_partial()) };
+    let limit = usize::try_from(limit).map_err(|_| invalid_partial())?;
     let is_ranking = matches!(state, AccumulatorState::Ranking { .. });
     let mut grown = 0;
     while let Some(part) = parts.next() {
         let (key, value) = match part {
-            Bson::Binary(key) if is_ranking => (key.bytes, parts.next().ok_or_else(invalid_partial)?),
+            Value::Binary { bytes, .. } if is_ranking => {
+                (bytes.to_vec(), parts.next().ok_or_else(invalid_partial)?)
+            }
             _ if is_ranking => return Err(invalid_partial()),
             value => (Vec::new(), value),
         };
-        grown += state.add(Input { value: Some(value), limit, key })?;
+        grown += state.select(limit, key, KeptValue::of(&value));
     }
     Ok(grown)
 }

@@ -33,7 +33,8 @@ impl Accumulator {
         };
         let extremes =
             |direction, count| {
-                let mut ranks = ranks(values, direction, collation)?;
+                let mut ranks = ranks(values, direction, collation)
+                    .or_else(|| values.variant_ranks(direction == SortDirection::Descending, collation))?;
                 simd::update(&mut ranks, &values.tags(), |rank, tag| {
                     if Types::ABSENT.has(tag) { i64::MAX } else { rank }
                 });

@@ -16,6 +16,7 @@ use crate::batch::{Batch, Cell, Column, ColumnBuilder, simd, tag};
 use crate::collation::Collation;
 use crate::context::EvalContext;
 use crate::expression::{Expression, Operand};
+use crate::kept_value::KeptValue;
 use crate::pipeline::accumulator::{Assignment, GroupsAccumulator, Settle};
 use crate::pipeline::key_table::KeyTable;
 use crate::pipeline::stage::group::{Group, check_group};
@@ -222,8 +223,17 @@ impl GroupTable {
         {
             return Ok(true);
         }
-        let value = value.map(|value| value.check_depth().and_then(|()| value.keep(row.cx))).transpose()?;
         let id = if field.accumulator.reads_key() { self.id(group) } else { Bson::Null };
+        if let Some(Operand::Borrowed(value)) = &value
+            && field.accumulator.selects_values()
+            && let Some(kept) = KeptValue::encoded(value)
+        {
+            row.cx.read(value)?;
+            row.cx.hold(kept.memory_bytes())?;
+            let input = field.accumulator.input(None, row.document, &id, row.cx).map_err(group_error)?;
+            return self.accumulators[position].select(group, input, kept).map(|()| true);
+        }
+        let value = value.map(|value| value.check_depth().and_then(|()| value.keep(row.cx))).transpose()?;
         let input = field.accumulator.input(value, row.document, &id, row.cx).map_err(group_error)?;
         self.accumulators[position].add(group, input).map(|()| true)
     }
