@@ -254,6 +254,11 @@ pub trait View: Send + Sync + 'static {
         Box::new(ScanCursor { view: self, scan: None, current: None })
     }
 
+    /// Whether every value has passed a checksum since it was read from the disk.
+    fn checks_values(&self) -> bool {
+        false
+    }
+
     /// The views of several keyspaces that this one unites. Empty if it shows one keyspace.
     fn members(&self) -> Vec<Arc<dyn View>> {
         Vec::new()

@@ -13,6 +13,8 @@ use crate::value::{DocBuf, DocRef, DocWriter, ElementNames, RawDoc, RawElement};
 
 /// Up to this many names are compared one by one.
 const LINEAR_NAMES_MAX: usize = 12;
+/// An exclusion usually drops the large fields, and its result would keep the memory that was reserved for them.
+const RESERVED_BYTES_MAX: usize = 1024;
 
 /// Whether [`write`] handles these fields.
 pub(super) fn handles(fields: &Fields, is_top: bool) -> bool {
@@ -48,8 +50,12 @@ pub(super) fn write(
             _ => None,
         });
     }
-    let mut writer =
-        DocWriter::with_capacity(64 + if mode == Mode::Exclusion { raw.bytes().len() } else { 64 });
+    let expected_bytes = match mode {
+        Mode::Exclusion if fields.computes => raw.bytes().len(),
+        Mode::Exclusion => raw.bytes().len().min(RESERVED_BYTES_MAX),
+        Mode::Inclusion => 64,
+    };
+    let mut writer = DocWriter::with_capacity(64 + expected_bytes);
     let add = |writer: &mut DocWriter, name: &str, value: Option<Operand<'_>>| {
         let Some(value) = value else { return Ok(()) };
         value.check_depth()?;

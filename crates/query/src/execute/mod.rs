@@ -27,6 +27,7 @@ mod context;
 mod lazy_cursor;
 mod leg;
 mod source;
+mod narrow;
 mod scan;
 mod search;
 mod sort;

@@ -1,15 +1,16 @@
 //! The short path of a find by `_id`, for which a tree would cost more than the read.
 
-use document::DocBuf;
 use document::projection::Projection;
+use document::{DocBuf, DocRef, RawDoc};
 use storage::View;
 
 use super::compile::Output;
+use super::narrow::{LARGE_BYTES_MIN, narrowed};
 use super::source::stored_document;
-use crate::Failure;
 use crate::plan::{Access, Plan};
 use crate::position::Place;
 use crate::read::ReadRequest;
+use crate::{Failure, encoding};
 
 /// The key of a read that only looks up one document, and perhaps leaves out some of its fields. `None` for other reads.
 #[inline]
@@ -39,11 +40,14 @@ pub fn point_read(
     view: &dyn View,
 ) -> Result<Vec<DocBuf>, Failure> {
     request.context.steps.check()?;
-    Ok(match (stored_document(view, key)?, &output.shown.projection) {
-        (None, _) => Vec::new(),
-        (Some(document), None) => vec![document],
-        (Some(document), Some(projection)) => {
-            vec![projection.apply(document.as_doc(), None, &request.context)?]
-        }
-    })
+    let Some(projection) = &output.shown.projection else {
+        return Ok(stored_document(view, key)?.map_or_else(Vec::new, |document| vec![document]));
+    };
+    let Some(value) = view.get(key)? else { return Ok(Vec::new()) };
+    // A second checksum of a large value would cost far more than its projection. Scans omit it too.
+    let is_checked = value.len() >= LARGE_BYTES_MIN && view.checks_values();
+    let document = RawDoc::new(encoding::document_bytes(key, &value, is_checked)?);
+    let needed = narrowed(document, request);
+    let document = needed.as_ref().map_or(DocRef::Raw(document), DocBuf::as_doc);
+    Ok(vec![projection.apply(document, None, &request.context)?])
 }

@@ -17,6 +17,7 @@ use document::{DocBuf, DocRef, RawDoc, Value};
 
 use super::context::{ShardContext, fetch_steps};
 use super::keys::{BatchKeys, RowKeys};
+use super::narrow::narrowed;
 use super::source::{Next, Repeats, Source};
 use crate::Failure;
 use crate::demand::Demand;
@@ -83,7 +84,12 @@ struct Rows {
 impl Rows {
     /// Adds a match. `document` is called only if it is needed.
     #[inline]
-    fn add(&mut self, cx: &mut ShardContext, keys: RowKeys<'_>, document: impl FnOnce() -> DocBuf) {
+    fn add(
+        &mut self,
+        cx: &mut ShardContext,
+        keys: RowKeys<'_>,
+        document: impl FnOnce(&ReadRequest) -> DocBuf,
+    ) {
         if !self.count(cx) {
             return;
         }
@@ -94,7 +100,7 @@ impl Rows {
             if self.batch.is_empty() {
                 self.batch = Batch::with_capacity(self.last_len);
             }
-            self.batch.push(Row::Raw(document()));
+            self.batch.push(Row::Raw(document(&cx.request)));
         }
     }
 
@@ -246,7 +252,7 @@ impl Scan {
                 return Ok(());
             }
             if self.rows.yields == Yield::Ranks {
-                self.rows.add(cx, RowKeys { sort: &self.sort_key, ..reached.keys() }, || {
+                self.rows.add(cx, RowKeys { sort: &self.sort_key, ..reached.keys() }, |_| {
                     DocBuf::from_validated(Bytes::from_static(EMPTY_DOCUMENT))
                 });
                 return Ok(());
@@ -281,7 +287,10 @@ impl Scan {
         match cx.is_wanted(&document, self.needs_no_filter(cx))? {
             Some(true) => {
                 self.pass_value(cx, document.as_doc());
-                self.rows.add(cx, self.source.reached.keys(), || document);
+                let narrows = self.rows.yields == Yield::Documents;
+                self.rows.add(cx, self.source.reached.keys(), |request| {
+                    narrows.then(|| narrowed(document.as_raw(), request)).flatten().unwrap_or(document)
+                });
             }
             Some(false) => {}
             None => self.unfinished = Some(document),
@@ -324,6 +333,8 @@ impl Scan {
             let matched_bytes: usize =
                 selected.iter().map(|row| documents[*row as usize].bytes().len()).sum();
             let (is_sparse, mut consumed) = (2 * matched_bytes < bytes, 0);
+            // A blocking stage reads its fields in place.
+            let narrows = is_sparse || rows.yields == Yield::Documents;
             for &row in selected.iter() {
                 let (row, document) = (row as usize, &documents[row as usize]);
                 let Some(pair) = pairs.get(row) else { break };
@@ -334,7 +345,10 @@ impl Scan {
                     && !repeats.came_earlier(pair.key, DocRef::Raw(*document))
                 {
                     let keys = RowKeys { document: pair.key, branch, ..RowKeys::default() };
-                    rows.add(cx, keys, || {
+                    rows.add(cx, keys, |request| {
+                        if narrows && let Some(needed) = narrowed(*document, request) {
+                            return needed;
+                        }
                         let bytes = document.bytes();
                         DocBuf::from_validated(if is_sparse {
                             Bytes::copy_from_slice(bytes)

@@ -133,6 +133,10 @@ impl View for LsmView {
         })
     }
 
+    fn checks_values(&self) -> bool {
+        true
+    }
+
     fn sample(
         &self,
         range: &KeyRange,
