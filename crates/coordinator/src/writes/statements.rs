@@ -185,7 +185,7 @@ impl Sender<'_> {
             };
             let mut requests = BTreeMap::from_iter(std::iter::from_fn(|| statements.next_if(&mut joins)));
             requests.insert(at, request);
-            for at in self.seeker.seek_batch(self.cx, self.command, batch, &requests, reply).await? {
+            for at in self.seeker.seek_batch(self.cx, self.command, batch, &mut requests, reply).await? {
                 self.run_alone(at, requests.remove(&at).expect("the batch has the statement"), reply).await?;
             }
         }

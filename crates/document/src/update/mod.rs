@@ -116,6 +116,11 @@ impl Update {
         }
     }
 
+    /// Whether it is a pipeline that leaves the top-level field `name` as it is.
+    pub fn pipeline_keeps(&self, name: &str) -> bool {
+        matches!(&self.form, Form::Pipeline(pipeline) if stages::keep(pipeline, name))
+    }
+
     /// Whether the update can change nothing outside of the top-level field `name`.
     pub fn writes_only(&self, name: &str) -> bool {
         match &self.form {

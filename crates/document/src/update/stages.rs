@@ -5,8 +5,8 @@ use bson::Bson;
 
 use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
-use crate::pipeline::Pipeline;
 use crate::pipeline::operator::RowFunction;
+use crate::pipeline::{Pipeline, Stage};
 use crate::value::{ArrayRef, Value};
 
 /// The stages that an update may have, sorted by name. Each returns exactly one document for each document. `$fill` can only
@@ -36,6 +36,14 @@ pub(super) fn parse(stages: ArrayRef<'_>, variables: &Variables) -> Result<Pipel
 
 fn not_allowed(stage: &str) -> Error {
     Error::new(Code::INVALID_OPTIONS, format!("{stage} is not allowed to be used within an update"))
+}
+
+/// Whether all stages leave a top-level field as it is.
+pub(super) fn keep(pipeline: &Pipeline, name: &str) -> bool {
+    pipeline.stages.iter().all(|stage| match stage {
+        Stage::Project(projection) | Stage::AddFields(projection) => projection.keeps(name),
+        _ => false,
+    })
 }
 
 /// Computes the new document.

@@ -91,8 +91,11 @@ impl Equalities {
             deletes: update.is_none(),
         };
         let is_key = |path: &Path, value: &Bson| {
-            let is_kept =
-                update.is_none_or(|update| !update.touches(path)) || writes_value(statement, path, value);
+            // The `_id` that a pipeline gives to a new document may differ between two evaluations.
+            let keeps = |update: &Update| {
+                !update.touches(path) || !statement.may_insert() && update.pipeline_keeps(path.first())
+            };
+            let is_kept = update.is_none_or(keeps) || writes_value(statement, path, value);
             // An upsert gives these to a new document in a form that other values match too.
             is_kept && !matches!(value, Bson::Array(_) | Bson::Document(_) | Bson::Null | Bson::Undefined)
         };

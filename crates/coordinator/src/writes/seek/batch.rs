@@ -8,12 +8,13 @@ mod by_keys;
 
 use std::collections::BTreeMap;
 
+use base::versions::Feature;
 use base::{Code, Error, Result, ShardId};
 use bson::Bson;
 use bytes::Bytes;
 use cluster::OperationContext;
 use cluster::command::{
-    Found, JointCommand, JointOutcome, JointWork, WriteCommand, WriteReply, WriteStatement,
+    Found, JointCommand, JointOutcome, JointWork, UpdateSpec, WriteCommand, WriteReply, WriteStatement,
 };
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};
@@ -27,6 +28,11 @@ use super::Seeker;
 use crate::dispatch::Reply;
 use crate::route::{Request, Route, Target};
 use crate::writes::reply::{merge, not_as_refused};
+
+/// How often the statements that a batch has left share another search, and how many they must be. A key directory that is being
+/// built invalidates all fences, so the first batch of a collection leaves all of its upserts.
+const REPEATS_MAX: usize = 3;
+const REPEATED_STATEMENTS_MIN: usize = 16;
 
 /// Statements of a command that share their search.
 #[derive(Default)]
@@ -109,6 +115,13 @@ impl Seeker {
         let target = statement.target().filter(|target| target.sort.is_none())?;
         let variables = self.cluster.parse_context(cx, target.parse_variables());
         let update = match statement {
+            // A shard of an earlier release finds no key in a pipeline, and so would not check that key for arrays.
+            WriteStatement::Update(statement)
+                if matches!(statement.update, UpdateSpec::Pipeline(_))
+                    && !self.cluster.has(Feature::ChosenBounds) =>
+            {
+                return None;
+            }
             WriteStatement::Update(statement) => Some(statement.parse_update(&variables).ok()?),
             _ => None,
         };
@@ -117,7 +130,33 @@ impl Seeker {
     }
 
     /// Executes a batch. Returns the positions of the statements that must be sought one by one, in ascending order.
+    /// May remove the requests of the other statements.
     pub(in crate::writes) async fn seek_batch(
+        &self,
+        cx: &OperationContext,
+        command: &WriteCommand,
+        batch: SharedSearch,
+        requests: &mut BTreeMap<usize, Request>,
+        reply: &mut WriteReply,
+    ) -> Result<Vec<usize>> {
+        let mut rest = self.attempt_batch(cx, command, batch, requests, reply).await?;
+        for _ in 0..REPEATS_MAX {
+            let (Some((first, others)), REPEATED_STATEMENTS_MIN..) = (rest.split_first(), rest.len()) else {
+                break;
+            };
+            let mut batch = self.begin_batch(cx, command, *first);
+            if !others.iter().all(|at| self.add_to_batch(cx, command, *at, &mut batch)) {
+                break;
+            }
+            requests.retain(|at, _| rest.binary_search(at).is_ok());
+            self.transactions.pause_after_conflict().await;
+            rest = self.attempt_batch(cx, command, batch, requests, reply).await?;
+        }
+        Ok(rest)
+    }
+
+    /// One search for a batch, and its writes. Returns the positions of the statements that are left, in ascending order.
+    async fn attempt_batch(
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
