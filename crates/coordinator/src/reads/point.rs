@@ -43,7 +43,9 @@ pub(super) async fn find(
         },
     };
     reads.cluster.work.count(record, Some(&scan.read), 1);
-    if cx.reads.mode == ReadMode::Primary && reads.cluster.leads(&shard_ref) {
+    if cx.reads.mode == ReadMode::Primary
+        && (reads.cluster.leads(&shard_ref) || reads.cluster.has_snapshot_here(cx, &shard_ref))
+    {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
         let outcome = reads.shards.scan(cx, &shard_ref, scan).await;
         if !has_moved(&outcome) {
