@@ -52,6 +52,8 @@ mod open_transactions;
 mod options;
 #[path = "router/ordered.rs"]
 mod ordered;
+#[path = "router/patterns.rs"]
+mod patterns;
 #[path = "router/pipelines.rs"]
 mod pipelines;
 #[path = "router/placed.rs"]

@@ -6,12 +6,16 @@ use tokio::sync::oneshot;
 use super::ReplicaHandle;
 use crate::inbox::Control;
 use crate::machine::{ReadView, StateMachine};
-use crate::shared::ReadLease;
+use crate::shared::{READ_LEASE_MAX, ReadLease};
 
 impl<M: StateMachine> ReplicaHandle<M> {
     /// A lease for the follower on a node. `None` if this replica does not lead, if writes would wait long for that follower, or if
     /// there were more entries than `entries_max` since its last renewal.
     pub async fn grant_read_lease(&self, node: NodeId, entries_max: u64) -> Option<ReadLease> {
+        if !self.shared.lease.holds(self.context.options.clock.as_ref()) {
+            // The leader of a quiesced group has no lease to share. A read makes it prove its leadership at once.
+            let _ = tokio::time::timeout(READ_LEASE_MAX / 4, self.read_internal()).await;
+        }
         let (answer, answered) = oneshot::channel();
         self.owner.controls.try_send(Control::GrantReadLease { node, entries_max, answer }).ok()?;
         answered.await.ok()?

@@ -12,7 +12,6 @@ use base::{CollectionId, MonoTime, NodeId};
 use catalog::{Catalog, CollectionRecord};
 use cluster::peer::{PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
-use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use query::execute::collection_count;
@@ -31,8 +30,6 @@ const ENTRIES_PER_READ: u64 = 4;
 const ENTRIES_SLACK: u64 = 8;
 /// How long an export waits for leases. The primaries then send the documents of the other shards.
 const EXPORT_WAIT_MAX: Duration = Duration::from_millis(50);
-/// About the time in which the leader of a quiesced group proves its leadership, within one region.
-const WAKE_TIME: Duration = Duration::from_millis(2);
 
 /// The recent reads of each collection that leases would serve.
 #[derive(Default)]
@@ -99,7 +96,7 @@ impl ShardClient {
             self.lease_demand.count(record.id, clock.monotonic(), is_simple, || host.has_spare_cache())
         {
             let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
-            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), reads).map(drop)));
+            spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(record), reads)));
         }
     }
 
@@ -109,17 +106,11 @@ impl ShardClient {
         if !cluster.host.has_spare_cache() || cluster.peers.longest_round_trip() > EXPORT_WAIT_MAX / 2 {
             return;
         }
-        let ask =
-            || renew(Arc::clone(cluster), Arc::clone(&self.lease_demand), Arc::clone(record), READS_MIN);
         let lease = async {
             let is_large = estimated_documents(cluster, record).await >= Some(DOCUMENTS_MIN);
-            if is_large
-                && self.lease_demand.admits_request(record.id, cluster.clock.monotonic())
-                && !ask().await
-            {
-                // A quiesced group grants nothing, but the request has woken it.
-                tokio::time::sleep(WAKE_TIME).await;
-                ask().await;
+            if is_large && self.lease_demand.admits_request(record.id, cluster.clock.monotonic()) {
+                renew(Arc::clone(cluster), Arc::clone(&self.lease_demand), Arc::clone(record), READS_MIN)
+                    .await;
             }
         };
         let _ = tokio::time::timeout(EXPORT_WAIT_MAX, lease).await;
@@ -140,13 +131,8 @@ async fn estimated_documents(cluster: &Cluster, record: &CollectionRecord) -> Op
     )
 }
 
-/// Asks for leases of all shards of a collection that this node follows, with one call for each node. Returns whether it got any.
-async fn renew(
-    cluster: Arc<Cluster>,
-    demand: Arc<LeaseDemand>,
-    record: Arc<CollectionRecord>,
-    reads: u64,
-) -> bool {
+/// Asks for leases of all shards of a collection that this node follows, with one call for each node.
+async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<CollectionRecord>, reads: u64) {
     let mut by_leader = BTreeMap::<NodeId, Vec<ShardHandle>>::new();
     for replica in record.shard_map.shards.iter().filter_map(|placement| cluster.host.shard(placement.shard))
     {
@@ -162,7 +148,6 @@ async fn renew(
     if let Some((shortest, reads)) = shortest.zip(demand.0.lock().get_mut(&record.id)) {
         reads.next_request = asked + shortest * 3 / 4;
     }
-    shortest.is_some()
 }
 
 /// Returns the duration of the shortest lease that the node has granted.

@@ -64,6 +64,7 @@ type Change = Box<dyn Fn(&mut KvBatch) + Send>;
 pub(crate) struct FaultyStore {
     pub(crate) inner: MemoryStore,
     pub(crate) change: Mutex<Option<Change>>,
+    pub(crate) has_spare_cache: AtomicBool,
 }
 
 impl Cluster {
@@ -101,7 +102,10 @@ impl Cluster {
     pub(crate) async fn start_node(self: &Arc<Self>, number: u32) {
         let node = NodeId(number);
         let (inner, log) = self.disks.lock().entry(node).or_default().open().expect("the disk opens");
-        let (store, log) = (Arc::new(FaultyStore { inner, change: Mutex::default() }), Arc::new(log));
+        let (store, log) = (
+            Arc::new(FaultyStore { inner, change: Mutex::default(), has_spare_cache: false.into() }),
+            Arc::new(log),
+        );
         let (host, router, tasks) = Default::default();
         let process = Arc::new(Process { cluster: self.clone(), node, store, host, router, tasks });
         let options = HostOptions {
@@ -359,6 +363,10 @@ impl Store for FaultyStore {
 
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
         self.inner.size_bytes(name)
+    }
+
+    fn has_spare_cache(&self) -> bool {
+        self.has_spare_cache.load(Ordering::Relaxed)
     }
 
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
