@@ -94,6 +94,13 @@ def export(app: Application) -> Work:
     return lambda: [sum(order["total"] for order in collection.find(batch_size=1000)) for _ in range(5)]
 
 
+def headlines(app: Application) -> Work:
+    draw = random.Random(1)
+    documents = ({"_id": n, "title": f"Post {n}", "body": draw.randbytes(25_000).hex(), "likes": n % 7} for n in range(1000))
+    collection = app.collection("posts", documents)
+    return lambda: [sum(post["likes"] for post in collection.find({}, {"title": 1, "likes": 1})) for _ in range(100)]
+
+
 PATTERNS = [
     Pattern("2,000 reads by `_id`", by_id),
     Pattern("2,000 logins by a unique field, a fifth unknown", logins),
@@ -105,4 +112,5 @@ PATTERNS = [
     Pattern("300 pages with a `$lookup` by a unique field", joins),
     Pattern("150 times `$graphLookup` down a tree", subtrees),
     Pattern("5 exports of 50,000 documents", export),
+    Pattern("100 times two small fields of 1,000 documents of 50 KB", headlines),
 ]

@@ -9,7 +9,7 @@ from pymongo.collection import Collection
 from bench.stream_bench.connection import Document
 
 from .pattern import Application, Pattern, Work, in_parallel
-from .reads import email, some
+from .reads import email, orders, some, users
 
 UNIQUE_EMAIL = [IndexModel("email", unique=True)]
 
@@ -125,6 +125,29 @@ def long_transaction(app: Application) -> Work:
     return work
 
 
+def report(app: Application) -> Work:
+    source, target = orders(app), app.collection("report")
+
+    def work() -> object:
+        for n in (1, 2):
+            source.aggregate([{"$match": {"at": {"$lt": 10_000}}}, {"$set": {"n": n}}, {"$merge": target.name}])
+        return total(target)
+
+    return work
+
+
+def balances(app: Application) -> Work:
+    source, target = users(app), app.collection("balances", indexes=UNIQUE_EMAIL)
+    rows: Document = {"$project": {"_id": 0, "email": 1, "n": {"$literal": 1}}}
+
+    def work() -> object:
+        for matched in ("merge", [{"$set": {"n": {"$add": ["$n", "$$new.n"]}}}]):
+            source.aggregate([rows, {"$merge": {"into": target.name, "on": "email", "whenMatched": matched}}])
+        return total(target)
+
+    return work
+
+
 def tenants(app: Application) -> Work:
     collections = [app.database[f"tenant{n}"] for n in range(80)]
     return lambda: [(each.create_index("email", unique=True), each.create_index("at"), each.insert_one({"_id": 1}).inserted_id) for each in collections]
@@ -141,5 +164,7 @@ PATTERNS = [
     Pattern("1,600 times `$inc` in documents of 200 KB", large_documents),
     Pattern("400 checkouts in transactions", checkouts),
     Pattern("a transaction of 3,000 finds and inserts", long_transaction),
+    Pattern("`$merge` of 10,000 new rows, and of 10,000 changed rows", report),
+    Pattern("`$merge` on a unique field of 5,000 new rows, and of 5,000 by a pipeline", balances),
     Pattern("80 new collections with two indexes each, not sharded", tenants),
 ]
