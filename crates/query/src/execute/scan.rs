@@ -234,7 +234,7 @@ impl Scan {
             .map_err(|failure| failure.error)?;
         for &row in &self.selected {
             let document = documents.row(row as usize).into_owned().into_docbuf()?;
-            self.rows.add(cx, keys.get(row as usize), || document);
+            self.rows.add(cx, keys.get(row as usize), |_| document);
         }
         Ok(())
     }
