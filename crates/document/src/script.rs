@@ -40,8 +40,8 @@ pub trait ScriptHost: Debug + Send + Sync {
 pub struct Caller {
     /// The id of the user. Requests of other nodes have none, and use that of their session, which belongs to one user.
     pub principal: Option<[u8; 16]>,
-    /// The client's connection.
-    pub connection: u64,
+    /// The low bits of the client's connection, which only decide its share of the workers.
+    pub connection: u32,
     /// Identifies the operation. The default identifies none.
     pub operation: MemoryAccount,
 }

@@ -62,7 +62,7 @@ struct State {
     /// By the ticket that has started them.
     workers: BTreeMap<u64, Worker>,
     /// The connections of the waiting batches, by their tickets.
-    waiting: BTreeMap<u64, u64>,
+    waiting: BTreeMap<u64, u32>,
     tickets: u64,
     has_watchdog: bool,
 }
@@ -93,7 +93,7 @@ impl Worker {
 impl State {
     /// Whether no earlier batch could run in place of this one.
     fn is_next(&self, ticket: u64, share: usize, now: Instant) -> bool {
-        let busy = |connection: u64| {
+        let busy = |connection: u32| {
             self.workers
                 .values()
                 .filter(|worker| !worker.is_free(now) && worker.caller.connection == connection)

@@ -316,7 +316,7 @@ impl Cluster {
     pub fn scripts(&self, cx: &OperationContext) -> Scripts {
         let Some(host) = self.script_host.get() else { return Scripts::Disabled };
         let principal = cx.user.map(|user| user.0).or(cx.session.map(|session| session.0));
-        Scripts::Hosted(*host, Caller { principal, connection: cx.connection, operation: cx.account })
+        Scripts::Hosted(*host, Caller { principal, connection: cx.connection as u32, operation: cx.account })
     }
 
     /// The node's budget, for the reservations of an operation.

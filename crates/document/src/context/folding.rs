@@ -23,7 +23,7 @@ pub(crate) struct Folding {
     /// Whether there is a `failure`, so that most commands need no lock.
     has_failed: AtomicBool,
     /// The error of the first call that failed.
-    failure: Mutex<Option<Error>>,
+    failure: Mutex<Option<Box<Error>>>,
 }
 
 impl Default for Folding {
@@ -84,12 +84,12 @@ impl Folding {
             return Ok(());
         }
         let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
-        failure.map_or(Ok(()), Err)
+        failure.map_or(Ok(()), |error| Err(*error))
     }
 
     /// Keeps the error of a call, unless an earlier one failed.
     pub(crate) fn fail(&self, error: Error) {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| Box::new(error));
         self.has_failed.store(true, Ordering::Relaxed);
     }
 }
