@@ -31,6 +31,7 @@ FORMS = [
     "(@ instanceof NumberLong)", "(@ instanceof ObjectId)", "Array.sum([+@, +@])", "Array.avg([+@, 1])", "hex_md5(typeof @)", "@?.str",
     "Math.sign(bsonWoCompare({v: @}, {v: @}))", "Object.bsonsize({v: @})", "(d.x = @, d)", "(delete d.y, d)", "({...d, z: @})", "Object.keys(d)",
     "Object.entries(d)", "('x' in d)", "d.hasOwnProperty('y')", "d", "(d.x, d)", "(d.n += 1, d)", "(d.n /= 2, d)", "l.map(e => [e, @])", "l.reverse()",
+    "Array.from(tojson([@, d])).sort((x, y) => x > y)", "Array.from(tojson(@)).sort((x, y) => (x > 'a') > (y > 'a') ? 1 : -1)",
 ]  # fmt: skip
 BODIES = ["function () { PREFIX return @ }", "PREFIX return @;", "PREFIX @", "/* a; b */ function named() { PREFIX return @ };", "PREFIX\n@;\n"]
 FIELDS = "var a = this.a, b = this.b, d = this.d, l = this.l;"

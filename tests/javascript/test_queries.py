@@ -62,6 +62,9 @@ def evaluate(db, expression):
         ("return [a, a.test('A')]", bson.Regex("a", "i"), [bson.Regex("a", "i"), True]),
         ("return [ObjectId().str.length, UUID().len]", None, [24.0, 16.0]),
         ("return a[0] + new Date(0)", "😀", "\ufffdThu Jan 01 1970 00:00:00 GMT+0000 (UTC)"),
+        ("return a.sort((x, y) => x > y).join('')", list("qwertzuiopasdfghjkl"), "adefghijklopqrstuwz"),
+        ("return a.sort((x, y) => x % 2 > y % 2 ? 1 : -1).join('')", list("3125498721106"), "2482063159711"),
+        ("/(l+)o/.test(a); return RegExp.$1 + a.replace(/([eo])/g, () => RegExp.$1 + RegExp.lastMatch)", "hello", "llheelloo"),
         ("", 1, None),
     ],
 )
@@ -90,6 +93,15 @@ def test_reads(db, orders):
     assert orders.find_one({"_id": 10, **where}, {"v": function("return a + 1", "$_id")}) == {"_id": 10, "v": 11}
     assert orders.find(where).explain()["executionStats"]["nReturned"] == len(expected)
     assert orders.count_documents({"$expr": {"$lt": [function("return a", "$_id"), "$$n"]}}, let={"n": function("return 7")}) == 7
+
+
+def test_forms_of_a_condition(orders):
+    for source in ("obj._id == 5;;", "function f(n) { return n == 5 }; f(this._id)", "function f() { return this._id == 5 }; // it's five"):
+        assert orders.distinct("_id", {"$where": source}) == [5]
+    assert len(orders.distinct("_id", {"$or": [{"$where": "this.no.field"}, {"no": None}]})) == COUNT
+    for source in ("", " "):
+        with pytest.raises(OperationFailure, match="empty"):
+            orders.find_one({"$where": source})
 
 
 def test_a_function_equals_the_operator_in_every_place(orders):
@@ -132,7 +144,7 @@ def test_one_failing_document_fails_its_batch(orders, hint):
 def test_writes(db, orders):
     assert orders.update_many({"$where": "this._id < 9"}, [{"$set": {"w": function("return a + 1", "$_id")}}]).modified_count == 9
     assert values(orders.find({"w": {"$gt": 0}}), "w") == {n: n + 1 for n in range(9)}
-    orders.update_one({"_id": -1}, [{"$set": {"w": function("return {x: 1}")}}], upsert=True)
+    orders.update_one({"_id": -1, "$where": "false"}, [{"$set": {"w": function("return {x: 1}")}}], upsert=True)
     # The script would fail for the new document.
     assert orders.find_one_and_update({"_id": -1, "$where": "this.w.x"}, {"$unset": {"w": 1}}, {"w": 1}, return_document=True) == {"_id": -1}
     with db.client.start_session() as session:
@@ -169,6 +181,7 @@ def test_map_reduce(db, orders):
     assert len(run(inline, map="emit(this._id, 1)")["results"]) == COUNT
     large = run(inline, map="emit('k', {n: 1, pad: 'x'.repeat(1e5)})", reduce="function (k, v) { return {k, n: Array.sum(v.map(e => e.n))} }")
     assert large["results"] == [{"_id": "k", "value": {"k": "k", "n": COUNT}}]
+    assert run(inline, sort={"_id": 1}, limit=3, map="emit(0, this._id)", reduce="function (k, v) { return v.join() }")["results"][0]["value"] == "2,1,0"
     assert run(name)["result"] == name
     run({"reduce": name}, query={"kind": 1})
     assert run({"merge": name, "db": db.name}, query={"_id": 2})["result"] == {"db": db.name, "collection": name}

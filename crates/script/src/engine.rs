@@ -21,11 +21,12 @@ pub(crate) const STACK_BYTES: usize = 2 * 1024 * 1024;
 pub(crate) const TURN: Duration = Duration::from_millis(100);
 
 /// Each module imports only those before it. `js/bridge.js` follows.
-const MODULES: [(&str, &str); 5] = [
+const MODULES: [(&str, &str); 6] = [
     ("host", include_str!("js/host.js")),
     ("types", include_str!("js/types.js")),
     ("documents", include_str!("js/documents.js")),
     ("helpers", include_str!("js/helpers.js")),
+    ("legacy", include_str!("js/legacy.js")),
     ("roles", include_str!("js/roles.js")),
 ];
 

@@ -48,6 +48,9 @@ impl Expression {
             }
             _ => Error::bad_value("$where got bad type"),
         })?;
+        if source.is_empty() {
+            return Err(Error::bad_value("code for $where cannot be empty"));
+        }
         variables.hold(source.len())?;
         let root = Expression::of(ExpressionNode::Array(vec![Expression::of(ExpressionNode::Root)]));
         let arguments =
@@ -61,6 +64,12 @@ impl Expression {
         let refusal = |code: i32, kind: &str| Error::new(Code(code), format!("{what} must be {kind}"));
         let constant = self.as_constant().ok_or_else(|| refusal(not_constant, "a constant expression"))?;
         source_of(&Value::from(constant)).ok_or_else(|| refusal(not_code, "a string or code"))
+    }
+
+    /// Whether it is the condition of a `$where`.
+    pub(crate) fn is_where(&self) -> bool {
+        let ExpressionNode::Call { operator, arguments } = &self.node else { return false };
+        operator.name == NAME && parts(arguments).0.get("role").and_then(Bson::as_str) == Some("where")
     }
 
     /// Whether it has a `$function`, or is a `$where`.

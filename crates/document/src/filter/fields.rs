@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bson::Bson;
 
 use super::{Filter, Node, Predicate};
+use crate::expression::Expression;
 use crate::path::{Need, NeededPaths, Part};
 
 impl Filter {
@@ -79,9 +80,19 @@ impl NeededPaths {
 }
 
 pub(super) fn has_expression(node: &Node) -> bool {
+    any_expression(node, |_| true)
+}
+
+pub(super) fn has_script(node: &Node) -> bool {
+    any_expression(node, Expression::has_script)
+}
+
+pub(super) fn any_expression(node: &Node, test: fn(&Expression) -> bool) -> bool {
     match node {
-        Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => nodes.iter().any(has_expression),
-        other => matches!(other, Node::Expr(_)),
+        Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => {
+            nodes.iter().any(|node| any_expression(node, test))
+        }
+        other => matches!(other, Node::Expr(expression) if test(expression)),
     }
 }
 

@@ -11,6 +11,12 @@ pub(super) fn sort(nodes: &mut [Node]) {
     nodes.sort_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| path(a).cmp(&path(b))));
 }
 
+/// Moves the branches with scripts to the end, so that the others can spare them a document.
+pub(super) fn scripts_last(mut branches: Vec<Node>) -> Vec<Node> {
+    branches.sort_by_key(super::fields::has_script);
+    branches
+}
+
 fn path(node: &Node) -> Option<&Path> {
     match node {
         Node::Field { path, .. } => Some(path),

@@ -164,9 +164,15 @@ fn top_level(name: &str, operand: &Value<'_>, level: Level, vars: &Variables) ->
             let is_single = operand.as_array().is_some_and(|entries| entries.len() == 1);
             let inner = if is_single { level } else { level.inside(Level::Alternative) };
             let mut nodes = branches(name, operand, inner, vars)?;
-            if nodes.len() == 1 { nodes.pop().expect("there is one") } else { Node::Or(nodes) }
+            if nodes.len() == 1 {
+                nodes.pop().expect("there is one")
+            } else {
+                Node::Or(order::scripts_last(nodes))
+            }
         }
-        "$nor" => Node::Nor(branches(name, operand, level.inside(Level::Negated), vars)?),
+        "$nor" => {
+            Node::Nor(order::scripts_last(branches(name, operand, level.inside(Level::Negated), vars)?))
+        }
         "$expr" | "$sampleRate" | "$text" | "$where" if level == Level::Element => {
             return Err(Error::bad_value(format!("{name} can only be applied to the top-level document")));
         }

@@ -66,17 +66,15 @@ impl Filter {
 
     /// Whether the filter runs JavaScript.
     pub fn has_script(&self) -> bool {
-        fn of_node(node: &Node) -> bool {
-            match node {
-                Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => nodes.iter().any(of_node),
-                Node::Expr(expression) => expression.has_script(),
-                _ => false,
-            }
-        }
-        of_node(&self.root)
+        super::fields::has_script(&self.root)
     }
 
-    /// Whether the filter has an `$expr`.
+    /// Whether an upsert may have the filter: with `$where`, but without `$expr`.
+    pub fn allows_upsert(&self) -> bool {
+        !super::fields::any_expression(&self.root, |expression| !expression.is_where())
+    }
+
+    /// Whether the filter has an `$expr` or a `$where`.
     pub fn has_expression(&self) -> bool {
         super::fields::has_expression(&self.root)
     }

@@ -1,6 +1,7 @@
 // Compiles a program of `document::script` to a function that takes the array of one call.
 
 import { bridge, fail } from "./host.js";
+import { keepLastMatch } from "./legacy.js";
 
 /** The kinds of entries in `document::pipeline::accumulator::scripted`. The remaining kind is a state. */
 const START = 0;
@@ -17,12 +18,15 @@ function tryCompile(body) {
 
 /** The source is a function, or the body of one. A body returns its last statement, if that is an expression. */
 export function compile(source) {
-  if (/^(\s|\/\/.*\n|\/\*[^]*?\*\/)*(async\s+)?function\b/.test(source)) {
+  if (!source.trim()) fail(139, "the source is empty");
+  const text = source.replace(/;[;\s]*(\/\/[^"'`\n]*\s*|\/\*[^"'`*]*\*\/\s*)*$/, "");
+  // A body may begin with a function too, but that has a name, and further statements follow it.
+  const isBody = () => tryCompile(source) && !tryCompile(`(${text.replace(/};\s*\/[/*].*\s*$/, "}")}\n)`);
+  if (/^(\s|\/\/.*\n|\/\*[^]*?\*\/)*(async\s+)?function\b/.test(source) && !isBody()) {
     const compiled = new Function(`const $compiled = ${source}\nreturn $compiled`)();
     return typeof compiled === "function" ? compiled : fail(139, "the source is not a function");
   }
   const whole = new Function(source);
-  const text = source.replace(/;\s*(\/\/[^"'`\n]*\s*|\/\*[^"'`*]*\*\/\s*)*$/, "");
   // The engine shows no syntax tree, so this tries each place where a statement can begin.
   for (const { index } of text.matchAll(/^|(?<=;)|(?<=[}\n])(?=\s*[\w$"'!])/g)) {
     const [before, last] = [text.slice(0, index), text.slice(index)];
@@ -65,7 +69,8 @@ const roles = {
     for (let index = 1; index < items.length; index += 2) {
       if (items[index] !== START) values.push(items[index + 1]);
     }
-    return reduce.call({}, items[2], values);
+    // MongoDB passes the last value first.
+    return reduce.call({}, items[2], values.reverse());
   },
 
   accumulator: (init, accumulate, merge, finalize) => (items) => {
@@ -80,7 +85,11 @@ const roles = {
   },
 };
 
+const readsLastMatch = (code) => /RegExp\s*[.[]/.test(code);
+
 export function prepare({ role, sources, scope }) {
   Object.assign(globalThis, scope);
-  return roles[role](...sources.map(compile));
+  const functions = sources.map(compile);
+  if ([...sources, ...Object.values(scope ?? {}).filter((value) => typeof value === "function")].some(readsLastMatch)) keepLastMatch();
+  return roles[role](...functions);
 }

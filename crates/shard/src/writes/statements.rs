@@ -259,7 +259,7 @@ impl Writer {
                 (Candidates::default(), Some(Box::new(target.parse_with(Arc::clone(&filter), context)?)))
             }
         };
-        let upserts_by_expression = statement.may_insert() && filter.has_expression();
+        let upserts_by_expression = statement.may_insert() && !filter.allows_upsert();
         let filter = if search.is_some() || context.found.is_some() { filter.for_recheck() } else { filter };
         let multi = statement.is_multi();
         let op = match statement {
