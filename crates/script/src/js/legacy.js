@@ -6,6 +6,7 @@ import { define } from "./host.js";
 const MERGED_MIN = 10;
 const { sort } = Array.prototype;
 const { isArray } = Array;
+const { exec, [Symbol.replace]: replace } = RegExp.prototype;
 
 /** It only asks whether an earlier value is greater, so `(a, b) => a > b` sorts, and `a > b ? 1 : -1` is stable. */
 function mergeSort(values, start, end, compare) {
@@ -27,9 +28,20 @@ function mergeSort(values, start, end, compare) {
   return values;
 }
 
+const DIFFERENCE = /^[\w\s]*\([^()]*\)[\s=>{]*(return\s+)?[\w.]+\s*-\s*[\w.]+[\s;}]*$/;
+let lastSource;
+let wasDifference;
+
+/** Whether a comparison is like `(a, b) => a.n - b.n`. That follows the standard, so the engine's faster sort has the same result. */
+function isDifference(compare) {
+  const source = compare.toString();
+  if (source !== lastSource) [lastSource, wasDifference] = [source, exec.call(DIFFERENCE, source) !== null];
+  return wasDifference;
+}
+
 define(Array.prototype, {
   sort(compare) {
-    if (typeof compare !== "function" || !isArray(this) || this.includes(undefined)) return sort.call(this, compare);
+    if (typeof compare !== "function" || isDifference(compare) || !isArray(this) || this.includes(undefined)) return sort.call(this, compare);
     // A comparison may read the array, or throw.
     const sorted = mergeSort(this.slice(), 0, this.length, compare);
     for (let index = 0; index < sorted.length; index++) this[index] = sorted[index];
@@ -40,7 +52,6 @@ define(Array.prototype, {
 /** Adds `RegExp.$1` to `$9` and `lastMatch`. That slows all matches down, so it is only for scripts that name them. */
 export function keepLastMatch() {
   if ("$1" in RegExp) return;
-  const { exec, [Symbol.replace]: replace } = RegExp.prototype;
   let groups = [];
   // The engine finds all matches before it replaces the first.
   const inTurn = (replacer) => (...found) => {
