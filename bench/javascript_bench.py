@@ -21,11 +21,16 @@ def function(body: str, *arguments: str) -> dict[str, Any]:
     return total({"$sum": {"$function": {"body": body, "args": arguments, "lang": "js"}}})
 
 
+PRODUCT = {"$function": {"body": "function (a, b) { return a * b }", "args": ["$paid", "$due"], "lang": "js"}}
 COMMANDS: dict[str, dict[str, Any]] = {
     "`$where`": {"count": "orders", "query": {"$where": "this.paid > this.due"}},
     "`$where` behind an index": {"count": "orders", "query": {"kind": {"$gte": 0}, "$where": "this.paid > this.due"}, "hint": "kind_1"},
-    "`$function` of two numbers": function("function (a, b) { return a * b }", "$paid", "$due"),
+    "`$function` of two numbers": total({"$sum": PRODUCT}),
+    "the same in a filter behind an index": {"count": "orders", "query": {"kind": {"$gte": 0}, "$expr": PRODUCT}, "hint": "kind_1"},
+    "the same in the projection of a `find`": {"find": "orders", "projection": {"_id": 0, "v": PRODUCT}, "batchSize": 1_000_000},
+    "the same in `$replaceWith`": {"aggregate": "orders", "pipeline": [{"$replaceWith": {"v": PRODUCT}}, {"$sortByCount": "$v"}], "cursor": {}},
     "`$function` that sorts an array": function("function (a) { return a.sort((x, y) => y - x)[0] }", "$sizes"),
+    "the same with `x < y ? 1 : -1` as the comparison": function("function (a) { return a.sort((x, y) => x < y ? 1 : -1)[0] }", "$sizes"),
     "`$accumulator`": total({"$accumulator": {**SUM, "accumulateArgs": ["$paid"], "lang": "js"}}),
     "`mapReduce`": {"mapReduce": "orders", "map": "emit(this.kind, this.paid)", "reduce": "function (k, v) { return Array.sum(v) }", "out": {"inline": 1}},
 }

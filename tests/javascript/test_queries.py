@@ -112,6 +112,8 @@ def test_a_function_equals_the_operator_in_every_place(orders):
         yield [{"$group": {"_id": "$_id", "n": {"$sum": "$kind"}}}, {"$set": {"v": double("$n")}}]
         yield [{"$set": {"v": {"$let": {"vars": {"n": double("$kind")}, "in": {"a": [{"$toInt": double("$$n")}], "b": "$$ROOT"}}}}}]
         yield [{"$set": {"v": {"$reduce": {"input": "$items", "initialValue": "$_id", "in": double("$$value")}}}}]
+        yield [{"$set": {"v.a": double("$_id")}}, {"$set": {"items.b": double("$v.a")}}, {"$set": {"v": ["$$ROOT", double("$kind")]}}]
+        yield [{"$replaceWith": {"$mergeObjects": ["$$ROOT", {"v": double("$_id")}]}}]
         inner = [{"$match": {"$expr": {"$eq": ["$_id", double("$$n")]}}}]
         yield [{"$match": {"_id": {"$lt": 2}}}, {"$lookup": {"from": orders.name, "let": {"n": "$_id"}, "pipeline": inner, "as": "v"}}]
 

@@ -41,7 +41,7 @@ pub use self::stored::{ColumnId, Dictionary, StoredBlock, StoredColumn, Tags, ra
 use self::unwound::Unwound;
 pub(crate) use self::unwound::{ArrayPlace, UnwoundBuilder};
 use crate::path::Path;
-use crate::value::DocBuf;
+use crate::value::{DocBuf, Value};
 
 /// Fewer rows are not worth the allocations of columns.
 pub(crate) const COLUMN_ROWS_MIN: usize = 4;
@@ -141,6 +141,24 @@ impl Batch {
     pub(crate) fn take_as(&mut self, documents: Column<'static>) -> Option<Batch> {
         (documents.has_only(Types::DOCUMENTS) && documents.is_writable())
             .then(|| Batch { origins: std::mem::take(self).origins, ..Batch::of_column(documents) })
+    }
+
+    /// Copies the rows to a column, so that a script gets them together. No change if they are few or large, or have metadata.
+    pub(crate) fn make_columnar(&mut self) {
+        if self.is_columnar() || self.len() < COLUMN_ROWS_MIN || self.bytes > 2 * Batch::BYTES_MAX {
+            return;
+        }
+        let mut documents = ColumnBuilder::default();
+        for number in 0..self.len() {
+            let row = self.row(number);
+            if row.metadata().is_some() || documents.is_full() {
+                return;
+            }
+            documents.push(Cell::Value(Value::Document(row.as_doc())));
+        }
+        if let Some(columnar) = self.take_as(documents.finish()) {
+            *self = columnar;
+        }
     }
 
     /// Takes out the first rows of a columnar batch, as one batch of documents. Of another batch, it takes all rows.

@@ -216,6 +216,13 @@ impl Projection {
         Ok(result)
     }
 
+    /// Whether it has a script that only gets the rows of this batch together if they are in a column.
+    pub(crate) fn needs_column(&self, batch: &Batch) -> bool {
+        batch.len() >= COLUMN_ROWS_MIN
+            && self.is_scripted_stage()
+            && !(self.writes_bytes && matches!(batch.row(0).as_doc(), DocRef::Raw(_)))
+    }
+
     /// The computed fields of the rows of a batch, for [`Projection::apply_to_row`].
     pub(crate) fn evaluate<'a>(&'a self, batch: &'a Batch, cx: &EvalContext) -> Result<Vec<Column<'a>>> {
         if !(self.writes_bytes && self.root.computes) || batch.len() < COLUMN_ROWS_MIN {

@@ -43,6 +43,9 @@ impl ProjectStep {
 impl Step for ProjectStep {
     fn push(&mut self, batch: Batch, _: &EvalContext) -> Result<()> {
         self.input = batch;
+        if self.projection.needs_column(&self.input) {
+            self.input.make_columnar();
+        }
         Ok(())
     }
 

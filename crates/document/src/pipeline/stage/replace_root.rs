@@ -72,6 +72,10 @@ impl ReplaceRootStep {
 }
 
 impl RowStep for ReplaceRootStep {
+    fn needs_column(&self) -> bool {
+        self.root.expression.has_script()
+    }
+
     fn map_columns(&self, rows: &Column<'static>, cx: &EvalContext) -> Result<Option<Column<'static>>> {
         Ok(Expression::columns_of(&[&self.root.expression], rows, cx)?.pop())
     }

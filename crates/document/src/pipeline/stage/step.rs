@@ -31,6 +31,11 @@ pub trait Step: Send {
 
 /// A running stage that takes one row at a time. [`RowByRow`] makes a step of it.
 pub(super) trait RowStep: Send {
+    /// Whether `map_columns` is worth a copy of the rows.
+    fn needs_column(&self) -> bool {
+        false
+    }
+
     /// The results of all rows of a columnar batch, if each has one, and columns can compute them.
     fn map_columns(&self, _rows: &Column<'static>, _cx: &EvalContext) -> Result<Option<Column<'static>>> {
         Ok(None)
@@ -155,6 +160,9 @@ impl RowByRow {
 
 impl Step for RowByRow {
     fn push(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
+        if self.step.needs_column() {
+            batch.make_columnar();
+        }
         let results = batch.as_column().map_or(Ok(None), |rows| self.step.map_columns(rows, cx))?;
         self.mapped = results.and_then(|results| batch.take_as(results));
         self.origins = batch.origins().collect::<Vec<_>>().into_iter();
