@@ -190,6 +190,12 @@ def test_map_reduce(db, orders):
     assert values(db[name].find(), "value") == {0: 80, 1: 160, 2: 2}
 
 
+def test_stages_refuse_where(db):
+    for stage in ({"$match": {"$where": "true"}}, {"$geoNear": {"near": [0, 0], "distanceField": "d", "query": {"$where": "true"}}}):
+        with pytest.raises(OperationFailure, match="not allowed in this context"):
+            db.c.aggregate([stage])
+
+
 def test_stored_conditions_and_streams_refuse_scripts(db):
     for condition in ({"$where": "true"}, {"$expr": function("return true")}):
         for command in (

@@ -105,7 +105,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<AggregateCommand> {
     check_unique_options(call)?;
     let pipeline = call.values("pipeline");
     check_stages(&pipeline)?;
-    if pipeline.iter().filter_map(|stage| stage.as_document()?.get("$match")).any(has_where) {
+    if pipeline.iter().filter_map(filter_of).any(has_where) {
         return Err(Error::bad_value("$where is not allowed in this context. Use $expr with $function"));
     }
     check_read_concern(call, &pipeline)?;
@@ -173,6 +173,12 @@ fn check_stages(pipeline: &[Bson]) -> Result<()> {
         return Ok(());
     }
     Err(Error::type_mismatch("Each element of the 'pipeline' array must be an object"))
+}
+
+/// The filter of a `$match` or a `$geoNear`.
+fn filter_of(stage: &Bson) -> Option<&Bson> {
+    let stage = stage.as_document()?;
+    stage.get("$match").or_else(|| stage.get("$geoNear")?.as_document()?.get("query"))
 }
 
 /// Whether a filter has `$where`. The stage `$match` itself accepts it, because `mapReduce` and the reads of views run as pipelines.
