@@ -144,7 +144,7 @@ impl Projection {
     }
 
     /// The top-level fields within which fields are computed.
-    pub(crate) fn computed_below(&self) -> impl Iterator<Item = &str> {
+    pub fn computed_below(&self) -> impl Iterator<Item = &str> {
         let computes = |(_, action): &&(String, FieldAction)| matches!(action, FieldAction::Fields(inner) if inner.computes);
         self.root.entries.iter().filter(computes).map(|(name, _)| name.as_str())
     }

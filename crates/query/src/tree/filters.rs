@@ -1,7 +1,7 @@
 //! The rule that moves filters towards the reads, where an index can serve them: that of the pipeline, and those of its `$unionWith`
 //! and `$lookup` stages.
 //!
-//! Always holds: a condition with an expression moves only with the rest of its `$match`, because the other conditions may keep rows
+//! Always holds: an expression that may fail moves only with the rest of its `$match`, because the other conditions may keep rows
 //! from it for which it would fail. If the earlier form of a condition may let further rows pass, the `$match` stays too.
 
 use std::borrow::Cow;

@@ -1,14 +1,14 @@
 //! Translates a filter on the results of a stage into one on its input, for `filters`.
 //!
-//! Always holds: the translation keeps every row that contributes to a matching result. Only conditions on paths and their logical
-//! combinations are translated, because these cannot fail.
+//! Always holds: the translation keeps every row that contributes to a matching result. Only conditions on paths, comparisons of a path
+//! with a literal in `$expr`, and their logical combinations are translated, because these cannot fail.
 
 use std::collections::BTreeSet;
 
-use bson::{Bson, Document, doc};
+use bson::{Binary, Bson, Document, doc};
 use document::expression::Expression;
 use document::filter::is_operator_document;
-use document::path::Path;
+use document::path::{Path, parse_field_path};
 use document::pipeline::{Group, RouterStage, Stage};
 use document::{Collation, DocRef, Value, Variables};
 
@@ -26,6 +26,33 @@ struct Leaf<'d> {
     value: &'d Bson,
     /// Whether it is inside a `$nor`.
     is_negated: bool,
+    /// Whether it is a [`Comparison`], whose operand is `value`.
+    is_expression: bool,
+}
+
+/// `{$expr: {$gt: ["$path", {$literal: operand}]}}`, or the same with another operator of order.
+struct Comparison<'d> {
+    operator: &'d str,
+    path: &'d str,
+    operand: &'d Bson,
+}
+
+impl<'d> Comparison<'d> {
+    /// Reads the argument of a valid `$expr`.
+    fn of(expression: &'d Bson) -> Option<Comparison<'d>> {
+        let (operator, operands) = expression.as_document()?.iter().next()?;
+        let [Bson::String(field), Bson::Document(literal)] = operands.as_array()?.as_slice() else {
+            return None;
+        };
+        let path = field.strip_prefix('$').filter(|path| !path.starts_with('$'))?;
+        let comparison = Comparison { operator, path, operand: literal.get("$literal")? };
+        matches!(comparison.operator, "$gt" | "$gte" | "$lt" | "$lte").then_some(comparison)
+    }
+
+    fn filter(&self) -> Document {
+        let Comparison { operator, path, operand } = *self;
+        doc! { "$expr": { operator: [format!("${path}"), { "$literal": operand.clone() }] } }
+    }
 }
 
 /// The top-level fields of a filter. `None` if it has more than conditions on paths.
@@ -39,6 +66,7 @@ pub(super) fn fields(filter: &Document) -> Option<BTreeSet<String>> {
                 }
             }
             "$comment" | "$alwaysTrue" | "$alwaysFalse" => {}
+            "$expr" => found.extend([split(Comparison::of(value)?.path).0.to_owned()]),
             _ if name.starts_with('$') => return None,
             _ => found.extend(name.split('.').next().map(str::to_owned)),
         }
@@ -65,6 +93,16 @@ fn of_expression(expression: &Expression) -> Option<Document> {
         if let Some(operands) = expression.operands_of(name) {
             return combined(name, operands.iter().flatten().map(of_expression));
         }
+    }
+    if let Some(range) = expression.ranges().pop() {
+        let operator = match (range.is_above, range.is_inclusive) {
+            (true, false) => "$gt",
+            (true, true) => "$gte",
+            (false, false) => "$lt",
+            (false, true) => "$lte",
+        };
+        let path = range.path.to_string();
+        return Some(Comparison { operator, path: &path, operand: range.value }.filter());
     }
     let equality = expression.equalities().pop()?;
     let (path, values) = (equality.path.to_string(), Vec::from_iter(equality.values.into_iter().cloned()));
@@ -94,8 +132,36 @@ pub(super) fn before(stage: &Stage, filter: &Document, collation: &Collation) ->
             _ => passes(stage, leaf).then(|| leaf.path.to_owned()),
         }
     };
-    let earlier = renamed(filter, false, &mut rename)?;
+    let Some(earlier) = renamed(filter, false, &mut rename) else { return unless_in_arrays(stage, filter) };
     Some(Earlier { is_exact: earlier.is_exact && is_renamed, ..earlier })
+}
+
+/// A projection changes the result of a condition on a path that it keeps only if there is an array on that path. So the filter holds
+/// before it, or one of the paths gives an array. An index without arrays has bounds for both.
+fn unless_in_arrays(stage: &Stage, filter: &Document) -> Option<Earlier> {
+    let (Stage::Project(projection) | Stage::AddFields(projection)) = stage else { return None };
+    let mut changed = BTreeSet::new();
+    let kept = renamed(filter, false, &mut |leaf| {
+        if !passes(stage, leaf) {
+            parse_field_path(leaf.path)
+                .ok()
+                .filter(|path| !has_position(path) && projection.keeps_path(path))?;
+            changed.insert(leaf.path.to_owned());
+        }
+        Some(leaf.path.to_owned())
+    })?;
+    // In the order of all types, arrays lie between these.
+    let ends = [
+        ("$gt", Bson::Document(Document::new())),
+        ("$lt", Bson::Binary(Binary { subtype: 0.into(), bytes: Vec::new() })),
+    ];
+    let mut branches = vec![kept.filter];
+    for path in &changed {
+        let both: Vec<Document> =
+            ends.iter().map(|(operator, operand)| Comparison { operator, path, operand }.filter()).collect();
+        branches.push(doc! { "$and": both });
+    }
+    Some(Earlier { filter: doc! { "$or": branches }, is_exact: false })
 }
 
 /// What a filter requires of the document at a path.
@@ -111,6 +177,7 @@ fn renamed(
     rename: &mut dyn FnMut(Leaf<'_>) -> Option<String>,
 ) -> Option<Earlier> {
     let (mut all, mut is_exact) = (Vec::new(), true);
+    let is_valid = |path: &String| !path.starts_with('$') && Path::parse_bounded(path).is_ok();
     for (name, value) in filter {
         all.push(match name.as_str() {
             "$and" | "$or" | "$nor" => {
@@ -122,9 +189,14 @@ fn renamed(
                 }
                 combined(name, branches.into_iter())
             }
+            "$expr" => Comparison::of(value).and_then(|Comparison { operator, path, operand }| {
+                let path = rename(Leaf { path, value: operand, is_negated, is_expression: true })
+                    .filter(is_valid)?;
+                Some(Comparison { operator, path: &path, operand }.filter())
+            }),
             _ if name.starts_with('$') => None,
-            _ => rename(Leaf { path: name, value, is_negated })
-                .filter(|path| !path.starts_with('$') && Path::parse_bounded(path).is_ok())
+            _ => rename(Leaf { path: name, value, is_negated, is_expression: false })
+                .filter(is_valid)
                 .map(|path| doc! { path: value.clone() }),
         });
     }
@@ -134,7 +206,7 @@ fn renamed(
         return None;
     }
     // Two fields may be copies of the same one.
-    let merged: Document = all.iter().flatten().cloned().flatten().collect();
+    let merged: Document = all.iter().flatten().flat_map(Document::clone).collect();
     let has_all =
         !merged.is_empty() && merged.len() == all.iter().flatten().map(Document::len).sum::<usize>();
     Some(Earlier { filter: if has_all { merged } else { combined("$and", all.into_iter())? }, is_exact })
@@ -158,7 +230,11 @@ fn passes(stage: &Stage, leaf: Leaf<'_>) -> bool {
     let survives = |set: &Path| set.first() != path.first() || (is_apart(set) && leaf.needs_scalar());
     match stage {
         Stage::Project(projection) | Stage::AddFields(projection) => {
-            !has_position(&path) && projection.keeps_path(&path) && ignores_absence(leaf.value)
+            // A computed field turns the scalars of an array into documents, which lack the path.
+            let adds_documents = projection.computed_below().any(|field| field == path.first());
+            !has_position(&path)
+                && projection.keeps_path(&path)
+                && (!adds_documents || leaf.is_expression || ignores_absence(leaf.value))
         }
         Stage::Unwind(unwind) => survives(&unwind.path) && unwind.index_field.iter().all(survives),
         Stage::Router(RouterStage::Lookup(lookup)) => survives(&lookup.as_field),
@@ -185,7 +261,7 @@ fn matches_absent(operand: &Bson) -> bool {
 
 /// The path of the input that has the part `rest` of a group's key.
 fn before_group(group: &Group, rest: &str, leaf: Leaf<'_>, collation: &Collation) -> Option<String> {
-    if group.buckets.is_some() || !treats_equals_alike(leaf.value, collation) {
+    if group.buckets.is_some() || leaf.is_expression || !treats_equals_alike(leaf.value, collation) {
         return None;
     }
     let (source, rest) = match group.id.as_object() {
@@ -233,6 +309,7 @@ impl Leaf<'_> {
             _ => false,
         };
         !self.is_negated
+            && !self.is_expression
             && operators(self.value).map_or(is_scalar(self.value), |all| all.iter().all(is_positive))
     }
 }

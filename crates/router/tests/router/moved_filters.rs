@@ -39,7 +39,9 @@ fn filter(dice: &Dice, paths: &[&str]) -> Document {
         8 => {
             doc! { path: dice.pick(&[doc! { "$type": "int" }, doc! { "$type": "null" }, doc! { "$regex": "^a" }]) }
         }
-        9 => doc! { "$expr": { dice.pick(&["$eq", "$lte"]): [format!("${path}"), { "$literal": operand }] } },
+        9 => {
+            doc! { "$expr": { dice.pick(&["$eq", "$lte", "$gt"]): [format!("${path}"), { "$literal": operand }] } }
+        }
         _ => doc! { dice.pick(&["$and", "$or", "$nor"]): [filter(dice, paths), filter(dice, paths)] },
     }
 }
