@@ -9,7 +9,7 @@ use document::Collation;
 use document::expression::FieldRange;
 use document::filter::{Filter, Node, Predicate, TextQuery};
 
-use crate::bounds::Bounds;
+use crate::bounds::{Bounds, is_plain};
 
 /// The most conditions that a branch takes over from around its `$or`.
 const INHERITED_MAX: usize = 64;
@@ -25,6 +25,11 @@ pub struct Choice {
     pub preferred: Option<u16>,
 }
 
+impl Choice {
+    /// In place of a preferred condition: fields with arrays get no bounds.
+    pub const WHOLE_ARRAYS: u16 = u16::MAX - 1;
+}
+
 /// A predicate that every matching document satisfies.
 #[derive(Clone, Debug)]
 pub struct Condition<'f> {
@@ -34,6 +39,17 @@ pub struct Condition<'f> {
     pub predicate: &'f Predicate,
     /// The conditions that are about the same element.
     pub group: Group,
+}
+
+impl Condition<'_> {
+    /// Whether both are the same equality.
+    pub fn repeats(&self, other: &Condition<'_>) -> bool {
+        matches!(self.predicate, Predicate::Eq(value) if other.is_equality(&self.path, value))
+    }
+
+    fn is_equality(&self, path: &str, value: &Bson) -> bool {
+        self.path == path && is_plain(value) && matches!(self.predicate, Predicate::Eq(own) if own == value)
+    }
 }
 
 /// A group of conditions about the same array element.
@@ -153,6 +169,27 @@ impl<'f> Conditions<'f> {
     /// The condition that wins where bounds cannot be combined.
     pub fn preferred(&self) -> Option<&Condition<'f>> {
         self.all.get(usize::from(self.choice.as_ref()?.preferred?))
+    }
+
+    /// Whether one of the first conditions is the negation of another. Never without a [`Choice`]: each branch then needs a scan.
+    pub fn are_contradictory(&self) -> bool {
+        let first = || self.all.iter().take(INHERITED_MAX).filter(|condition| condition.group == Group::TOP);
+        let is_required = |path: &str, value: &Bson| first().any(|other| other.is_equality(path, value));
+        self.choice.is_some()
+            && first().any(|Condition { path, predicate, .. }| match predicate {
+                Predicate::Ne(value) => is_required(path, value),
+                Predicate::Not(inner) => {
+                    matches!(&inner[..], [Predicate::Eq(value)] if is_required(path, value))
+                }
+                Predicate::Exists(false) => first()
+                    .any(|other| other.path == *path && matches!(other.predicate, Predicate::Exists(true))),
+                _ => false,
+            })
+    }
+
+    /// See [`Choice::WHOLE_ARRAYS`].
+    pub fn leaves_arrays_whole(&self) -> bool {
+        self.choice.as_ref().is_some_and(|choice| choice.preferred == Some(Choice::WHOLE_ARRAYS))
     }
 
     /// Whether a condition or a comparison is on this path.

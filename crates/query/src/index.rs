@@ -42,8 +42,8 @@ const CUT_ID_BYTES: usize = 256;
 pub struct IndexKeys {
     /// The encoded fields of each key, sorted, without duplicates.
     pub keys: SmallVec<[Vec<u8>; 1]>,
-    /// Where the document has arrays: the position of the field in the key, and the component of its path. Sorted. For a
-    /// wildcard, the component is always 0.
+    /// Where the document has arrays: the position of the field in the key, and the component of its path. Sorted. A
+    /// wildcard has marks in place of components.
     pub arrays: SmallVec<[(u16, u16); 2]>,
     /// The number of keys, including duplicates.
     pub generated: usize,

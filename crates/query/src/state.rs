@@ -8,12 +8,13 @@ mod stored;
 
 use std::sync::Arc;
 
+use base::versions::{ClusterVersion, Feature};
 use base::{CollectionId, Epoch, IndexId, ReshardId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use catalog::{CollectionOptions, IndexSpec, IndexState, LogSwitch};
 use document::collation::SORT_KEYS;
 use document::{DocRef, HashRange, ShardKey};
-use indexing::ARRAYS_ANYWHERE;
+use indexing::{ARRAYS_ANYWHERE, DOTTED_NAME};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -216,13 +217,16 @@ pub struct ShardIndex {
     /// Whether a document has had a key that was too long, and was cut (`index`). The entries then no longer tell the values.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_cut_keys: bool,
+    /// Whether a wildcard has recorded [`DOTTED_NAME`] from its first entry on. Earlier releases do not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub marks_names: bool,
 }
 
 impl ShardIndex {
     /// An index without documents that have an array.
     pub fn new(spec: IndexSpec, state: IndexState) -> ShardIndex {
         let multikey = vec![Vec::new(); spec.key.len()];
-        ShardIndex { spec, state, multikey, sort_keys: 0, has_cut_keys: false }
+        ShardIndex { spec, state, multikey, sort_keys: 0, has_cut_keys: false, marks_names: false }
     }
 
     /// Whether this program computes the same sort keys as the one that has written the entries. Otherwise, it can neither
@@ -233,7 +237,9 @@ impl ShardIndex {
 
     /// Whether a plan that uses it fits this index of another shard too.
     pub(crate) fn is_read_like(&self, other: &ShardIndex) -> bool {
-        let facts = |index: &ShardIndex| (index.spec.id, index.state, index.sort_keys, index.has_cut_keys);
+        let facts = |index: &ShardIndex| {
+            (index.spec.id, index.state, index.sort_keys, index.has_cut_keys, index.marks_names)
+        };
         facts(self) == facts(other) && self.multikey == other.multikey
     }
 
@@ -245,6 +251,7 @@ impl ShardIndex {
             components.dedup();
         }
         self.has_cut_keys |= other.has_cut_keys;
+        self.marks_names &= other.marks_names;
     }
 
     /// Whether writes maintain its entries.
@@ -256,9 +263,23 @@ impl ShardIndex {
     pub(crate) fn knows_array(&self, field: u16, component: u16) -> bool {
         let field = usize::from(field);
         let has_marks = || self.spec.key.get(field).is_some_and(|(_, kind)| kind.properties().has_many_paths);
+        let is_implied =
+            |met: &[u16]| met.contains(&ARRAYS_ANYWHERE) || (component == DOTTED_NAME && !self.marks_names);
         self.multikey
             .get(field)
-            .is_some_and(|met| met.contains(&component) || (met.contains(&ARRAYS_ANYWHERE) && has_marks()))
+            .is_some_and(|met| met.contains(&component) || (is_implied(met) && has_marks()))
+    }
+
+    /// Sets [`ShardIndex::marks_names`] of a new index.
+    pub(crate) fn begin_marks(&mut self, version: ClusterVersion) {
+        self.marks_names = version.has(Feature::ChosenBounds)
+            && self.spec.properties().any(|properties| properties.has_many_paths);
+    }
+
+    /// Whether a wildcard may have entries of fields with a dot in their names.
+    pub(crate) fn may_have_dotted_names(&self) -> bool {
+        !self.marks_names
+            || self.multikey.iter().flatten().any(|mark| [ARRAYS_ANYWHERE, DOTTED_NAME].contains(mark))
     }
 
     /// Whether a document may have several entries.

@@ -182,6 +182,7 @@ impl TargetBuilder {
         state.adopt_sort_keys();
         for (index, marks) in Arc::make_mut(&mut state.indexes).iter_mut().zip(&self.entries.indexes) {
             index.has_cut_keys = marks.has_cut_keys;
+            index.begin_marks(self.version);
             // The arrays are sorted, as the components must be.
             for &(field, component) in &marks.arrays {
                 index.multikey[usize::from(field)].push(component);

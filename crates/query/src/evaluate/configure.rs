@@ -24,6 +24,7 @@ use crate::state::{Layout, ShardIndex, ShardState};
 
 pub(super) fn change(
     state: &ShardState,
+    cx: &WriteContext,
     count: Count,
     reader: &dyn Reader,
     change: &ConfigChange,
@@ -31,6 +32,12 @@ pub(super) fn change(
     let (mut new, mut batch) = (state.clone(), KvBatch::default());
     if let Err(error) = apply(&mut new, count, change) {
         return Ok(Evaluation::refused(error));
+    }
+    if let ConfigChange::AddIndex(spec) | ConfigChange::BeginIndex(spec) = change
+        && state.index(spec.id).is_none()
+        && let Some(index) = new.index_mut(spec.id)
+    {
+        index.begin_marks(cx.cluster_version);
     }
     if let ConfigChange::MarkReady(index) = change {
         remove_checkpoint(reader, *index, &mut batch)?;

@@ -539,7 +539,7 @@ fn evaluate(
             records.fences.renew();
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
         }
-        ShardCommand::Configure(change) => configure::change(state, derived.count, reader, change),
+        ShardCommand::Configure(change) => configure::change(state, cx, derived.count, reader, change),
         ShardCommand::Checkpoint(indexes, checkpoint) => {
             build::checkpoint(state, reader, indexes, checkpoint)
         }

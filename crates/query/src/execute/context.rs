@@ -89,7 +89,9 @@ pub(super) struct ShardContext {
 pub(super) struct TopBound {
     /// No document with a greater sort key is needed. `None` until there are enough documents.
     pub(super) last_key: Option<Vec<u8>>,
-    /// Whether the last document of the scan had a greater one.
+    /// The key of the last document that is kept. Of those with `last_key`, none after it is needed.
+    pub(super) last_document: Vec<u8>,
+    /// Whether the last document of the scan had a greater sort key.
     pub(super) is_exceeded: bool,
 }
 
@@ -110,6 +112,11 @@ impl TopBound {
     #[inline]
     pub(super) fn excludes(&self, sort_key: &[u8]) -> bool {
         self.last_key.as_deref().is_some_and(|last| sort_key > last)
+    }
+
+    #[inline]
+    pub(super) fn excludes_tie(&self, sort_key: &[u8], document_key: &[u8]) -> bool {
+        self.last_key.as_deref() == Some(sort_key) && document_key > self.last_document.as_slice()
     }
 }
 

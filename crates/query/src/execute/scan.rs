@@ -194,7 +194,8 @@ impl Scan {
             }
             match self.source.next(cx)? {
                 Next::Entry | Next::Place
-                    if self.is_exact && (self.rows.skip > 0 || self.rows.yields == Yield::Nothing) =>
+                    if (self.rows.skip > 0 || self.rows.yields == Yield::Nothing)
+                        && (self.is_exact || self.is_in_exact_branch(cx)) =>
                 {
                     self.rows.count(cx);
                 }
@@ -239,6 +240,13 @@ impl Scan {
         Ok(())
     }
 
+    /// Whether the entry that was reached in a union shows that its document matches.
+    fn is_in_exact_branch(&self, cx: &ShardContext) -> bool {
+        let Access::Union { accesses, .. } = &cx.plan.access else { return false };
+        accesses.get(usize::from(self.source.reached.branch)).is_some_and(|scan| scan.is_exact)
+            && entries_suffice(&cx.plan.access, &cx.request)
+    }
+
     /// Decides on the document of an index entry, and fetches it only if the entry does not tell enough.
     #[inline]
     fn take_entry(&mut self, cx: &mut ShardContext) -> Result<(), Failure> {
@@ -249,6 +257,9 @@ impl Scan {
         {
             if cx.top.excludes(&self.sort_key) {
                 self.source.end_ordered();
+                return Ok(());
+            }
+            if cx.top.excludes_tie(&self.sort_key, &reached.document_key) {
                 return Ok(());
             }
             if self.rows.yields == Yield::Ranks {

@@ -139,6 +139,7 @@ impl Sort {
         }
         if let Some(last) = self.documents.last_kept() {
             last.rank.sort_key[..].clone_into(cx.top.last_key.get_or_insert_default());
+            last.rank.document_key[..].clone_into(&mut cx.top.last_document);
         }
         Ok(())
     }

@@ -48,6 +48,8 @@ pub struct IndexAccess {
     pub distinct_field: Option<usize>,
     /// Whether the bounds of the first field usually leave most documents.
     pub(super) is_wide: bool,
+    /// Whether the first field has such a condition, and the bounds of a later field may reject most entries.
+    pub(super) may_reject_most: bool,
     /// Whether the entries within the bounds are exactly those of the matching documents.
     pub is_exact: bool,
     /// Whether the scan may reach a document more than once.
@@ -86,7 +88,8 @@ impl IndexAccess {
             Some(field) => !arrays_of(index, field).is_empty(),
             None => has_many_paths && spec.kind().has_path(spec, path),
         };
-        let rivals = (0..u16::MAX).zip(&conditions.all).filter(|(_, condition)| competes(&condition.path));
+        let rivals =
+            (0..Choice::WHOLE_ARRAYS).zip(&conditions.all).filter(|(_, condition)| competes(&condition.path));
         if rivals.clone().nth(1).is_none() {
             return;
         }
@@ -134,7 +137,12 @@ impl IndexAccess {
         let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
         let begins_with_values = is_plain
             || (on_path.is_some() && index.spec.key.first().is_some_and(|(_, kind)| kind.is_plain()));
+        let is_wide = begins_with_values && is_wide(index, conditions, &bounds);
+        let has_first_condition = || index.spec.key.first().is_some_and(|(path, _)| conditions.mention(path));
         let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
+        // A field with the name `a.b` has the same path as the field `b` in `a`.
+        let is_dotted = on_path.is_some() && scanned.spec.key.iter().any(|(path, _)| path.contains('.'));
+        let has_other_fields = has_other_fields || (is_dotted && index.may_have_dotted_names());
         let mut access = IndexAccess {
             index: index.clone(),
             ranges,
@@ -142,9 +150,14 @@ impl IndexAccess {
             provides_sort: sorted.is_some(),
             orders_ranges: by_range.is_some(),
             distinct_field: None,
-            is_wide: begins_with_values && is_wide(index, conditions, &bounds),
+            is_wide,
+            may_reject_most: is_wide
+                && is_plain
+                && !index.has_cut_keys
+                && !checks.is_empty()
+                && has_first_condition(),
             is_exact: !has_other_fields && is_exact(scanned, conditions, is_plain),
-            repeats: (index.is_multikey() && !is_one_key) || has_other_fields,
+            repeats: (index.is_multikey() && !is_one_key) || has_other_fields || is_dotted,
             patterns,
             gap,
             search: None,
@@ -322,7 +335,7 @@ impl IndexAccess {
     }
 
     /// The paths that have bounds, whether these are of values, and the bounds.
-    fn bounded(&self) -> impl Iterator<Item = (&str, bool, &Bounds)> {
+    pub(super) fn bounded(&self) -> impl Iterator<Item = (&str, bool, &Bounds)> {
         let fields = self.index.spec.key.iter().zip(&self.bounds).filter(|(_, bounds)| !bounds.is_full());
         fields.map(|((path, kind), bounds)| (path.as_str(), kind.is_by_value(), bounds))
     }
@@ -405,7 +418,7 @@ pub(super) fn scalar_bounds(index: &ShardIndex, path: &str, conditions: &Conditi
             .or_else(|| collation::bounds(predicate, read, own))
     });
     let ranges = known.flat_map(|known| &known.ranges).filter(|(other, _)| knows_arrays && other == path);
-    let of_ranges = ranges.filter_map(|(_, range)| scalar::of_range(range, read, own));
+    let of_ranges = ranges.filter_map(|(_, range)| scalar::of_range(range, conditions, own));
     let of_ranges = of_ranges.reduce(|a, b| a.intersect(&b)).filter(is_usable);
     of_predicates.chain(of_ranges).reduce(|a, b| a.intersect(&b)).unwrap_or_else(Bounds::full)
 }
@@ -454,6 +467,10 @@ fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool
         }
         if is_plain && is_scalar(index, field) {
             all.push(scalar_bounds(index, path, conditions));
+            continue;
+        }
+        if conditions.leaves_arrays_whole() {
+            all.push(Bounds::full());
             continue;
         }
         let on_field: Vec<&Condition<'_>> =
@@ -564,9 +581,12 @@ fn is_exact(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool) -> 
         let field = index.spec.key.iter().position(|(name, _)| *name == condition.path);
         !is_plain || field.is_some_and(|field| !arrays_of(index, field).is_empty())
     };
+    let mut in_arrays = conditions.all.iter().filter(is_in_array);
     !conditions.opaque
+        && !conditions.leaves_arrays_whole()
         && conditions.ors.is_empty()
-        && (!index.is_multikey() || conditions.all.iter().filter(is_in_array).count() <= 1)
+        && (!index.is_multikey()
+            || in_arrays.next().is_none_or(|first| in_arrays.all(|other| other.repeats(first))))
         && conditions
             .all
             .iter()
@@ -583,16 +603,22 @@ fn sort_direction(
     sort: &SortSpec,
     sorts_arrays: bool,
 ) -> Option<Direction> {
-    let sorts_arrays = sorts_arrays && index.multikey.iter().filter(|arrays| !arrays.is_empty()).count() == 1;
+    // Fields of one array have the same element in an entry. So none may have bounds, and only one gives its order.
+    let is_whole =
+        |field: usize| bounds[field].is_full() && !index.spec.key[field].0.split('.').any(index::is_position);
+    let mut sorts_arrays =
+        sorts_arrays && (0..bounds.len()).filter(|field| !arrays_of(index, *field).is_empty()).all(is_whole);
     let mut wanted = sort.keys.iter().map(|(path, direction)| (path.to_string(), *direction)).peekable();
     let mut scan: Option<Direction> = None;
     for (field, ((path, order), bounds)) in index.spec.key.iter().zip(bounds).enumerate() {
         let fixed = field < constant || matches!(&bounds.0[..], [only] if only.is_point());
         let Some((sort_path, sort_order)) = wanted.peek() else { break };
         let is_ordered = order.is_by_value() || (fixed && !order.properties().has_parts);
-        let has_sort_keys = arrays_of(index, field).is_empty()
-            || (sorts_arrays && bounds.is_full() && !path.split('.').any(index::is_position));
-        if sort_path == path && has_sort_keys && is_ordered {
+        // A sparse index on `a.b` has no entry for an element of `a` without `b`, which sorts as null.
+        let has_all_elements = !(index.spec.options.sparse && path.contains('.'));
+        let has_arrays = !arrays_of(index, field).is_empty();
+        if sort_path == path && is_ordered && (!has_arrays || (sorts_arrays && has_all_elements)) {
+            sorts_arrays &= !has_arrays;
             if !fixed {
                 let needed =
                     if order.direction() == *sort_order { Direction::Forward } else { Direction::Reverse };

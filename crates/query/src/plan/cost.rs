@@ -30,7 +30,7 @@ const SORT_COST: f64 = 0.1;
 /// A shard with fewer documents is read quickly with any plan.
 const FEW_DOCUMENTS: u64 = 1_000;
 /// The most documents that a tentative plan holds back.
-const TENTATIVE_LIMIT_MAX: u64 = 2_000;
+pub(super) const TENTATIVE_LIMIT_MAX: u64 = 2_000;
 /// The most ranges whose first entries are cheaper to read than any other plan is likely to be.
 const MERGED_RANGES_MAX: usize = 200;
 
@@ -72,12 +72,16 @@ impl<'a> Goal<'a> {
 
     /// The position of the cheapest of these paths, where a collection scan is no alternative.
     pub(super) fn best_by_index(&self, paths: &[Access]) -> Result<usize, Failure> {
-        self.best_of(paths, estimate::documents_roughly(self.view)?)
+        // The executor never revises this choice, so a small limit must not make it a guess.
+        self.best_of(paths, estimate::documents_roughly(self.view)?, estimate::ENTRIES_FEW)
     }
 
     /// The cheapest plan with these indexes.
     pub(super) fn cheapest(&self, indexes: &[&ShardIndex]) -> Result<Plan, Failure> {
         let conditions = self.conditions();
+        if conditions.are_contradictory() {
+            return Ok(Plan::of(Access::Nothing, false));
+        }
         let Related { distinct, equivalent } = Related::among(indexes, &conditions, self.sort);
         let mut accesses = Vec::with_capacity(distinct.len());
         for index in distinct {
@@ -85,15 +89,20 @@ impl<'a> Goal<'a> {
         }
         accesses.retain(|access| access.gap.is_none());
         let has_bounds = accesses.iter().any(IndexAccess::is_bounded);
-        accesses
-            .retain(|access| access.is_useful() || access.leaves_out() || (!has_bounds && access.can_jump()));
+        accesses.retain(|access| {
+            access.is_useful()
+                || access.leaves_out()
+                || access.may_reject_most
+                || (!has_bounds && access.can_jump())
+        });
         accesses.sort_by(by_shape);
         let is_rival = |id| accesses.iter().any(|access| access.index.spec.id == id);
         let skipped: Vec<_> =
             equivalent.into_iter().filter_map(|(first, id)| is_rival(first).then_some(id)).collect();
         let skipped = (!skipped.is_empty())
             .then(|| Box::new(Skipped { indexes: Arc::clone(&self.state.indexes), ids: skipped }));
-        Ok(Plan { skipped, ..self.cheapest_of(accesses, indexes, &conditions)? })
+        let plan = Plan { skipped, ..self.cheapest_of(accesses, indexes, &conditions)? };
+        self.substituted(plan, indexes, &conditions)
     }
 
     /// The cheapest of these scans, of the unions for each `$or`, and of a collection scan.
@@ -169,13 +178,17 @@ impl<'a> Goal<'a> {
         let documents = estimate::documents_roughly(self.view)?;
         if documents < FEW_DOCUMENTS {
             paths.retain(|path| {
-                path.provides_sort() || path.scans().iter().all(|scan| scan.is_bounded() || scan.leaves_out())
+                path.provides_sort()
+                    || path
+                        .scans()
+                        .iter()
+                        .all(|scan| scan.is_bounded() || scan.leaves_out() || scan.may_reject_most)
             });
         }
         if paths.is_empty() || (documents >= FEW_DOCUMENTS && paths.iter().all(is_wide)) {
             paths.insert(0, collection_scan(self.state, Direction::Forward));
         }
-        Ok(self.plan_with(self.best_of(&paths, documents)?, paths))
+        Ok(self.plan_with(self.best_of(&paths, documents, estimate::ENTRIES_FEW / 4)?, paths))
     }
 
     /// Whether a path probably fetches most documents, without saving a sort.
@@ -190,9 +203,9 @@ impl<'a> Goal<'a> {
             && path.scans().iter().all(|scan| !scan.is_on_id() && (scan.is_bounded() || scan.leaves_out()))
     }
 
-    /// The position of the cheapest path.
-    fn best_of(&self, paths: &[Access], documents: u64) -> Result<usize, Failure> {
-        let estimates = self.estimates(paths, documents)?;
+    /// The position of the cheapest path. The probes may visit `entries_min` entries, however small the limit is.
+    fn best_of(&self, paths: &[Access], documents: u64, entries_min: u64) -> Result<usize, Failure> {
+        let estimates = self.estimates(paths, documents, entries_min)?;
         // A guess does not justify a wide path, nor one that looks worse than another.
         let is_fit = |(path, (_, is_counted)): &(&Access, &(f64, bool))| {
             *is_counted || !(self.is_wide(path) || self.is_dominated(path, paths))
@@ -201,7 +214,18 @@ impl<'a> Goal<'a> {
         let costs = (0..).zip(paths.iter().zip(&estimates)).filter(|(_, pair)| is_fit(pair));
         let costs =
             costs.map(|(position, (path, (fetches, _)))| (position, self.cost(path, *fetches, fewest)));
-        Ok(costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position))
+        let best = costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position);
+        // The executor never gives up a sort, so a page is not sorted because of a short probe.
+        let is_rash = self.limit.is_some()
+            && entries_min < estimate::ENTRIES_MAX
+            && paths.iter().any(Access::provides_sort)
+            && !estimates[best].1
+            && ordered_parts(&paths[best]).is_none();
+        if is_rash {
+            self.best_of(paths, documents, (8 * entries_min).min(estimate::ENTRIES_MAX))
+        } else {
+            Ok(best)
+        }
     }
 
     /// Whether another path returns a page in its order, and has bounds on more fields, or on as many while this one must sort. The
@@ -219,18 +243,30 @@ impl<'a> Goal<'a> {
     }
 
     /// For each path: the documents that it fetches if it runs to its end, and whether they were counted.
-    fn estimates(&self, paths: &[Access], documents: u64) -> Result<Vec<(f64, bool)>, Failure> {
+    fn estimates(
+        &self,
+        paths: &[Access],
+        documents: u64,
+        entries_min: u64,
+    ) -> Result<Vec<(f64, bool)>, Failure> {
         let probe = |path| match path {
             &Access::Collection { .. } => Probe::known(self.view, documents / SCANNED_PER_FETCH),
             Access::Index(scan) if !scan.is_bounded() && !scan.leaves_out() && scan.checks.is_empty() => {
                 Probe::known(self.view, documents)
+            }
+            Access::Union { accesses, .. }
+                if self.request.demand == Demand::Number
+                    && !accesses.iter().all(|scan| scan.is_exact)
+                    && !accesses.iter().any(|scan| scan.is_on_id()) =>
+            {
+                Probe::of_count(self.view, accesses)
             }
             path => Probe::new(self.view, path.scans()),
         };
         let mut probes: Vec<Probe<'_>> = paths.iter().map(probe).collect();
         let may_end_early = self.sort.is_none() || paths.iter().any(Access::provides_sort);
         let entries_max = match self.limit.filter(|_| may_end_early) {
-            Some(limit) => limit.saturating_mul(10).clamp(estimate::ENTRIES_FEW / 4, estimate::ENTRIES_MAX),
+            Some(limit) => limit.saturating_mul(10).clamp(entries_min, estimate::ENTRIES_MAX),
             None => estimate::ENTRIES_MAX,
         };
         let followers = estimate::followers(paths);
@@ -248,7 +284,10 @@ impl<'a> Goal<'a> {
             Some(Follower { leader, .. }) if !probe.is_complete => {
                 (probes[*leader].estimate(documents) + 1.0, false)
             }
-            _ => (probe.estimate(documents), probe.is_complete),
+            _ => match probe.sampled_cost(documents) {
+                Some(cost) => (cost, true),
+                None => (probe.estimate(documents), probe.is_complete),
+            },
         };
         Ok(probes.iter().zip(&followers).map(estimate).collect())
     }

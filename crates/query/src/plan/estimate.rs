@@ -26,6 +26,8 @@ const SEEK_ENTRIES: u64 = 16;
 const RANGES_MAX: usize = 50;
 /// The fewest entries that a probe visits in one turn.
 const TURN_ENTRIES_MIN: u64 = 24;
+/// The fewest entries that stand for a whole index.
+const SAMPLE_ENTRIES_MIN: u64 = 100;
 
 /// The number of documents in the shard.
 pub(super) fn documents(view: &dyn View) -> Result<u64> {
@@ -49,6 +51,10 @@ pub(super) struct Probe<'a> {
     at: (usize, usize, bool),
     ranges_done: usize,
     jumps: Jumps,
+    /// Whether the read fetches the documents of an exact scan. A count does not.
+    fetches_exact: bool,
+    /// [`PROBED_PER_FETCH`], or more for a path whose only merit is that it fetches for few of its entries.
+    probed_per_fetch: u64,
     /// The entries that were visited, and those of them whose documents the path would fetch.
     pub(super) entries: u64,
     pub(super) fetched: u64,
@@ -67,10 +73,21 @@ impl<'a> Probe<'a> {
             at,
             ranges_done: 0,
             jumps,
+            fetches_exact: true,
+            probed_per_fetch: if accesses.iter().any(|scan| scan.may_reject_most) {
+                ENTRIES_PER_FETCH
+            } else {
+                PROBED_PER_FETCH
+            },
             entries: 0,
             fetched: 0,
             is_complete: false,
         }
+    }
+
+    /// A probe of a union whose documents are only counted.
+    pub(super) fn of_count(view: &'a Arc<dyn View>, accesses: &'a [Arc<IndexAccess>]) -> Probe<'a> {
+        Probe { fetches_exact: false, ..Probe::new(view, accesses) }
     }
 
     /// A probe of a path that is known to fetch this many documents.
@@ -114,6 +131,7 @@ impl<'a> Probe<'a> {
                 false => encoding::split_index_entry(pair.key, pair.value)?.fields,
             };
             match access.rejection(fields).map(|rejection| self.jumps.after(access, &rejection, range)) {
+                None if access.is_exact && !self.fetches_exact => {}
                 None => self.fetched += self.weight,
                 Some(None) => {}
                 Some(Some(rest)) => {
@@ -129,6 +147,15 @@ impl<'a> Probe<'a> {
         let ranges = self.accesses.iter().map(|access| access.ranges.len() as u64).sum::<u64>();
         let scale = |counted: u64| counted.saturating_mul(ranges) / RANGES_MAX as u64;
         (self.entries, self.fetched, self.is_complete) = (scale(self.entries), scale(self.fetched), true);
+    }
+
+    /// The cost of a scan of most of an index, if it has rejected nearly all of enough entries.
+    pub(super) fn sampled_cost(&self, documents: u64) -> Option<f64> {
+        let is_sample = !self.is_complete
+            && self.entries >= SAMPLE_ENTRIES_MIN
+            && matches!(self.accesses, [scan] if scan.may_reject_most);
+        (is_sample && self.cost() <= self.entries / PROBED_PER_FETCH)
+            .then(|| self.cost() as f64 * (documents as f64 / self.entries as f64).max(1.0))
     }
 
     /// The number of documents that the path fetches: counted, or guessed from the count so far and from the bounds.
@@ -185,7 +212,7 @@ pub(super) fn race(probes: &mut [Probe<'_>], followers: &[Option<Follower>], ent
             probe.is_complete || followers[*position].is_none_or(has_budget)
         };
         let so_far = |(_, probe): &(usize, &Probe<'_>)| {
-            (probe.fetched + probe.entries / PROBED_PER_FETCH, probe.is_complete)
+            (probe.fetched + probe.entries / probe.probed_per_fetch, probe.is_complete)
         };
         let next = probes.iter().enumerate().filter(may_continue).min_by_key(so_far);
         let Some((position, _)) = next.filter(|(_, probe)| !probe.is_complete) else { break };

@@ -22,6 +22,7 @@ mod scalar;
 mod search;
 mod series;
 mod shortcut;
+mod substitutes;
 mod suggestion;
 mod unions;
 mod unusable;
@@ -125,7 +126,7 @@ pub enum Access {
     Union {
         /// The number of the `$or` in the filter that the scans implement.
         or: u16,
-        /// At least one scan for each branch of the `$or`.
+        /// At least one scan for each branch of the `$or` that can match.
         accesses: Vec<Arc<IndexAccess>>,
     },
     /// Documents that were drawn at random.

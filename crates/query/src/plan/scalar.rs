@@ -10,6 +10,7 @@ use document::filter::{Predicate, Regex};
 use document::{Collation, Kind};
 use indexing::bounds::{Bounds, Interval, bracket, with_prefix};
 use indexing::collation;
+use indexing::conditions::Conditions;
 
 /// The bounds of a predicate in addition to [`collation::bounds`]. `None` if there are none.
 pub(super) fn bounds(predicate: &Predicate, read: &Collation, index: &Collation) -> Option<Bounds> {
@@ -71,11 +72,17 @@ pub(super) fn is_wide(predicate: &Predicate) -> bool {
 
 /// The bounds of a comparison in `$expr`, which compares across types. A missing value is below the operand, like the null
 /// by which the index has it.
-pub(super) fn of_range(range: &FieldRange<'_>, read: &Collation, index: &Collation) -> Option<Bounds> {
-    if read.affects(range.value) || index.affects(range.value) {
+pub(super) fn of_range(
+    range: &FieldRange<'_>,
+    conditions: &Conditions<'_>,
+    index: &Collation,
+) -> Option<Bounds> {
+    let read = &conditions.collation;
+    let has_sort_keys = conditions.choice.is_some() && read == index;
+    if !has_sort_keys && (read.affects(range.value) || index.affects(range.value)) {
         return None;
     }
-    let (value, full) = (range.value.clone(), Interval::full());
+    let (value, full) = (index.sort_value(range.value), Interval::full());
     Some(Bounds(vec![match range.is_above {
         true => Interval { low: value, low_inclusive: range.is_inclusive, ..full },
         false => Interval { high: value, high_inclusive: range.is_inclusive, ..full },

@@ -38,8 +38,14 @@ impl Unions<'_> {
         let mut accesses = Vec::with_capacity(usize::from(count));
         for branch in 0..count {
             let Some(conditions) = outer.branch(or, branch) else { return Ok(None) };
+            if conditions.are_contradictory() {
+                continue;
+            }
             let Some(best) = self.of_branch(&conditions)? else { return Ok(None) };
             accesses.extend_from_slice(best.scans());
+        }
+        if accesses.is_empty() {
+            return Ok(Some(Access::Nothing));
         }
         Ok((accesses.len() <= UNION_BRANCHES_MAX).then_some(Access::Union { or, accesses }))
     }

@@ -33,6 +33,8 @@ const NOT_EXCLUDED: Code = Code(7_246_209);
 pub const ARRAYS_ANYWHERE: u16 = 0;
 /// The number of different marks for the paths of arrays. It limits the state of a shard, however many paths there are.
 const ARRAY_MARKS: u64 = 251;
+/// The mark of a field with a dot in its name. No filter sees it, but its entries look like those of a nested field.
+pub const DOTTED_NAME: u16 = 252;
 
 pub(super) const PROPERTIES: Properties = Properties {
     kind: &Wildcard,

@@ -9,7 +9,7 @@ use document::key_values::{Arrays, Others, add_arrays, walk};
 use document::{DocRef, Value};
 use smallvec::SmallVec;
 
-use super::{WildcardScope, array_mark, is_wildcard, wildcard};
+use super::{DOTTED_NAME, WildcardScope, array_mark, is_wildcard, wildcard};
 use crate::index::kind::{Entry, VisitEntry};
 use crate::index::{IndexSpec, KeyKind};
 
@@ -69,10 +69,11 @@ impl Leaves<'_, '_> {
     fn document(&mut self, prefix: &str, document: DocRef<'_>, arrays: &Arrays) -> Result<()> {
         for (name, value) in document.iter() {
             let path = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") };
+            let dotted = name.contains('.').then(|| self.marked(arrays, DOTTED_NAME));
+            let arrays = dotted.as_ref().unwrap_or(arrays);
             match value {
                 Value::Array(array) => {
-                    let mut arrays = arrays.clone();
-                    add_arrays(&mut arrays, &Arrays::from_slice(&[(self.field, array_mark(&path))]));
+                    let arrays = self.marked(arrays, array_mark(&path));
                     if array.is_empty() {
                         self.leaf(&path, Value::Undefined, &arrays)?;
                     }
@@ -84,6 +85,12 @@ impl Leaves<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    fn marked(&self, arrays: &Arrays, mark: u16) -> Arrays {
+        let mut arrays = arrays.clone();
+        add_arrays(&mut arrays, &Arrays::from_slice(&[(self.field, mark)]));
+        arrays
     }
 
     fn value(&mut self, path: &str, value: Value<'_>, arrays: &Arrays) -> Result<()> {

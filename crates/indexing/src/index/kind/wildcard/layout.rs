@@ -8,7 +8,7 @@
 use bson::Bson;
 use document::path::Path;
 
-use super::{ARRAYS_ANYWHERE, WildcardScope, array_mark, wildcard};
+use super::{ARRAYS_ANYWHERE, DOTTED_NAME, WildcardScope, array_mark, wildcard};
 use crate::bounds::{Bounds, Interval};
 use crate::conditions::{Conditions, shows_presence};
 use crate::index::kind::{Layout, Resolved};
@@ -37,9 +37,7 @@ pub(super) fn on_best_path(
         let mut bounds = bounds_of(&expanded);
         *bounds.get_mut(position)? = Bounds::point((*path).into());
         let looseness = bounds.get(position + 1).filter(|values| are_indexed(values))?.looseness();
-        // A field with the name `a.b` has the same path as the field `b` in `a`.
-        let has_other_fields = expanded.key.iter().any(|(path, _)| path.contains('.'));
-        Some((looseness, Resolved { layout: expanded, bounds, has_other_fields }))
+        Some((looseness, Resolved { layout: expanded, bounds, has_other_fields: false }))
     });
     let best = with_values.min_by_key(|(looseness, _)| *looseness).map(|(_, on_path)| on_path);
     best.or_else(|| {
@@ -75,8 +73,10 @@ fn expand(
     expanded.key.insert(position, (PATH_FIELD.to_owned(), KeyKind::Ascending));
     if let Some(arrays) = expanded.multikey.get_mut(position).filter(|arrays| !arrays.is_empty()) {
         // The marks have no positions in their paths.
-        let is_unknown =
-            conditions.choice.is_none() || arrays.contains(&ARRAYS_ANYWHERE) || has_position(path);
+        let is_unknown = conditions.choice.is_none()
+            || arrays.contains(&ARRAYS_ANYWHERE)
+            || has_position(path)
+            || (arrays.contains(&DOTTED_NAME) && path.contains('.'));
         let ends = path.match_indices('.').map(|(end, _)| end).chain([path.len()]);
         let marked = (0..u16::MAX)
             .zip(ends)
