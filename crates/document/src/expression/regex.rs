@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::{Code, Error, Result, StepCounter};
 use bson::{Bson, doc};
@@ -24,6 +25,10 @@ static ARGUMENTS: Arguments = Arguments {
 
 /// The error of filters for a pattern that does not compile. Expressions have another one.
 const INVALID_PATTERN: Code = Code(51_091);
+
+/// A pattern from documents is compiled once it was interpreted so often. Until then, the cache has a counter of this size for it.
+const INTERPRETATIONS_MAX: usize = 64;
+const COUNTER_BYTES: usize = 128;
 
 /// A constant pattern, compiled when the expression is parsed.
 #[derive(Clone, Debug)]
@@ -142,7 +147,11 @@ fn search<'a>(call: &Call<'a>, text: Option<&str>, needs_captures: bool) -> Resu
         return Ok(Search::With(Cow::Owned(regex)));
     }
     cx.step(INTERPRET_STEPS)?;
-    match interpret(pattern, options, text.unwrap_or_default()) {
+    let uses = cx.compiled.get::<AtomicUsize>(&key).map_or(0, |uses| uses.fetch_add(1, Ordering::Relaxed));
+    if uses == 0 {
+        cx.compiled.insert(key.clone(), Arc::new(AtomicUsize::new(1)), COUNTER_BYTES, &cx.memory);
+    }
+    match interpret(pattern, options, text.unwrap_or_default()).filter(|_| uses < INTERPRETATIONS_MAX) {
         Some(is_match) if !(is_match && needs_captures) => Ok(Search::Decided(is_match && text.is_some())),
         _ => {
             let regex = compile(pattern, options, &cx.steps)?;
