@@ -79,6 +79,7 @@ const AFTER_UNWIND: &str = r#"
     [{$match: {a: {$gt: 30}}}, {$project: {at: 1, x: {$arrayElemAt: ["$b", "$a"]}, y: {$size: "$b"}, z: {$indexOfArray: ["$b", "$a"]}}}]
     [{$group: {_id: {$mod: ["$a", 2]}, x: {$max: "$$ROOT"}, y: {$min: "$$ROOT"}, z: {$lastN: {input: "$$ROOT", n: 2}}}}]
     [{$set: {_id: {$mod: ["$a", 7]}, "deep.x": {$mod: ["$a", 3]}}}, {$unset: "a"}, {$group: {_id: 1, x: {$maxN: {input: "$$ROOT", n: 3}}}}]
+    [{$set: {x: "$a"}}, {$unset: ["map", "b"]}, {$set: {b: 1, deep: 2}}, {$project: {at: 1, b: 1, deep: 1, map: 1, x: 1}}]
     [{$skip: 1}, {$group: {_id: 1, x: {$top: {sortBy: {a: -1}, output: "$$ROOT"}}}}]"#;
 
 fn each(lines: &str) -> impl Iterator<Item = Bson> {
@@ -396,5 +397,26 @@ fn an_encoded_replacement_equals_a_decoded_one() {
         for old in documents.iter().map(DocBuf::as_doc) {
             assert_eq!(update.apply(old, None, &context()), update.apply_decoded(old, None, &context()));
         }
+    }
+}
+
+#[test]
+fn stages_change_large_encoded_rows_like_decoded_ones() {
+    let pipelines = r#"
+        [{$set: {"state.seen": true, "deep.n": {$size: "$a"}}}, {$unwind: "$a"}, {$project: {a: 1, state: 1}}]
+        [{$set: {"items.x": "$_id", "map.k1": "$$REMOVE"}}]
+        [{$unwind: "$items"}, {$replaceWith: {all: "$$ROOT", v: "$items.v"}}, {$group: {_id: "$v", x: {$last: "$$ROOT"}}}]
+        [{$unwind: "$deep.list"}, {$group: {_id: 1, x: {$lastN: {input: "$$ROOT", n: 2}}, y: {$top: {sortBy: {"deep.list.k": 1}, output: "$deep"}}}}]"#;
+    let documents = [9, 40, 5].map(|n| large(&Generator::new(seed()), n, false));
+    for pipeline in each(pipelines) {
+        let stages = pipeline.as_array().expect("stages");
+        // The model decodes the rows before each stage.
+        let expected = stages.chunks(1).fold(documents.to_vec(), |rows, stage| {
+            aggregate(stage, rows.iter().map(|row| Row::Tree(row.to_document())).collect(), &mut context())
+        });
+        assert!(
+            aggregate(stages, documents.clone().map(Row::Raw).into(), &mut context()) == expected,
+            "{pipeline}"
+        );
     }
 }

@@ -46,6 +46,9 @@ use crate::value::{DocBuf, Value};
 /// Fewer rows are not worth the allocations of columns.
 pub(crate) const COLUMN_ROWS_MIN: usize = 4;
 
+/// Copying a document of this size to a column is cheaper than decoding it.
+const LARGE_ROW_BYTES_MIN: usize = 1024;
+
 /// Rows in their order.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
@@ -143,9 +146,18 @@ impl Batch {
             .then(|| Batch { origins: std::mem::take(self).origins, ..Batch::of_column(documents) })
     }
 
-    /// Copies the rows to a column, so that a script gets them together. No change if they are few or large, or have metadata.
+    /// Whether its rows are made of large encoded documents.
+    pub(crate) fn has_large_rows(&self) -> bool {
+        self.bytes >= self.documents.len().max(1) * LARGE_ROW_BYTES_MIN
+            && !self.is_columnar()
+            && self.documents.iter().all(|row| matches!(row, Row::Raw(_)))
+    }
+
+    /// Copies the rows to a column, so that a script gets them together, or a stage changes them without decoding them. No change if they
+    /// are few and small, are very large, or have metadata.
     pub(crate) fn make_columnar(&mut self) {
-        if self.is_columnar() || self.len() < COLUMN_ROWS_MIN || self.bytes > 2 * Batch::BYTES_MAX {
+        let rows_min = if self.has_large_rows() { 1 } else { COLUMN_ROWS_MIN };
+        if self.is_columnar() || self.len() < rows_min || self.bytes > 2 * Batch::BYTES_MAX {
             return;
         }
         let mut documents = ColumnBuilder::default();

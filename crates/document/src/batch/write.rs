@@ -11,6 +11,12 @@ use super::nested::{Content, Edit, Nested, Record};
 use super::stored::{tag, word_range};
 use crate::value::{ElementNames, RawDoc};
 
+/// Once a record has had an old document of this size, it assembles only those old fields that it keeps.
+const PRUNED_BYTES_MIN: usize = 4096;
+
+/// Tells by its name whether a field is needed. `None` if all are.
+type Wanted<'w> = Option<&'w dyn Fn(&[u8]) -> bool>;
+
 impl Column<'_> {
     /// The cell of a row. A shredded value is assembled in the buffer.
     #[inline]
@@ -65,7 +71,7 @@ impl Nested<'_> {
     fn write_document(&self, slot: usize, out: &mut Vec<u8>) {
         match &self.content {
             Content::Stored(block, id) => block.write_document(*id, slot, out),
-            Content::Record(record) => enclose(out, |out| record.write_fields(slot, out)),
+            Content::Record(record) => enclose(out, |out| record.write_fields(slot, None, out)),
             Content::Elements(_) => enclose(out, |_| {}),
         }
     }
@@ -81,17 +87,30 @@ impl Nested<'_> {
 }
 
 impl Record<'_> {
-    fn write_fields(&self, row: usize, out: &mut Vec<u8>) {
+    /// It may leave out the old fields that are not wanted.
+    fn write_fields(&self, row: usize, wanted: Wanted<'_>, out: &mut Vec<u8>) {
         let mut is_written: SmallVec<[bool; 16]> = smallvec![false; self.edits.len()];
         match self.base.as_ref().and_then(|base| Some((base, base.tag(row), *base.words.get(row)?))) {
-            Some((base, tag::DOCUMENT, word)) => self.write_old(base.entry(word), row, &mut is_written, out),
+            Some((base, tag::DOCUMENT, word)) => {
+                self.write_old(base.entry(word), row, wanted, &mut is_written, out)
+            }
             Some((base, tag::FIELDS, word)) => {
                 let (known, bytes) = &mut *self.written.lock().unwrap_or_else(PoisonError::into_inner);
-                if known.replace(word) != Some(word) {
+                let is_shared = *known == Some(word) || base.words.get(row + 1) == Some(&word);
+                if !is_shared
+                    && bytes.capacity() >= PRUNED_BYTES_MIN
+                    && let Some(Content::Record(old)) = base.nested.as_ref().map(|nested| &nested.content)
+                {
+                    *known = None;
+                    bytes.clear();
+                    let is_wanted =
+                        |name: &[u8]| self.reads_old(name) && wanted.is_none_or(|wanted| wanted(name));
+                    enclose(bytes, |bytes| old.write_fields(word as usize, Some(&is_wanted), bytes));
+                } else if known.replace(word) != Some(word) {
                     bytes.clear();
                     base.write(row, bytes);
                 }
-                self.write_old(bytes, row, &mut is_written, out);
+                self.write_old(bytes, row, wanted, &mut is_written, out);
             }
             _ => {}
         }
@@ -102,13 +121,27 @@ impl Record<'_> {
         }
     }
 
+    /// Whether the value or the place of this old field matters.
+    fn reads_old(&self, name: &[u8]) -> bool {
+        let edit = self.edits.iter().find(|(edited, _)| edited.as_bytes() == name);
+        edit.map_or(self.keeps_others, |(_, edit)| matches!(edit, Edit::Keep | Edit::Replace(_)))
+    }
+
     /// Appends what becomes of the fields of the old document.
-    fn write_old(&self, document: &[u8], row: usize, is_written: &mut [bool], out: &mut Vec<u8>) {
+    fn write_old(
+        &self,
+        document: &[u8],
+        row: usize,
+        wanted: Wanted<'_>,
+        is_written: &mut [bool],
+        out: &mut Vec<u8>,
+    ) {
         let mut fields = RawDoc::new(document).iter();
         while let Some(field) = fields.next_element() {
             match self.edits.iter().zip(&mut *is_written).find(|((name, _), _)| name.as_bytes() == field.name)
             {
                 None if !self.keeps_others => {}
+                None | Some(((_, Edit::Keep), _)) if wanted.is_some_and(|wanted| !wanted(field.name)) => {}
                 None | Some(((_, Edit::Keep), _)) => {
                     write_header(field.tag, field.name, out);
                     out.extend_from_slice(field.value);

@@ -19,6 +19,8 @@ use crate::value::{ArrayRef, Value};
 
 /// The elements for which the whole body is evaluated.
 pub(super) const SHORT_LOOP_MAX: usize = 32;
+/// A loop over an encoded array of this size keeps its invariant parts from its third element on.
+const LONG_ARRAY_BYTES_MIN: usize = 16 * 1024;
 /// The invariant parts that one loop keeps, and the memory of their computed values.
 const PARTS_MAX: usize = 64;
 const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -68,8 +70,10 @@ impl Call<'_> {
         mut visit: impl FnMut(&Call<'_>, Value<'e>) -> Result<Flow>,
     ) -> Result<()> {
         let (mut elements, mut visited) = (array.iter(), 0);
+        let is_long = matches!(array, ArrayRef::Raw(raw) if raw.bytes().len() >= LONG_ARRAY_BYTES_MIN);
+        let plain_visits = if is_long { 2 } else { SHORT_LOOP_MAX };
         while let Some(element) = elements.next() {
-            if visited == SHORT_LOOP_MAX {
+            if visited == plain_visits {
                 return self.visit_with_memo(body, &mut std::iter::once(element).chain(elements), &mut visit);
             }
             if visit(self, element)? == Flow::Done {

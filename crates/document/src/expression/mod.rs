@@ -256,6 +256,17 @@ impl Expression {
         self.collect_paths(&mut paths).then_some(paths)
     }
 
+    /// Whether it is `$$ROOT` or a field path, which cannot fail.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self.node, ExpressionNode::Root | ExpressionNode::Field(_))
+    }
+
+    /// Whether it has a `$map`, a `$filter` or a `$reduce`. Only the row evaluator keeps their invariant parts.
+    pub(crate) fn has_loop(&self) -> bool {
+        matches!(&self.node, ExpressionNode::Call { operator, .. } if matches!(operator.name, "$map" | "$filter" | "$reduce"))
+            || self.children().any(Expression::has_loop)
+    }
+
     /// The expressions that it consists of, in their order.
     fn children(&self) -> impl Iterator<Item = &Expression> {
         let (fields, elements, arguments): (&[_], &[_], &[_]) = match &self.node {

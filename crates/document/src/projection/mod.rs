@@ -216,8 +216,15 @@ impl Projection {
         Ok(result)
     }
 
-    /// Whether it has a script that only gets the rows of this batch together if they are in a column.
+    /// Whether the rows of this batch should be in a column: to change large ones without decoding them, or so that a script gets them together.
     pub(crate) fn needs_column(&self, batch: &Batch) -> bool {
+        let decodes_all = !self.writes_bytes && self.mode == Mode::Exclusion && self.computes();
+        if decodes_all
+            && batch.has_large_rows()
+            && self.expressions().is_some_and(|all| !all.into_iter().any(Expression::has_loop))
+        {
+            return true;
+        }
         batch.len() >= COLUMN_ROWS_MIN
             && self.is_scripted_stage()
             && !(self.writes_bytes && matches!(batch.row(0).as_doc(), DocRef::Raw(_)))

@@ -5,7 +5,7 @@ use bson::Bson;
 
 use super::options::Options;
 use super::{RowStep, Stage};
-use crate::batch::{Column, Row};
+use crate::batch::{Batch, Column, Row};
 use crate::context::{EvalContext, Variables};
 use crate::display::{show_bson, show_document};
 use crate::expression::Expression;
@@ -72,8 +72,8 @@ impl ReplaceRootStep {
 }
 
 impl RowStep for ReplaceRootStep {
-    fn needs_column(&self) -> bool {
-        self.root.expression.has_script()
+    fn needs_column(&self, batch: &Batch) -> bool {
+        self.root.expression.has_script() || (batch.has_large_rows() && !self.root.expression.has_loop())
     }
 
     fn map_columns(&self, rows: &Column<'static>, cx: &EvalContext) -> Result<Option<Column<'static>>> {

@@ -32,7 +32,7 @@ pub trait Step: Send {
 /// A running stage that takes one row at a time. [`RowByRow`] makes a step of it.
 pub(super) trait RowStep: Send {
     /// Whether `map_columns` is worth a copy of the rows.
-    fn needs_column(&self) -> bool {
+    fn needs_column(&self, _batch: &Batch) -> bool {
         false
     }
 
@@ -160,7 +160,7 @@ impl RowByRow {
 
 impl Step for RowByRow {
     fn push(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
-        if self.step.needs_column() {
+        if self.step.needs_column(&batch) {
             batch.make_columnar();
         }
         let results = batch.as_column().map_or(Ok(None), |rows| self.step.map_columns(rows, cx))?;

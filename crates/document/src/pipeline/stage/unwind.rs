@@ -16,7 +16,7 @@ use crate::batch::{
 };
 use crate::context::{BYTES_PER_STEP, EvalContext, Variables};
 use crate::metadata::Metadata;
-use crate::path::{Path, parse_field_path};
+use crate::path::{Part, Path, parse_field_path};
 use crate::value::{ArrayRef, DocBuf, DocRef, Value, is_canonical};
 
 /// The rows of a document share it as a column if it has so many elements, and if each row would be a tree or copy so many bytes.
@@ -191,8 +191,15 @@ impl SharedDocument {
             Row::Tree(tree) => DocBuf::encode(tree).ok()?,
             Row::Annotated(_) => return None,
         };
-        let document = Some(Value::Document(bytes.as_doc()))
-            .filter(|document| is_canonical(document, limits::NESTING_MAX))?;
+        let document = Value::Document(bytes.as_doc());
+        let is_equivalent = match (row, &unwind.index_field) {
+            // Single rows would keep their bytes too.
+            (Row::Raw(_), None) => occurs_once(document, unwind.path.parts()),
+            _ => is_canonical(&document, limits::NESTING_MAX),
+        };
+        if !is_equivalent {
+            return None;
+        }
         let Value::Array(ArrayRef::Raw(array)) = nested(bytes.as_doc(), &unwind.path)? else { return None };
         let (column, elements) =
             (Column::constant(Cell::Value(document), 1), ArrayPlace::of(bytes.as_raw(), array)?);
@@ -401,4 +408,13 @@ fn nested<'a>(document: DocRef<'a>, path: &Path) -> Option<Value<'a>> {
         document = document.get(&parent.name)?.as_document()?;
     }
     document.get(&last.name)
+}
+
+/// Whether no name of the path is repeated in its document.
+fn occurs_once(value: Value<'_>, path: &[Part]) -> bool {
+    let (Some((first, rest)), Some(document)) = (path.split_first(), value.as_document()) else {
+        return true;
+    };
+    let mut found = document.iter().filter(|(name, _)| *name == first.name);
+    found.next().is_some_and(|(_, inner)| occurs_once(inner, rest)) && found.next().is_none()
 }

@@ -16,11 +16,15 @@ impl Accumulator {
     pub(crate) fn candidates(
         &self,
         batch: &Batch,
+        argument: &Expression,
         values: &Column<'_>,
         groups: &[u32],
         collation: &Collation,
     ) -> Option<Vec<bool>> {
-        if values.has(tag::DEFERRED) || groups.len() != batch.len() {
+        use Accumulator::{Bottom, Last, LastN, Top};
+        let ignores_values =
+            matches!(self, Bottom { .. } | Last | LastN(_) | Top { .. }) && argument.only_reads();
+        if (values.has(tag::DEFERRED) && !ignores_values) || groups.len() != batch.len() {
             return None;
         }
         let (rows, groups) = (groups.len(), Column::uniform(tag::INT64, simd::map(groups, i64::from)));

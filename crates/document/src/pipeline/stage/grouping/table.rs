@@ -171,6 +171,7 @@ impl GroupTable {
         let candidates = |field: &usize| {
             let found = self.group.fields[*field].accumulator.candidates(
                 batch,
+                &self.group.fields[*field].argument,
                 &arguments[*field],
                 groups,
                 cx.collation(),
