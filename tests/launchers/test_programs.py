@@ -57,3 +57,12 @@ def test_the_localhost_exception_can_be_turned_off(tmp_path: Path) -> None:
         server.options += ["--initdb", tmp_path]
         with server.start().connect(username="ada", password="secret") as client:
             client.shop.orders.insert_one({})
+
+
+@pytest.mark.parametrize(("variable", "flags", "runs"), [("false", [], False), ("", [], True), ("true", ["--noscripting"], False)])
+def test_the_variable_for_javascript_counts_unless_a_flag_overrides_it(tmp_path: Path, variable: str, flags: list[str], runs: bool) -> None:
+    with Processes(tmp_path) as processes:
+        server = Mongod(processes, "mongod", "data", flags)
+        server.environment.update(PSDB_JAVASCRIPT=variable)
+        with server.start().connect() as client:
+            assert client.shop.command("find", "orders", filter={"$where": "true"}, check=False)["ok"] == runs

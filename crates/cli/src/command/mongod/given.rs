@@ -13,7 +13,9 @@ use clap::{Arg, ArgAction, ArgMatches};
 
 use super::file::{self, Entry};
 use super::mistakes::Mistakes;
-use super::table::{FILE_ONLY, INTERNAL, MongodOption, OPTIONS, PARAMETER_FLAGS, Support, Takes};
+use super::table::{
+    FILE_ONLY, FORMER_NAMES, INTERNAL, MongodOption, OPTIONS, PARAMETER_FLAGS, Support, Takes,
+};
 use super::tuning;
 use crate::failure::Failure;
 use crate::size;
@@ -25,7 +27,8 @@ const ALTERNATIVES: [[&str; 2]; 2] = [["bind_ip", "bind_ip_all"], ["auth", "noau
 /// The flags, for the parser and the help.
 pub(super) fn flags() -> impl Iterator<Item = Arg> {
     OPTIONS.iter().map(|option| {
-        let flag = Arg::new(option.flag).long(option.flag);
+        let former = FORMER_NAMES.iter().filter(|(flag, _)| *flag == option.flag);
+        let flag = Arg::new(option.flag).long(option.flag).aliases(former.map(|(_, [name, _])| *name));
         let flag = match option.support {
             Support::Honoured(help) => flag.help(help),
             _ => flag.hide(true),
@@ -46,9 +49,14 @@ pub(super) fn flags() -> impl Iterator<Item = Arg> {
 pub(super) fn with_two_dashes(word: OsString) -> OsString {
     let flag = word.to_str().and_then(|word| word.strip_prefix('-')?.split('=').next());
     let is_known = flag.is_some_and(|flag| {
-        ["help", "version"].contains(&flag) || OPTIONS.iter().any(|option| option.flag == flag)
+        ["help", "version"].contains(&flag) || OPTIONS.iter().any(|option| option.flag == present_name(flag))
     });
     if is_known { format!("-{}", word.to_string_lossy()).into() } else { word }
+}
+
+/// The flag that has replaced a former flag or key. Any other name stays.
+fn present_name(name: &str) -> &str {
+    FORMER_NAMES.iter().find(|(_, [flag, key])| name == *flag || name == *key).map_or(name, |(flag, _)| *flag)
 }
 
 /// The value of an option.
@@ -163,7 +171,7 @@ impl Given {
             }
             return Ok(());
         }
-        let key = if key == "replication.replSet" { "replSet" } else { key };
+        let key = if key == "replication.replSet" { "replSet" } else { present_name(key) };
         // The older format has the names of the flags. What the process is to do belongs on its command line.
         let is_setting = !["", "config", "shutdown", "insecure", "initdb"].contains(&key);
         match OPTIONS.iter().find(|option| is_setting && [option.key, option.flag].contains(&key)) {

@@ -134,6 +134,18 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     switch("shardsvr", "", Only(OFF, ROLES)),
 ];
 
+/// Flags with a former flag and a former key, which MongoDB 8.0 still takes.
+#[rustfmt::skip]
+pub(super) const FORMER_NAMES: &[(&str, [&str; 2])] = &[
+    ("tlsMode", ["sslMode", "net.ssl.mode"]),
+    ("tlsCertificateKeyFile", ["sslPEMKeyFile", "net.ssl.PEMKeyFile"]),
+    ("tlsCertificateKeyFilePassword", ["sslPEMKeyPassword", "net.ssl.PEMKeyPassword"]),
+    ("tlsCAFile", ["sslCAFile", "net.ssl.CAFile"]),
+    ("tlsAllowConnectionsWithoutCertificates", ["sslAllowConnectionsWithoutCertificates", "net.ssl.allowConnectionsWithoutCertificates"]),
+    ("tlsAllowInvalidHostnames", ["sslAllowInvalidHostnames", "net.ssl.allowInvalidHostnames"]),
+    ("tlsDisabledProtocols", ["sslDisabledProtocols", "net.ssl.disabledProtocols"]),
+];
+
 /// The keys that have no flag of the same meaning.
 pub(super) const FILE_ONLY: &[(&str, Support)] = &[
     ("systemLog.destination", Only(&["file"], "PSDB logs to a file or to standard output")),

@@ -32,6 +32,15 @@ fn flags_and_both_formats_of_the_file_mean_the_same() {
 }
 
 #[test]
+fn the_former_names_of_tls_options_mean_the_same() {
+    let expected = Ok(translated("--tlsMode requireTLS --tlsCertificateKeyFile k", "").expect("valid"));
+    assert_eq!(translated("--sslMode requireSSL -sslPEMKeyFile k", ""), expected);
+    assert_eq!(translated("", "net: {ssl: {mode: requireSSL, PEMKeyFile: k}}"), expected);
+    let both = translated("", "net: {tls: {mode: requireTLS}, ssl: {mode: disabled}}");
+    assert!(both.expect_err("refused").contains("set twice"));
+}
+
+#[test]
 fn flags_override_the_file() {
     let file = "net: {port: 1, bindIpAll: true}\nsecurity: {authorization: enabled}";
     let options = translated("--port 2 --bind_ip 127.0.0.2 --noauth", file).expect("valid");

@@ -27,11 +27,14 @@ const CACHE_BYTES_MIN: u64 = GIB / 20;
 const CACHE_BYTES_MAX: u64 = 10_000 * GIB;
 const PROFILING_LEVELS: [(&str, i32); 6] =
     [("0", 0), ("1", 1), ("2", 2), ("off", 0), ("slowOp", 1), ("all", 2)];
-const TLS_MODES: [(&str, Option<TlsMode>); 4] = [
+const TLS_MODES: [(&str, Option<TlsMode>); 7] = [
     ("disabled", None),
     ("allowTLS", Some(TlsMode::Allow)),
     ("preferTLS", Some(TlsMode::Allow)),
     ("requireTLS", Some(TlsMode::Require)),
+    ("allowSSL", Some(TlsMode::Allow)),
+    ("preferSSL", Some(TlsMode::Allow)),
+    ("requireSSL", Some(TlsMode::Require)),
 ];
 
 pub(super) fn data_directory(given: &Given) -> PathBuf {
@@ -57,12 +60,20 @@ pub(super) fn options(given: &Given) -> Result<Options, Failure> {
     mistakes.or_default(set_sign_in(given, &mut options));
     mistakes.or_default(set_tls(given, &mut options));
     mistakes.or_default(LogFile::of(given));
-    options.javascript = !given.is_on("noscripting");
+    options.javascript = allows_javascript(given, options.javascript);
     options.insecure |= given.is_on("insecure");
     if let Some(ip) = ips.iter().find(|ip| !ip.is_loopback() && !options.insecure) {
         mistakes.or_default(check_protected(&options, *ip));
     }
     mistakes.check().map(|()| options)
+}
+
+/// Unlike in `psdb start`, the default is yes, so `PSDB_JAVASCRIPT=false` differs from a missing variable.
+fn allows_javascript(given: &Given, is_variable_on: bool) -> bool {
+    match given.get("noscripting") {
+        Some(_) => !given.is_on("noscripting"),
+        None => is_variable_on || std::env::var_os("PSDB_JAVASCRIPT").is_none_or(|value| value.is_empty()),
+    }
 }
 
 /// As in `mongod`, the configuration string overrides the flag. People use the string for sizes that are too small for the flag, so
