@@ -40,6 +40,8 @@ fn a_cell_may_have_several_words() {
 fn a_value_never_moves_to_another_column() {
     let text = format!("a  b  c\n{}4     6\n", "1  2  3\n".repeat(4));
     read("-", text).has(&"{a: 1, b: 2, c: 3},".repeat(4)).rejects(&[(5, "fills 2 of 3")]);
+    read("-", "city      state  n\nNew York         1\nUlm       BW     2\n")
+        .warns("line 2", Some(Setting::Delimiter));
     read_with("-", "a b c\n1  3\n 5 6\n", options!(delimiter: Some(b' ')))
         .has("{a: 1, c: 3}, {b: 5, c: 6}")
         .is_clean();
@@ -58,6 +60,7 @@ fn text_is_no_table() {
     for text in ["Dear Ada\nthank you\n", "It was 5 past\nnine.  We left\nat once\n"] {
         is_refused("-", text, options!(), "neither JSON");
     }
+    csv("first day\nday  5\nday 12\n").has("{'first day': 'day  5'}, {'first day': 'day 12'}");
     csv("home address\nHauptstr. 5\n").has("{'home address': 'Hauptstr. 5'}");
     read_with("-", "a  b\nx  2\n", options!(format: Some(Format::Csv))).has("{'a  b': 'x  2'}");
 }

@@ -87,13 +87,21 @@ impl Trial {
         let has_delimiter =
             |trial: &Trial| trial.is_convincing() || (is_named && trial.columns > 1 && trial.score > 0);
         if options.format.is_none() && !trials.iter().any(has_delimiter) {
-            let (is_padded, mut aligned) = (run(b' ')?.is_padded(), run_aligned()?);
+            let (single, mut aligned) = (run(b' ')?, run_aligned()?);
+            let is_padded = single.is_padded();
+            // One column may have values such as `Jan  5`, but its name has no padding.
+            let has_padded_top = single.table().first().is_some_and(|row| row.filled() < row.width());
             let is_evident = |trial: &Trial| match trial.value_columns() {
                 0 => is_padded && !is_named,
-                _ => is_padded || !is_named,
+                _ => has_padded_top || !is_named,
             };
             if let Some(best) = aligned.find(is_evident) {
-                if is_named
+                if let Some(line) = best.doubtful_line(&run_with(b' ', Some(Spacing::Wide))?) {
+                    let text = format!(
+                        "a single space is taken to separate cells in line {line}, which may rather have an empty cell"
+                    );
+                    warnings.doubt(Doubt::new(text, Setting::Delimiter));
+                } else if is_named
                     || !is_padded
                     || best.value_columns() == 0
                     || aligned.any(|other| other.columns != best.columns)
@@ -169,6 +177,14 @@ impl Trial {
     /// The number of rows with one cell for each column. The first row defines the columns, and always counts.
     fn complete_rows(&self) -> usize {
         1 + self.table().iter().skip(1).filter(|row| row.fault.is_none() && row.len() == self.columns).count()
+    }
+
+    /// The first line that has all cells only because single spaces separate them, although the header needs none of those.
+    fn doubtful_line(&self, wide: &Trial) -> Option<u64> {
+        let is_complete = |line| self.table().iter().any(|row| row.line == line && row.len() == self.columns);
+        let short =
+            wide.table().iter().filter(|row| wide.columns == self.columns && row.len() < wide.columns);
+        short.filter(|row| !row.is_comment()).map(|row| row.line).find(|line| is_complete(*line))
     }
 
     /// Whether a row has an empty cell before a value. Between single spaces, padding looks like that.
