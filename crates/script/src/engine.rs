@@ -62,8 +62,10 @@ impl Engine {
             let function = self.compiled(&bridge, program);
             function.and_then(|function| run_calls(&bridge, &function, calls, reply)).map_err(|error| {
                 describe(&bridge, &error).unwrap_or_else(|| {
-                    let message =
-                        format!("The script ran out of memory. Its limit is {} MiB", self.heap_bytes >> 20);
+                    let message = format!(
+                        "The script ran out of memory. Its limit is {} MiB",
+                        (self.heap_bytes + (1 << 19)) >> 20
+                    );
                     Error::new(Code::JS_INTERPRETER_FAILURE, message)
                 })
             })

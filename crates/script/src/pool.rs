@@ -29,6 +29,9 @@ const WORKER_BYTES_MAX: usize = 160 * 1024 * 1024;
 /// The pool has as many workers as fit into a third of the budget, within these bounds.
 const WORKERS_MIN: usize = 2;
 const WORKERS_MAX: usize = 16;
+/// Each waiting batch occupies a query thread. So only this many may wait once the first has waited for [`BACKLOG_MAX`].
+const WAITING_MAX: usize = 32;
+const BACKLOG_MAX: Duration = Duration::from_secs(3);
 /// A call that takes longer fails, as in MongoDB.
 const CALL_MAX: Duration = Duration::from_secs(60);
 /// An idle worker ends after this time.
@@ -61,8 +64,8 @@ pub struct Pool {
 struct State {
     /// By the ticket that has started them.
     workers: BTreeMap<u64, Worker>,
-    /// The connections of the waiting batches, by their tickets.
-    waiting: BTreeMap<u64, u32>,
+    /// The connections and the arrivals of the waiting batches, by their tickets.
+    waiting: BTreeMap<u64, (u32, Instant)>,
     tickets: u64,
     has_watchdog: bool,
 }
@@ -101,8 +104,14 @@ impl State {
         };
         self.waiting
             .iter()
-            .find(|(_, connection)| busy(**connection) < share)
+            .find(|(_, (connection, _))| busy(*connection) < share)
             .is_some_and(|(next, _)| *next == ticket)
+    }
+
+    /// Whether a batch must give up its thread, so that queries without scripts go on.
+    fn is_surplus(&self, ticket: u64, now: Instant) -> bool {
+        self.waiting.values().next().is_some_and(|(_, arrival)| now > *arrival + BACKLOG_MAX)
+            && self.waiting.range(..ticket).count() >= WAITING_MAX
     }
 
     /// Of the idle workers that suit, the one that was used last.
@@ -130,7 +139,7 @@ impl Pool {
         let mut state = self.state.lock();
         state.tickets += 1;
         let ticket = state.tickets;
-        state.waiting.insert(ticket, caller.connection);
+        state.waiting.insert(ticket, (caller.connection, Instant::now()));
         let chosen = loop {
             if let Err(error) = interrupt.check() {
                 break Err(error);
@@ -145,6 +154,11 @@ impl Pool {
                 && let Some(chosen) = self.choose(&mut state, ticket, caller, now).transpose()
             {
                 break chosen.map(|id| (id, true));
+            }
+            if state.is_surplus(ticket, now) {
+                let message =
+                    "Too many scripts wait for a worker. Retry later, or end the slow scripts with killOp";
+                break Err(Error::new(Code::JS_INTERPRETER_FAILURE, message));
             }
             // A pause ends a turn without a notification.
             let may_pause = state.workers.values().any(|worker| worker.is_in_turn(now));
