@@ -3,7 +3,7 @@
 import contextlib
 import os
 import signal
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pytest
@@ -59,7 +59,9 @@ def test_the_setting(processes, tmp_path):
     stages = [{"$set": {"a": {"$function": {"body": "1", "args": [], "lang": "js"}}}}]
     commands = [{"find": "c", "filter": {"$where": "1"}}, {"aggregate": "c", "pipeline": stages, "cursor": {}}, MAP_REDUCE]
     commands.append({"create": "v", "viewOn": "c", "pipeline": stages})
-    for server in (Node(processes, "psdb", "a"), Mongod(processes, "mongod", "b", ["--noscripting"]), Mongod(processes, "mongod", "c", ["-f", config])):
+    servers = [Mongod(processes, "mongod", name, options) for name, options in [("b", ["--noscripting"]), ("c", ["-f", config]), ("e", [])]]
+    servers[-1].environment["PSDB_JAVASCRIPT"] = "false"
+    for server in (Node(processes, "psdb", "a"), *servers):
         with server.start().connect() as client:
             for command, code in zip(commands, [2, 115, 59, 115], strict=True):
                 with pytest.raises(OperationFailure, match="--javascript") as failure:
@@ -110,6 +112,17 @@ def test_others_go_on_beside_an_endless_write(node, c, end, message):
             endless.result()
     until(lambda: not status(pid), "the end of the worker")
     assert c.find_one({"$where": "true"}) == {"_id": 1}
+
+
+def test_waiting_scripts_leave_threads_for_other_queries(node, c):
+    with ThreadPoolExecutor(70) as threads:
+        # Two run, and 32 wait.
+        ended = as_completed([threads.submit(c.find_one, {"$where": "sleep(1e9)"}) for _ in range(70)])
+        try:
+            assert all("Too many scripts" in str(next(ended).exception()) for _ in range(36))
+            assert c.aggregate([{"$set": {"n": {"$sum": {"$range": [0, 20_000]}}}}]).next()["n"]
+        finally:
+            node.kill()
 
 
 def test_a_worker_has_only_its_pipes_and_ends_with_its_node(node, c):
