@@ -95,6 +95,12 @@ def test_limits_fail_one_operation(c):
         assert c.find_one({"$where": "true"})
 
 
+def test_a_large_document_leaves_room_for_the_next(c):
+    c.insert_one({"_id": 2, "pad": "x" * (13 << 20)})
+    for _ in range(3):
+        assert c.distinct("_id", {"$where": "this._id == 2"}) == [2]
+
+
 @pytest.mark.parametrize(("end", "message"), [("killOp", "interrupted"), ("signal", "was killed")])
 def test_others_go_on_beside_an_endless_write(node, c, end, message):
     admin = c.database.client.admin

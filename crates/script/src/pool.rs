@@ -227,8 +227,8 @@ impl Pool {
         Process::start(self.worker_bytes)
     }
 
-    /// Ends a batch. Without pipes, it ends the worker too.
-    fn release(&self, id: u64, pipes: Option<Pipes>) -> Result<()> {
+    /// Ends a batch. Without pipes, or if it `retires`, it ends the worker too.
+    fn release(&self, id: u64, pipes: Option<Pipes>, retires: bool) -> Result<()> {
         let mut state = self.state.lock();
         let mut worker = state.workers.remove(&id).expect("only its batch removes a busy worker");
         if !worker.is_in_turn(Instant::now()) {
@@ -243,6 +243,8 @@ impl Pool {
             format!(
                 "The process of the script has ended: it was killed, has crashed, or needed more than {limit} MiB of memory"
             )
+        } else if retires {
+            return Ok(());
         } else {
             (worker.pipes, worker.since) = (pipes, Instant::now());
             state.workers.insert(id, worker);
@@ -283,7 +285,12 @@ impl ScriptHost for Pool {
     ) -> Result<Vec<Result<DocBuf>>> {
         let (id, mut pipes, resets) = self.acquire(caller, interrupt)?;
         let outcomes = pipes.exchange(resets, program, calls);
-        self.release(id, outcomes.is_some().then_some(pipes))?;
+        // Freed memory still counts towards the kernel's limit. So a large value, or a script that has failed for lack of memory, could
+        // make a later batch fail.
+        let is_large = |document: &DocBuf| document.bytes().len() > self.worker_bytes / 10;
+        let retires = calls.iter().any(is_large)
+            || outcomes.iter().flatten().any(|outcome| outcome.as_ref().ok().is_none_or(is_large));
+        self.release(id, outcomes.is_some().then_some(pipes), retires)?;
         Ok(outcomes.expect("a release without pipes fails"))
     }
 }
