@@ -24,7 +24,7 @@ from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 from pymongo.errors import OperationFailure
 
-from tests.harness import Cluster, Processes
+from tests.harness import Cluster, Processes, until
 
 Document = dict[str, Any]
 
@@ -49,7 +49,16 @@ def control_group(limit_bytes: int) -> Iterator[Path]:
         (group / ("memory.swappiness" if is_v1 else "memory.swap.max")).write_text("0")
         yield group
     finally:
+        until(lambda: not (group / "cgroup.procs").read_text(), "the end of the processes in the group")
         group.rmdir()
+
+
+def launcher(program: str, group: Path, folder: Path) -> str:
+    """A script that starts the program in the group, because a node reads its limit when it starts."""
+    script = folder / "psdb"
+    script.write_text(f'#!/bin/sh\necho $$ > "{group}/cgroup.procs" && exec "{Path(program).resolve()}" "$@"\n')
+    script.chmod(0o755)
+    return str(script)
 
 
 class Peak:
@@ -151,11 +160,7 @@ def main() -> int:
     options = parser.parse_args()
     count, failures = int((options.mib << 20) * options.factor / DOCUMENT_BYTES) // BATCH * BATCH, 0
     with tempfile.TemporaryDirectory() as folder, control_group(options.mib << 20) as group, Processes(Path(folder)) as processes:
-        # The node reads its limit when it starts.
-        launcher = Path(folder) / "psdb"
-        launcher.write_text(f'#!/bin/sh\necho $$ > "{group}/cgroup.procs" && exec "{Path(options.program).resolve()}" "$@"\n')
-        launcher.chmod(0o755)
-        node = Cluster(processes, str(launcher))[0]
+        node = Cluster(processes, launcher(options.program, group, Path(folder)))[0]
         client, peak = node.connect(retryReads=False, retryWrites=False, serverSelectionTimeoutMS=5000), Peak(node.process.pid)
         # The events of the load would take as much of the disk as its documents.
         client.admin.command("setParameter", 1, changeLogNodeMiB=1024)
