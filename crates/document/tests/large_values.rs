@@ -178,9 +178,11 @@ fn ten_times_the_elements_take_about_ten_times_the_steps() {
         ];
         aggregate(&stages, (0..n).map(|n| doc! { "n": n }.into()).collect(), cx);
     });
-    is_linear("$all", &|n, document, cx| {
+    is_linear("$all", &|n, _, cx| {
+        // Both sizes are small enough to be matched in columns first.
+        let document = encode(&doc! { "a": Vec::from_iter(0..n) });
         let stage = bson!({ "$match": { "a": { "$all": Vec::from_iter((0..n).rev()) } } });
-        assert_eq!(aggregate(&[stage], vec![document.clone().into(); 4], cx).len(), 4);
+        assert_eq!(aggregate(&[stage], vec![document.into(); 4], cx).len(), 4);
     });
     is_linear("a constant list", &|n, _, cx| {
         let stage = bson!({ "$project": { "n": { "$indexOfArray": [Vec::from_iter((0..n).rev()), "$n"] } } });
