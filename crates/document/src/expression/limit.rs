@@ -42,7 +42,12 @@ pub(super) fn fits_below(value: &Bson, levels: usize) -> bool {
 fn is_within(value: &Value<'_>, depth: usize) -> bool {
     /// A length, a type, the end of a name, and the end of a document.
     const LEVEL_BYTES_MIN: usize = 7;
+    let fits = |inner: &Bson| {
+        !matches!(inner, Bson::Array(_) | Bson::Document(_)) || is_within(&Value::from(inner), depth - 1)
+    };
     match value {
+        Value::Array(ArrayRef::Tree(elements)) => depth > 0 && elements.iter().all(fits),
+        Value::Document(DocRef::Tree(document)) => depth > 0 && document.values().all(fits),
         Value::Array(ArrayRef::Raw(raw)) | Value::Document(DocRef::Raw(raw))
             if raw.bytes().len() < depth * LEVEL_BYTES_MIN =>
         {

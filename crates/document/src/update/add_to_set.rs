@@ -13,6 +13,8 @@ use crate::value::Value;
 
 /// Number of comparisons above which a set of encoded keys is faster than comparing all pairs.
 const COMPARISONS_MAX: usize = 1_000;
+/// So few values are compared with the elements of any array.
+const COMPARED_VALUES_MAX: usize = 4;
 /// Steps for encoding a value and looking it up in that set.
 const KEY_STEPS: u64 = 4;
 
@@ -87,7 +89,9 @@ fn add_missing(
     steps: &StepCounter,
 ) -> Result<bool> {
     let before = elements.len();
-    if values.len().saturating_mul(before + values.len()) > COMPARISONS_MAX {
+    if values.len() > COMPARED_VALUES_MAX
+        && values.len().saturating_mul(before + values.len()) > COMPARISONS_MAX
+    {
         let mut keys = HashSet::with_capacity(before + values.len());
         for element in elements.iter() {
             steps.take(KEY_STEPS)?;
@@ -102,6 +106,7 @@ fn add_missing(
         return Ok(elements.len() > before);
     }
     for value in values {
+        steps.take(elements.len() as u64)?;
         let wanted = Value::from(value);
         if !elements.iter().any(|element| collation.equal(&Value::from(element), &wanted)) {
             elements.push(value.clone());

@@ -111,12 +111,12 @@ impl DocWriter {
                 self.bytes.push(subtype);
                 self.bytes.extend_from_slice(bytes);
             }
-            Value::Document(tree) => {
+            Value::Document(DocRef::Tree(tree)) => {
                 self.nested(name, false, |writer| {
-                    tree.iter().for_each(|(name, value)| writer.field(name, &value))
+                    tree.iter().for_each(|(name, value)| writer.field(name, &Value::from(value)))
                 });
             }
-            Value::Array(tree) => self.array(name, tree.iter()),
+            Value::Array(ArrayRef::Tree(tree)) => self.array(name, tree.iter().map(Value::from)),
             Value::Binary { .. }
             | Value::Regex { .. }
             | Value::DbPointer(_)
