@@ -19,6 +19,8 @@ from .pattern import Application, Pattern
 CACHE_BYTES = 256 << 20
 # For secondaries to apply what a majority has acknowledged.
 SETTLE_S = 0.1
+QUIET_BYTES = 1 << 20
+QUIET_ROUNDS_MAX = 60
 
 
 @dataclass(frozen=True)
@@ -37,7 +39,12 @@ def measure(pattern: Pattern, app: Application) -> Cost:
         return sum(map(usage.written_bytes, app.servers.pids))
 
     work = pattern.prepare(app)
-    time.sleep(5 * SETTLE_S)
+    # The flushes and compactions of the loaded documents are no cost of the pattern.
+    for _ in range(QUIET_ROUNDS_MAX):
+        loaded = written()
+        time.sleep(5 * SETTLE_S)
+        if written() - loaded < QUIET_BYTES:
+            break
     written_before, cpu_before, started = written(), app.servers.cpu_us(), time.monotonic()
     answer = work()
     time_s = time.monotonic() - started
