@@ -168,6 +168,8 @@ pub enum Feature {
     Scripts,
     /// The position of a read names the conditions that give its bounds, and a wildcard index records the paths of its arrays.
     ChosenBounds,
+    /// Updates by a pipeline can share their search in all shards.
+    BatchedPipelines,
 }
 
 impl Feature {
@@ -230,7 +232,7 @@ impl Feature {
             | Feature::ParallelSplits
             | Feature::CpuLoad
             | Feature::SmoothSwitches => 23,
-            Feature::Scripts | Feature::ChosenBounds => 24,
+            Feature::Scripts | Feature::ChosenBounds | Feature::BatchedPipelines => 24,
         })
     }
 }

@@ -118,7 +118,7 @@ impl Seeker {
             // A shard of an earlier release finds no key in a pipeline, and so would not check that key for arrays.
             WriteStatement::Update(statement)
                 if matches!(statement.update, UpdateSpec::Pipeline(_))
-                    && !self.cluster.has(Feature::ChosenBounds) =>
+                    && !self.cluster.has(Feature::BatchedPipelines) =>
             {
                 return None;
             }
