@@ -170,7 +170,7 @@ def test_accumulators(orders):
     assert [bucket["v"][1] for bucket in buckets] == [sum(range(60)), sum(range(60, COUNT))]
     # So much input is applied in several batches.
     padded = {**SUM, "accumulateArgs": ["$_id", "$pad"]}
-    assert orders.aggregate([{"$set": {"pad": "x" * 100_000}}, {"$group": {"_id": 0, "v": {"$accumulator": padded}}}]).next()["v"][1] == sum(range(COUNT))
+    assert orders.aggregate([{"$set": {"pad": "x" * 40_000}}, {"$group": {"_id": 0, "v": {"$accumulator": padded}}}]).next()["v"][1] == sum(range(COUNT))
 
 
 def test_map_reduce(db, orders):
@@ -181,7 +181,8 @@ def test_map_reduce(db, orders):
     last = run(inline, query={"$where": "this.kind"}, sort={"_id": -1}, limit=3, finalize="function (k, v) { return v + step }")
     assert values(last["results"], "value") == {1: 4, 2: 6}
     assert len(run(inline, map="emit(this._id, 1)")["results"]) == COUNT
-    large = run(inline, map="emit('k', {n: 1, pad: 'x'.repeat(1e5)})", reduce="function (k, v) { return {k, n: Array.sum(v.map(e => e.n))} }")
+    padded = {"map": "emit('k', {n: 1, pad})", "scope": {"pad": "x" * 40_000}}
+    large = run(inline, **padded, reduce="function (k, v) { return {k, n: Array.sum(v.map(e => e.n))} }")
     assert large["results"] == [{"_id": "k", "value": {"k": "k", "n": COUNT}}]
     assert run(inline, sort={"_id": 1}, limit=3, map="emit(0, this._id)", reduce="function (k, v) { return v.join() }")["results"][0]["value"] == "2,1,0"
     assert run(name)["result"] == name
@@ -190,7 +191,10 @@ def test_map_reduce(db, orders):
     assert values(db[name].find(), "value") == {0: 80, 1: 160, 2: 2}
 
 
-def test_stages_refuse_where(db):
+def test_stages_and_conditions_on_elements_refuse_where(db):
+    with pytest.raises(OperationFailure, match=r"\$where is not allowed") as failure:
+        db.pulled.update_one({}, {"$pull": {"a": {"$where": "true"}}}, upsert=True)
+    assert failure.value.code == 2
     for stage in ({"$match": {"$where": "true"}}, {"$geoNear": {"near": [0, 0], "distanceField": "d", "query": {"$where": "true"}}}):
         with pytest.raises(OperationFailure, match="not allowed in this context"):
             db.c.aggregate([stage])

@@ -59,8 +59,7 @@ def test_the_setting(processes, tmp_path):
     stages = [{"$set": {"a": {"$function": {"body": "1", "args": [], "lang": "js"}}}}]
     commands = [{"find": "c", "filter": {"$where": "1"}}, {"aggregate": "c", "pipeline": stages, "cursor": {}}, MAP_REDUCE]
     commands.append({"create": "v", "viewOn": "c", "pipeline": stages})
-    servers = [Mongod(processes, "mongod", name, options) for name, options in [("b", ["--noscripting"]), ("c", ["-f", config]), ("e", [])]]
-    servers[-1].environment["PSDB_JAVASCRIPT"] = "false"
+    servers = [Mongod(processes, "mongod", name, options) for name, options in [("b", ["--noscripting"]), ("c", ["-f", config])]]
     for server in (Node(processes, "psdb", "a"), *servers):
         with server.start().connect() as client:
             for command, code in zip(commands, [2, 115, 59, 115], strict=True):

@@ -99,6 +99,9 @@ impl Filter {
             }
         }
         self.check_needs_no_index()?;
+        if super::fields::any_expression(&self.root, crate::expression::Expression::is_where) {
+            return Err(Error::bad_value("$where is not allowed in this context"));
+        }
         of_node(&self.root).map_or(Ok(()), |name| {
             Err(Error::new(Code::QUERY_FEATURE_NOT_ALLOWED, format!("{name} is not allowed in this context")))
         })
