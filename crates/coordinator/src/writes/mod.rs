@@ -98,13 +98,13 @@ impl Writes {
         let namespace = command.namespace.clone();
         let is_update = |statement: &WriteStatement| matches!(statement, WriteStatement::Update(_));
         let updates = command.statements.iter().any(is_update).then(|| command.clone());
-        let reply = match self.execute(cx, &namespace, create, tried, Operation::Write(command)).await? {
+        let reply = match self.execute(cx, &namespace, create, &mut tried, Operation::Write(command)).await? {
             OperationReply::Write(reply) => reply,
             other => return Err(unexpected(&other)),
         };
-        match updates {
-            Some(command) if reply.write_errors.iter().any(|(_, error)| moves_document(error)) => {
-                self.write_with_moves(cx, &command, reply).boxed().await
+        match updates.zip(tried) {
+            Some((command, record)) if reply.write_errors.iter().any(|(_, error)| moves_document(error)) => {
+                self.write_with_moves(cx, &record, &command, reply).boxed().await
             }
             _ => Ok(reply),
         }
@@ -131,13 +131,14 @@ impl Writes {
         let create = command.statement.may_insert();
         let namespace = command.namespace.clone();
         let operation = Operation::FindAndModify(command.clone());
-        match self.execute(cx, &namespace, create, tried, operation).await {
-            Ok(OperationReply::FindAndModify(reply)) => Ok(reply),
-            Ok(other) => Err(unexpected(&other)),
-            Err(error) if moves_document(&error) => {
-                self.find_and_modify_with_move(cx, &command).boxed().await
+        let outcome = self.execute(cx, &namespace, create, &mut tried, operation).await;
+        match (outcome, tried) {
+            (Ok(OperationReply::FindAndModify(reply)), _) => Ok(reply),
+            (Ok(other), _) => Err(unexpected(&other)),
+            (Err(error), Some(record)) if moves_document(&error) => {
+                self.find_and_modify_with_move(cx, &record, &command).boxed().await
             }
-            Err(error) => Err(error),
+            (Err(error), _) => Err(error),
         }
     }
 
@@ -199,7 +200,9 @@ impl Writes {
         let (operation, count_conflict) =
             (&operation, |error: &Error| self.transactions.count_conflict(error));
         let execute = |cx| async move {
-            self.execute(&cx, namespace, create, None, operation.clone()).await.inspect_err(count_conflict)
+            self.execute(&cx, namespace, create, &mut None, operation.clone())
+                .await
+                .inspect_err(count_conflict)
         };
         let (chosen, reply) = self
             .transactions
@@ -223,13 +226,13 @@ impl Writes {
     }
 
     /// Attempts a write until it succeeds. Creates the collection if it does not exist and `create` is set. `tried` is the collection as
-    /// it was when the write may first have been executed. It goes to no other collection.
+    /// it was when the write may first have been executed, before this call or in it. The write goes to no other collection.
     fn execute<'a>(
         &'a self,
         cx: &'a OperationContext,
         namespace: &'a Namespace,
         create: bool,
-        tried: Option<Arc<CollectionRecord>>,
+        tried: &'a mut Option<Arc<CollectionRecord>>,
         write: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         let mut own = cx.clone();
@@ -334,7 +337,7 @@ struct WriteAttempts<'a> {
     cx: OperationContext,
     namespace: &'a Namespace,
     create: bool,
-    tried: Option<Arc<CollectionRecord>>,
+    tried: &'a mut Option<Arc<CollectionRecord>>,
     write: Operation,
     finished: Option<Box<FinishedStatements>>,
 }
@@ -381,13 +384,16 @@ impl Attempt for WriteAttempts<'_> {
             (None, Some(finished)) => writes.attempt_rest(cx, &record, write, tried, finished).boxed().await,
             (None, None) => writes.attempt(cx, &record, write, tried).await,
         };
-        let Err(error) = executed else { return executed };
+        let Err(error) = executed else {
+            self.tried.get_or_insert(record);
+            return executed;
+        };
         match savepoint {
             Some(_) if cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
             // The shards keep nothing of a statement in a transaction.
             Some((writes, savepoint)) => writes.roll_back(savepoint),
             None if is_refusal(&error) || tried.is_some() => {}
-            None => self.tried = Some(Arc::clone(&record)),
+            None => *self.tried = Some(Arc::clone(&record)),
         }
         cluster.after_refusal(cx, &record, &error).boxed().await;
         self.cx.is_first_attempt = false;

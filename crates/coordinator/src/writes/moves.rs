@@ -4,9 +4,12 @@
 //! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
 //! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
 
+use std::sync::Arc;
+
 use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, doc};
+use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
@@ -34,6 +37,7 @@ impl Writes {
     pub(super) async fn write_with_moves(
         &self,
         cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
         command: &WriteCommand,
         mut reply: WriteReply,
     ) -> Result<WriteReply> {
@@ -41,7 +45,7 @@ impl Writes {
             cx.check(self.cluster.clock.monotonic())?;
             let (at, _) = reply.write_errors.remove(position);
             let operation = Operation::Write(command.part(&[at]));
-            match self.move_document(cx, &command.namespace, &operation, command.statement_id(at)).await {
+            match self.move_document(cx, record, &operation, command.statement_id(at)).await {
                 Ok(OperationReply::Write(done)) => merge(&mut reply, done, &[at]),
                 Ok(other) => return Err(unexpected(&other)),
                 Err(error) if ends_command(&error) => return Err(error),
@@ -49,7 +53,8 @@ impl Writes {
             }
             let rest: Vec<usize> = (at + 1..command.statements.len()).collect();
             if command.ordered && reply.write_errors.is_empty() && !rest.is_empty() {
-                merge(&mut reply, self.execute_write(cx, command.part(&rest)).await?, &rest);
+                let done = self.execute_write(cx, Some(Arc::clone(record)), command.part(&rest)).await?;
+                merge(&mut reply, done, &rest);
             }
         }
         reply.write_errors.sort_by_key(|(at, _)| *at);
@@ -60,12 +65,10 @@ impl Writes {
     pub(super) async fn find_and_modify_with_move(
         &self,
         cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
         command: &FindAndModifyCommand,
     ) -> Result<FindAndModifyReply> {
-        match self
-            .move_document(cx, &command.namespace, &Operation::FindAndModify(command.clone()), 0)
-            .await?
-        {
+        match self.move_document(cx, record, &Operation::FindAndModify(command.clone()), 0).await? {
             OperationReply::FindAndModify(reply) => Ok(reply),
             other => Err(unexpected(&other)),
         }
@@ -75,28 +78,27 @@ impl Writes {
     async fn move_document(
         &self,
         cx: &OperationContext,
-        namespace: &Namespace,
+        record: &Arc<CollectionRecord>,
         operation: &Operation,
         statement_id: i32,
     ) -> Result<OperationReply> {
         let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
         loop {
             cx.check(self.cluster.clock.monotonic())?;
-            let transaction = match self.cluster.collection(namespace).await? {
-                Some(record) => self.transactions.begin_internal(cx, &record).await?,
+            let transaction = match self.cluster.collection(&record.namespace).await? {
+                Some(current) => self.transactions.begin_internal(cx, &current).await?,
                 None => None,
             };
             // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
             // document may have changed, so that it stays.
-            let plain = self.execute(cx, namespace, false, None, operation.clone()).await;
+            let plain = self.continue_in(cx, record, operation.clone()).await;
             if !error_of(&plain).is_some_and(moves_document) {
                 return plain;
             }
             if let Some(transaction) = transaction {
-                let moved =
-                    self.execute_as_transaction(transaction, namespace, operation.clone(), statement_id);
+                let moved = self.execute_as_transaction(transaction, record, operation.clone(), statement_id);
                 if let Some(moved) = moved.await.transpose() {
-                    return self.make_final(cx, namespace, operation, moved).await;
+                    return self.make_final(cx, record, operation, moved).await;
                 }
             }
             self.transactions.pause_after_conflict().await;
@@ -107,7 +109,7 @@ impl Writes {
     async fn make_final(
         &self,
         cx: &OperationContext,
-        namespace: &Namespace,
+        record: &Arc<CollectionRecord>,
         operation: &Operation,
         moved: Result<OperationReply>,
     ) -> Result<OperationReply> {
@@ -117,7 +119,7 @@ impl Writes {
         if let Some(update) = first_update(&mut operation) {
             update.failed_move = Some(code.0);
         }
-        let recorded = self.execute(cx, namespace, false, None, operation).await;
+        let recorded = self.continue_in(cx, record, operation).await;
         if error_of(&recorded).is_some_and(|error| error.code == code || moves_document(error)) {
             moved
         } else {
@@ -125,14 +127,25 @@ impl Writes {
         }
     }
 
+    /// Executes a further step of a command that has begun in `record`. Fails if that was dropped or renamed meanwhile.
+    async fn continue_in(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        write: Operation,
+    ) -> Result<OperationReply> {
+        self.execute(cx, &record.namespace, false, &mut Some(Arc::clone(record)), write).await
+    }
+
     fn execute_write<'a>(
         &'a self,
         cx: &'a OperationContext,
+        mut tried: Option<Arc<CollectionRecord>>,
         command: WriteCommand,
     ) -> BoxFuture<'a, Result<WriteReply>> {
         let namespace = command.namespace.clone();
         Box::pin(async move {
-            match self.execute(cx, &namespace, false, None, Operation::Write(command)).await? {
+            match self.execute(cx, &namespace, false, &mut tried, Operation::Write(command)).await? {
                 OperationReply::Write(reply) => Ok(reply),
                 other => Err(unexpected(&other)),
             }
@@ -144,14 +157,14 @@ impl Writes {
     async fn execute_as_transaction(
         &self,
         transaction: InternalTransaction<'_>,
-        namespace: &Namespace,
+        record: &Arc<CollectionRecord>,
         operation: Operation,
         statement_id: i32,
     ) -> Result<Option<OperationReply>> {
         let (own, writes) = (&transaction.cx, transaction.writes());
         let executed = async {
-            let reply = self.execute(own, namespace, false, None, operation).await?;
-            self.insert_moved(own, namespace).await?;
+            let reply = self.continue_in(own, record, operation).await?;
+            self.insert_moved(own, &record.namespace).await?;
             Ok(reply)
         };
         let reply = match executed.await {
@@ -231,7 +244,7 @@ impl Writes {
         let command = WriteCommand::new(namespace.clone(), statements);
         // They were validated as updates, which a validator with the level `moderate` may allow.
         let cx = OperationContext { bypasses_validator: true, keeps_sources: true, ..cx.clone() };
-        let reply = self.execute_write(&cx, command).await?;
+        let reply = self.execute_write(&cx, None, command).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 }

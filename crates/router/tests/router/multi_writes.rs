@@ -1,14 +1,14 @@
-//! Statements for many documents that take several requests or attempts.
+//! Write commands and statements for many documents that take several requests or attempts.
 
 use std::cell::Cell;
 
 use base::limits::MULTI_WRITE_BATCH;
-use base::{Code, Namespace, SessionId};
+use base::{Code, SessionId};
 use bson::doc;
 use router::command::{RenameCommand, RenameTarget, UpdateStatement, WriteCommand, WriteStatement};
-use router::{DefinitionBackend, KeyRequest, OperationContext, ShardingBackend, WriteBackend};
+use router::{DefinitionBackend, KeyRequest, OperationContext, ShardRequest, ShardingBackend, WriteBackend};
 
-use crate::support::{Node, insertion, matching, set_all, things, updating};
+use crate::support::{Node, insertion, matching, named, set, set_all, things, updating};
 
 /// Replaces the documents of a user by one.
 fn replacing(user: i32) -> [WriteStatement; 2] {
@@ -124,7 +124,7 @@ async fn a_begun_command_is_not_repeated_in_a_new_collection_of_its_name() {
             while node.all(doc! { "_id": 100 }).await.is_empty() {
                 tokio::task::yield_now().await;
             }
-            let to = Namespace::new("old", format!("things{round}").as_str()).expect("valid");
+            let to = named(&format!("old{round}"));
             let command = RenameCommand { from: things(), to, target: RenameTarget::Keep };
             node.router.rename_collection(&node.cx, command).await.expect("renames");
         };
@@ -134,4 +134,29 @@ async fn a_begun_command_is_not_repeated_in_a_new_collection_of_its_name() {
         );
         assert_eq!(node.all(doc! { "_id": 100 }).await, []);
     }
+}
+
+#[tokio::test]
+async fn a_command_that_moves_documents_reports_a_rename() {
+    let node = Node::new().await;
+    let request =
+        ShardRequest { namespace: things(), key: doc! { "user": 1 }, shards: Some(2), unique_ids: None };
+    node.router.shard_collection(&node.cx, request).await.expect("creates the collection");
+    node.insert([doc! { "_id": 0, "user": 0 }]).await;
+    let steps = (0..200).map(|user| updating(set(doc! { "user": user }, doc! { "$inc": { "user": 1 } })));
+    let rename = async {
+        while node.all(doc! { "user": { "$gte": 5 } }).await.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        let command = RenameCommand { from: things(), to: named("old"), target: RenameTarget::Keep };
+        node.router.rename_collection(&node.cx, command).await.expect("renames");
+    };
+    let write = node.router.write(&node.cx, WriteCommand::new(things(), steps.collect()));
+    let (outcome, ()) = tokio::join!(write, rename);
+    match outcome.and_then(|mut reply| reply.write_errors.pop().map_or(Ok(reply.n), |(_, error)| Err(error)))
+    {
+        Ok(updated) => assert_eq!(updated, 200),
+        Err(error) => assert_eq!(error.code, Code::QUERY_PLAN_KILLED, "{error}"),
+    }
+    assert_eq!(node.all_of("old").await.len(), 1);
 }
