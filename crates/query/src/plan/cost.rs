@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use document::filter::Node;
 use document::sort::SortSpec;
-use indexing::conditions::Conditions;
+use indexing::conditions::{Choice, Conditions};
 use storage::{Direction, View};
 
 use super::access::by_shape;
 use super::equivalent::Related;
 use super::estimate::{self, Follower, Probe};
 use super::unions::Unions;
-use super::{Access, IndexAccess, Plan, Skipped, collection_scan, finish, without_empty};
+use super::{Access, Gap, IndexAccess, Plan, Skipped, collection_scan, finish, without_empty};
 use crate::demand::Demand;
 use crate::failure::Failure;
 use crate::read::ReadRequest;
@@ -67,7 +67,16 @@ impl<'a> Goal<'a> {
             1 => 0,
             _ => self.best_by_index(&Vec::from_iter(scans.iter().cloned().map(Access::of_index)))?,
         };
-        Ok(scans.swap_remove(best).within_branches(conditions))
+        let mut scan = scans.swap_remove(best);
+        // A sparse index on `a.b` has `{a: [{b: 1}, {}]}`, which matches null, only under 1.
+        let mut fields = index.spec.key.iter().zip(&index.multikey);
+        if scan.gap == Some(Gap::Sparse)
+            && index.spec.is_plain()
+            && fields.any(|((path, _), arrays)| path.contains('.') && !arrays.is_empty())
+        {
+            scan = IndexAccess::new(index, &conditions.preferring(Some(Choice::WHOLE_ARRAYS)), self.sort);
+        }
+        Ok(scan.within_branches(conditions))
     }
 
     /// The position of the cheapest of these paths, where a collection scan is no alternative.
