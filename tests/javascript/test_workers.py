@@ -6,6 +6,7 @@ import signal
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
+import pymongo
 import pytest
 from pymongo.errors import AutoReconnect, OperationFailure
 
@@ -48,9 +49,12 @@ def node(processes):
 
 @pytest.fixture
 def c(node):
-    with node.connect(retryReads=False) as client:
-        client.shop.c.insert_one({"_id": 1})
-        yield client.shop.c
+    client = node.connect(retryReads=False)
+    client.shop.c.insert_one({"_id": 1})
+    yield client.shop.c
+    # Otherwise the driver waits for a killed node, to end its sessions.
+    with pymongo.timeout(0.1):
+        client.close()
 
 
 def test_the_setting(processes, tmp_path):
