@@ -67,7 +67,9 @@ async fn only_a_light_pipeline_with_little_input_stays_on_its_thread() {
         (vec![below(10), doc! { "$group": { "_id": 1, "n": { "$sum": 1 } } }], false),
         (vec![below(10), totals.clone(), doc! { "$sort": { "n": 1 } }], false),
         (vec![below(40), totals, doc! { "$sort": { "n": 1 } }], true),
-        (vec![below(40), doc! { "$project": { "b": { "$add": ["$a", 1] } } }], true),
+        (vec![below(40), doc! { "$project": { "b": { "$add": ["$a", 1] }, "pad": 1 } }], true),
+        // The scan leaves the large field out.
+        (vec![below(40), doc! { "$project": { "b": { "$add": ["$a", 1] } } }], false),
         (vec![below(10), join("a")], false),
         (vec![below(10), join("far")], true),
         (vec![below(1), doc! { "$set": { "b": { "$range": [0, "$far"] } } }], true),
