@@ -42,7 +42,7 @@ use shard::client::unexpected;
 use self::finished::FinishedStatements;
 use self::moves::moves_document;
 use self::ordered::OrderedWrite;
-use self::reply::{not_as_refused, sort_results};
+use self::reply::{UncountedWrites, sort_results};
 use self::seek::Seeker;
 use self::statements::Sender;
 use crate::dispatch::Dispatcher;
@@ -309,8 +309,8 @@ impl Writes {
     ) -> Result<OperationReply> {
         let Writes { dispatcher, transactions, seeker, .. } = self;
         let Destinations { record, command, .. } = destinations;
-        let (sender, mut reply) =
-            (Sender { dispatcher, seeker, cx, command, tried, finished }, WriteReply::default());
+        let (uncounted, mut reply) = (&UncountedWrites::default(), WriteReply::default());
+        let sender = Sender { dispatcher, seeker, cx, command, tried, finished, uncounted };
         dispatcher.note_inserts(record, &command.statements);
         let done = match schedule {
             Schedule::InOrder if cx.at.writes().is_some() && may_move(record, &command.statements) => {
@@ -325,7 +325,7 @@ impl Writes {
                     .await
             }
         };
-        done.map_err(|error| not_as_refused(error, &reply))?;
+        done.map_err(|error| uncounted.failure(error, &reply))?;
         sort_results(&mut reply);
         Ok(OperationReply::Write(reply))
     }

@@ -1,5 +1,7 @@
 //! Merges the replies of shards to a write. Always holds: an error has the index of its statement in the client's command.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use base::{Code, Error, Result};
 use cluster::command::{StatementCount, WriteReply};
 use cluster::peer::OperationReply;
@@ -29,7 +31,26 @@ pub(super) fn error_of(done: &Result<OperationReply>) -> Option<&Error> {
 /// If other shards have executed their parts, a refusal by one shard must not mean that nothing was done. A retry
 /// must stay in this collection.
 pub(super) fn not_as_refused(error: Error, reply: &WriteReply) -> Error {
-    match is_refusal(&error) && (reply.n > 0 || !reply.write_errors.is_empty()) {
+    if reply.n > 0 || !reply.write_errors.is_empty() { as_begun(error) } else { error }
+}
+
+/// Whether an attempt may have executed statements that its reply does not count, as a shard can before it meets a conflict.
+#[derive(Default)]
+pub(super) struct UncountedWrites(AtomicBool);
+
+impl UncountedWrites {
+    pub(super) fn note(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// The error of the attempt. See [`not_as_refused`].
+    pub(super) fn failure(&self, error: Error, reply: &WriteReply) -> Error {
+        if self.0.load(Ordering::Relaxed) { as_begun(error) } else { not_as_refused(error, reply) }
+    }
+}
+
+fn as_begun(error: Error) -> Error {
+    match is_refusal(&error) {
         true => Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message),
         false => error,
     }

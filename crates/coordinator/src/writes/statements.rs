@@ -21,7 +21,7 @@ use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 use super::duplicates::Rivals;
 use super::finished::FinishedStatements;
 use super::placed::send_home;
-use super::reply::{merge, not_as_refused};
+use super::reply::{UncountedWrites, merge, not_as_refused};
 use super::seek::Seeker;
 use super::seek::lost_upsert::LostUpserts;
 use crate::dispatch::{Dispatcher, Routed};
@@ -38,6 +38,7 @@ pub(super) struct Sender<'a> {
     /// The collection as it was when an earlier attempt may first have executed statements.
     pub(super) tried: Option<&'a CollectionRecord>,
     pub(super) finished: Option<&'a FinishedStatements>,
+    pub(super) uncounted: &'a UncountedWrites,
 }
 
 impl Sender<'_> {
@@ -185,7 +186,8 @@ impl Sender<'_> {
             };
             let mut requests = BTreeMap::from_iter(std::iter::from_fn(|| statements.next_if(&mut joins)));
             requests.insert(at, request);
-            for at in self.seeker.seek_batch(self.cx, self.command, batch, &mut requests, reply).await? {
+            let Sender { seeker, cx, command, uncounted, .. } = *self;
+            for at in seeker.seek_batch(cx, command, batch, &mut requests, reply, uncounted).await? {
                 self.run_alone(at, requests.remove(&at).expect("the batch has the statement"), reply).await?;
             }
         }

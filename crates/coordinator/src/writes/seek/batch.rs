@@ -27,7 +27,7 @@ use shard::writes::searched::{Equalities, Independent, upserted_key};
 use super::Seeker;
 use crate::dispatch::Reply;
 use crate::route::{Request, Route, Target};
-use crate::writes::reply::{merge, not_as_refused};
+use crate::writes::reply::{UncountedWrites, merge};
 
 /// How often the statements that a batch has left share another search, and how many they must be. A key directory that is being
 /// built invalidates all fences, so the first batch of a collection leaves all of its upserts.
@@ -138,8 +138,9 @@ impl Seeker {
         batch: SharedSearch,
         requests: &mut BTreeMap<usize, Request>,
         reply: &mut WriteReply,
+        uncounted: &UncountedWrites,
     ) -> Result<Vec<usize>> {
-        let mut rest = self.attempt_batch(cx, command, batch, requests, reply).await?;
+        let mut rest = self.attempt_batch(cx, command, batch, requests, reply, uncounted).await?;
         for _ in 0..REPEATS_MAX {
             let (Some((first, others)), REPEATED_STATEMENTS_MIN..) = (rest.split_first(), rest.len()) else {
                 break;
@@ -150,7 +151,7 @@ impl Seeker {
             }
             requests.retain(|at, _| rest.binary_search(at).is_ok());
             self.transactions.pause_after_conflict().await;
-            rest = self.attempt_batch(cx, command, batch, requests, reply).await?;
+            rest = self.attempt_batch(cx, command, batch, requests, reply, uncounted).await?;
         }
         Ok(rest)
     }
@@ -163,9 +164,10 @@ impl Seeker {
         batch: SharedSearch,
         requests: &BTreeMap<usize, Request>,
         reply: &mut WriteReply,
+        uncounted: &UncountedWrites,
     ) -> Result<Vec<usize>> {
         let (parts, mut rest) = self.locate_batch(cx, command, batch, requests).await?;
-        rest.extend(self.send_located(cx, command, parts.0.into_values().collect(), reply).await?);
+        rest.extend(self.send_located(cx, command, parts.0.into_values().collect(), reply, uncounted).await?);
         rest.sort_unstable();
         Ok(rest)
     }
@@ -298,6 +300,7 @@ impl Seeker {
         command: &WriteCommand,
         runs: Vec<Part>,
         reply: &mut WriteReply,
+        uncounted: &UncountedWrites,
     ) -> Result<Vec<usize>> {
         let ask = |run: &Part| {
             let work = JointWork::Write { command: command.part(&run.positions), found: run.found.clone() };
@@ -328,14 +331,10 @@ impl Seeker {
                 Err(error) => failed = failed.filter(|known| !is_refusal(known)).or(Some(error)),
             }
         }
-        match failed {
-            // A shard that has met a conflict may have executed statements that the reply does not count.
-            Some(error) if is_refusal(&error) && !rest.is_empty() => {
-                Err(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message))
-            }
-            Some(error) => Err(not_as_refused(error, reply)),
-            None => Ok(rest),
+        if !rest.is_empty() {
+            uncounted.note();
         }
+        failed.map_or(Ok(rest), Err)
     }
 }
 
