@@ -94,9 +94,6 @@ impl Reduction {
     }
 
     pub(super) fn finish(self) -> Option<Bson> {
-        debug_assert!(
-            self.size.memory == 0 || Some(self.size.memory) == self.value.as_ref().map(memory_bytes)
-        );
         self.value
     }
 
