@@ -43,7 +43,7 @@ def orders(db, request):
     collection = db[f"orders{request.param}"]
     db.client.admin.command("shardCollection", collection.full_name, key={"_id": "hashed"}, numInitialChunks=request.param)
     collection.insert_many({"_id": n, "kind": n % 3, "items": [n, -n]} for n in range(COUNT))
-    collection.create_index("kind")
+    collection.create_index(["kind", "_id"])
     return collection
 
 
@@ -125,7 +125,7 @@ def test_a_function_equals_the_operator_in_every_place(orders):
 def test_a_script_behind_an_index_equals_the_operator(orders, bounds):
     for options in ({"batch_size": 17}, {"skip": 3, "limit": 9}):
         scripted, native = (
-            list(orders.find({**bounds, "$expr": rest}, {"v": rest}, sort=[("kind", 1)], **options))
+            list(orders.find({**bounds, "$expr": rest}, {"v": rest}, sort=[("kind", 1), ("_id", 1)], **options))
             for rest in (function("return a % 4", "$_id"), {"$mod": ["$_id", 4]})
         )
         assert scripted == native
