@@ -63,6 +63,7 @@ def command(rng):
     if kind == 0:
         return {"find": "c", "filter": {**some, "$where": rng.choice(BODIES).replace("PREFIX", FIELDS).replace("@", script)}, "projection": {"_id": 1}}
     if kind == 1:
+        script = script.replace("NumberInt", "Number")
         reduce = "function (key, values) { return values.sort((x, y) => x.id - y.id)[0] }"
         emit = f"function () {{ {FIELDS} emit(this._id % groups, {{id: this._id, v: {script}}}) }}"
         return {"mapReduce": "c", "query": some, "map": emit, "reduce": reduce, "scope": {"groups": 3}, "out": {"inline": 1}}
