@@ -137,7 +137,7 @@ def test_a_script_gets_no_row_that_a_condition_excludes(orders):
     assert values(found) == values(orders.find(), "items")
 
 
-@pytest.mark.parametrize("hint", ["_id_", "kind_1"])
+@pytest.mark.parametrize("hint", ["_id_", "kind_1__id_1"])
 def test_one_failing_document_fails_its_batch(orders, hint):
     with pytest.raises(OperationFailure, match="Error: 77"):
         list(orders.find({"$where": "if (this._id == 77) throw Error(this._id)"}, hint=hint))
