@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(24));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(25));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +170,8 @@ pub enum Feature {
     ChosenBounds,
     /// Updates by a pipeline can share their search in all shards.
     BatchedPipelines,
+    /// A shard with two copies can have a witness, and a node can be only a witness.
+    Witnesses,
 }
 
 impl Feature {
@@ -233,6 +235,7 @@ impl Feature {
             | Feature::CpuLoad
             | Feature::SmoothSwitches => 23,
             Feature::Scripts | Feature::ChosenBounds | Feature::BatchedPipelines => 24,
+            Feature::Witnesses => 25,
         })
     }
 }
