@@ -21,13 +21,11 @@ use base::{CollectionId, Result, ShardId};
 use catalog::balance::Proposal;
 use catalog::placement::GroupWanted;
 use catalog::{
-    Catalog, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, ReplicaPlacement,
-    ShardPlacement, balance, placement,
+    Catalog, CollectionRecord, CollectionState, Command, ReplicaPlacement, ShardPlacement, balance, placement,
 };
 use cluster::retry::is_stale;
 use cluster::{Cluster, ShardHandle};
-use document::ShardKey;
-use query::state::{Driver, Layout, Reached, ShardIndex, ShardState, Source};
+use query::state::ShardState;
 use replica::Membership;
 use replica::pace::Limits;
 use shard::ShardService;
@@ -199,7 +197,7 @@ impl Reconciler {
         let mut pending = record.reshard.is_some();
         // First, so that the copy of a source finds its targets.
         for placement in record.kept_shards() {
-            self.reshard_copies.build_target(record, placement, || first_state(record, placement));
+            self.reshard_copies.build_target(record, placement, || ShardState::first(record, placement));
             self.start_replica(placement).await?;
         }
         for placement in record.kept_shards() {
@@ -277,7 +275,7 @@ impl Reconciler {
             is_needed && is_kept && now.members().any(may_begin)
         });
         let Some((record, _)) = placed else { return Ok(()) };
-        let state = first_state(record, placement);
+        let state = ShardState::first(record, placement);
         let membership = Membership::of_voters(founders.clone().map(|placed| (placed.replica, placed.node)));
         let replica = self
             .cluster
@@ -407,27 +405,6 @@ impl Reconciler {
         }
         Ok(pending)
     }
-}
-
-/// The initial state of all replicas of a shard.
-fn first_state(record: &CollectionRecord, placement: &ShardPlacement) -> ShardState {
-    let mut state = ShardState::new(record.id, placement.since);
-    state.hash_range = placement.hashes;
-    if let Some(birth) = record.birth(placement) {
-        state.collection = birth.collection.unwrap_or(record.id);
-        state.shard_key = ShardKey::from(birth.shard_key.clone());
-        let source = |shard: &ShardId| {
-            let (shard, reached) = (*shard, Reached::default());
-            Source { shard, driver: Driver::NONE, number: 0, reached }
-        };
-        state.receiving = birth.sources_of(placement.hashes).iter().map(source).collect();
-        let index = |spec: &IndexSpec| ShardIndex::new(spec.clone(), IndexState::Ready);
-        state.indexes = birth.indexes.iter().map(index).collect::<Vec<_>>().into();
-        state.options = birth.options.clone();
-        state.log_switch = birth.log_switch;
-        state.layout = if birth.has_buckets { Layout::Buckets } else { Layout::Documents };
-    }
-    state
 }
 
 /// Lets the first replica of a new group campaign until the group has a leader.

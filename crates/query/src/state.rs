@@ -11,7 +11,7 @@ use std::sync::Arc;
 use base::versions::{ClusterVersion, Feature};
 use base::{CollectionId, Epoch, IndexId, ReshardId, ShardId, Term, Timestamp};
 use bytes::Bytes;
-use catalog::{CollectionOptions, IndexSpec, IndexState, LogSwitch};
+use catalog::{CollectionOptions, CollectionRecord, IndexSpec, IndexState, LogSwitch, ShardPlacement};
 use document::collation::SORT_KEYS;
 use document::{DocRef, HashRange, ShardKey};
 use indexing::{ARRAYS_ANYWHERE, DOTTED_NAME};
@@ -289,6 +289,27 @@ impl ShardIndex {
 }
 
 impl ShardState {
+    /// The initial state of all replicas of a shard.
+    pub fn first(record: &CollectionRecord, placement: &ShardPlacement) -> ShardState {
+        let mut state = ShardState::new(record.id, placement.since);
+        state.hash_range = placement.hashes;
+        if let Some(birth) = record.birth(placement) {
+            state.collection = birth.collection.unwrap_or(record.id);
+            state.shard_key = ShardKey::from(birth.shard_key.clone());
+            let source = |shard: &ShardId| {
+                let (shard, reached) = (*shard, Reached::default());
+                Source { shard, driver: Driver::NONE, number: 0, reached }
+            };
+            state.receiving = birth.sources_of(placement.hashes).iter().map(source).collect();
+            let index = |spec: &IndexSpec| ShardIndex::new(spec.clone(), IndexState::Ready);
+            state.indexes = birth.indexes.iter().map(index).collect::<Vec<_>>().into();
+            state.options = birth.options.clone();
+            state.log_switch = birth.log_switch;
+            state.layout = if birth.has_buckets { Layout::Buckets } else { Layout::Documents };
+        }
+        state
+    }
+
     /// Records only that a wildcard has arrays, and not where. `validate` of an earlier release expects that.
     pub(crate) fn forget_array_marks(&mut self) {
         for position in 0..self.indexes.len() {
