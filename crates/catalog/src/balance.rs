@@ -13,7 +13,7 @@
 //! moved.
 //!
 //! Each group of rules has its own file: `repair` (dead and draining nodes), `surplus` (a lowered factor), `spread` (zones, replicas, bytes),
-//! `primaries` (primaries, operations), `resize` (merges, and `split`). They work on a `model` of the cluster, to which each
+//! `primaries` (primaries, operations), `witnesses`, `resize` (merges, and `split`). They work on a `model` of the cluster, to which each
 //! proposal is applied before the next one is made. The primaries of collections whose `work` scatters are an exception: they do not
 //! count for their nodes, and only `gather` transfers them. `slow` finds the slow nodes, and `preview` tells what a policy would move.
 //!
@@ -36,6 +36,7 @@ mod split;
 mod spread;
 mod surplus;
 mod weights;
+mod witnesses;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,6 +121,15 @@ pub enum Action {
         /// The node of the replica.
         node: NodeId,
     },
+    /// Place, move or remove a witness.
+    MoveWitness {
+        /// The shard.
+        shard: ShardId,
+        /// Its placed witness.
+        from: Option<ReplicaId>,
+        /// The node of its next witness.
+        to: Option<NodeId>,
+    },
     /// Keep a replica that is moving to another node.
     CancelMove {
         /// The shard.
@@ -178,6 +188,9 @@ impl Action {
                 Some(Command::MoveReplica { shard, from, to, cancels_seen: catalog.cancels(shard) })
             }
             Action::RetireReplica { shard, node } => Some(Command::RetireReplica { shard, node }),
+            Action::MoveWitness { shard, from, to } => {
+                Some(Command::MoveWitness { shard, from, to, cancels_seen: catalog.cancels(shard) })
+            }
             Action::CancelMove { shard, replica } => {
                 Some(Command::CancelMove { shard, replica, cancels_seen: catalog.cancels(shard) })
             }
@@ -257,6 +270,7 @@ pub fn review(catalog: &Catalog, observed: &Observed) -> Review {
         proposals.extend(splits);
         proposals.extend(resize::plan(&mut model, observed));
     }
+    proposals.extend(witnesses::improve(&mut model, observed));
     Review { proposals, findings, backlog: outlook::Backlog::of(&model) }
 }
 
@@ -279,7 +293,7 @@ pub fn split_batches<'c>(
 /// The part of [`plan`] that only depends on the catalog: it replaces missing replicas and those on dead nodes, and
 /// drains nodes. Every node that is not marked as dead counts as reachable.
 pub fn repairs(catalog: &Catalog) -> Vec<Proposal> {
-    if catalog.cluster().is_read_only || !repair::may_be_due(catalog) {
+    if catalog.cluster().is_read_only || !repair::may_be_due(catalog) && !witnesses::may_be_due(catalog) {
         return Vec::new();
     }
     repair::plan(&mut Model::new(catalog))

@@ -195,7 +195,8 @@ pub enum Command {
         key_seen: Option<Vec<String>>,
     },
     /// Changes the number of replicas of each shard. Fails with `BadValue` (2) if it is out of range, and with `WriteConflict` if
-    /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas.
+    /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas. From the cluster's version 25 on,
+    /// it also gives witnesses to an upgraded cluster, even if the number stays.
     SetReplicationFactor {
         /// The new number.
         factor: u32,
@@ -239,6 +240,19 @@ pub enum Command {
         shard: ShardId,
         /// The node of the replica.
         node: NodeId,
+    },
+    /// Places, moves or removes the witness of a shard. Has no effect if this was already done. Fails with `ShardNotFound`, with
+    /// `WriteConflict` if the witness has moved since the proposer read the catalog, and with `IllegalOperation` if the result would not suit
+    /// the shard. Since the cluster's version 25.
+    MoveWitness {
+        /// The shard.
+        shard: ShardId,
+        /// Its placed witness when the proposer read the catalog.
+        from: Option<ReplicaId>,
+        /// The node of its next witness.
+        to: Option<NodeId>,
+        /// See `MoveReplica`.
+        cancels_seen: u32,
     },
     /// Replaces a damaged replica by a new one on the same node, which starts as a learner. Has no effect if the replica is
     /// not placed any more. Fails with `ShardNotFound`, and with `IllegalOperation` for a shard's only replica. Since the

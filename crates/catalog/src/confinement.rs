@@ -99,7 +99,7 @@ impl Catalog {
             let serving =
                 if record.state == CollectionState::Active { record.kept_shards().count() } else { 0 };
             for (position, shard) in record.all_shards().enumerate() {
-                let mut nodes = shard.members().filter_map(|placed| self.node(placed.node));
+                let mut nodes = shard.all_members().filter_map(|placed| self.node(placed.node));
                 let node = nodes.find(|node| {
                     node.is_member()
                         && !policy.allows(&node.facts)

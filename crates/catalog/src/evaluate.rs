@@ -24,6 +24,7 @@ mod trust;
 mod unborn;
 mod version;
 mod views;
+mod witnesses;
 
 use base::namespace::RESTORE_PREFIX;
 use base::versions::Feature;
@@ -111,6 +112,7 @@ impl Catalog {
             | Command::WeighNodes { .. }
             | Command::SetReplicationFactor { .. }
             | Command::MoveReplica { .. }
+            | Command::MoveWitness { .. }
             | Command::CancelMove { .. }
             | Command::RetireReplica { .. }
             | Command::ReplicaLeft { .. }
@@ -199,10 +201,21 @@ impl Catalog {
             // A founding node that restarts may repeat its request before it has applied the first one.
             return Ok(Reply::Node(Box::new(first.as_ref().clone())));
         }
+        if facts.witness {
+            let message =
+                "a witness cannot found a cluster: start a node with data first, and let the witness join it";
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        }
         let (name, version) = (name.to_owned(), facts.versions.max);
         let balancer = crate::BalancerSettings::first(version);
-        let cluster =
-            ClusterRecord { name, replication_factor, version, balancer, ..ClusterRecord::default() };
+        let cluster = ClusterRecord {
+            name,
+            replication_factor,
+            version,
+            balancer,
+            has_witnesses: version.has(Feature::Witnesses),
+            ..ClusterRecord::default()
+        };
         batch.put(CLUSTER_KEY, encode(&cluster));
         let node = NodeRecord::new(NodeId(1), self.with_name(NodeId(1), facts), String::new());
         put_node(batch, &node);
@@ -226,6 +239,7 @@ impl Catalog {
             );
             return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
         }
+        self.check_role(facts, named.map(AsRef::as_ref))?;
         let mut counters = self.counters;
         // From the first authority on, every node gets a certificate when it joins.
         let certified = self.trust.authority().is_some();
@@ -233,6 +247,7 @@ impl Catalog {
         let node = NodeRecord { certified, ..node };
         counters.node = counters.node.next();
         let mut cluster = self.cluster.as_ref().clone();
+        cluster.has_witnesses |= facts.witness;
         if let Some(gone) = named {
             self.check_stays_in_areas(gone, facts)?;
             cluster.catalog.retain(|placed| placed.node != gone.id);
@@ -259,7 +274,8 @@ impl Catalog {
         }
     }
 
-    /// Replaces all replicas of a node that returned without its data by new ones on the same node.
+    /// Replaces all replicas of a node that returned without its data by new ones on the same node. Its witnesses leave, and the
+    /// next repairs place others.
     fn replace_node(&self, batch: &mut KvBatch, counters: &mut Counters, gone: &NodeRecord, node: NodeId) {
         put_node(batch, &NodeRecord { replaced_by: Some(node), ..gone.clone() });
         for record in self.collections.values() {
@@ -271,6 +287,10 @@ impl Catalog {
             // Its replicas of retired shards were lost with its data.
             let mut changed = nodes::forget_retired(&mut record, |placed| placed.node == gone.id);
             for shard in record.all_shards_mut() {
+                if let Some(lost) = shard.witness.take_if(|placed| placed.node == gone.id) {
+                    shard.leaving_witnesses.push(lost);
+                    changed = true;
+                }
                 for placed in shard.replicas.iter_mut().filter(|placed| placed.node == gone.id) {
                     let replica = counters.replica;
                     let lost = std::mem::replace(placed, nodes::new_replica(counters, node)).replica;
@@ -286,12 +306,16 @@ impl Catalog {
     }
 
     fn renew_node(&self, batch: &mut KvBatch, node: NodeId, facts: &NodeFacts) -> Result<Reply> {
-        if let Some(known) = self.nodes.get(&node)
-            && known.is_member()
-            && known.facts != *facts
-        {
+        let Some(known) = self.nodes.get(&node).filter(|known| known.is_member()) else {
+            return Ok(Reply::Done);
+        };
+        let (witness, mut facts) = (known.facts.witness, facts.clone());
+        if witness || facts.witness {
+            (facts.witness, facts.storage) = (witness, known.facts.storage);
+        }
+        if known.facts != facts {
             put_node(batch, &NodeRecord { facts: facts.clone(), ..known.as_ref().clone() });
-            self.pin_policies(batch, Some(&known.facts), facts)?;
+            self.pin_policies(batch, Some(&known.facts), &facts)?;
         }
         Ok(Reply::Done)
     }

@@ -32,6 +32,7 @@ mod cbor;
 pub mod locality;
 pub mod policy;
 pub mod quorum;
+mod witness;
 pub mod confinement;
 pub mod survival;
 pub mod voters;

@@ -3,10 +3,12 @@
 //! The catalog calls them when it creates a collection, and the node of a group's leader calls them for the next
 //! membership change. `balance` decides on later moves.
 //!
-//! Invariants: equal catalogs give equal results. No two replicas of a shard are on the same node. A group reaches an
+//! Invariants: equal catalogs give equal results. No node has two votes in a group. A group reaches an
 //! odd number of voters, because two are less available than one. No failure lowers that number (`crate::quorum`).
 
-use std::collections::BTreeSet;
+mod witnessed;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::id::CATALOG_SHARD;
 use base::{NodeId, ReplicaId, ShardId};
@@ -16,6 +18,8 @@ use crate::locality::Locality;
 use crate::policy::Policy;
 use crate::quorum::QuorumFloor;
 pub use crate::quorum::voters_among;
+use crate::record::Copyset;
+use crate::witness::{WitnessRule, count_move};
 use crate::{Catalog, ReplicaPlacement, voters};
 
 /// Largest replication factor.
@@ -26,10 +30,21 @@ pub const REPLICATION_FACTOR_MAX: u32 = 7;
 pub enum Step {
     /// Adds a learner.
     AddLearner(ReplicaId, NodeId),
+    /// Adds a witness, as a learner.
+    AddWitness(ReplicaId, NodeId),
     /// Promotes learners to voters, all at once.
     Promote(Vec<ReplicaId>),
     /// The same, although some of them are on absent nodes, and may be empty.
     ForcePromote(Vec<ReplicaId>),
+    /// Gives a vote to a witness on an absent node, which may be empty, together with other changes.
+    ForceWitness {
+        /// The witness.
+        witness: ReplicaId,
+        /// Copies to promote, which have caught up.
+        promote: Vec<ReplicaId>,
+        /// Voters to remove.
+        remove: Vec<ReplicaId>,
+    },
     /// Promotes learners, and demotes or removes voters, all at once.
     Replace {
         /// Learners to promote.
@@ -45,13 +60,26 @@ pub enum Step {
     HandOver(ReplicaId),
 }
 
+impl Step {
+    /// The simplest form of these changes.
+    fn of(promote: Vec<ReplicaId>, demote: Vec<(ReplicaId, NodeId)>, remove: Vec<ReplicaId>) -> Step {
+        match (promote.as_slice(), demote.as_slice(), remove.as_slice()) {
+            (_, [], []) => Step::Promote(promote),
+            ([], [], [replica]) => Step::Remove(*replica),
+            _ => Step::Replace { promote, demote, remove },
+        }
+    }
+}
+
 /// The intended state of a group, according to the catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupWanted<'a> {
     /// The shard.
     pub shard: ShardId,
-    /// Its replicas.
+    /// Its copies.
     pub placed: &'a [ReplicaPlacement],
+    /// Its witness.
+    pub witness: Option<ReplicaPlacement>,
     /// Nodes whose replicas do not vote if others can: [`unfit_voters`].
     pub unfit: &'a BTreeSet<NodeId>,
     /// See [`voters_max`].
@@ -69,6 +97,10 @@ pub struct GroupNow<'a> {
     pub voters: &'a [ReplicaId],
     /// The learners.
     pub learners: &'a [ReplicaId],
+    /// The voters and learners that are witnesses.
+    pub witnesses: &'a [ReplicaId],
+    /// The node of each member.
+    pub nodes: &'a BTreeMap<ReplicaId, NodeId>,
     /// Replicas that have almost caught up with the leader.
     pub caught_up: &'a [ReplicaId],
 }
@@ -112,6 +144,9 @@ pub fn next_step(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {
     let is_member = |replica: &ReplicaId| now.voters.contains(replica) || now.learners.contains(replica);
     if let Some(new) = wanted.placed.iter().find(|placed| !is_member(&placed.replica)) {
         return Some(Step::AddLearner(new.replica, new.node));
+    }
+    if wanted.witness.is_some() || !now.witnesses.is_empty() {
+        return witnessed::next_step(wanted, now);
     }
     if wanted.placed.len() < wanted.quorum.voters_min {
         // The catalog is about to place the missing replicas. Lost ones keep their votes until then.
@@ -269,22 +304,39 @@ impl Votes {
     }
 
     fn step(self) -> Step {
-        match (self.promote.as_slice(), self.demote.as_slice(), self.remove.as_slice()) {
-            (_, [], []) => Step::Promote(self.promote),
-            ([], [], [replica]) => Step::Remove(*replica),
-            _ => Step::Replace { promote: self.promote, demote: self.demote, remove: self.remove },
-        }
+        Step::of(self.promote, self.demote, self.remove)
     }
 }
 
-/// The nodes for `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
+/// The nodes for the copies of `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
 /// replicas, and each shard has its replicas in different zones if there are enough. The first node of a shard
-/// campaigns first, and these first places are also evenly distributed. The number of nodes is odd, so that all of them
+/// campaigns first, and these first places are also evenly distributed. Their number is odd, or two beside a witness, so that all of them
 /// vote. If too few nodes accept replicas, draining nodes and then dead ones fill that number. It is zero if the policy allows no node.
 pub fn for_new_shards(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Vec<NodeId>> {
     let mut model = Model::for_new_shards(catalog, policy);
-    let replicas = voters_among(catalog.replicas_under(policy).max(1));
+    let replicas = catalog.voting_copies_under(policy).max(1);
     (0..count).map(|_| model.place_shard(replicas)).collect()
+}
+
+/// The same, each with the node of its witness.
+pub(crate) fn new_copysets(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Copyset> {
+    let shards = for_new_shards(catalog, policy, count).into_iter();
+    if !catalog.wants_witness(policy) {
+        return shards.map(|copies| (copies, None)).collect();
+    }
+    let (rule, mut counts) = (WitnessRule::new(catalog, policy, &[]), catalog.witness_counts());
+    let with_witness = |copies: Vec<NodeId>| {
+        let witness = rule.required(&copies, None, &counts);
+        count_move(&mut counts, None, witness);
+        (copies, witness)
+    };
+    shards.map(with_witness).collect()
+}
+
+/// The nodes of the voters of one new shard: its first primary, its other copies, and then its witness.
+pub fn voters_of_new_shard(catalog: &Catalog, policy: &Policy) -> Vec<NodeId> {
+    let copysets = new_copysets(catalog, policy, 1).into_iter();
+    copysets.flat_map(|(copies, witness)| copies.into_iter().chain(witness)).collect()
 }
 
 #[cfg(test)]
@@ -325,6 +377,7 @@ mod tests {
     fn step_with(
         shard: ShardId,
         wanted: &[u64],
+        witness: None,
         unfit: &[u32],
         voters: &[u64],
         learners: &[u64],
@@ -337,12 +390,23 @@ mod tests {
         let wanted = GroupWanted {
             shard,
             placed: &placed,
+            witness: None,
             unfit: &unfit,
             voters_max: voters_max(&Catalog::default(), shard),
             quorum: &QuorumFloor::default(),
         };
         let leader = voters[0];
-        next_step(&wanted, &GroupNow { leader, voters: &voters, learners: &learners, caught_up: &caught_up })
+        next_step(
+            &wanted,
+            &GroupNow {
+                leader,
+                voters: &voters,
+                learners: &learners,
+                witnesses: &[],
+                nodes: &BTreeMap::new(),
+                caught_up: &caught_up,
+            },
+        )
     }
 
     fn replace(promote: &[u64], demote: &[u64], remove: &[u64]) -> Option<Step> {
@@ -353,12 +417,20 @@ mod tests {
     #[test]
     fn a_group_that_shrinks_keeps_a_majority_that_responds() {
         let (voters, caught_up, unfit) = (ids(&[1, 2, 3, 4, 5]), ids(&[1, 4, 5]), BTreeSet::new());
-        let now = GroupNow { leader: voters[0], voters: &voters, learners: &[], caught_up: &caught_up };
+        let now = GroupNow {
+            leader: voters[0],
+            voters: &voters,
+            learners: &[],
+            witnesses: &[],
+            nodes: &BTreeMap::new(),
+            caught_up: &caught_up,
+        };
         let step = |wanted: &[u64]| {
             next_step(
                 &GroupWanted {
                     shard: SHARD,
                     placed: &placed(wanted),
+                    witness: None,
                     unfit: &unfit,
                     voters_max: 3,
                     quorum: &QuorumFloor::default(),
@@ -383,6 +455,7 @@ mod tests {
                 &GroupWanted {
                     shard: SHARD,
                     placed: &placed(wanted),
+                    witness: None,
                     unfit: &BTreeSet::new(),
                     voters_max: usize::MAX,
                     quorum: &quorum,
@@ -391,6 +464,8 @@ mod tests {
                     leader: ReplicaId(1),
                     voters: &ids(voters),
                     learners: &learners,
+                    witnesses: &[],
+                    nodes: &BTreeMap::new(),
                     caught_up: &ids(caught_up),
                 },
             )

@@ -18,7 +18,7 @@ use crate::{Catalog, NodeFacts, NodeRecord, SettingChange};
 const SETTING: &str = "placement:";
 
 /// Why a policy that [`Policy::needs_all_votes`] does not go with an even number of replicas.
-pub const EVEN_REPLICAS: &str = "a home or a loss to survive needs an odd number of replicas, because one of an even number does not vote";
+pub const EVEN_REPLICAS: &str = "a home or a loss to survive needs an odd number of replicas, or two and a witness, because one of an even number does not vote";
 
 /// Where the data of a database belongs. An *area* is the name of a region or of a zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,11 +60,12 @@ impl Policy {
         self.home.is_some() || self.survive.is_some()
     }
 
-    /// The nodes on which most replicas of a shard belong, so that writes neither wait for the others nor stop without them.
+    /// The nodes on which most voters of a shard belong, so that writes neither wait for the others nor stop without them.
     pub fn majority_site(&self, catalog: &Catalog) -> Option<BTreeSet<NodeId>> {
         let home = self.home.as_deref()?;
+        let votes = if catalog.wants_witness(self) { NodeRecord::may_witness } else { NodeRecord::is_in_use };
         let nodes = Vec::from_iter(
-            catalog.nodes().filter(|node| node.is_in_use() && self.allows(&node.facts)).map(AsRef::as_ref),
+            catalog.nodes().filter(|node| votes(node) && self.allows(&node.facts)).map(AsRef::as_ref),
         );
         let survives_zones = self.survive == Some(Domain::Zone);
         if survives_zones && nodes.iter().any(|node| region_of(&node.facts) == home) {
@@ -155,6 +156,18 @@ impl fmt::Display for Policy {
 }
 
 impl Catalog {
+    /// The intended number of copies of a shard with this policy. It is lower than [`Catalog::replicas_wanted`] in a small area.
+    pub fn replicas_under(&self, policy: &Policy) -> usize {
+        let allowed = self.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts));
+        allowed.take(self.cluster().replication_factor as usize).count()
+    }
+
+    /// Whether a shard with this policy should have a witness: it has two copies, and the policy allows a third node, dead or not.
+    pub fn wants_witness(&self, policy: &Policy) -> bool {
+        let mut allowed = self.nodes().filter(|node| node.may_witness() && policy.allows(&node.facts));
+        self.cluster().has_witnesses && self.replicas_under(policy) == 2 && allowed.nth(2).is_some()
+    }
+
     /// The policies that were set, each with its database. That of the cluster has none.
     pub fn policies(&self) -> impl Iterator<Item = (Option<&str>, Policy)> {
         let stored = self.settings().with_prefix(SETTING);

@@ -17,10 +17,19 @@ pub fn voters_among(replicas: usize) -> usize {
 }
 
 impl Catalog {
-    /// The intended number of replicas of a shard with this policy. It is lower than [`Catalog::replicas_wanted`] in a small area.
-    pub fn replicas_under(&self, policy: &Policy) -> usize {
-        let allowed = self.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts));
-        allowed.take(self.cluster().replication_factor as usize).count()
+    /// The intended number of voters of a shard with this policy.
+    pub fn voters_under(&self, policy: &Policy) -> usize {
+        voters_among(self.replicas_under(policy) + usize::from(self.wants_witness(policy)))
+    }
+
+    /// How many of them are copies.
+    pub(crate) fn voting_copies_under(&self, policy: &Policy) -> usize {
+        self.voters_under(policy).min(self.replicas_under(policy))
+    }
+
+    /// Whether one copy of such a shard has no vote.
+    pub fn has_idle_copy(&self, policy: &Policy) -> bool {
+        self.voters_under(policy) < self.replicas_under(policy)
     }
 }
 
@@ -36,13 +45,13 @@ pub struct QuorumFloor {
 impl QuorumFloor {
     /// The quorum of a shard, or of the catalog.
     pub fn of(catalog: &Catalog, shard: ShardId) -> QuorumFloor {
-        let replicas = match shard {
-            CATALOG_SHARD => catalog.replicas_wanted(),
+        let voters_min = match shard {
+            CATALOG_SHARD => catalog.voters_under(&Policy::default()),
             _ => catalog
                 .placement(shard)
-                .map_or(0, |(record, _)| catalog.replicas_under(&catalog.policy_of(&record.namespace))),
+                .map_or(0, |(record, _)| catalog.voters_under(&catalog.policy_of(&record.namespace))),
         };
         let absent = catalog.nodes().filter(|node| node.dead || node.lacks_space).map(|node| node.id);
-        QuorumFloor { voters_min: voters_among(replicas), absent: absent.collect() }
+        QuorumFloor { voters_min, absent: absent.collect() }
     }
 }

@@ -10,6 +10,7 @@ mod kept;
 mod key_choice;
 mod load_split;
 mod log;
+mod placement;
 mod reshard;
 mod slowness;
 mod splice;
@@ -34,6 +35,8 @@ pub use self::key_choice::KeyChoice;
 pub(crate) use self::key_choice::key_names;
 pub use self::load_split::LoadSplit;
 pub use self::log::{CollectionLog, LogSwitch};
+pub(crate) use self::placement::Copyset;
+pub use self::placement::{ReplicaPlacement, ShardPlacement};
 pub use self::reshard::{Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};
 pub(crate) use self::splice::EncodedRecord;
@@ -128,6 +131,13 @@ impl NodeRecord {
         self.facts.storage && self.replaced_by.is_none() && self.state == NodeState::InUse
     }
 
+    /// Whether it may have witnesses and will continue to, even if it is currently dead.
+    pub fn may_witness(&self) -> bool {
+        (self.facts.storage || self.facts.witness)
+            && self.replaced_by.is_none()
+            && self.state == NodeState::InUse
+    }
+
     /// Whether it accepts replicas of shards.
     pub fn takes_replicas(&self) -> bool {
         self.is_in_use() && !self.dead
@@ -152,6 +162,9 @@ pub struct NodeFacts {
     /// Whether it has replicas of shards. A node can be only a router.
     #[serde(default = "yes")]
     pub storage: bool,
+    /// Whether it is only a witness. It then has no `storage`. This never changes. Since cluster version 25.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub witness: bool,
     /// Its location (zone, rack) in the operator's terms.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
@@ -177,6 +190,9 @@ pub struct ClusterRecord {
     /// How often that was changed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub factor_changes: u32,
+    /// Whether shards with two copies get witnesses. An upgrade to cluster version 25 alone does not set it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub has_witnesses: bool,
     /// The replicas of the catalog itself: one on each node.
     pub catalog: Vec<ReplicaPlacement>,
     /// Replicas of the catalog that must leave its group and are still members.
@@ -210,6 +226,7 @@ impl Default for ClusterRecord {
             name: "psdb".to_owned(),
             replication_factor: 3,
             factor_changes: 0,
+            has_witnesses: false,
             catalog: vec![first],
             leaving: Vec::new(),
             balancer: BalancerSettings::default(),
@@ -521,101 +538,8 @@ pub struct Birth {
     pub collection: Option<CollectionId>,
 }
 
-/// A shard with its hash range and replicas.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "StoredPlacement")]
-pub struct ShardPlacement {
-    /// The shard.
-    pub shard: ShardId,
-    /// The hashes that it owns.
-    pub hashes: HashRange,
-    /// The placed replicas.
-    pub replicas: Vec<ReplicaPlacement>,
-    /// Replicas that must leave the group and are still members. Each keeps its data until others have it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub leaving: Vec<ReplicaPlacement>,
-    /// Number of cancelled moves of its replicas.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub cancels: u32,
-    /// The version of the shard map in which it is or will be first used.
-    pub since: Epoch,
-    /// Of an unborn target of a reshard: the replica that writes its tables, and begins its group alone.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub builder: Option<ReplicaId>,
-}
-
-/// A [`ShardPlacement`] as any program has stored it. Before clusters had versions, `first` and `last` stood for `hashes`.
-#[derive(Deserialize)]
-struct StoredPlacement {
-    shard: ShardId,
-    hashes: Option<HashRange>,
-    first: Option<(u32, u32)>,
-    last: Option<(u32, u32)>,
-    replicas: Vec<ReplicaPlacement>,
-    #[serde(default)]
-    leaving: Vec<ReplicaPlacement>,
-    #[serde(default)]
-    cancels: u32,
-    #[serde(default = "first_epoch")]
-    since: Epoch,
-    builder: Option<ReplicaId>,
-}
-
-impl TryFrom<StoredPlacement> for ShardPlacement {
-    type Error = &'static str;
-
-    fn try_from(stored: StoredPlacement) -> Result<ShardPlacement, &'static str> {
-        let StoredPlacement { shard, hashes, first, last, replicas, leaving, cancels, since, builder } =
-            stored;
-        let hashes = hashes.or_else(|| Some([first?, last?].into())).ok_or("a shard has no hash range")?;
-        Ok(ShardPlacement { shard, hashes, replicas, leaving, cancels, since, builder })
-    }
-}
-
-impl ShardPlacement {
-    /// Whether it is a target of a reshard whose group does not exist yet, or lacks voters. Nothing may be written to it.
-    pub fn is_unborn(&self) -> bool {
-        self.builder.is_some()
-    }
-
-    /// The node of its builder, unless that replica was lost or has left.
-    pub fn builder_node(&self) -> Option<NodeId> {
-        self.members().find(|placed| Some(placed.replica) == self.builder).map(|placed| placed.node)
-    }
-
-    /// The replicas that are members of its group or will be: those that are placed, and those that have not left yet.
-    pub fn members(&self) -> impl Iterator<Item = &ReplicaPlacement> + Clone {
-        self.replicas.iter().chain(&self.leaving)
-    }
-
-    /// The replica that replaces a leaving one, if there is one: the original successor, or the replica that was placed
-    /// for the successor since.
-    pub fn replacement_of(&self, leaving: &ReplicaPlacement) -> Option<ReplicaId> {
-        let next = |replica: &ReplicaId| {
-            self.leaving.iter().find(|leaving| leaving.replica == *replica).and_then(|gone| gone.successor)
-        };
-        let is_placed = |replica: &ReplicaId| self.replicas.iter().any(|placed| placed.replica == *replica);
-        std::iter::successors(leaving.successor, next).find(is_placed)
-    }
-}
-
 fn is_zero(count: &u32) -> bool {
     *count == 0
-}
-
-/// A replica with its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaPlacement {
-    /// The replica.
-    pub replica: ReplicaId,
-    /// Its node.
-    pub node: NodeId,
-    /// Whether it votes from the creation of the shard. Other replicas start as learners, from a snapshot.
-    #[serde(default = "yes")]
-    pub founder: bool,
-    /// Of a leaving replica: the one that was placed to replace it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub successor: Option<ReplicaId>,
 }
 
 /// The state of an index, in the catalog and in each shard. In a shard it is never `Failed`.

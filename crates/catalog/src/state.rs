@@ -16,7 +16,7 @@ use storage::{Fault, KvBatch, KvOp};
 
 use crate::access::{ACCESS_VERSION_KEY, AccessVersion, ROLE_TAG, USER_TAG};
 use crate::log::{HEAD_KEY, LogHead};
-use crate::record::{EncodedRecord, decode, encode};
+use crate::record::{Copyset, EncodedRecord, decode, encode};
 use crate::settings::{SETTING_TAG, SettingRecord, Settings};
 use crate::shared_map::SharedMap;
 use crate::trust::{AUTHORITIES_KEY, Authorities, INVITATION_TAG};
@@ -95,7 +95,7 @@ pub struct Catalog {
     /// For each shard, its collection and its position in the collection's list of all shards.
     shards: SharedMap<ShardId, (CollectionId, usize)>,
     /// For each list of nodes, the number of current and future shards whose replicas are placed on them. Placement needs no more.
-    pub(crate) copysets: SharedMap<Vec<NodeId>, usize>,
+    pub(crate) copysets: SharedMap<Copyset, usize>,
     pub(crate) counters: Counters,
     pub(crate) access: Arc<Access>,
     pub(crate) trust: Arc<Trust>,
@@ -278,17 +278,24 @@ impl Catalog {
         self.nodes.values()
     }
 
-    /// All replicas of shards that are placed on a node or leaving it, with their shards. Includes dropped collections.
+    /// All copies of shards that are placed on a node or leaving it, with their shards. Includes dropped collections.
     pub fn replicas_on(&self, node: NodeId) -> impl Iterator<Item = (ShardId, &ReplicaPlacement)> {
         let shards = self.collections.values().flat_map(|record| record.all_shards());
         let members = shards.flat_map(|shard| shard.members().map(|placed| (shard.shard, placed)));
         members.filter(move |(_, placed)| placed.node == node)
     }
 
+    /// The same with the node's witnesses.
+    pub fn members_on(&self, node: NodeId) -> impl Iterator<Item = (ShardId, &ReplicaPlacement)> {
+        let shards = self.collections.values().flat_map(|record| record.all_shards());
+        let members = shards.flat_map(|shard| shard.all_members().map(|placed| (shard.shard, placed)));
+        members.filter(move |(_, placed)| placed.node == node)
+    }
+
     /// The number of replicas for which the drain of a node waits. A dead node cannot report that it has deleted those of ended shards, so
     /// they count only while their change logs are needed.
     pub fn left_to_drain(&self, node: &NodeRecord) -> usize {
-        self.replicas_on(node.id).filter(|(shard, _)| !node.dead || self.needs_replicas_of(*shard)).count()
+        self.members_on(node.id).filter(|(shard, _)| !node.dead || self.needs_replicas_of(*shard)).count()
     }
 
     /// Whether a shard serves, will serve, or has a change log that is not archived.
@@ -445,9 +452,8 @@ impl Catalog {
         }
     }
 
-    fn count_copyset(&mut self, replicas: Option<&[ReplicaPlacement]>, change: isize) {
-        let Some(replicas) = replicas else { return };
-        let nodes = Vec::from_iter(replicas.iter().map(|placed| placed.node));
+    fn count_copyset(&mut self, placement: Option<&ShardPlacement>, change: isize) {
+        let Some(nodes) = placement.map(ShardPlacement::copyset) else { return };
         let count = self.copysets.remove(&nodes).unwrap_or(0).saturating_add_signed(change);
         if count > 0 {
             self.copysets.insert(nodes, count);
@@ -478,10 +484,10 @@ impl Catalog {
     }
 }
 
-/// All shards of a collection, each with its replicas if they count as a copyset.
-fn shards_with_copysets(record: &CollectionRecord) -> Vec<(ShardId, Option<&[ReplicaPlacement]>)> {
+/// All shards of a collection, each with its placement if that counts as a copyset.
+fn shards_with_copysets(record: &CollectionRecord) -> Vec<(ShardId, Option<&ShardPlacement>)> {
     let is_active = record.state == CollectionState::Active;
-    let kept = record.kept_shards().map(|placed| (placed.shard, is_active.then_some(&placed.replicas[..])));
+    let kept = record.kept_shards().map(|placed| (placed.shard, is_active.then_some(placed)));
     kept.chain(record.retired.iter().map(|placed| (placed.shard, None))).collect()
 }
 

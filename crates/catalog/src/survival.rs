@@ -3,6 +3,8 @@
 //! Whatever the cluster needs has one form: so many of these nodes. A Raft group needs a majority of its voters, a broken link needs one
 //! of the nodes that can relay it, and clients need one node that accepts them. A loss is survived if every need is still met after it.
 //!
+//! A witness counts like any voter: each majority of its group has a copy, which the witness can bring up to date.
+//!
 //! Always holds: a node that cannot do its part counts as lost already.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +96,11 @@ impl<'c> Survival<'c> {
     /// The places on which a policy makes its shards depend: a place that has all nodes which the policy allows, the home among two
     /// regions, and any region if the policy only asks to survive a zone.
     pub fn chosen_by(&self, policy: &Policy) -> Places {
-        let allowed = || self.catalog.nodes().filter(|node| policy.allows(&node.facts));
+        let has_witness = self.catalog.wants_witness(policy);
+        let counted = || self.catalog.nodes().filter(|node| has_witness || !node.facts.witness);
+        let allowed = || counted().filter(|node| policy.allows(&node.facts));
+        let labelled = counted().filter(|node| node.facts.label(Domain::Region).is_some());
+        let labelled = self.located(labelled.map(|node| node.id));
         let at_home = allowed().filter(|node| policy.is_home(&node.facts));
         let at_home = self.located(at_home.map(|node| node.id));
         let allowed = self.located(allowed().map(|node| node.id));
@@ -102,7 +108,7 @@ impl<'c> Survival<'c> {
             |nodes: &[Locality]| Places::from_iter(nodes.iter().map(|node| (Domain::Region, node.region)));
         let mut chosen = match policy.survive {
             Some(Domain::Zone) => regions(&allowed),
-            None if policy.home.is_some() && self.labelled(Domain::Region) == 2 => regions(&at_home),
+            None if policy.home.is_some() && regions(&labelled).len() == 2 => regions(&at_home),
             _ => Places::new(),
         };
         if policy.only.is_some() {

@@ -85,7 +85,8 @@ fn home_site(catalog: &Catalog) -> Option<BTreeSet<NodeId>> {
 }
 
 /// Takes one node after the other from where the fewest were taken, but first a majority from `home`.
-/// Among equals it prefers nodes with data, and then `voters`.
+/// Among equals it prefers nodes with data, then witnesses, and then `voters`. A second witness comes last, so that the
+/// other voters are a majority and wait for no witness.
 fn spread(
     catalog: &Catalog,
     mut nodes: Vec<&NodeRecord>,
@@ -95,11 +96,13 @@ fn spread(
 ) -> Vec<NodeId> {
     let (localities, mut chosen): (BTreeMap<_, _>, Vec<NodeId>) = (Locality::of_all(catalog), Vec::new());
     while chosen.len() < count {
+        let has_witness = chosen.iter().filter_map(|node| catalog.node(*node)).any(|node| node.facts.witness);
         let rank = |node: &NodeRecord| {
             let others = chosen.iter().filter_map(|other| localities.get(other).copied());
             let crowding = localities.get(&node.id).map(|own| own.crowding(others));
             let is_away = home.is_some_and(|site| 2 * chosen.len() < count && !site.contains(&node.id));
-            (is_away, crowding, !node.facts.storage, !voters.contains(&node.id), node.id)
+            let role = (!node.facts.storage, !node.facts.witness);
+            (has_witness && node.facts.witness, is_away, crowding, role, !voters.contains(&node.id), node.id)
         };
         let Some((at, _)) = nodes.iter().enumerate().min_by_key(|(_, node)| rank(node)) else { break };
         chosen.push(nodes.swap_remove(at).id);

@@ -32,7 +32,8 @@ pub(crate) fn adopt(
     for report in reports {
         // The node corrects these when it starts.
         let (name, (listen, peer, labels)) = (report.node.to_string(), Default::default());
-        let facts = NodeFacts { name, listen, peer, storage: true, labels, versions: SUPPORTED };
+        let facts =
+            NodeFacts { name, listen, peer, storage: true, witness: false, labels, versions: SUPPORTED };
         catalog.adopt_node(NodeRecord::new(report.node, facts, String::new()));
     }
     let used = reports.iter().flat_map(|report| &report.shards);
@@ -83,6 +84,8 @@ pub(crate) fn adopt(
             hashes,
             replicas: Vec::new(),
             leaving: Vec::new(),
+            witness: None,
+            leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
             since: epoch,

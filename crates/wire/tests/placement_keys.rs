@@ -22,6 +22,8 @@ fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
         hashes,
         replicas: (1..=3).map(replica).collect(),
         leaving: Vec::new(),
+        witness: None,
+        leaving_witnesses: Vec::new(),
         cancels: 0,
         builder: None,
         since: Epoch(1),

@@ -295,6 +295,7 @@ fn facts(number: u32) -> NodeFacts {
         listen: format!("n{number}.example.net:27017"),
         peer: format!("n{number}.example.net:27117"),
         storage: true,
+        witness: false,
         labels: BTreeMap::from([("zone".to_owned(), format!("z{}", number % 3))]),
         versions: SUPPORTED,
     }

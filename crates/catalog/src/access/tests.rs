@@ -50,6 +50,7 @@ fn founded(versions: Versions) -> Catalog {
         listen: "127.0.0.1:27017".into(),
         peer: "127.0.0.1:27117".into(),
         storage: true,
+        witness: false,
         labels: BTreeMap::new(),
         versions,
     };

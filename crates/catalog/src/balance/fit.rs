@@ -3,7 +3,7 @@
 //! Invariant: a [`Misfit`] is the cost that one replica adds to those of the others. So a move to a node with a lower one lowers the
 //! cost of the shard, and such moves end.
 
-use crate::locality::{Crowding, Locality};
+use crate::locality::{Crowding, Domain, Locality};
 use crate::policy::Policy;
 use crate::{Catalog, NodeRecord};
 
@@ -22,8 +22,8 @@ pub(super) struct Misfit {
 /// A policy, applied to the nodes of a model by their positions.
 pub(super) struct Fit {
     pub(super) policy: Policy,
-    /// The intended number of replicas of a shard.
-    pub(super) replicas: usize,
+    /// The intended number of a shard's copies that vote.
+    pub(super) voting_copies: usize,
     nodes: Vec<NodeFit>,
     /// How many replicas of a shard belong at the [`Policy::majority_site`].
     on_site: usize,
@@ -53,9 +53,11 @@ impl Fit {
             is_on_site: site.as_ref().is_some_and(|site| site.contains(&node.id)),
             is_slow: node.slow.is_some(),
         }));
-        let on_site = if site.is_some() { replicas / 2 + 1 } else { 0 };
+        // A witness completes the majority, so that the other site has a copy. But to survive a zone at home takes a second copy there.
+        let by_witness = usize::from(catalog.wants_witness(&policy) && policy.survive != Some(Domain::Zone));
+        let on_site = if site.is_some() { replicas / 2 + 1 - by_witness } else { 0 };
         let has_regions = nodes.windows(2).any(|pair| pair[0].locality.region != pair[1].locality.region);
-        Fit { policy, replicas, nodes, on_site, has_regions }
+        Fit { voting_copies: catalog.voting_copies_under(&policy), policy, nodes, on_site, has_regions }
     }
 
     pub(super) fn allows(&self, node: usize) -> bool {

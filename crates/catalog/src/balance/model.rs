@@ -15,6 +15,7 @@ use super::fit::{Fit, Misfit};
 use super::{Action, Observed, Proposal, ShardLoad};
 use crate::locality::Locality;
 use crate::policy::Policy;
+use crate::witness::WitnessCounts;
 use crate::{
     BalancerSettings, Catalog, CollectionRecord, CollectionState, NodeRecord, NodeState, ShardPlacement,
 };
@@ -80,10 +81,12 @@ pub(crate) struct Shard<'a> {
     pub(super) is_pinned: bool,
     /// Whether its group matches its placement, and is not being resharded.
     pub(super) is_settled: bool,
+    /// Whether this plan has changed its copies.
+    pub(super) is_changed: bool,
     /// The further policies that a new replica of an outdated archive must obey.
-    further_policies: Vec<Policy>,
+    pub(super) further_policies: Vec<Policy>,
     /// The position of its policy in `fits`.
-    fit: usize,
+    pub(super) fit: usize,
 }
 
 /// The model of a cluster.
@@ -94,6 +97,7 @@ pub(crate) struct Model<'a> {
     pub(super) data_nodes: usize,
     pub(super) nodes: Vec<NodeLoad<'a>>,
     pub(super) shards: Vec<Shard<'a>>,
+    pub(super) witnesses: WitnessCounts,
     /// Collections that are being resharded.
     pub(super) resharding: BTreeSet<CollectionId>,
     /// Collections that no longer need the shards of their split for load.
@@ -118,7 +122,7 @@ impl<'a> Model<'a> {
         model.add_policy(policy.clone());
         model.shared = vec![0; model.nodes.len() * model.nodes.len()];
         let of_node = model.node_positions();
-        for (nodes, shards) in catalog.copysets.iter() {
+        for ((nodes, _), shards) in catalog.copysets.iter() {
             model.count_placed(&Vec::from_iter(nodes.iter().filter_map(&of_node)), *shards);
         }
         model
@@ -131,6 +135,7 @@ impl<'a> Model<'a> {
             data_nodes: catalog.nodes().filter(|node| node.takes_replicas()).count(),
             nodes: nodes(catalog, observed),
             shards: Vec::new(),
+            witnesses: WitnessCounts::new(),
             resharding: observed.resharding.clone(),
             rested: (observed.cpu.collections.iter())
                 .filter_map(|(id, demand)| (demand.quiet_for >= LOAD_SPLIT_KEPT).then_some(*id))
@@ -172,6 +177,7 @@ impl<'a> Model<'a> {
                 model.add_shard((record, fit), placement, &of_node, observed);
             }
         }
+        model.witnesses = catalog.witness_counts();
         model.set_offsets();
         model
     }
@@ -235,11 +241,13 @@ impl<'a> Model<'a> {
             load,
             cpu: demand.and_then(|demand| demand.shard_cpu(placement)).unwrap_or_default(),
             is_held: false,
+            is_changed: false,
             is_warming_up: demand.is_some_and(|demand| !demand.warm_up_left.is_zero()),
             has_hot_key: demand.is_some_and(|demand| demand.mix.hot_share() > HOT),
             is_known: known.is_some(),
             is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),
             is_busy: is_moving
+                || !placement.leaving_witnesses.is_empty()
                 || is_resharded
                 || self.catalog.is_outdated_archive(record)
                 || !replicas.iter().all(answers),
@@ -370,6 +378,7 @@ impl<'a> Model<'a> {
         carries.moves += 1;
         carries.hosted.push(shard);
         self.shards[shard].is_busy = true;
+        self.shards[shard].is_changed = true;
     }
 
     /// Counts a replica as leaving.
@@ -377,7 +386,7 @@ impl<'a> Model<'a> {
         let held = &mut self.shards[shard];
         held.replicas.retain(|other| *other != node);
         held.leaving.push(node);
-        held.is_busy = true;
+        (held.is_busy, held.is_changed) = (true, true);
         let load = held.load;
         let was_primary = held.primary.take_if(|primary| *primary == node).is_some();
         let carries = &mut self.nodes[node];

@@ -3,15 +3,15 @@
 //! These are the first rules of a plan, and the only ones that depend on the catalog alone. Invariant: shards with the
 //! fewest remaining replicas come first.
 
-use super::{Action, Model, Proposal};
-use crate::quorum::voters_among;
+use super::{Action, Model, Proposal, witnesses};
+use crate::policy::Policy;
 use crate::{Catalog, NodeState};
 
 /// Whether [`plan`] may propose anything. It needs no model, so it is cheap enough for every change of the catalog.
 pub(super) fn may_be_due(catalog: &Catalog) -> bool {
     let factor = catalog.cluster().replication_factor as usize;
-    let voters = voters_among(catalog.replicas_wanted());
-    catalog.copysets.keys().any(|nodes| {
+    let voters = catalog.voting_copies_under(&Policy::default());
+    catalog.copysets.keys().any(|(nodes, _)| {
         let live = || {
             nodes.iter().filter_map(|node| catalog.node(*node)).filter(|node| node.is_member() && !node.dead)
         };
@@ -25,6 +25,7 @@ pub(super) fn may_be_due(catalog: &Catalog) -> bool {
 pub(super) fn plan(model: &mut Model<'_>) -> Vec<Proposal> {
     let mut proposals = rebuild(model);
     drain(model, &mut proposals);
+    proposals.extend(witnesses::repair(model));
     proposals
 }
 
@@ -62,7 +63,7 @@ fn replace_dead(model: &mut Model<'_>, shard: usize, dead: usize) -> Option<Prop
 /// places one on a dead node.
 fn fill_quorum(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
     let (held, fit) = (&model.shards[shard], model.fit(shard));
-    if held.replicas.len() >= voters_among(fit.replicas) {
+    if held.replicas.len() >= fit.voting_copies {
         return None;
     }
     let is_candidate = |node: &usize| {

@@ -36,6 +36,7 @@ pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
         listen: format!("{name}:27017"),
         peer: name.to_owned(),
         storage: true,
+        witness: false,
         labels: zone.map_or_else(BTreeMap::new, |zone| {
             let labels = ["zone", "region"].into_iter().zip(zone.rsplit('/'));
             labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
@@ -155,7 +156,7 @@ impl Cluster {
     /// Completes the pending changes of all groups: leaving replicas are removed, and their leadership goes to others.
     pub(super) fn settle(&mut self) {
         for placed in self.shards() {
-            for replica in &placed.leaving {
+            for replica in placed.leaving.iter().chain(&placed.leaving_witnesses) {
                 let (shard, replica, cancels_seen) = (placed.shard, replica.replica, placed.cancels);
                 self.run(&Command::ReplicaLeft { shard, replica, cancels_seen });
             }
@@ -245,6 +246,8 @@ fn collection(
             hashes: HashRange::from([(begin, 0), (end, u32::MAX)]),
             replicas: replicas.collect(),
             leaving: Vec::new(),
+            witness: None,
+            leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
             since: Epoch(1),

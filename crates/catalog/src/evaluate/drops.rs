@@ -56,7 +56,13 @@ impl Catalog {
             _ => self.is_worth_keeping(record, time),
         };
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let replicas = record.shard_map.shards.iter().map(|shard| shard.replicas.len()).max().unwrap_or(0);
+        let replicas = record
+            .shard_map
+            .shards
+            .iter()
+            .map(|shard| shard.replicas.len() + usize::from(shard.witness.is_some()))
+            .max()
+            .unwrap_or(0);
         let kept_drop = stamp.filter(|_| is_kept).map(|stamp| {
             let (stamp, together, replicas) = (stamp.clone(), count(together), count(replicas));
             Box::new(KeptDrop { time, stamp, together, replicas, successor })

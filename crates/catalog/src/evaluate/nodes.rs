@@ -4,12 +4,14 @@
 //! listed as leaving until its group's leader reports that it has left. A shard never loses its last replica.
 
 use base::id::CATALOG_SHARD;
+use base::versions::Feature;
 use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
+use super::witnesses::follow_copies;
 use crate::balance::Model;
 use crate::placement::REPLICATION_FACTOR_MAX;
-use crate::quorum::QuorumFloor;
+use crate::policy::Policy;
 use crate::record::encode;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Catalog, Counters, collection_key, put_collection, put_node};
 use crate::{
@@ -43,6 +45,9 @@ impl Catalog {
             Command::PlaceReplica { shard, node } => self.place_replica(batch, *shard, *node)?,
             Command::MoveReplica { shard, from, to, cancels_seen } => {
                 self.move_replica(batch, *shard, *from, *to, *cancels_seen)?
+            }
+            Command::MoveWitness { shard, from, to, cancels_seen } => {
+                self.move_witness(batch, *shard, (*from, *to), *cancels_seen)?
             }
             Command::CancelMove { shard, replica, cancels_seen } => {
                 self.cancel_move(batch, *shard, *replica, *cancels_seen)?
@@ -113,7 +118,7 @@ impl Catalog {
             return Ok(());
         }
         self.check_areas(self.replicas_wanted(), Some(record))?;
-        let held = u32::try_from(self.replicas_on(node).count()).unwrap_or(u32::MAX);
+        let held = u32::try_from(self.members_on(node).count()).unwrap_or(u32::MAX);
         let drained = NodeRecord { state: NodeState::Draining, drain_total: held, ..record.clone() };
         put_node(batch, &drained);
         Ok(())
@@ -175,11 +180,11 @@ impl Catalog {
         if self.nodes.values().all(|other| other.id == node || !other.takes_replicas()) {
             return Err(illegal(format!("{} is the last node that can hold data", record.facts.name)));
         }
-        let held = self.replicas_on(node).count();
+        let held = self.members_on(node).count();
         if held > 0 && !record.dead {
             // Its drain may have ended while it was dead.
             if record.state == NodeState::Draining
-                && !self.replicas_on(node).any(|(shard, _)| self.needs_replicas_of(shard))
+                && !self.members_on(node).any(|(shard, _)| self.needs_replicas_of(shard))
             {
                 let message = format!("{} is still deleting replicas: try again", record.facts.name);
                 return Err(illegal(message));
@@ -191,24 +196,25 @@ impl Catalog {
             return Err(illegal(message));
         }
         let mut counters = self.counters;
+        put_node(batch, &NodeRecord { state: NodeState::Removed, ..record.clone() });
         self.reassign_replicas(batch, &mut counters, record)?;
         let mut cluster = self.cluster.as_ref().clone();
         let out = cluster.catalog.extract_if(.., |placed| placed.node == node);
         cluster.leaving.extend(out);
         batch.put(COUNTERS_KEY, encode(&counters));
         batch.put(CLUSTER_KEY, encode(&cluster));
-        put_node(batch, &NodeRecord { state: NodeState::Removed, ..record.clone() });
         Ok(())
     }
 
-    /// Places the replicas of a dead node on other nodes, as far as possible.
+    /// Places the replicas of a dead node on other nodes, as far as possible. `batch` has the removal of the node.
     fn reassign_replicas(
         &self,
         batch: &mut KvBatch,
         counters: &mut Counters,
         gone: &NodeRecord,
     ) -> Result<()> {
-        let holds = |shard: &ShardPlacement| shard.members().any(|placed| placed.node == gone.id);
+        let holds = |shard: &ShardPlacement| shard.all_members().any(|placed| placed.node == gone.id);
+        let (after, mut witnesses) = (self.after(batch)?, self.witness_counts());
         let mut model = Model::new(self);
         for record in self.collections.values().filter(|record| record.all_shards().any(holds)) {
             let mut record = CollectionRecord::clone(record);
@@ -217,20 +223,21 @@ impl Catalog {
                 continue;
             }
             forget_retired(&mut record, |placed| placed.node == gone.id);
-            let namespace = record.namespace.clone();
+            let (namespace, rule) = (record.namespace.clone(), after.witness_rule(&record));
             for shard in record.all_shards_mut().filter(|shard| holds(shard)) {
-                if !self.is_elsewhere(shard, gone.id) {
+                if shard.members().any(|placed| placed.node == gone.id) && !self.is_elsewhere(shard, gone.id)
+                {
                     let message = format!(
                         "the only replica of shard {} of {} is on {}",
                         shard.shard, namespace, gone.facts.name
                     );
                     return Err(illegal(message));
                 }
-                let Some(at) = shard.replicas.iter().position(|placed| placed.node == gone.id) else {
-                    continue;
-                };
-                let taker = model.take_over(shard.shard, gone.id);
-                unplace(shard, at, taker.map(|node| new_replica(counters, node)));
+                if let Some(at) = shard.replicas.iter().position(|placed| placed.node == gone.id) {
+                    let taker = model.take_over(shard.shard, gone.id);
+                    unplace(shard, at, taker.map(|node| new_replica(counters, node)));
+                }
+                follow_copies(shard, &rule, &mut witnesses, counters);
             }
             put_collection(batch, &record);
         }
@@ -279,6 +286,7 @@ impl Catalog {
         let outside = format!("the placement of the shard's database is {policy}");
         let why = match record {
             record if record.takes_replicas() => &outside,
+            record if record.facts.witness => "it is only a witness",
             record if !record.facts.storage => "it is only a router",
             record if record.state == NodeState::Draining => "it is being drained",
             _ => "it is dead",
@@ -295,7 +303,7 @@ impl Catalog {
         if placement.replicas.len() >= factor || placement.replicas.iter().any(|placed| placed.node == node) {
             return Ok(());
         }
-        let fills_quorum = placement.replicas.len() < QuorumFloor::of(self, shard).voters_min
+        let fills_quorum = placement.replicas.len() < self.voting_copies_under(&policy)
             && self.node(node).is_some_and(|node| node.is_in_use() && policy.allows(&node.facts));
         let mut counters = self.counters;
         let placed = match (placement.leaving.iter().position(|leaving| leaving.node == node), fills_quorum) {
@@ -309,8 +317,7 @@ impl Catalog {
             (None, false) => self.check_takes(node, shard).map(|()| new_replica(&mut counters, node))?,
         };
         placement.replicas.push(placed);
-        batch.put(COUNTERS_KEY, encode(&counters));
-        put_collection(batch, &record);
+        self.put_changed_copies(batch, counters, record, position);
         Ok(())
     }
 
@@ -350,8 +357,7 @@ impl Catalog {
         self.check_settled(placement, from)?;
         let mut counters = self.counters;
         unplace(placement, at, Some(new_replica(&mut counters, to)));
-        batch.put(COUNTERS_KEY, encode(&counters));
-        self.put_placements(batch, record);
+        self.put_changed_copies(batch, counters, record, position);
         Ok(())
     }
 
@@ -380,7 +386,7 @@ impl Catalog {
         let taker = std::mem::replace(place, ReplicaPlacement { successor: None, ..kept });
         placement.leaving.push(taker);
         placement.cancels += 1;
-        put_collection(batch, &record);
+        self.put_changed_copies(batch, self.counters, record, position);
         Ok(())
     }
 
@@ -411,7 +417,7 @@ impl Catalog {
             return Err(illegal(message));
         }
         unplace(placement, at, None);
-        put_collection(batch, &record);
+        self.put_changed_copies(batch, self.counters, record, position);
         Ok(())
     }
 
@@ -431,13 +437,10 @@ impl Catalog {
         let mut record = record.as_ref().clone();
         for placement in record.all_shards_mut().filter(|placed| placed.shard == shard) {
             placement.leaving.retain(|placed| placed.replica != replica);
+            placement.leaving_witnesses.retain(|placed| placed.replica != replica);
             // The group works, so a founding replica that has not started must not start with the reduced membership.
             // It joins from a snapshot.
-            placement
-                .replicas
-                .iter_mut()
-                .chain(&mut placement.leaving)
-                .for_each(|placed| placed.founder = false);
+            placement.all_members_mut().for_each(|placed| placed.founder = false);
         }
         if record.state == CollectionState::Dropping {
             forget_replicas(batch, &mut record, |placed| placed.replica == replica);
@@ -453,25 +456,33 @@ impl Catalog {
                 "the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {factor}"
             )));
         }
-        if factor == self.cluster.replication_factor {
+        let has_witnesses = self.has(Feature::Witnesses);
+        if (factor, has_witnesses) == (self.cluster.replication_factor, self.cluster.has_witnesses) {
             return Ok(());
         }
         if changes_seen != self.cluster.factor_changes {
             let message = "the replication factor was changed since the proposer read the catalog";
             return Err(Error::new(Code::WRITE_CONFLICT, message));
         }
-        if factor.is_multiple_of(2) && self.policies().any(|(_, policy)| policy.needs_all_votes()) {
+        let cluster = ClusterRecord {
+            replication_factor: factor,
+            factor_changes: changes_seen + 1,
+            has_witnesses,
+            ..self.cluster.as_ref().clone()
+        };
+        batch.put(CLUSTER_KEY, encode(&cluster));
+        let after = self.after(batch)?;
+        let lacks_vote =
+            |policy: Policy| policy.needs_all_votes() && (factor > 2 || !after.wants_witness(&policy));
+        if factor != self.cluster.replication_factor
+            && factor.is_multiple_of(2)
+            && self.policies().any(|(_, policy)| lacks_vote(policy))
+        {
             return Err(illegal(format!("{}: see `psdb placement`", crate::policy::EVEN_REPLICAS)));
         }
         if factor > self.cluster.replication_factor {
             self.check_areas(factor as usize, None)?;
         }
-        let cluster = ClusterRecord {
-            replication_factor: factor,
-            factor_changes: changes_seen + 1,
-            ..self.cluster.as_ref().clone()
-        };
-        batch.put(CLUSTER_KEY, encode(&cluster));
         Ok(())
     }
 
@@ -495,8 +506,7 @@ pub(super) fn forget_replicas(
     is_gone: impl Fn(&ReplicaPlacement) -> bool,
 ) {
     for shard in record.all_shards_mut() {
-        shard.replicas.retain(|placed| !is_gone(placed));
-        shard.leaving.retain(|placed| !is_gone(placed));
+        shard.forget(&is_gone);
     }
     if record.all_shards().all(|shard| shard.members().next().is_none()) {
         batch.delete(collection_key(record.id));
@@ -511,10 +521,9 @@ pub(super) fn forget_retired(
     record: &mut CollectionRecord,
     is_gone: impl Fn(&ReplicaPlacement) -> bool,
 ) -> bool {
-    let is_changed = record.retired.iter().flat_map(ShardPlacement::members).any(&is_gone);
+    let is_changed = record.retired.iter().flat_map(ShardPlacement::all_members).any(&is_gone);
     for shard in &mut record.retired {
-        shard.replicas.retain(|placed| !is_gone(placed));
-        shard.leaving.retain(|placed| !is_gone(placed));
+        shard.forget(&is_gone);
     }
     record.retired.retain(|shard| shard.members().next().is_some());
     is_changed

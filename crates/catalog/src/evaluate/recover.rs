@@ -49,7 +49,7 @@ impl Catalog {
     ) {
         let shards = self.collections.values().flat_map(|record| record.all_shards());
         let placed =
-            shards.flat_map(|shard| shard.members().map(|placed| (None, shard.shard, placed.replica)));
+            shards.flat_map(|shard| shard.all_members().map(|placed| (None, shard.shard, placed.replica)));
         let next = &mut self.counters;
         for (collection, shard, replica) in replicas.chain(placed) {
             next.collection = collection.map_or(next.collection, |id| id.next().max(next.collection));

@@ -26,8 +26,9 @@ impl Catalog {
         }
         let (mut record, position) = self.shard_to_change(shard)?;
         let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(Reply::Done) };
-        let is_alone = placement.members().count() == 1;
-        let Some(place) = placement.replicas.iter_mut().find(|placed| placed.replica == damaged) else {
+        let is_alone = placement.members().all(|placed| placed.replica == damaged);
+        let mut placed = placement.replicas.iter_mut().chain(&mut placement.witness);
+        let Some(place) = placed.find(|placed| placed.replica == damaged) else {
             return Ok(Reply::Done);
         };
         if is_alone {
@@ -37,7 +38,7 @@ impl Catalog {
         let mut counters = self.counters;
         *place = new_replica(&mut counters, place.node);
         let successor = Some(place.replica);
-        for other in placement.replicas.iter_mut().chain(&mut placement.leaving) {
+        for other in placement.all_members_mut() {
             // A founder that has not started would begin with other members than the rest. It joins from a snapshot.
             other.founder = false;
             if other.successor == Some(damaged) {
@@ -69,7 +70,7 @@ mod tests {
         let facts = |number: u32| {
             let name = format!("n{number}");
             let (listen, peer, labels) = (name.clone(), name.clone(), Default::default());
-            NodeFacts { name, listen, peer, storage: true, labels, versions }
+            NodeFacts { name, listen, peer, storage: true, witness: false, labels, versions }
         };
         let join = |number: u32| Command::JoinNode { token: number.to_string(), facts: facts(number) };
         let (namespace, options) = (Namespace::new("shop", "orders").expect("valid"), Default::default());

@@ -26,7 +26,7 @@ use storage::KvBatch;
 
 use super::drops::{Circumstance, Occasion};
 use super::key_choice;
-use super::nodes::forget_retired;
+use super::nodes::{forget_retired, new_replica};
 use crate::policy::Policy;
 use crate::quorum::voters_among;
 use crate::state::{Counters, put_collection, put_counters};
@@ -116,7 +116,7 @@ impl Catalog {
             .filter(|record| is_there(self.policy_of(&record.namespace)))
             .flat_map(|record| &record.shard_map.shards);
         let voters = voters_among(shards.map(|shard| shard.replicas.len().min(wanted)).max().unwrap_or(0));
-        if nodes >= voters {
+        if nodes + usize::from(self.wants_witness(policy)) >= voters {
             return Ok(());
         }
         let message = format!(
@@ -154,21 +154,21 @@ impl Catalog {
         ranges: &[HashRange],
     ) -> Result<Vec<ShardPlacement>> {
         self.check_keeps_quorum(policy)?;
-        let nodes = placement::for_new_shards(self, policy, ranges.len());
-        nodes.iter().try_for_each(|nodes| self.check_founders(nodes, policy))?;
-        let shards = ranges.iter().zip(nodes).map(|(hashes, nodes)| {
+        let copysets = placement::new_copysets(self, policy, ranges.len());
+        for (copies, witness) in &copysets {
+            self.check_founders(&[copies.as_slice(), witness.as_slice()].concat(), policy)?;
+        }
+        let shards = ranges.iter().zip(copysets).map(|(hashes, (copies, witness))| {
             let shard = counters.shard;
             counters.shard = shard.next();
-            let replicas = nodes.into_iter().map(|node| {
-                let replica = counters.replica;
-                counters.replica = replica.next();
-                ReplicaPlacement { replica, node, founder: true, successor: None }
-            });
+            let mut founder = |node| ReplicaPlacement { founder: true, ..new_replica(counters, node) };
             ShardPlacement {
                 shard,
                 hashes: *hashes,
-                replicas: replicas.collect(),
+                replicas: copies.into_iter().map(&mut founder).collect(),
                 leaving: Vec::new(),
+                witness: witness.map(founder),
+                leaving_witnesses: Vec::new(),
                 cancels: 0,
                 builder: None,
                 since,

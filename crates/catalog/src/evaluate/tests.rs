@@ -35,6 +35,7 @@ pub(super) fn facts(name: &str) -> NodeFacts {
         listen: "127.0.0.1:27017".into(),
         peer: "127.0.0.1:27117".into(),
         storage: true,
+        witness: false,
         labels: BTreeMap::new(),
         versions: SUPPORTED,
     }

@@ -15,6 +15,7 @@ use storage::KvBatch;
 use super::nodes::new_replica;
 use crate::policy::region_of;
 use crate::state::put_counters;
+use crate::witness::COPIES;
 use crate::{Catalog, CollectionRecord, ReplicaPlacement, ReshardPlan, ShardPlacement};
 
 impl Catalog {
@@ -44,10 +45,12 @@ impl Catalog {
         }
     }
 
-    /// The nodes that can build a target, the best first.
+    /// The nodes that can build a target, the best first. A witness gets no tables, so beside one, both copies must be able to take them.
     pub fn possible_builders(&self, target: &ShardPlacement) -> impl Iterator<Item = NodeId> {
         let nodes = target.replicas.iter().filter_map(|placed| self.node(placed.node));
-        nodes.filter(|node| node.is_member() && !node.dead && !node.lacks_space).map(|node| node.id)
+        let able = nodes.filter(|node| node.is_member() && !node.dead && !node.lacks_space);
+        let is_possible = target.witness.is_none() || able.clone().count() == COPIES;
+        able.filter(move |_| is_possible).map(|node| node.id)
     }
 
     /// Retires an unborn target, and puts a new shard on the same nodes in its place.
@@ -61,8 +64,16 @@ impl Catalog {
         let Some(target) = unborn_target(record, shard) else { return };
         let mut counters = self.counters;
         let replicas = target.replicas.iter().map(|placed| new_replica(&mut counters, placed.node)).collect();
-        let mut new =
-            ShardPlacement { shard: counters.shard, replicas, leaving: Vec::new(), cancels: 0, ..*target };
+        let witness = target.witness.map(|placed| new_replica(&mut counters, placed.node));
+        let mut new = ShardPlacement {
+            shard: counters.shard,
+            replicas,
+            leaving: Vec::new(),
+            witness,
+            leaving_witnesses: Vec::new(),
+            cancels: 0,
+            ..*target
+        };
         counters.shard = counters.shard.next();
         set_builder(&mut new, builder);
         let replaced = std::mem::replace(target, new);
@@ -86,7 +97,7 @@ fn unborn_target(record: &mut CollectionRecord, shard: ShardId) -> Option<&mut S
 fn set_builder(target: &mut ShardPlacement, node: Option<NodeId>) {
     let is_there = |placed: &&ReplicaPlacement| Some(placed.node) == node;
     target.builder = target.replicas.iter().find(is_there).map(|placed| placed.replica);
-    for placed in &mut target.replicas {
+    for placed in target.replicas.iter_mut().chain(&mut target.witness) {
         placed.founder = target.builder.is_none();
     }
 }

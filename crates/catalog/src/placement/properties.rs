@@ -96,12 +96,23 @@ impl Group {
         let wanted = GroupWanted {
             shard: self.shard,
             placed: &self.placed,
+            witness: None,
             unfit: &self.unfit,
             voters_max: voters_wanted(self.shard, usize::MAX),
             quorum: &QuorumFloor::default(),
         };
         let (voters, learners) = (&self.voters, &self.learners);
-        next_step(&wanted, &GroupNow { leader: self.leader, voters, learners, caught_up: &caught_up })
+        next_step(
+            &wanted,
+            &GroupNow {
+                leader: self.leader,
+                voters,
+                learners,
+                witnesses: &[],
+                nodes: &BTreeMap::new(),
+                caught_up: &caught_up,
+            },
+        )
     }
 
     fn take(&mut self, step: Step) {

@@ -14,7 +14,7 @@ pub struct KeptDrop {
     pub stamp: Stamp,
     /// The number of collections that the statement has dropped, kept or not.
     pub together: u32,
-    /// The most replicas that one of its shards had. Nobody replaces those that are lost.
+    /// The most replicas, with a witness, that one of its shards had. Nobody replaces those that are lost.
     pub replicas: u32,
     /// The collection that has taken its name, with the name that this one had before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -30,7 +30,9 @@ impl CollectionRecord {
     /// Whether it is kept, and each shard still has a majority of its replicas.
     pub fn can_be_restored(&self) -> bool {
         let has_majority = |replicas: u32| {
-            self.shard_map.shards.iter().all(|shard| shard.members().count() * 2 > replicas as usize)
+            self.shard_map.shards.iter().all(|shard| {
+                (shard.members().count() + shard.witnesses().take(1).count()) * 2 > replicas as usize
+            })
         };
         self.kept_drop.as_ref().is_some_and(|kept| has_majority(kept.replicas))
     }

@@ -63,6 +63,8 @@ impl Described {
                 })
                 .collect(),
             leaving: Vec::new(),
+            witness: None,
+            leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
             since: Epoch(1),

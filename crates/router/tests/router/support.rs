@@ -64,6 +64,7 @@ fn found(version: ClusterVersion) -> Command {
         listen: "127.0.0.1:27017".to_owned(),
         peer: "127.0.0.1:27117".to_owned(),
         storage: true,
+        witness: false,
         labels: Default::default(),
         versions: Versions { max: version, ..SUPPORTED },
     };

@@ -136,6 +136,7 @@ fn put(node: u32, listen: &str) -> Command {
         listen: listen.to_owned(),
         peer: String::new(),
         storage: true,
+        witness: false,
         labels: Default::default(),
         versions: SUPPORTED,
     };

@@ -21,7 +21,15 @@ struct Logged {
 
 fn node(max: ClusterVersion) -> NodeFacts {
     let (name, listen, peer) = ("n1".into(), "localhost:1".into(), String::new());
-    NodeFacts { name, listen, peer, storage: true, labels: BTreeMap::new(), versions: Versions::up_to(max) }
+    NodeFacts {
+        name,
+        listen,
+        peer,
+        storage: true,
+        witness: false,
+        labels: BTreeMap::new(),
+        versions: Versions::up_to(max),
+    }
 }
 
 impl Logged {

@@ -12,6 +12,7 @@ fn catalog() -> Catalog {
         listen: "localhost:1".into(),
         peer: String::new(),
         storage: true,
+        witness: false,
         labels: BTreeMap::new(),
         versions: base::versions::SUPPORTED,
     };

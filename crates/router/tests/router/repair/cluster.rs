@@ -175,6 +175,7 @@ impl Cluster {
             listen: format!("127.0.0.{number}:27017"),
             peer: format!("127.0.0.{number}:27117"),
             storage: true,
+            witness: false,
             labels: Default::default(),
             versions: self.versions,
         }

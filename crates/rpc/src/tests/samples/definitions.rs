@@ -50,6 +50,7 @@ pub(super) fn facts() -> catalog::NodeFacts {
         listen: "a:1".to_owned(),
         peer: "a:2".to_owned(),
         storage: true,
+        witness: false,
         labels: [("zone".to_owned(), "a".to_owned())].into(),
         versions: SUPPORTED,
     }
