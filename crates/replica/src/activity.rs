@@ -9,6 +9,8 @@
 //! 3. A later leader needs the votes of a majority, and each vote carries its node's clock. So the offer holds up to the time at
 //!    which a majority of the voters had no higher term ([`closed`]).
 //!
+//! A witness reports its term, and makes no offer. A node with a copy and a witness of one shard reports the one that votes.
+//!
 //! Always holds: an entry is listed before it gets its time, and a term is published before a message of it is sent.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -141,7 +143,8 @@ pub fn closed<'a>(
 /// The standings of a node's replicas.
 #[derive(Default)]
 pub struct Activity {
-    slots: Mutex<BTreeMap<ShardId, Arc<Slot>>>,
+    /// By shard, and by whether the replica is a witness.
+    slots: Mutex<BTreeMap<(ShardId, bool), Arc<Slot>>>,
     /// The number of the last change.
     changes: AtomicU64,
     /// That of the last removal of a replica.
@@ -189,23 +192,24 @@ impl Activity {
             .then(|| ChangeNumber(self.reported.swap(number.0, Ordering::SeqCst)));
         let since = since.map(|since| made.unwrap_or(since));
         let since = since.filter(|since| since.0 >= self.removal.load(Ordering::SeqCst));
-        let changed = |(shard, slot): (&ShardId, &Arc<Slot>)| {
+        let (mut standings, mut listed) = (Vec::new(), slots.iter().peekable());
+        while let Some((&(shard, _), slot)) = listed.next() {
             let marks = slot.0.lock();
-            since.is_none_or(|since| marks.changed > since).then(|| (*shard, marks.standing()))
-        };
-        Report {
-            time,
-            number,
-            is_whole: since.is_none(),
-            standings: slots.iter().filter_map(changed).collect(),
+            let witness = listed.next_if(|(key, _)| key.0 == shard).map(|(_, slot)| slot.0.lock());
+            let both = || [Some(&*marks), witness.as_deref()].into_iter().flatten();
+            if both().any(|marks| since.is_none_or(|since| marks.changed > since)) {
+                standings
+                    .extend(both().max_by_key(|marks| marks.rank()).map(|marks| (shard, marks.standing())));
+            }
         }
+        Report { time, number, is_whole: since.is_none(), standings }
     }
 
     /// Whether a replica that `matters` has applied an entry as the leader, or has changed its role, after `since`.
     pub fn has_progressed(&self, since: ChangeNumber, matters: impl Fn(ShardId) -> bool) -> bool {
         let slots = self.slots.lock();
         self.changes.load(Ordering::SeqCst) > since.0
-            && slots.iter().any(|(shard, slot)| slot.0.lock().progressed > since && matters(*shard))
+            && slots.iter().any(|((shard, _), slot)| slot.0.lock().progressed > since && matters(*shard))
     }
 
     /// Resolves when any replica does so.
@@ -215,7 +219,7 @@ impl Activity {
 
     pub(crate) fn add(
         &self,
-        shard: ShardId,
+        key: (ShardId, bool),
         (replica, term): (ReplicaId, Term),
         membership: Arc<Membership>,
         Applied { index: applied, newest, held }: Applied,
@@ -235,7 +239,7 @@ impl Activity {
             progressed: changed,
         };
         let slot = Arc::new(Slot(Mutex::new(marks)));
-        slots.insert(shard, Arc::clone(&slot));
+        slots.insert(key, Arc::clone(&slot));
         self.progress.notify_waiters();
         slot
     }
@@ -243,8 +247,10 @@ impl Activity {
     /// Called when the owner loop has ended.
     pub(crate) fn remove(&self, shard: ShardId, slot: &Arc<Slot>) {
         let mut slots = self.slots.lock();
-        if slots.get(&shard).is_some_and(|listed| Arc::ptr_eq(listed, slot)) {
-            slots.remove(&shard);
+        let is_listed =
+            |key: &(ShardId, bool)| slots.get(key).is_some_and(|listed| Arc::ptr_eq(listed, slot));
+        if let Some(key) = [(shard, false), (shard, true)].into_iter().find(is_listed) {
+            slots.remove(&key);
             self.removal.store(self.next_change().0, Ordering::SeqCst);
         }
     }
@@ -260,8 +266,8 @@ impl Activity {
 
     pub(crate) fn set_membership(&self, slot: &Slot, membership: Arc<Membership>) {
         self.advance(slot, |marks| {
-            marks.membership = membership;
-            marks.first.is_some()
+            let before = std::mem::replace(&mut marks.membership, membership);
+            marks.first.is_some() || !before.witnesses.is_empty()
         });
     }
 
@@ -313,6 +319,11 @@ impl Activity {
 }
 
 impl Marks {
+    /// Of two replicas of a shard, the higher one is reported. If both seem to vote, the newer one is replacing the other.
+    fn rank(&self) -> (bool, bool, ReplicaId) {
+        (self.first.is_some(), self.membership.votes(self.replica), self.replica)
+    }
+
     fn standing(&self) -> Standing {
         let offer = self.first.filter(|first| self.applied >= *first).map(|_| Offer {
             voters: self.membership.voters.clone(),

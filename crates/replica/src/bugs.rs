@@ -267,11 +267,37 @@ pub enum Bug {
     PageEndsTooLate,
     /// A search returns a document again whose score has fallen since the last page.
     ChangedHitRepeated,
+    /// A witness that leads offers its empty keyspace as a snapshot.
+    WitnessOffersSnapshot,
+    /// While a witness leads, reads are answered for it by the copy that it is catching up.
+    WitnessServesReads,
+    /// A witness that has won an election does not hand over.
+    WitnessKeepsLeading,
+    /// A witness that leads offers closed times, although it knows no prepared transaction.
+    WitnessClosesTime,
+    /// A witness gets leases: as a leader, and for the reads of its node.
+    WitnessHoldsLease,
+    /// A witness removes committed entries that a copy lacks.
+    WitnessCompactsEarly,
+    /// A witness releases its log like a copy: on request, or beyond a budget.
+    WitnessReleasesLog,
+    /// A witness gets its vote although a copy lacks entries from before its log.
+    NewWitnessVotesEarly,
+    /// A write concern counts a witness as a copy.
+    WitnessCountsAsCopy,
+    /// A recovery does not continue a copy with the witness's log.
+    RecoveryIgnoresWitness,
+    /// A witness is on a node that the collection's placement excludes.
+    WitnessOutsideArea,
+    /// A new shard with a witness begins with data that only one copy has.
+    BornWithOneCopy,
+    /// A repair takes a witness for an intact copy.
+    RepairTrustsWitness,
 }
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 124] = [
+    pub const ALL: [(&'static str, Bug); 137] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -396,6 +422,19 @@ impl Bug {
         ("columns-of-newest-view", Bug::ColumnsOfNewestView),
         ("page-ends-too-late", Bug::PageEndsTooLate),
         ("changed-hit-repeated", Bug::ChangedHitRepeated),
+        ("witness-offers-snapshot", Bug::WitnessOffersSnapshot),
+        ("witness-serves-reads", Bug::WitnessServesReads),
+        ("witness-keeps-leading", Bug::WitnessKeepsLeading),
+        ("witness-closes-time", Bug::WitnessClosesTime),
+        ("witness-holds-lease", Bug::WitnessHoldsLease),
+        ("witness-compacts-early", Bug::WitnessCompactsEarly),
+        ("witness-releases-log", Bug::WitnessReleasesLog),
+        ("new-witness-votes-early", Bug::NewWitnessVotesEarly),
+        ("witness-counts-as-copy", Bug::WitnessCountsAsCopy),
+        ("recovery-ignores-witness", Bug::RecoveryIgnoresWitness),
+        ("witness-outside-area", Bug::WitnessOutsideArea),
+        ("born-with-one-copy", Bug::BornWithOneCopy),
+        ("repair-trusts-witness", Bug::RepairTrustsWitness),
     ];
 
     /// Whether it takes a scenario to find it.

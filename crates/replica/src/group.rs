@@ -13,14 +13,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use base::{Entropy, LogIndex, MonoTime, NodeId, ReplicaId, Term};
+use base::{Entropy, LogIndex, MonoTime, ReplicaId, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
-use raft::{Progress, RawNode, ReadState, StateRole};
+use raft::{Progress, ProgressState, RawNode, ReadState, StateRole};
 use storage::{Fault, LogEntry};
 
 use self::log_store::{LogStore, to_log};
 use crate::bugs::Bug;
-use crate::membership::{MemberChange, conf_change, decode_conf_change};
+use crate::membership::{Added, MemberChange, conf_change, decode_conf_change};
 
 pub(crate) use self::check::term_max;
 
@@ -32,6 +32,8 @@ pub(crate) const TICK_MS: u64 = 50;
 pub(crate) const HEARTBEAT_TICKS: u64 = 3;
 const ELECTION_TICKS: usize = 8;
 const ELECTION_TICKS_MAX: usize = 16;
+/// A witness waits so much longer, so that every copy campaigns before it.
+const WITNESS_DELAY_TICKS: usize = ELECTION_TICKS_MAX - ELECTION_TICKS;
 /// Ticks between the elections of two voters after the loss of their leader's node.
 const RANK_TICKS: usize = 2;
 /// How much less time several ticks may take than their number says, in milliseconds.
@@ -70,6 +72,8 @@ pub(crate) struct Group {
     returned: u64,
     /// Ticks until this replica may vote, also for itself. It may have acknowledged or granted a lease before it was restarted.
     silent_ticks: usize,
+    /// What this replica adds to its election timeouts.
+    delay_ticks: usize,
 }
 
 /// What the library wants done.
@@ -123,14 +127,16 @@ impl Group {
         log: LogStore,
         applied: LogIndex,
         restarted: bool,
+        is_witness: bool,
         entropy: &dyn Entropy,
     ) -> storage::Result<Group> {
         let counts = log.bug.is(Bug::CommitByCounting);
+        let delay_ticks = if is_witness { WITNESS_DELAY_TICKS } else { 0 };
         let config = raft::Config {
             id: replica.get(),
             election_tick: ELECTION_TICKS,
             min_election_tick: ELECTION_TICKS,
-            max_election_tick: ELECTION_TICKS_MAX,
+            max_election_tick: ELECTION_TICKS_MAX + delay_ticks,
             heartbeat_tick: HEARTBEAT_TICKS as usize,
             applied: applied.get(),
             max_size_per_msg: if counts { 0 } else { MESSAGE_BYTES_MAX },
@@ -155,6 +161,7 @@ impl Group {
             held: VecDeque::new(),
             returned: applied.get(),
             silent_ticks,
+            delay_ticks,
         };
         group.draw_election_timeout(entropy);
         Ok(group)
@@ -211,6 +218,33 @@ impl Group {
     /// Sends a follower its next entries, which were read from the disk, and then those that follow them in memory.
     pub(crate) fn send_read(&mut self, to: ReplicaId, entries: Vec<Entry>) {
         self.log_mut().set_read(Some(entries));
+        self.send_unsent(to);
+        self.log_mut().set_read(None);
+    }
+
+    /// Sends a follower no appends until [`Group::release_entries`], also in later terms. For the library, its window is full. Returns
+    /// false and does nothing unless the follower has been sent all entries.
+    pub(crate) fn hold_entries(&mut self, to: ReplicaId) -> bool {
+        let is_sent_all = self.progress(to).is_some_and(|progress| {
+            progress.state == ProgressState::Replicate && progress.next_idx > self.last_index().get()
+        });
+        if is_sent_all {
+            self.raw.raft.adjust_max_inflight_msgs(to.get(), 0);
+        }
+        is_sent_all
+    }
+
+    /// Sends the entries that were held.
+    pub(crate) fn release_entries(&mut self, to: ReplicaId) {
+        self.raw.raft.adjust_max_inflight_msgs(to.get(), MESSAGES_IN_FLIGHT_MAX);
+        if self.matched(to).is_some_and(|matched| matched < self.last_index()) {
+            // Also without new entries: the follower rejects this append if an earlier one was lost.
+            self.raw.raft.send_append(to.get());
+            self.send_unsent(to);
+        }
+    }
+
+    fn send_unsent(&mut self, to: ReplicaId) {
         let (mut tried, last) = (0, self.last_index().get());
         while let Some(next) = self
             .progress(to)
@@ -220,7 +254,6 @@ impl Group {
             self.raw.raft.send_append(to.get());
             tried = next;
         }
-        self.log_mut().set_read(None);
     }
 
     /// The log.
@@ -276,6 +309,24 @@ impl Group {
     pub(crate) fn expect_election(&mut self, rank: usize) {
         let ticks = ELECTION_TICKS + 1 + RANK_TICKS.saturating_mul(rank);
         self.raw.raft.set_randomized_election_timeout(ticks.min(ELECTION_TICKS_MAX - 1));
+    }
+
+    /// Whether this replica's log is newer than that of the candidate who has sent a request.
+    pub(crate) fn is_ahead_of(&self, request: &Message) -> bool {
+        !self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term)
+    }
+
+    /// Campaigns as soon as this replica's promise to its leader has ended.
+    pub(crate) fn campaign_soon(&mut self, entropy: &dyn Entropy) {
+        let raft = &self.raw.raft;
+        if self.leads() || self.is_candidate() || !raft.promotable() {
+            return;
+        }
+        if self.silent_ticks > 0 || self.other_leader().is_some() && raft.election_elapsed < ELECTION_TICKS {
+            return self.expect_election(0);
+        }
+        // If the library refuses, the timer starts the next campaign.
+        let _ = self.campaign(entropy);
     }
 
     /// Appends an entry and returns its index, or `None` if the library refuses it. Only a leader may call this.
@@ -348,11 +399,8 @@ impl Group {
         self.raw.raft.has_pending_conf()
     }
 
-    /// Applies a committed change of the membership. Returns the new configuration and the nodes of new replicas.
-    pub(crate) fn apply_change(
-        &mut self,
-        data: &[u8],
-    ) -> storage::Result<(ConfState, Vec<(ReplicaId, NodeId)>)> {
+    /// Applies a committed change of the membership. Returns the new configuration and the new replicas.
+    pub(crate) fn apply_change(&mut self, data: &[u8]) -> storage::Result<(ConfState, Added)> {
         let (change, added) = decode_conf_change(data)?;
         let state = self.raw.apply_conf_change(&change);
         let state = state.map_err(|error| {
@@ -377,12 +425,13 @@ impl Group {
         }
     }
 
-    /// Offers the first entry of the group to a follower that has rejected it, after its next response to a heartbeat.
+    /// Offers the first entry of the log to a follower that has rejected it, after its next response to a heartbeat.
     pub(crate) fn probe_first_entry(&mut self, replica: ReplicaId) {
+        let first = self.log().truncated().0.next();
         if let Some(progress) =
             self.raw.raft.mut_prs().get_mut(replica.get()).filter(|progress| progress.matched == 0)
         {
-            progress.next_idx = INITIAL_INDEX.next().get();
+            progress.next_idx = first.get();
             progress.pause();
         }
     }
@@ -390,6 +439,11 @@ impl Group {
     /// Transfers leadership to another voter, which campaigns as soon as it has every entry.
     pub(crate) fn transfer_to(&mut self, replica: ReplicaId) {
         self.raw.transfer_leader(replica.get());
+    }
+
+    /// Whether a transfer has begun, and has not timed out.
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.raw.raft.lead_transferee.is_some()
     }
 
     /// Whether this replica leads although a committed change has taken its vote. It must step down then: the library
@@ -504,7 +558,7 @@ impl Group {
 
     /// Replaces the timeout that the library drew: its randomness would make runs of the simulator differ.
     fn draw_election_timeout(&mut self, entropy: &dyn Entropy) {
-        self.raw.raft.set_randomized_election_timeout(draw_timeout(entropy));
+        self.raw.raft.set_randomized_election_timeout(draw_timeout(entropy) + self.delay_ticks);
     }
 
     /// Runs a step of the library. If it changes role or term, the library draws an election timeout, which has to be

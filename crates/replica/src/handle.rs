@@ -106,7 +106,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.membership.load_full()
     }
 
-    /// The replica that leads, as far as this one knows.
+    /// The replica that leads, as far as this one knows. A copy knows none while a witness leads.
     pub fn leader(&self) -> Option<ReplicaId> {
         self.shared.known_leader()
     }
@@ -128,7 +128,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     ///
     /// Fails with `NotWritablePrimary` if this replica does not lead. Fails with `ConflictingOperationInProgress` if
     /// the membership differs from `from`, if an earlier change is not complete, or if a replica would get a vote
-    /// before it has the shard's state.
+    /// before it has the shard's state, or while a copy lacks entries from before a witness's log.
     pub async fn change_membership(
         &self,
         from: Arc<Membership>,

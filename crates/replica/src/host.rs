@@ -2,15 +2,17 @@
 //!
 //! The server and the simulator create a host once the storage engines are open. The router gets the handles of
 //! replicas from it. Always holds: the owner loop of a listed replica runs, unless the node has a fault. Damaged
-//! replicas are not listed (`damage`).
+//! replicas are not listed (`damage`). A "replica of a shard" is a copy here: only [`witnesses`] shows the others.
 
 mod damaged;
 mod early_messages;
 pub(crate) mod flush;
 mod install;
+mod loopback;
 pub(crate) mod receiver;
 mod removals;
 pub(crate) mod seed;
+pub(crate) mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +33,7 @@ use tokio::sync::oneshot;
 use self::damaged::KnownDamage;
 use self::early_messages::EarlyMessages;
 use self::flush::Flushed;
+use self::loopback::Loopback;
 use self::receiver::KeptSnapshots;
 use crate::clock_bound;
 use crate::fault::FaultLatch;
@@ -44,6 +47,7 @@ use crate::open::{self, Opened};
 use crate::pace::Scheduler;
 use crate::read_times::Lifetime;
 use crate::shared::Shared;
+use crate::witness::WitnessMachine;
 
 /// The key among the node's values in the Raft log that every start writes.
 const OPENED_KEY: &str = "opened";
@@ -56,7 +60,8 @@ pub struct HostOf<S: StateMachine, C: StateMachine> {
 
 pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     pub(crate) context: Arc<HostContext>,
-    shards: ArcSwap<SharedMap<ShardId, Running<S>>>,
+    shards: Listed<S>,
+    witnesses: Listed<WitnessMachine>,
     catalog: ArcSwap<Option<Running<C>>>,
     /// Held while a replica is created, replaced or dropped.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -69,6 +74,9 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     kept_snapshots: KeptSnapshots,
     stop_flushing: Mutex<Option<oneshot::Sender<()>>>,
 }
+
+/// The running replicas of one kind.
+type Listed<M> = ArcSwap<SharedMap<ShardId, Running<M>>>;
 
 struct Running<M: StateMachine> {
     handle: ReplicaHandle<M>,
@@ -117,6 +125,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 inner: Arc::new(Inner {
                     context: context.clone(),
                     shards: ArcSwap::default(),
+                    witnesses: ArcSwap::default(),
                     catalog: ArcSwap::default(),
                     changing: tokio::sync::Mutex::new(()),
                     generations: Mutex::default(),
@@ -148,7 +157,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 open::remove(&context, name).await?;
             }
             let known = KnownDamage::read(&context)?;
-            let mut shards = SharedMap::default();
+            let (mut shards, mut witnesses) = (SharedMap::default(), SharedMap::default());
             progress.begin("opening the replicas", found.len());
             for (replica, state) in found {
                 if state.shard == CATALOG_SHARD {
@@ -156,12 +165,18 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                         .open(&context, replica, &state)?
                         .into_iter()
                         .for_each(|opened| host.list_catalog(opened));
+                } else if is_witness(replica, &state) == Some(true) {
+                    if let Some(Opened { handle, shared }) = known.open(&context, replica, &state)? {
+                        witnesses.insert(state.shard, Running { handle, shared });
+                    }
                 } else if let Some(opened) = known.open(&context, replica, &state)? {
                     shards.insert(state.shard, Running { handle: opened.handle, shared: opened.shared });
                 }
                 progress.step();
             }
             host.inner.shards.store(Arc::new(shards));
+            host.inner.witnesses.store(Arc::new(witnesses));
+            context.loopback.get_or_init(|| Box::new(Loopback(Arc::downgrade(&host.inner))));
             host.check_repairable()?;
             host.start_flushing();
             Ok(host)
@@ -196,7 +211,12 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     fn deliver_early_messages(&self, shard: ShardId) {
-        if let Some(handle) = self.shard(shard) {
+        self.deliver_early_to(self.shard(shard));
+        self.deliver_early_to(self.witness_handle(shard));
+    }
+
+    fn deliver_early_to<M: StateMachine>(&self, handle: Option<ReplicaHandle<M>>) {
+        if let Some(handle) = handle {
             let messages = self.inner.early_messages.lock().take(handle.replica());
             messages.into_iter().for_each(|(from, message)| handle.receive(from, message));
         }
@@ -232,27 +252,33 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// Stops a shard's replica on this node and removes all its data. On return, the removal is fsynced. Waiting
     /// requests get an error. Does nothing if there is no replica.
     pub async fn drop_replica(&self, shard: ShardId) -> base::Result<()> {
-        self.drop_listed(shard, |_| true).await
+        self.drop_listed(&self.inner.shards, shard, |_| true).await
     }
 
-    /// The same, but only if the shard's replica on this node is this one.
+    /// The same, for the copy or the witness with this id.
     pub async fn drop_this_replica(&self, shard: ShardId, replica: ReplicaId) -> base::Result<()> {
-        self.drop_listed(shard, |listed| listed == replica).await
+        self.drop_listed(&self.inner.shards, shard, |listed| listed == replica).await?;
+        self.drop_listed(&self.inner.witnesses, shard, |listed| listed == replica).await
     }
 
-    async fn drop_listed(&self, shard: ShardId, is_meant: impl Fn(ReplicaId) -> bool) -> base::Result<()> {
+    async fn drop_listed<M: StateMachine>(
+        &self,
+        listed: &Listed<M>,
+        shard: ShardId,
+        is_meant: impl Fn(ReplicaId) -> bool,
+    ) -> base::Result<()> {
         let _changing = self.inner.changing.lock().await;
         // After a fault, a dropped replica may be missing from the list, but not from the disk.
         if let Some(fault) = self.inner.context.latch.get() {
             return Err(self.fail(fault));
         }
-        let mut shards = SharedMap::clone(&self.inner.shards.load());
+        let mut shards = SharedMap::clone(&listed.load());
         let Some(running) = shards.remove(&shard) else { return Ok(()) };
         if !is_meant(running.shared.name.replica) {
             return Ok(());
         }
         self.inner.dropped.lock().insert(running.shared.name.replica);
-        self.inner.shards.store(Arc::new(shards));
+        listed.store(Arc::new(shards));
         running.shared.abandon();
         running.shared.wait_stopped().await;
         if let Some(fault) = self.inner.context.latch.get() {
@@ -267,7 +293,10 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     /// Ends the owner loop of a replica and keeps its data. Waiting requests get an error.
-    pub(crate) async fn stop_replica(&self, shard: ShardId) {
+    pub(crate) async fn stop_replica(&self, shard: ShardId, is_witness: bool) {
+        if is_witness {
+            return stop_listed(&self.inner.witnesses, shard).await;
+        }
         if shard == CATALOG_SHARD {
             if let Some(running) = self.inner.catalog.load().as_ref() {
                 running.shared.stop();
@@ -275,11 +304,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             }
             return;
         }
-        let running = self.inner.shards.load().get(&shard).cloned();
-        if let Some(running) = running {
-            running.shared.stop();
-            running.shared.wait_stopped().await;
-        }
+        stop_listed(&self.inner.shards, shard).await;
     }
 
     /// The replica of a shard on this node.
@@ -373,6 +398,9 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         for replica in self.shards().iter().filter(|replica| replica.leader_node() == Some(node)) {
             replica.peer_lost();
         }
+        for witness in self.witness_handles().iter().filter(|witness| witness.leader_node() == Some(node)) {
+            witness.peer_lost();
+        }
         if let Some(catalog) = self.catalog().filter(|catalog| catalog.leader_node() == Some(node)) {
             catalog.peer_lost();
         }
@@ -383,10 +411,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.flushed().iter().for_each(|replica| replica.want_compaction());
     }
 
-    /// The same, and also the entries that absent replicas lack. These replicas will get snapshots.
+    /// The same, and also the entries that absent replicas lack. These replicas will get snapshots. Witnesses keep what a
+    /// copy lacks.
     pub fn release_logs(&self, reason: &str) {
         for replica in self.inner.flushed() {
-            if let Some(kept) = replica.kept() {
+            if let Some(kept) = replica.kept().filter(|_| !replica.is_witness()) {
                 self.inner.context.note_released(replica.name().shard, kept.amount, reason);
             }
             replica.release(LogIndex(u64::MAX));
@@ -513,6 +542,12 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             for running in catalog.iter() {
                 running.shared.wait_stopped().await;
             }
+            // Last, because the copies of this node may need them for their last proposals.
+            let witnesses = self.inner.witnesses.load_full();
+            witnesses.values().for_each(|running| running.shared.stop());
+            for running in witnesses.values() {
+                running.shared.wait_stopped().await;
+            }
             drop(self.inner.stop_flushing.lock().take());
             if let Some(fault) = self.inner.context.latch.get() {
                 return Err(fault);
@@ -538,9 +573,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     pub(crate) fn list_shard(&self, shard: ShardId, opened: Opened<S>) {
-        let mut shards = SharedMap::clone(&self.inner.shards.load());
-        shards.insert(shard, Running { handle: opened.handle, shared: opened.shared });
-        self.inner.shards.store(Arc::new(shards));
+        list(&self.inner.shards, shard, opened);
     }
 
     pub(crate) fn list_catalog(&self, opened: Opened<C>) {
@@ -581,6 +614,7 @@ impl<S: StateMachine, C: StateMachine> Inner<S, C> {
         let mut all: Vec<Arc<dyn Flushed>> = Vec::new();
         all.extend(catalog.iter().map(|running| running.shared.clone() as Arc<dyn Flushed>));
         all.extend(shards.values().map(|running| running.shared.clone() as Arc<dyn Flushed>));
+        all.extend(self.witnesses.load().values().map(|running| running.shared.clone() as Arc<dyn Flushed>));
         all
     }
 }
@@ -597,6 +631,25 @@ impl<M: StateMachine> Clone for Running<M> {
     }
 }
 
+fn list<M: StateMachine>(listed: &Listed<M>, shard: ShardId, opened: Opened<M>) {
+    let mut shards = SharedMap::clone(&listed.load());
+    shards.insert(shard, Running { handle: opened.handle, shared: opened.shared });
+    listed.store(Arc::new(shards));
+}
+
+async fn stop_listed<M: StateMachine>(listed: &Listed<M>, shard: ShardId) {
+    let running = listed.load().get(&shard).cloned();
+    if let Some(running) = running {
+        running.shared.stop();
+        running.shared.wait_stopped().await;
+    }
+}
+
+/// `None` if the replica's membership is damaged.
+fn is_witness(replica: ReplicaId, state: &ReplicaLogState) -> Option<bool> {
+    Membership::decode(&state.membership).ok().map(|membership| membership.is_witness(replica))
+}
+
 /// Makes the whole Raft log durable. A killed process may have left writes without an fsync. They are readable, but a
 /// power failure would remove them, and all later decisions of this process rely on them.
 fn settle_log(context: &HostContext) -> storage::Result<()> {
@@ -604,12 +657,13 @@ fn settle_log(context: &HostContext) -> storage::Result<()> {
     context.options.raft_log.write(LogBatch { replicas: Vec::new(), node: vec![mark] })
 }
 
-/// Takes out replicas whose shard has a newer replica here. They are left if the node crashed before they were removed.
+/// Takes out replicas whose shard has a newer replica of the same kind here. They are left if the node crashed before they were removed.
 fn take_superseded(found: &mut Vec<(ReplicaId, ReplicaLogState)>) -> Vec<(ReplicaId, ReplicaLogState)> {
-    let newest: BTreeMap<ShardId, ReplicaId> =
-        found.iter().map(|(replica, state)| (state.shard, *replica)).collect();
+    let place = |replica: ReplicaId, state: &ReplicaLogState| (state.shard, is_witness(replica, state));
+    let newest: BTreeMap<_, ReplicaId> =
+        found.iter().map(|(replica, state)| (place(*replica, state), *replica)).collect();
     let is_superseded = |(replica, state): &mut (ReplicaId, ReplicaLogState)| {
-        newest.get(&state.shard).is_some_and(|newest| newest > replica)
+        newest.get(&place(*replica, state)).is_some_and(|newest| newest > replica)
     };
     found.extract_if(.., is_superseded).collect()
 }

@@ -2,8 +2,8 @@
 //! its work.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use base::versions::{AtomicClusterVersion, Feature};
 use base::{Code, Entropy, Error, HybridClock, NodeId, ReplicaId, ShardId};
@@ -24,6 +24,7 @@ use crate::retention::LogAmount;
 use crate::spawn::Spawner;
 use crate::trace::{Event, TraceSink};
 use crate::transport::Transport;
+use crate::witness::{WitnessLog, WitnessTotals};
 
 /// Kept entries get one of this many parts of the free disk space. Their files can have as much garbage, and a purge copies them.
 const KEPT_DISK_PARTS: u64 = 4;
@@ -67,6 +68,10 @@ pub struct CompactionPolicy {
     pub kept_entries_max: u64,
     /// The same in bytes, if the disk has room.
     pub kept_bytes_max: u64,
+    /// The most entries that all witnesses of the node keep for lagging copies. Beyond that, the shards of these copies refuse writes.
+    pub witness_entries_max: u64,
+    /// The same in bytes, if the disk has room.
+    pub witness_bytes_max: u64,
     /// Replicas that catch up get no more entries while this many bytes wait to be applied on their node.
     pub backlog_bytes_max: u64,
     /// How often the store is flushed if entries were applied, in milliseconds.
@@ -92,6 +97,8 @@ impl Default for CompactionPolicy {
             kept_entries_max: 1 << 20,
             // A start reads the whole log.
             kept_bytes_max: 8 << 30,
+            witness_entries_max: 1 << 20,
+            witness_bytes_max: 8 << 30,
             backlog_bytes_max: 32 << 20,
             flush_interval_ms: 5_000,
             unflushed_bytes_max: base::limits::STORE_UNFLUSHED_BYTES_MAX,
@@ -134,6 +141,9 @@ pub(crate) struct HostContext {
     pub(crate) large_loads: Arc<Semaphore>,
     pub(crate) read_times: ReadTimes,
     pub(crate) activity: Activity,
+    pub(crate) witnessed: Arc<WitnessTotals>,
+    /// The transport to this node itself, once all replicas are open.
+    pub(crate) loopback: OnceLock<Box<dyn Transport>>,
 }
 
 impl HostContext {
@@ -160,6 +170,8 @@ impl HostContext {
             large_loads: Arc::new(Semaphore::new(LARGE_LOADS_MAX)),
             read_times: ReadTimes::default(),
             activity: Activity::default(),
+            witnessed: Arc::default(),
+            loopback: OnceLock::new(),
         }
     }
 
@@ -194,10 +206,35 @@ impl HostContext {
             true => self.disk.room(Purpose::Background).saturating_add(self.kept().bytes),
             false => return LogAmount::default(),
         };
+        // The witnesses' entries are in the same files, and cannot be released.
+        let witnessed = self.witnessed.bytes.load(Ordering::Relaxed);
         LogAmount {
             entries: policy.kept_entries_max,
-            bytes: policy.kept_bytes_max.min(room / KEPT_DISK_PARTS),
+            bytes: policy.kept_bytes_max.saturating_sub(witnessed).min(room / KEPT_DISK_PARTS),
         }
+    }
+
+    /// What the witnesses keep for lagging copies, and what they may keep.
+    pub(crate) fn witness_log(&self) -> WitnessLog {
+        let (policy, bytes) = (&self.options.compaction, self.witnessed.bytes.load(Ordering::Relaxed));
+        let room = self.disk.room(Purpose::Write).saturating_add(bytes);
+        WitnessLog {
+            bytes,
+            bytes_max: policy.witness_bytes_max.min(room / KEPT_DISK_PARTS),
+            entries: self.witnessed.entries.load(Ordering::Relaxed),
+            entries_max: policy.witness_entries_max,
+        }
+    }
+
+    /// The transport that reaches a node, which may be this one.
+    #[inline]
+    pub(crate) fn transport_to(&self, node: NodeId) -> &dyn Transport {
+        if node == self.options.node
+            && let Some(loopback) = self.loopback.get()
+        {
+            return loopback.as_ref();
+        }
+        self.options.transport.as_ref()
     }
 
     /// Tells the operator that a long log is no longer kept. Followers are often a few entries behind, which is no news.

@@ -30,6 +30,8 @@
 //! group. A replica that is new, or too far behind for the Raft log, gets a [`snapshot`], which [`host::install`] puts
 //! in place.
 //!
+//! A [`witness`] is a replica that votes and keeps the Raft log, and has no data.
+//!
 //! A replica of a shard whose data is wrong is stopped alone ([`damage`]). A [`scrub`] looks for such replicas.
 //!
 //! Always holds: no write is answered with success before a majority has it durably. After any other
@@ -50,6 +52,7 @@ pub mod snapshot;
 pub mod overlay;
 pub mod machine;
 mod catalog_machine;
+mod witness;
 
 // A node's surroundings: threads, other nodes, the trace, and the history of its directory.
 pub mod spawn;
@@ -87,6 +90,7 @@ pub use group::LEASE_MAX;
 pub use handle::ReplicaHandle;
 pub use host::receiver::SnapshotReceiver;
 pub use host::seed::SeedKeyspace;
+pub use host::witnesses::WitnessStatus;
 pub use host::{HostOf, ReplicaStatus};
 pub use host_context::{CompactionPolicy, HostOptions};
 pub use machine::{EvaluateContext, ReadView, StateMachine};
@@ -97,6 +101,7 @@ pub use read_times::{LASTING_AGE, Lifetime};
 pub use shared::{READ_LEASE_MAX, ReadLease};
 pub use spawn::{Spawner, ThreadSpawner};
 pub use transport::{NoPeers, Transport, Urgency};
+pub use witness::WitnessLog;
 
 /// Access to the catalog's replica.
 pub type CatalogHandle = ReplicaHandle<CatalogMachine>;

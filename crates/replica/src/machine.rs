@@ -43,6 +43,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The published state, which readers get together with a view of the store at the same applied index.
     type State: Send + Sync + 'static;
 
+    /// Whether its replicas are witnesses, which discard the changes of their entries.
+    const IS_WITNESS: bool = false;
+
     /// The machine at the state of the store. Called when evaluation begins in a new term, and after proposals were
     /// dropped.
     fn load(reader: OverlayReader<'_>) -> storage::Result<Self>;

@@ -14,6 +14,8 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 use storage::Fault;
 
 const VERSION: u8 = 2;
+/// The version of a membership with witnesses, which follow the nodes. Nodes read it from `Feature::Witnesses` on.
+const WITH_WITNESSES: u8 = 3;
 
 /// The key of the membership at the applied index of the keyspace. The keys of state machines begin with larger bytes.
 pub(crate) const MEMBERSHIP_KEY: &[u8] = b"\x01membership";
@@ -30,6 +32,8 @@ pub struct Membership {
     pub voters_outgoing: Vec<ReplicaId>,
     /// Old voters that become learners then.
     pub learners_next: Vec<ReplicaId>,
+    /// The members that keep only the Raft log. The others are *copies*. A replica is one or the other for life.
+    pub witnesses: Vec<ReplicaId>,
     /// The node of each replica.
     pub nodes: BTreeMap<ReplicaId, NodeId>,
     /// The time of a committed entry, at least as new as that of every compacted entry.
@@ -41,12 +45,21 @@ pub struct Membership {
 pub enum MemberChange {
     /// Adds a replica without a vote, which gets its first state as a snapshot. A voter becomes a learner.
     AddLearner(ReplicaId, NodeId),
+    /// Adds a witness without a vote. Its snapshot has no data.
+    AddWitness(ReplicaId, NodeId),
     /// Gives a vote to a learner that has caught up.
     Promote(ReplicaId),
     /// Gives a vote to a learner even if it is empty, to raise the quorum. The other voters must be a majority without it.
     ForcePromote(ReplicaId),
     /// Removes a replica. Its id is never used again.
     Remove(ReplicaId),
+}
+
+/// The replicas that a change adds as learners.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Added {
+    pub(crate) nodes: Vec<(ReplicaId, NodeId)>,
+    pub(crate) witnesses: Vec<ReplicaId>,
 }
 
 impl Membership {
@@ -64,9 +77,40 @@ impl Membership {
             learners: Vec::new(),
             voters_outgoing: Vec::new(),
             learners_next: Vec::new(),
+            witnesses: Vec::new(),
             nodes,
             last_timestamp: Timestamp::default(),
         }
+    }
+
+    /// The same group, in which these members are the witnesses.
+    #[must_use]
+    pub fn with_witnesses(mut self, witnesses: impl IntoIterator<Item = ReplicaId>) -> Membership {
+        self.witnesses = witnesses.into_iter().filter(|witness| self.nodes.contains_key(witness)).collect();
+        self.witnesses.sort_unstable();
+        self.witnesses.dedup();
+        self
+    }
+
+    /// Whether a replica is a member that keeps only the Raft log.
+    #[inline]
+    pub fn is_witness(&self, replica: ReplicaId) -> bool {
+        self.witnesses.contains(&replica)
+    }
+
+    /// Whether a replica votes, in either half of a joint configuration.
+    pub(crate) fn votes(&self, replica: ReplicaId) -> bool {
+        self.voters.contains(&replica) || self.voters_outgoing.contains(&replica)
+    }
+
+    /// The members that store the shard's data.
+    pub fn copies(&self) -> Vec<ReplicaId> {
+        self.replicas().into_iter().filter(|member| !self.is_witness(*member)).collect()
+    }
+
+    /// The copies that vote, in either half of a joint configuration.
+    pub fn voting_copies(&self) -> impl Iterator<Item = ReplicaId> {
+        self.nodes.keys().copied().filter(move |member| self.votes(*member) && !self.is_witness(*member))
     }
 
     /// All members, each once.
@@ -83,7 +127,7 @@ impl Membership {
             let Membership { voters, learners, voters_outgoing, learners_next, .. } = membership.clone();
             [voters, learners, voters_outgoing, learners_next]
         };
-        roles(self) == roles(other)
+        roles(self) == roles(other) && self.witnesses == other.witnesses
     }
 
     /// Whether a change of several voters is not complete.
@@ -93,12 +137,12 @@ impl Membership {
 
     /// Whether a group can have these members. The library panics on others.
     pub(crate) fn is_possible(&self) -> bool {
-        let Membership { voters, learners, voters_outgoing, learners_next, nodes, .. } = self;
+        let Membership { voters, learners, voters_outgoing, learners_next, witnesses, nodes, .. } = self;
         let is_sorted = |replicas: &Vec<ReplicaId>| replicas.is_sorted_by(|one, next| one < next);
-        let votes = |replica: &ReplicaId| voters.contains(replica) || voters_outgoing.contains(replica);
-        [voters, learners, voters_outgoing, learners_next].into_iter().all(is_sorted)
-            && !voters.is_empty()
-            && !learners.iter().any(votes)
+        [voters, learners, voters_outgoing, learners_next, witnesses].into_iter().all(is_sorted)
+            && voters.iter().any(|voter| !self.is_witness(*voter))
+            && witnesses.iter().all(|witness| nodes.contains_key(witness))
+            && !learners.iter().any(|learner| self.votes(*learner))
             && learners_next.iter().all(|next| voters_outgoing.contains(next) && !voters.contains(next))
             && self
                 .replicas()
@@ -119,9 +163,8 @@ impl Membership {
         }
     }
 
-    /// The membership after a change. `state` is the new configuration of the library, and `added` has the nodes of new
-    /// replicas.
-    pub(crate) fn changed(&self, state: &ConfState, added: &[(ReplicaId, NodeId)]) -> Membership {
+    /// The membership after a change. `state` is the new configuration of the library.
+    pub(crate) fn changed(&self, state: &ConfState, added: &Added) -> Membership {
         let sorted = |ids: &[u64]| {
             let mut replicas: Vec<_> = ids.iter().copied().map(ReplicaId).collect();
             replicas.sort_unstable();
@@ -132,26 +175,27 @@ impl Membership {
             learners: sorted(&state.learners),
             voters_outgoing: sorted(&state.voters_outgoing),
             learners_next: sorted(&state.learners_next),
+            witnesses: Vec::new(),
             nodes: self.nodes.clone(),
             last_timestamp: self.last_timestamp,
         };
-        next.nodes.extend(added.iter().copied());
+        next.nodes.extend(added.nodes.iter().copied());
         let members = next.replicas();
         next.nodes.retain(|replica, _| members.binary_search(replica).is_ok());
-        next
+        next.with_witnesses(self.witnesses.iter().chain(&added.witnesses).copied())
     }
 
     /// The stored form.
     pub(crate) fn encode(&self) -> Bytes {
         // Enough for a usual group, whose followers write it with each new commit index.
         let mut body = Vec::with_capacity(160);
-        body.push(VERSION);
+        body.push(if self.witnesses.is_empty() { VERSION } else { WITH_WITNESSES });
         body.extend_from_slice(&self.last_timestamp.to_u64().to_be_bytes());
         for group in [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next] {
-            encode_count(group.len(), &mut body);
-            group.iter().for_each(|replica| body.extend_from_slice(&replica.get().to_be_bytes()));
+            encode_group(group, &mut body);
         }
         encode_nodes(self.nodes.iter().map(|(replica, node)| (*replica, *node)), &mut body);
+        encode_witnesses(&self.witnesses, &mut body);
         let checksum = crc32fast::hash(&body);
         body.extend_from_slice(&checksum.to_le_bytes());
         body.into()
@@ -160,8 +204,8 @@ impl Membership {
     /// Reads the stored form. Faults if it is damaged or of another version.
     pub(crate) fn decode(stored: &[u8]) -> storage::Result<Membership> {
         decode(stored).ok_or_else(|| match (is_intact(stored), stored.first()) {
-            (true, Some(&version)) if version != VERSION => Fault::directory(format!(
-                "the stored membership of a replica has version {version}, and this program reads version {VERSION}"
+            (true, Some(&version)) if !matches!(version, VERSION | WITH_WITNESSES) => Fault::directory(format!(
+                "the stored membership of a replica has version {version}, and this program reads versions {VERSION} and {WITH_WITNESSES}"
             )),
             _ => Fault::corruption("the stored membership of a replica is damaged"),
         })
@@ -172,7 +216,9 @@ impl Membership {
 pub(crate) fn conf_change(changes: &[MemberChange]) -> ConfChangeV2 {
     let single = |change: &MemberChange| {
         let (change_type, replica) = match *change {
-            MemberChange::AddLearner(replica, _) => (ConfChangeType::AddLearnerNode, replica),
+            MemberChange::AddLearner(replica, _) | MemberChange::AddWitness(replica, _) => {
+                (ConfChangeType::AddLearnerNode, replica)
+            }
             MemberChange::Promote(replica) | MemberChange::ForcePromote(replica) => {
                 (ConfChangeType::AddNode, replica)
             }
@@ -181,11 +227,18 @@ pub(crate) fn conf_change(changes: &[MemberChange]) -> ConfChangeV2 {
         ConfChangeSingle { change_type, node_id: replica.get(), ..ConfChangeSingle::default() }
     };
     let added = changes.iter().filter_map(|change| match *change {
-        MemberChange::AddLearner(replica, node) => Some((replica, node)),
+        MemberChange::AddLearner(replica, node) | MemberChange::AddWitness(replica, node) => {
+            Some((replica, node))
+        }
+        _ => None,
+    });
+    let witnesses = changes.iter().filter_map(|change| match *change {
+        MemberChange::AddWitness(replica, _) => Some(replica),
         _ => None,
     });
     let mut context = Vec::new();
     encode_nodes(added, &mut context);
+    encode_witnesses(&Vec::from_iter(witnesses), &mut context);
     ConfChangeV2 {
         transition: ConfChangeTransition::Auto,
         changes: changes.iter().map(single).collect::<Vec<_>>().into(),
@@ -196,7 +249,7 @@ pub(crate) fn conf_change(changes: &[MemberChange]) -> ConfChangeV2 {
 
 /// Reads changes from the data of an entry, which may come from another node: the Protocol Buffers encoding of
 /// `ConfChangeV2`. Only changes that [`conf_change`] makes are accepted. Empty data leaves a joint configuration.
-pub(crate) fn decode_conf_change(data: &[u8]) -> storage::Result<(ConfChangeV2, Vec<(ReplicaId, NodeId)>)> {
+pub(crate) fn decode_conf_change(data: &[u8]) -> storage::Result<(ConfChangeV2, Added)> {
     let damaged = || Fault::corruption("a Raft entry that changes the membership is damaged");
     let mut change = ConfChangeV2::default();
     let mut singles = Vec::new();
@@ -211,8 +264,8 @@ pub(crate) fn decode_conf_change(data: &[u8]) -> storage::Result<(ConfChangeV2, 
     }
     change.changes = singles.into();
     let added = match change.context.is_empty() {
-        true => Vec::new(),
-        false => decode_nodes(&change.context).filter(|(_, rest)| rest.is_empty()).ok_or_else(damaged)?.0,
+        true => Added::default(),
+        false => decode_members(&change.context).ok_or_else(damaged)?,
     };
     Ok((change, added))
 }
@@ -275,6 +328,18 @@ fn encode_count(count: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&count.to_be_bytes());
 }
 
+fn encode_group(group: &[ReplicaId], out: &mut Vec<u8>) {
+    encode_count(group.len(), out);
+    group.iter().for_each(|replica| out.extend_from_slice(&replica.get().to_be_bytes()));
+}
+
+/// Without witnesses, the bytes are those that older programs read.
+fn encode_witnesses(witnesses: &[ReplicaId], out: &mut Vec<u8>) {
+    if !witnesses.is_empty() {
+        encode_group(witnesses, out);
+    }
+}
+
 fn encode_nodes(nodes: impl Iterator<Item = (ReplicaId, NodeId)>, out: &mut Vec<u8>) {
     let nodes: Vec<_> = nodes.collect();
     encode_count(nodes.len(), out);
@@ -291,17 +356,27 @@ fn is_intact(stored: &[u8]) -> bool {
 
 fn decode(stored: &[u8]) -> Option<Membership> {
     let (body, _) = stored.split_last_chunk::<4>().filter(|_| is_intact(stored))?;
-    let (&VERSION, rest) = body.split_first()? else { return None };
+    let (&version, rest) = body.split_first()?;
     let (stamp, rest) = rest.split_first_chunk::<8>()?;
     let (voters, rest) = decode_group(rest)?;
     let (learners, rest) = decode_group(rest)?;
     let (voters_outgoing, rest) = decode_group(rest)?;
     let (learners_next, rest) = decode_group(rest)?;
-    let (nodes, rest) = decode_nodes(rest)?;
+    let Added { nodes, witnesses } = decode_members(rest)?;
+    let expected = if witnesses.is_empty() { VERSION } else { WITH_WITNESSES };
     let last_timestamp = Timestamp::from_u64(u64::from_be_bytes(*stamp));
     let nodes = nodes.into_iter().collect();
-    let membership = Membership { voters, learners, voters_outgoing, learners_next, nodes, last_timestamp };
-    (rest.is_empty() && !membership.voters.is_empty()).then_some(membership)
+    let membership =
+        Membership { voters, learners, voters_outgoing, learners_next, witnesses, nodes, last_timestamp };
+    (version == expected && !membership.voters.is_empty()).then_some(membership)
+}
+
+/// Reads the replicas with their nodes, and the witnesses among them. Nothing may follow.
+fn decode_members(stored: &[u8]) -> Option<Added> {
+    let (nodes, rest) = decode_nodes(stored)?;
+    let (witnesses, rest) = if rest.is_empty() { (Vec::new(), rest) } else { decode_group(rest)? };
+    let has_node = |witness: &ReplicaId| nodes.iter().any(|(replica, _)| replica == witness);
+    (rest.is_empty() && witnesses.iter().all(has_node)).then_some(Added { nodes, witnesses })
 }
 
 fn decode_group(stored: &[u8]) -> Option<(Vec<ReplicaId>, &[u8])> {
@@ -359,6 +434,20 @@ mod tests {
     }
 
     #[test]
+    fn only_a_membership_with_witnesses_has_the_new_version() {
+        let (one, replica) = (&1_u32.to_be_bytes()[..], &3_u64.to_be_bytes()[..]);
+        let mut old = [&[2][..], &[0; 8], one, replica, &[0; 12], one, replica, one].concat();
+        old.extend_from_slice(&crc32fast::hash(&old).to_le_bytes());
+        let plain = Membership::sole_voter(ReplicaId(3), NodeId(1));
+        assert_eq!(plain.encode(), old);
+        assert_eq!(Membership::decode(&old), Ok(plain));
+        let three = Membership::of_voters((1..=3_u32).map(|id| (ReplicaId(id.into()), NodeId(id))));
+        let witnessed = three.with_witnesses([ReplicaId(2)]);
+        assert_eq!(witnessed.encode().first(), Some(&3));
+        assert_eq!(Membership::decode(&witnessed.encode()), Ok(witnessed));
+    }
+
+    #[test]
     fn a_membership_of_another_version_is_reported_as_such() {
         let mut body = vec![1, 0, 0];
         body.extend_from_slice(&crc32fast::hash(&body).to_le_bytes());
@@ -371,13 +460,15 @@ mod tests {
         let added = (ReplicaId(u64::MAX), NodeId(4));
         let changes = [
             MemberChange::AddLearner(added.0, added.1),
+            MemberChange::AddWitness(ReplicaId(7), NodeId(5)),
             MemberChange::Promote(ReplicaId(2)),
             MemberChange::Remove(ReplicaId(1)),
         ];
         let change = conf_change(&changes);
         let data = change.write_to_bytes().expect("encodes");
-        assert_eq!(decode_conf_change(&data), Ok((change, vec![added])));
-        assert_eq!(decode_conf_change(&[]), Ok((ConfChangeV2::default(), Vec::new())));
+        let added = Added { nodes: vec![added, (ReplicaId(7), NodeId(5))], witnesses: vec![ReplicaId(7)] };
+        assert_eq!(decode_conf_change(&data), Ok((change, added)));
+        assert_eq!(decode_conf_change(&[]), Ok((ConfChangeV2::default(), Added::default())));
         for at in 0..data.len() {
             for flip in 1..=255u8 {
                 let mut damaged = data.clone();

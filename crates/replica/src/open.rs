@@ -220,10 +220,24 @@ fn open_named<M: StateMachine>(
     let silent = restarted && membership.voters != [name.replica];
     let silent = silent && !context.has_bug(Bug::VoteAfterRestart);
     let log = log.with_bug(context.options.bug);
-    let group = Group::new(name.replica, log, range.applied, silent, context.options.entropy.as_ref())?;
+    let group = Group::new(
+        name.replica,
+        log,
+        range.applied,
+        silent,
+        M::IS_WITNESS,
+        context.options.entropy.as_ref(),
+    )?;
     let published = M::load_state(view.as_ref())?;
-    let shared =
-        Arc::new(Shared::new(faults, commit, range.applied, state.term, membership.clone(), published));
+    let shared = Arc::new(Shared::new(
+        faults,
+        commit,
+        range.applied,
+        state.term,
+        membership.clone(),
+        M::IS_WITNESS,
+        published,
+    ));
     shared.applied_time.raise(newest_time.to_u64());
     shared.members_since.raise(context.options.clock.now().to_u64());
     let Range { applied, last } = range;

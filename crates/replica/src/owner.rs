@@ -35,12 +35,15 @@ mod space;
 mod ticks;
 mod transfer;
 mod upkeep;
+mod witness;
+mod witness_feed;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::{Code, Error, Generation, LogIndex, ShardId, Timestamp};
+use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 use storage::Fault;
 use tokio::time::{MissedTickBehavior, interval_at};
@@ -59,6 +62,7 @@ use self::snapshots::Sending;
 use self::space::GroupSpace;
 use self::ticks::{TickCounts, Ticks};
 use self::upkeep::EntryTimes;
+use self::witness::Retained;
 use crate::activity::{Applied, Slot};
 use crate::apply::{Applier, Change, Committed};
 use crate::batching::Batching;
@@ -97,6 +101,7 @@ pub(crate) struct Owner<M: StateMachine> {
     /// The sizes of the committed entries, with the cost of their deltas.
     log_sizes: LogSizes,
     keeping: Keeping,
+    retained: Retained,
     catch_ups: CatchUps,
     fault_injection: FaultInjection,
 }
@@ -130,7 +135,7 @@ impl<M: StateMachine> Owner<M> {
         } = options;
         let applied = shared.applied.index();
         let slot = context.activity.add(
-            shared.name.shard,
+            (shared.name.shard, M::IS_WITNESS),
             (shared.name.replica, group.term()),
             shared.membership.load_full(),
             Applied { index: applied, newest: newest_time, held: M::held_open(&shared.state()) },
@@ -139,6 +144,7 @@ impl<M: StateMachine> Owner<M> {
             applier: Arc::new(Applier::new(context.clone(), shared.clone(), slot.clone())),
             slot,
             keeping: Keeping::new(group.log().truncated().0, applied),
+            retained: Retained::new(context.witnessed.clone(), group.log().truncated().0),
             context,
             shared,
             group,
@@ -249,16 +255,23 @@ impl<M: StateMachine> Owner<M> {
             }
         }
         self.note_applied();
-        self.memberships.note_durable(self.shared.durable.index());
+        self.memberships
+            .note_durable(self.shared.durable.index(), M::IS_WITNESS.then_some(self.shared.name.replica));
         self.note_logged()?;
         self.handle_controls()?;
         self.end_snapshots()?;
         self.catch_up_followers()?;
         self.prove_if_wanted();
+        self.feed_full_batch();
         self.drive()?;
         if self.role.has_pending_timeout_now() {
             self.campaign_if_requested();
             self.drive()?;
+        }
+        if M::IS_WITNESS {
+            self.hand_over()?;
+            self.compact_to_floor();
+            return self.check_faults();
         }
         if self.refuses_commands() {
             self.refuse_commands(&Error::new(Code::NOT_WRITABLE_PRIMARY, "this replica is not the primary"));
@@ -296,7 +309,7 @@ impl<M: StateMachine> Owner<M> {
         let before = std::mem::replace(&mut self.applied, applied);
         if let Some(leader) = self.role.leader_mut() {
             leader.note_applied(applied);
-            if before < leader.evaluates_from && leader.evaluates_from <= applied {
+            if !M::IS_WITNESS && before < leader.evaluates_from && leader.evaluates_from <= applied {
                 self.context.newly_led.lock().insert(self.shared.name.shard);
                 self.context.leading_began.notify_one();
             }
@@ -357,8 +370,15 @@ impl<M: StateMachine> Owner<M> {
         let mut committed = Vec::with_capacity(entries.len());
         for entry in entries {
             let index = LogIndex(entry.index);
-            self.log_sizes.push(index, (entry.data.len() + rebuild_cost(&entry.data)) as u64);
+            let cost = if M::IS_WITNESS { 0 } else { rebuild_cost(&entry.data) };
+            self.log_sizes.push(index, (entry.data.len() + cost) as u64);
             let change = match entry.entry_type {
+                EntryType::EntryNormal if M::IS_WITNESS => {
+                    self.entry_times.note_committed(&entry.data);
+                    // A start reads the entries since the last flush into memory.
+                    self.context.unflushed_bytes.fetch_add(entry.data.len() as u64, Ordering::SeqCst);
+                    Change::Data(Bytes::new())
+                }
                 EntryType::EntryNormal => {
                     self.entry_times.note_committed(&entry.data);
                     Change::Data(entry.data)
@@ -393,7 +413,7 @@ impl<M: StateMachine> Owner<M> {
     }
 
     fn refuses_commands(&self) -> bool {
-        self.group.other_leader().is_some() || self.role.is_leaderless()
+        self.other_primary().is_some() || self.role.is_leaderless()
     }
 
     fn refuse_commands(&mut self, error: &Error) {

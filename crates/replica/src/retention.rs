@@ -13,6 +13,8 @@ use bytes::{BufMut, Bytes};
 pub(crate) const KEPT_KEY: &str = "kept";
 /// Smaller logs are left out of that value.
 const RECORDED_BYTES_MIN: u64 = 1 << 20;
+/// The same for the logs of witnesses, whose budget must also hold for a thousand small ones.
+const WITNESSED_BYTES_MIN: u64 = 16 << 10;
 /// Neighbouring entries of up to this size together count as equally large.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
@@ -69,9 +71,10 @@ pub(crate) fn take_excess(logs: &mut Vec<KeptLog>, budget: LogAmount) -> Vec<Kep
 }
 
 /// The value of [`KEPT_KEY`].
-pub(crate) fn encode(logs: &[KeptLog]) -> Bytes {
+pub(crate) fn encode(logs: &[KeptLog], witnessed: &[KeptLog]) -> Bytes {
     let mut out = Vec::new();
-    for log in logs.iter().filter(|log| log.amount.bytes >= RECORDED_BYTES_MIN) {
+    let witnessed = witnessed.iter().filter(|log| log.amount.bytes >= WITNESSED_BYTES_MIN);
+    for log in logs.iter().filter(|log| log.amount.bytes >= RECORDED_BYTES_MIN).chain(witnessed) {
         for number in
             [log.replica.get(), log.after.get(), log.after.get() + log.amount.entries, log.amount.bytes]
         {
@@ -173,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_start_knows_the_recorded_sizes() {
-        let recorded = encode(&[log(1, 4, 100), log(2, 4, 8 << 20)]);
+        let recorded = encode(&[log(1, 4, 100), log(2, 4, 8 << 20)], &[]);
         let bytes = |replica, recorded: &[u8]| {
             LogSizes::open(ReplicaId(replica), LogIndex(14), recorded)
                 .between(LogIndex(12), LogIndex(14))

@@ -26,7 +26,7 @@ pub use self::read_lease::{READ_LEASE_MAX, ReadLease};
 use self::wanted_views::WantedViews;
 use crate::load::ReplicaTimes;
 use crate::membership::Membership;
-use crate::retention::KeptLog;
+use crate::retention::{KeptLog, LogAmount};
 
 /// A number that only increases.
 #[derive(Debug, Default)]
@@ -63,6 +63,7 @@ pub(crate) fn nanos(time: MonoTime) -> u64 {
 pub(crate) struct Shared<S> {
     /// The replica's keyspace.
     pub(crate) name: KeyspaceName,
+    pub(crate) is_witness: bool,
     /// Where its faults go.
     pub(crate) faults: Arc<ReplicaFaults>,
     /// Views that scrubs wait for.
@@ -119,6 +120,10 @@ pub(crate) struct Shared<S> {
     pub(crate) compaction_wanted: AtomicBool,
     /// What the Raft log keeps for other replicas, within the node's budget.
     pub(crate) kept: Mutex<Option<KeptLog>>,
+    /// On a witness: the index before its log, and the size of the log.
+    pub(crate) witnessed: Mutex<(LogIndex, LogAmount)>,
+    /// The lagging copy for which this leader refuses writes, because a witness's log is full. 0 for none.
+    pub(crate) awaited_copy: AtomicU64,
     /// Nothing is kept for an absent replica that lacks the entry at this index.
     pub(crate) released: Mark,
     /// The last purpose that the group has no disk space for, if this replica leads. See `space::encode_stopped`.
@@ -152,10 +157,12 @@ impl<S> Shared<S> {
         applied: LogIndex,
         term: Term,
         membership: Membership,
+        is_witness: bool,
         state: S,
     ) -> Shared<S> {
         Shared {
             name: faults.name,
+            is_witness,
             faults,
             wanted_views: WantedViews::default(),
             appended: AtomicU64::new(0),
@@ -183,6 +190,8 @@ impl<S> Shared<S> {
             awaits_applied: AtomicBool::new(true),
             compaction_wanted: AtomicBool::new(false),
             kept: Mutex::new(None),
+            witnessed: Mutex::new((applied, LogAmount::default())),
+            awaited_copy: AtomicU64::new(0),
             released: Mark::default(),
             refused_purpose: AtomicU8::new(0),
             waits_for_space: AtomicU64::new(0),

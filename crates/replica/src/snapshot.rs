@@ -23,6 +23,7 @@ pub(crate) use self::chunk::check_values;
 pub use self::chunk::{Blocks, CHUNK_BYTES, Chunk, Chunks, MessageBytes};
 pub(crate) use self::delivery::OUTAGE_MAX;
 pub use self::delivery::{Step, Undelivered};
+use crate::membership::Membership;
 use crate::pace::{Priority, Task};
 
 /// The name by which `PSDB_LOG` selects the messages about refused snapshots.
@@ -146,6 +147,11 @@ impl SnapshotOffer {
 }
 
 impl SnapshotHeader {
+    /// Whether the receiver is a witness. The snapshot then has no data.
+    pub fn is_for_witness(&self) -> bool {
+        Membership::decode(&self.membership).is_ok_and(|membership| membership.is_witness(self.to))
+    }
+
     /// Logs why the snapshot is refused.
     pub(crate) fn refuse(&self, reason: &str) -> NotInstalled {
         let (shard, sender) = (self.shard, self.from);

@@ -141,6 +141,9 @@ impl fmt::Display for Event {
                 if membership.is_joint() {
                     write!(f, ", old voters {:?}", membership.voters_outgoing)?;
                 }
+                if !membership.witnesses.is_empty() {
+                    write!(f, ", witnesses {:?}", membership.witnesses)?;
+                }
                 match membership.learners.is_empty() {
                     true => Ok(()),
                     false => write!(f, ", learners {:?}", membership.learners),

@@ -35,6 +35,11 @@ pub trait Transport: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// The name by which commands know a node.
+    fn name_of(&self, node: NodeId) -> String {
+        node.to_string()
+    }
+
     /// The time that a connected node has lately needed more than once. Followers wait longer for a leader that is so overloaded.
     fn peak_round_trip(&self, _to: NodeId) -> Duration {
         Duration::ZERO

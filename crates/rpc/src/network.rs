@@ -178,6 +178,10 @@ impl Network {
 }
 
 impl Transport for Network {
+    fn name_of(&self, node: NodeId) -> String {
+        self.inner.context.name_of(node)
+    }
+
     fn peak_round_trip(&self, to: NodeId) -> Duration {
         self.inner.links.read().by_node.get(&to).map_or(Duration::ZERO, |link| link.round_trip.peak())
     }

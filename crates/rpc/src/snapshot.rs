@@ -249,7 +249,7 @@ pub(crate) async fn receive(
         return Err(Status::invalid_argument("a snapshot must begin with its start"));
     };
     let (from, _) = check.hello(Some(*hello))?;
-    let class = if is_question == Some(true) { Class::Question } else { Class::of(header.shard, priority) };
+    let class = if is_question == Some(true) { Class::Question } else { Class::of(&header, priority) };
     let _slot = slots.try_acquire(class).ok_or_else(|| Status::resource_exhausted(BUSY))?;
     hear(clock, check.identity.node, from, told, catalog::Catalog::unnamed).await?;
     let installed = match service.begin_snapshot(from, header).await {

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
-use base::ShardId;
 use base::id::CATALOG_SHARD;
 use base::limits::SNAPSHOTS_AT_A_TIME;
 use replica::pace::Priority;
-use replica::snapshot::SnapshotOffer;
+use replica::snapshot::{SnapshotHeader, SnapshotOffer};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -23,15 +22,18 @@ pub(crate) enum Class {
     /// A stream without chunks, which is answered at once.
     Question,
     Catalog,
+    /// It has no data.
+    Witness,
     Urgent,
     Repair,
     Other,
 }
 
 impl Class {
-    pub(crate) fn of(shard: ShardId, priority: Option<Priority>) -> Class {
+    pub(crate) fn of(header: &SnapshotHeader, priority: Option<Priority>) -> Class {
         match priority {
-            _ if shard == CATALOG_SHARD => Class::Catalog,
+            _ if header.shard == CATALOG_SHARD => Class::Catalog,
+            _ if header.is_for_witness() => Class::Witness,
             Some(Priority::Urgent) => Class::Urgent,
             Some(Priority::Repair) => Class::Repair,
             _ => Class::Other,
@@ -58,7 +60,7 @@ impl SnapshotSlots {
 
     /// Waits in the queue of the offer's class, which may change meanwhile. `None` after [`SnapshotSlots::close`].
     pub(crate) async fn acquire(&self, offer: &SnapshotOffer) -> Option<SemaphorePermit<'_>> {
-        let current = || Class::of(offer.header.shard, Some(offer.task().priority()));
+        let current = || Class::of(&offer.header, Some(offer.task().priority()));
         loop {
             let class = current();
             let mut acquiring = std::pin::pin!(self.0[class as usize].acquire());

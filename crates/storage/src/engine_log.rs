@@ -404,7 +404,7 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
         let used = || self.files.engine.get_used_size() as u64;
         let is_scarce = !self.budget.allows(Purpose::Background);
         if is_scarce {
-            self.shrink()?;
+            self.shrink(u64::MAX)?;
         } else if used() < kept_bytes.saturating_mul(2) {
             // A purge would copy more than it frees.
             return Ok((used(), Vec::new()));
@@ -420,6 +420,10 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
         }
         let replicas = behind.into_iter().filter(|region| !matches!(*region, NODE_REGION | EVICTION_REGION));
         Ok((used(), replicas.map(ReplicaId).collect()))
+    }
+
+    fn trim(&self) -> Result<()> {
+        self.shrink(self.file_bytes / 4)
     }
 
     fn verify(&self, bytes_max: u64) -> Result<bool> {

@@ -104,6 +104,11 @@ pub trait RaftLog: Send + Sync + 'static {
     /// not be compacted soon, because absent replicas need them.
     fn usage(&self, kept_bytes: u64) -> Result<(u64, Vec<ReplicaId>)>;
 
+    /// Frees the files that only wait for later writes, and all old files if next to no entry is left. Writers wait meanwhile.
+    fn trim(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Reads about `bytes_max` more bytes of the log's files, and checks them. Returns whether that has completed a pass,
     /// which a log without files does at once. Blocks on disk.
     fn verify(&self, _bytes_max: u64) -> Result<bool> {

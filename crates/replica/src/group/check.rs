@@ -178,7 +178,7 @@ fn make_change(members: &mut ProgressTracker, entry: &Entry) -> Result<(), Strin
             ConfChangeType::AddNode if members.get(single.node_id).is_none() => {
                 return Err(format!("{replica} cannot get a vote, because it is no member"));
             }
-            ConfChangeType::AddLearnerNode if !added.iter().any(|(added, _)| *added == replica) => {
+            ConfChangeType::AddLearnerNode if !added.nodes.iter().any(|(added, _)| *added == replica) => {
                 return Err(format!("the node of {replica} is missing"));
             }
             _ => {}

@@ -175,6 +175,11 @@ impl LogStore {
         std::mem::take(self.missed.get_mut())
     }
 
+    /// Asks for a snapshot for a replica, although the log has its entries.
+    pub(crate) fn add_behind(&mut self, replica: ReplicaId) {
+        self.behind.get_mut().insert(replica);
+    }
+
     /// Replicas that have needed compacted entries since the last call.
     pub(crate) fn take_behind(&mut self) -> BTreeSet<ReplicaId> {
         std::mem::take(self.behind.get_mut())

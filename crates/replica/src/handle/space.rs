@@ -1,6 +1,7 @@
 //! Whether the disks of a group have room for a write. Callers ask before they send a command, because only they know its purpose.
 //!
-//! Always holds: a write is refused for space only if no other voter could lead it (`owner::space`).
+//! Always holds: a write is refused for space only if no other voter could lead it (`owner::space`), or if a witness's log is
+//! full of entries that a copy lacks (`owner::witness_feed`).
 
 use std::sync::atomic::Ordering;
 
@@ -17,6 +18,10 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// `purpose` is only called if a disk is nearly full.
     #[inline]
     pub fn check_space(&self, purpose: impl FnOnce() -> Purpose) -> base::Result<()> {
+        let awaited = self.shared.awaited_copy.load(Ordering::Relaxed);
+        if awaited != 0 {
+            return self.refuse_for(ReplicaId(awaited));
+        }
         let refused = self.shared.refused_purpose.load(Ordering::Relaxed);
         match refused == 0 && self.context.disk.allows(Purpose::Background) {
             true => Ok(()),
@@ -27,6 +32,19 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// The node of a replica to which this leader sends nothing, because its disk has no room.
     pub fn node_without_space(&self) -> Option<NodeId> {
         self.membership().nodes.get(&ReplicaId(self.shared.waits_for_space.load(Ordering::Relaxed))).copied()
+    }
+
+    /// Deletes are refused too, because they also add to the witness's log.
+    #[cold]
+    fn refuse_for(&self, copy: ReplicaId) -> base::Result<()> {
+        let Some(node) = self.membership().nodes.get(&copy).copied() else { return Ok(()) };
+        let name = self.context.options.transport.name_of(node);
+        let message = format!(
+            "writes are refused: the log of the witness of shard {} is full of writes that the copy on node '{name}' lacks. Start that \
+             node and let it catch up, or give it up with `psdb node remove {name}`",
+            self.shard()
+        );
+        Err(Error::new(Code::OUT_OF_DISK_SPACE, message))
     }
 
     #[cold]

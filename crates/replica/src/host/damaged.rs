@@ -119,5 +119,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if let Some(replica) = self.shard(shard).filter(|replica| replica.leader() == Some(lost)) {
             replica.peer_lost();
         }
+        if let Some(witness) = self.witness_handle(shard).filter(|witness| witness.leader() == Some(lost)) {
+            witness.peer_lost();
+        }
     }
 }

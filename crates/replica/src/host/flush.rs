@@ -28,6 +28,8 @@ const SCARCE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) trait Flushed: Send + Sync {
     /// Its keyspace.
     fn name(&self) -> KeyspaceName;
+    /// Whether it is a witness, whose log is never released.
+    fn is_witness(&self) -> bool;
     /// Whether something was applied since the last call.
     fn take_unflushed(&self) -> bool;
     /// A flush has not taken place after all.
@@ -49,6 +51,10 @@ pub(crate) trait Flushed: Send + Sync {
 impl<S: Send + Sync> Flushed for Shared<S> {
     fn name(&self) -> KeyspaceName {
         self.name
+    }
+
+    fn is_witness(&self) -> bool {
+        self.is_witness
     }
 
     fn take_unflushed(&self) -> bool {
@@ -155,8 +161,11 @@ async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Resu
 
 /// Releases the kept logs that exceed the node's budget. Publishes and records the sizes of the others.
 fn limit_kept(context: &HostContext, replicas: &[Arc<dyn Flushed>]) -> storage::Result<()> {
-    let (mut logs, budget) =
-        (Vec::from_iter(replicas.iter().filter_map(|replica| replica.kept())), context.kept_max());
+    let [mut logs, witnessed] = [false, true].map(|is_witness| {
+        let of_kind = replicas.iter().filter(|replica| replica.is_witness() == is_witness);
+        Vec::from_iter(of_kind.filter_map(|replica| replica.kept()))
+    });
+    let budget = context.kept_max();
     let excess = BTreeMap::from_iter(
         retention::take_excess(&mut logs, budget).into_iter().map(|log| (log.replica, log)),
     );
@@ -171,7 +180,7 @@ fn limit_kept(context: &HostContext, replicas: &[Arc<dyn Flushed>]) -> storage::
     metrics.kept_bytes.store(total.bytes, Ordering::Relaxed);
     metrics.kept_entries_max.store(budget.entries, Ordering::Relaxed);
     metrics.kept_bytes_max.store(budget.bytes, Ordering::Relaxed);
-    let record = retention::encode(&logs);
+    let record = retention::encode(&logs, &witnessed);
     if record != context.options.raft_log.node_value(KEPT_KEY)?.unwrap_or_default() {
         let (node, latch) = (vec![(KEPT_KEY.to_owned(), record)], context.latch.clone());
         let done =
@@ -186,7 +195,7 @@ async fn purge(context: &HostContext, replicas: &Replicas, flushed: &Notify) -> 
     let (mut seen, mut used_bytes, mut idle_rounds) = ([0; 4], 0, 0_u32);
     loop {
         flushed.notified().await;
-        let (metrics, kept_bytes) = (&context.metrics, context.kept().bytes);
+        let (metrics, kept_bytes) = (&context.metrics, context.kept().bytes + context.witness_log().bytes);
         let [flushes, compactions] =
             [&metrics.flushes, &metrics.compactions].map(|counter| counter.load(Ordering::Relaxed));
         let now = [flushes, compactions, kept_bytes, used_bytes];
@@ -196,7 +205,16 @@ async fn purge(context: &HostContext, replicas: &Replicas, flushed: &Notify) -> 
             continue;
         }
         let log = context.options.raft_log.clone();
-        let (bytes, pinning) = context.blocking(move |_| log.usage(kept_bytes)).await?;
+        // A witness should take no disk space at rest, and the engine would keep its old files for later writes.
+        let trims = idle_rounds == IDLE_PURGES && replicas().iter().any(|replica| replica.is_witness());
+        let (bytes, pinning) = context
+            .blocking(move |_| {
+                if trims {
+                    log.trim()?;
+                }
+                log.usage(kept_bytes)
+            })
+            .await?;
         used_bytes = bytes;
         if !pinning.is_empty() {
             // The engine asks ten times before it copies the entries that a replica keeps.

@@ -16,8 +16,8 @@ use storage::fault::FaultKind;
 use storage::{Fault, KeyspaceName, LogBatch, Purpose, RaftLog, ReplicaLogState, View};
 use tokio::sync::oneshot;
 
-use super::HostOf;
 use super::receiver::{Incoming, SnapshotReceiver, stop};
+use super::{HostOf, list};
 use crate::group::term_max;
 use crate::host_context::try_flush;
 use crate::machine::StateMachine;
@@ -27,6 +27,7 @@ use crate::open;
 use crate::snapshot::{NotInstalled, SnapshotHeader};
 use crate::space::encode_room;
 use crate::transport::Urgency;
+use crate::witness::WitnessMachine;
 
 /// How often the host decides whether it still keeps a snapshot without a stream.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,6 +47,12 @@ impl SnapshotHeader {
         }
         if let Some(node) = membership.nodes.get(&self.from).filter(|node| **node != from) {
             return Err(format!("it is in the name of {}, which is on {node}", self.from));
+        }
+        if membership.is_witness(self.from) {
+            return Err(format!("{} is a witness, and has no data", self.from));
+        }
+        if self.shard == CATALOG_SHARD && !membership.witnesses.is_empty() {
+            return Err("the catalog has no witnesses".to_owned());
         }
         let is_replica = |replica: ReplicaId| replica.get() != raft::INVALID_ID;
         if !is_replica(self.from) || !is_replica(self.to) || self.from == self.to {
@@ -79,8 +86,15 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 other => other.map(|handle| handle.replica()),
             },
         };
-        // A replica with a lower id was replaced by the one that is here.
-        if here.is_some_and(|replica| replica > to) || self.is_dropped(to) {
+        if let Some(witness) = self.witness_handle(shard).filter(|witness| witness.replica() == to) {
+            if self.witnesses_take(&message) {
+                witness.receive(from, message);
+            }
+            return;
+        }
+        let is_witness = || self.with_shard(shard, |copy| copy.membership().is_witness(to)) == Some(true);
+        // A copy with a lower id was replaced by the one that is here.
+        if here.is_some_and(|replica| replica > to) && !is_witness() || self.is_dropped(to) {
             return;
         }
         if self.inner.early_messages.lock().keep(from, &message, self.clock().monotonic()) {
@@ -89,7 +103,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         }
         let room_bytes = self.disk().room(Purpose::Background);
         if let Some(answer) = response_of_missing_replica(&message, room_bytes) {
-            self.inner.context.options.transport.send(from, shard, vec![answer], Urgency::Now);
+            self.inner.context.transport_to(from).send(from, shard, vec![answer], Urgency::Now);
         }
     }
 
@@ -103,7 +117,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if self.is_dropped(header.to) {
             return Err(NotInstalled::Damaged);
         }
-        let (current, purpose) = match self.present(header.shard) {
+        let is_witness = header.is_for_witness();
+        if self.present(header.shard, !is_witness).is_some_and(|other| other.name.replica == header.to) {
+            return Err(header.refuse("a replica is a copy or a witness for life"));
+        }
+        let (current, purpose) = match self.present(header.shard, is_witness) {
             Some(present) if present.name.replica == header.to => {
                 check_needed(&header, present.commit)?;
                 // It frees the replica that it replaces, and the leader has compared its size with the room here.
@@ -116,11 +134,15 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if let Some(receiver) = self.inner.kept_snapshots.resume(&header) {
             return Ok(receiver);
         }
-        let purpose = (header.shard != CATALOG_SHARD).then_some(purpose);
+        let purpose = (header.shard != CATALOG_SHARD && !is_witness).then_some(purpose);
         let generation = self.inner.new_generation(header.to, current);
         let name = KeyspaceName { shard: header.shard, replica: header.to, generation };
         let context = self.inner.context.clone();
-        let check = if header.shard == CATALOG_SHARD { C::check_pairs } else { S::check_pairs };
+        let check = match header.shard {
+            CATALOG_SHARD => C::check_pairs,
+            _ if is_witness => WitnessMachine::check_pairs,
+            _ => S::check_pairs,
+        };
         let receiver = self.inner.kept_snapshots.begin(Incoming::new(
             context.clone(),
             from,
@@ -146,7 +168,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             let Some(host) = inner.upgrade().map(|inner| HostOf { inner }) else { return false };
             host.inner.kept_snapshots.review(name, |header| {
                 let is_older = |here: Present| (here.name.replica, here.commit) < (header.to, header.index);
-                !host.is_dropped(header.to) && host.present(header.shard).is_none_or(is_older)
+                !host.is_dropped(header.to)
+                    && host.present(header.shard, header.is_for_witness()).is_none_or(is_older)
             })
         };
         self.inner.context.options.spawner.spawn(Box::pin(async move {
@@ -185,7 +208,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if self.is_dropped(header.to) {
             return Err(NotInstalled::Damaged);
         }
-        let present = self.present(header.shard);
+        let present = self.present(header.shard, header.is_for_witness());
         let older = match present.map(|present| (present.name, present.commit)) {
             Some((here, _)) if here.replica > header.to => return Err(NotInstalled::Damaged),
             Some((here, commit)) if here.replica == header.to => {
@@ -198,7 +221,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             Some((here, _)) => Some(here),
             None => None,
         };
-        self.stop_replica(header.shard).await;
+        self.stop_replica(header.shard, header.is_for_witness()).await;
         // Damage may have been found while it stopped.
         if self.is_dropped(header.to) {
             return Err(NotInstalled::Damaged);
@@ -223,6 +246,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             }
             match header.shard {
                 CATALOG_SHARD => C::load_state(view).map(|_| ()),
+                _ if header.is_for_witness() => Ok(()),
                 _ => S::load_state(view).map(|_| ()),
             }
         };
@@ -244,19 +268,17 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if !has_covered_entries(raft_log, &state, header)? {
             return Ok(false);
         }
-        self.open_and_list(header.shard, header.to, &state)?;
+        self.open_and_list(header, &state)?;
         Ok(true)
     }
 
-    fn open_and_list(
-        &self,
-        shard: ShardId,
-        replica: ReplicaId,
-        state: &ReplicaLogState,
-    ) -> storage::Result<()> {
-        let context = &self.inner.context;
-        match shard {
+    fn open_and_list(&self, header: &SnapshotHeader, state: &ReplicaLogState) -> storage::Result<()> {
+        let (context, replica) = (&self.inner.context, header.to);
+        match header.shard {
             CATALOG_SHARD => self.list_catalog(open::open(context, replica, state, true)?),
+            shard if header.is_for_witness() => {
+                list(&self.inner.witnesses, shard, open::open(context, replica, state, true)?)
+            }
             shard => self.list_shard(shard, open::open(context, replica, state, true)?),
         }
         Ok(())
@@ -270,14 +292,18 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     ) -> storage::Result<()> {
         let context = &self.inner.context;
         let state = open::replace(context, name, header).await?;
-        self.open_and_list(header.shard, header.to, &state)?;
+        self.open_and_list(header, &state)?;
         match older {
             Some(older) => open::remove(context, older).await,
             None => Ok(()),
         }
     }
 
-    fn present(&self, shard: ShardId) -> Option<Present> {
+    fn present(&self, shard: ShardId, is_witness: bool) -> Option<Present> {
+        if is_witness {
+            let witness = self.witness_handle(shard)?;
+            return Some(Present { name: witness.keyspace(), commit: witness.commit_index() });
+        }
         let status = self.replicas().into_iter().find(|status| status.name.shard == shard)?;
         Some(Present { name: status.name, commit: status.commit })
     }

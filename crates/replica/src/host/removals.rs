@@ -28,7 +28,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// Whether the log of a shard still has a write of this time, or an older one. Blocks on disk.
     pub fn has_entry_until(&self, time: Timestamp) -> storage::Result<bool> {
         let log = &self.inner.context.options.raft_log;
-        for replica in self.shards().iter().map(|shard| shard.replica()) {
+        let witnesses = self.witnesses().into_iter().map(|witness| witness.replica);
+        for replica in self.shards().iter().map(|shard| shard.replica()).chain(witnesses) {
             let Some((mut index, last)) = log.bounds(replica)? else { continue };
             let mut oldest = None;
             while oldest.is_none() && index <= last {

@@ -62,7 +62,7 @@ struct Batch {
 impl<M: StateMachine> Owner<M> {
     /// Adds to a response whether this replica must apply entries before it gets more old ones.
     pub(super) fn report_backlog(&self, message: &mut Message) {
-        if has_report(message) && self.shard() != CATALOG_SHARD {
+        if !M::IS_WITNESS && has_report(message) && self.shard() != CATALOG_SHARD {
             let factor = if self.applied < self.group.commit() { 1 } else { IDLE_BACKLOG_FACTOR };
             let bytes_max = self.context.options.compaction.backlog_bytes_max * factor;
             message.commit_term = (self.context.backlog_bytes.load(Ordering::Relaxed) > bytes_max).into();
@@ -117,7 +117,7 @@ impl<M: StateMachine> Owner<M> {
         let followers = self.catch_ups.0.keys().filter_map(|follower| self.group.progress(*follower));
         let sent = followers.map(|progress| LogIndex(progress.next_idx - 1));
         let close = sent.filter(|sent| self.log_sizes.between(*sent, applied).bytes <= CLOSE_BYTES_MAX);
-        let end = close.fold(applied, LogIndex::min);
+        let end = close.chain(self.held_witness().map(|(_, sent)| sent)).fold(applied, LogIndex::min);
         self.group.log_mut().evict(end);
     }
 
@@ -155,6 +155,10 @@ impl<M: StateMachine> Owner<M> {
             return !catch_up.in_flight.is_empty()
                 && progress.next_idx > self.group.log().truncated().0.get();
         };
+        if self.skips_entries(to, LogIndex(first.get() - 1)) {
+            self.group.log_mut().add_behind(to);
+            return false;
+        }
         if catch_up.reading.is_none() && !catch_up.has_backlog && !is_paused {
             catch_up.reading =
                 Some(self.read_batch(node, first, if is_probed { PROBE_BYTES } else { BATCH_BYTES }));

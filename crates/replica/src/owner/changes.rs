@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Code, Error, LogIndex, Timestamp};
+use base::{Code, Error, LogIndex, ReplicaId, Timestamp};
 use raft::eraftpb::Entry;
 
 use super::{Owner, send};
@@ -43,9 +43,13 @@ impl MembershipHistory {
         self.newer.back().is_none_or(|(index, _)| *index <= applied)
     }
 
-    /// The store is durable up to this index.
-    pub(super) fn note_durable(&mut self, durable: LogIndex) {
+    /// The store is durable up to this index. The membership in the Raft log tells a start that a replica is a `witness`, so it keeps
+    /// naming one that was removed.
+    pub(super) fn note_durable(&mut self, durable: LogIndex, witness: Option<ReplicaId>) {
         while let Some((_, membership)) = self.newer.pop_front_if(|(index, _)| *index <= durable) {
+            if witness.is_some_and(|own| !membership.is_witness(own)) {
+                continue;
+            }
             let last_timestamp = self.durable.last_timestamp.max(membership.last_timestamp);
             self.durable = Membership { last_timestamp, ..membership };
         }
@@ -84,6 +88,7 @@ impl<M: StateMachine> Owner<M> {
         if changes.iter().any(|change| self.promotes_empty(change)) {
             return Err(refused("a replica gets a vote only once it has the shard's state"));
         }
+        self.check_witnesses(changes).map_err(refused)?;
         if self.shard() == base::id::CATALOG_SHARD {
             // The new voters have promised nothing, so they must hear of these times.
             self.context.options.clock.keep_catalog_promises();
@@ -100,7 +105,10 @@ impl<M: StateMachine> Owner<M> {
                 let is_empty = self.group.matched(replica).is_none_or(|index| index.get() == 0);
                 is_empty && !self.context.has_bug(Bug::PromoteEmptyLearner)
             }
-            MemberChange::AddLearner(..) | MemberChange::ForcePromote(_) | MemberChange::Remove(_) => false,
+            MemberChange::AddLearner(..)
+            | MemberChange::AddWitness(..)
+            | MemberChange::ForcePromote(_)
+            | MemberChange::Remove(_) => false,
         }
     }
 
@@ -110,6 +118,8 @@ impl<M: StateMachine> Owner<M> {
         let membership = self.memberships.current().changed(&state, &added);
         self.memberships.change(LogIndex(entry.index), membership.clone());
         self.peers.retain_members(&membership.nodes);
+        self.feed_witness(None);
+        self.publish_awaited(None);
         self.shared.read_lease.members_changed.raise(entry.index);
         self.shared.membership.store(Arc::new(membership.clone()));
         if !self.context.has_bug(Bug::VotersNotReported) {

@@ -59,7 +59,11 @@ fn check_entry<M: StateMachine>(data: &Bytes, time_max: Timestamp) -> storage::R
     if data.is_empty() {
         return Ok(());
     }
-    let entry = entry::decode(data)?;
+    // A witness applies no changes. A copy checks them when it gets the entry.
+    let entry = match M::IS_WITNESS {
+        true => entry::Entry { timestamp: entry::check_header(data)?, ..entry::Entry::default() },
+        false => entry::decode(data)?,
+    };
     if entry.timestamp > time_max {
         return Err(Fault::corruption(format!("its time {} lies in the future", entry.timestamp)));
     }

@@ -4,7 +4,8 @@
 //! the same, because one of them may lead when that member returns. A replica that has restarted keeps its whole log until it knows more.
 //! The entries are *released* when a snapshot is cheaper, when they exceed the node's budget (`retention`), or on request.
 //!
-//! Heartbeats carry this in fields that Raft does not use there. Older programs ignore them and leave them zero.
+//! Heartbeats carry this in fields that Raft does not use there. Older programs ignore them and leave them zero. A heartbeat to a
+//! witness has its floor there, and the witness follows its own rules (`witness`).
 //!
 //! Called at the end of every turn. Always holds: an entry is removed only after the store durably has its changes.
 
@@ -46,7 +47,7 @@ pub(super) struct Keeping {
     /// What this replica has last found as a leader.
     found: Need,
     /// The applied index when the replica was opened. It stands for the durable index until the first flush.
-    opened: LogIndex,
+    pub(super) opened: LogIndex,
     /// The durable index at the last look, if nothing before it was needed. Only a flush can then allow a compaction.
     settled: Option<LogIndex>,
     /// [`BEHIND_FACTOR`], with its doublings since all members were last up to date.
@@ -75,6 +76,10 @@ impl<M: StateMachine> Owner<M> {
     /// Adds to a heartbeat what the group needs.
     pub(super) fn announce_need(&mut self, message: &mut Message) {
         if message.get_msg_type() == MessageType::MsgHeartbeat {
+            if self.memberships.current().is_witness(ReplicaId(message.to)) {
+                message.index = self.advance_floor().get();
+                return;
+            }
             self.find_need();
             let Need { after, except } = self.keeping.found;
             (message.index, message.reject_hint) = (after.get(), except.map_or(0, ReplicaId::get));
@@ -84,6 +89,9 @@ impl<M: StateMachine> Owner<M> {
     /// Takes from a heartbeat what the group needs.
     pub(super) fn note_need(&mut self, message: &Message) {
         if message.get_msg_type() == MessageType::MsgHeartbeat && message.term >= self.group.term().get() {
+            if M::IS_WITNESS {
+                return self.retained.raise_floor(LogIndex(message.index));
+            }
             let after = LogIndex(if message.index == 0 { message.commit } else { message.index });
             let except = (message.reject_hint != 0).then_some(ReplicaId(message.reject_hint));
             self.keeping.inherit(Need { after: after.min(self.group.last_index()), except });
@@ -115,7 +123,7 @@ impl<M: StateMachine> Owner<M> {
         }
     }
 
-    fn compact_to(&mut self, end: LogIndex) {
+    pub(super) fn compact_to(&mut self, end: LogIndex) {
         let is_outrun = |member| self.position_of(member).is_some_and(|index| index < end);
         if self.group.leads() && self.responding().any(is_outrun) {
             self.keeping.behind_factor = self.keeping.behind_factor.saturating_mul(2);
@@ -186,6 +194,7 @@ impl<M: StateMachine> Owner<M> {
         {
             match self.has_up_to(member) {
                 Some(index) => need.after = need.after.min(index),
+                None if self.memberships.current().is_witness(member) => {}
                 None => need.except = need.except.or(Some(member)),
             }
         }
@@ -203,7 +212,7 @@ impl<M: StateMachine> Owner<M> {
 
     /// The position of a member for which entries are kept.
     fn has_up_to(&self, member: ReplicaId) -> Option<LogIndex> {
-        let index = self.position_of(member)?;
+        let index = self.position_of(member).filter(|index| !self.skips_entries(member, *index))?;
         let is_close = || {
             let lag = self.log_sizes.between(index, self.shared.durable.index());
             self.is_responding(member) && !self.is_paused(member) && self.tolerates(lag)

@@ -61,7 +61,12 @@ impl<M: StateMachine> Owner<M> {
     }
 
     fn progress(&self) -> BTreeMap<ReplicaId, LogIndex> {
-        let matched = |replica: &ReplicaId| Some((*replica, self.group.matched(*replica)?));
+        // A witness does not lag by the entries that this leader holds back.
+        let held = self.held_witness().map(|(witness, _)| witness).filter(|witness| self.is_live(*witness));
+        let matched = |replica: &ReplicaId| {
+            let matched = self.group.matched(*replica)?;
+            Some((*replica, if held == Some(*replica) { matched.max(self.group.commit()) } else { matched }))
+        };
         self.memberships.current().nodes.keys().filter_map(matched).collect()
     }
 

@@ -48,9 +48,9 @@ impl<R> Draft<R> {
 }
 
 impl<M: StateMachine> Owner<M> {
-    /// Whether this replica leads and has applied the first entry of its term.
+    /// Whether this replica is a copy that leads, and has applied the first entry of its term.
     pub(super) fn may_evaluate(&self) -> bool {
-        let leader = self.role.leader();
+        let leader = self.role.leader().filter(|_| !M::IS_WITNESS);
         leader.is_some_and(|leader| self.applied >= leader.evaluates_from && !leader.is_throttled())
     }
 

@@ -58,10 +58,16 @@ impl<M: StateMachine> Owner<M> {
 
     /// A leader answers reads from its election on, although it may not know yet what is committed.
     pub(super) fn serve_early(&mut self) {
-        if self.group.leads() && self.context.has_bug(Bug::ReadBeforeFirstCommit) {
+        if self.group.leads() && self.context.has_bug(Bug::ReadBeforeFirstCommit) || self.serves_for_witness()
+        {
             self.shared.proved_ns.raise(nanos(self.context.options.clock.monotonic()) + 1);
             self.shared.readers.notify_waiters();
         }
+    }
+
+    /// Whether a copy takes itself for the primary while a witness leads.
+    pub(super) fn serves_for_witness(&self) -> bool {
+        self.context.has_bug(Bug::WitnessServesReads) && self.group.other_leader() != self.other_primary()
     }
 
     /// A follower applies entries that it is about to log.

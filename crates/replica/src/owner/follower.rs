@@ -44,8 +44,11 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn receive_timeout_now(&mut self, from: base::NodeId, message: Message) {
         self.update_role();
         if let Some(follower) = self.role.follower_mut() {
-            let mut transfer = self.shared.transfer.lock();
-            *transfer = (*transfer).max(Some((base::Term(message.term), from)));
+            // A witness has served nothing that its successor could take over.
+            if !self.memberships.current().is_witness(base::ReplicaId(message.from)) {
+                let mut transfer = self.shared.transfer.lock();
+                *transfer = (*transfer).max(Some((base::Term(message.term), from)));
+            }
             follower.keep_timeout_now(message);
         }
     }
@@ -75,11 +78,13 @@ impl<M: StateMachine> Owner<M> {
         self.group.campaign(self.context.options.entropy.as_ref())
     }
 
-    /// The leader's node is probably lost. Each voter gets its own election timeout, so that they campaign one after
+    /// The leader's node is probably lost. Each voting copy gets its own election timeout, so that they campaign one after
     /// the other.
     pub(super) fn expect_election(&mut self) {
         let Some(leader) = self.group.other_leader() else { return };
-        let candidates = self.memberships.current().voters.iter().filter(|voter| **voter != leader);
+        let membership = self.memberships.current();
+        let candidates =
+            membership.voters.iter().filter(|voter| **voter != leader && !membership.is_witness(**voter));
         if let Some(rank) = candidates.copied().position(|voter| voter == self.shared.name.replica) {
             self.group.expect_election(rank);
         }

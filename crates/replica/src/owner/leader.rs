@@ -10,6 +10,7 @@ use base::{Error, LogIndex, MonoTime, ReplicaId, Term, Timestamp};
 
 use super::receipts::Receipts;
 use super::send;
+use super::witness_feed::Feed;
 use crate::inbox::{Answer, Answers, Closed};
 use crate::machine::StateMachine;
 use crate::overlay::Overlay;
@@ -42,6 +43,7 @@ pub(super) struct Leader<M: StateMachine> {
     /// Ticks without anything to do.
     pub(super) idle_ticks: u64,
     pub(super) log_stall: LogStall,
+    pub(super) feed: Feed,
     /// The tick in which each voter was first found not to exist.
     pub(super) missing_since: BTreeMap<ReplicaId, u64>,
 }
@@ -121,6 +123,7 @@ impl<M: StateMachine> Leader<M> {
             has_transferred: false,
             idle_ticks: 0,
             log_stall: LogStall::default(),
+            feed: Feed::new(first),
             missing_since: BTreeMap::new(),
         }
     }

@@ -66,9 +66,18 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn submit(&self, replicas: Vec<(ReplicaId, ReplicaWrites)>, number: Option<u64>) {
         count(&self.context.metrics.log_batches, 1);
         let (context, shared) = (self.context.clone(), self.shared.clone());
+        let mut witnessed_bytes = 0;
+        if M::IS_WITNESS {
+            let entries = replicas.iter().flat_map(|(_, writes)| &writes.entries);
+            witnessed_bytes = entries.map(|entry| entry.data.len() as u64).sum();
+            context.witnessed.unlogged_bytes.fetch_add(witnessed_bytes, Ordering::Relaxed);
+        }
         let done = Box::new(move |result| match (result, number) {
             (Ok(()), Some(number)) => {
                 context.trace(shared.name.replica, || Event::Logged { number });
+                if M::IS_WITNESS {
+                    context.witnessed.unlogged_bytes.fetch_sub(witnessed_bytes, Ordering::Relaxed);
+                }
                 shared.logged.raise(number);
                 shared.owner.notify_one();
             }

@@ -77,6 +77,7 @@ impl<M: StateMachine> Owner<M> {
             self.peers.last_heard.insert(sender, self.ticks.now());
             self.note_space(&message);
             self.note_backlog(&message);
+            self.note_full_log(&message);
         } else {
             // A replica that is behind must answer members that it does not know yet.
             if self.peers.unknown_senders.len() >= UNKNOWN_SENDERS_MAX {
@@ -95,10 +96,14 @@ impl<M: StateMachine> Owner<M> {
         }
         let commit = LogIndex(message.commit);
         self.send_receipt(from, &message);
+        let is_needed = self.is_of_lagging_candidate(&message);
         self.step_within_leases(message);
+        if is_needed {
+            self.group.campaign_soon(self.context.options.entropy.as_ref());
+        }
         // A leader announces no more than it has sent, and it may send nothing to a full node.
         let may_be_paused = !self.context.disk.allows(Purpose::Replication) && self.shard() != CATALOG_SHARD;
-        if self.group.other_leader() == Some(sender) && !may_be_paused {
+        if self.other_primary() == Some(sender) && !may_be_paused {
             self.note_leader_commit(commit);
         }
     }
@@ -122,6 +127,7 @@ impl<M: StateMachine> Owner<M> {
             for message in &mut messages {
                 self.report_space(message);
                 self.report_backlog(message);
+                self.report_full_log(message);
                 self.announce_need(message);
             }
             if let Some(leader) = self.role.leader() {
@@ -137,7 +143,7 @@ impl<M: StateMachine> Owner<M> {
                     true => Urgency::Now,
                     false => Urgency::By(ticks::departure(self.context.origin)),
                 };
-                self.context.options.transport.send(*node, self.shard(), messages, urgency);
+                self.context.transport_to(*node).send(*node, self.shard(), messages, urgency);
             }
         }
     }

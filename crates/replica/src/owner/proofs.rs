@@ -84,7 +84,7 @@ impl<M: StateMachine> Owner<M> {
     ///
     /// - The nodes of all voters have `promised` the time, and the lease still holds. So each next leader is elected after its
     ///   node's promise, and keeps it. A later voter hears of the time with the entry that promotes it. While the membership is
-    ///   changing, all members must have promised.
+    ///   changing, all members must have promised. Witnesses need not, because they write no entry with a time.
     /// - A majority hears of the time in a round of heartbeats. Each next leader needs a vote of that majority.
     pub(super) fn close(&mut self, time: Timestamp, promised: &[NodeId], answer: Answer<Closed>) {
         self.update_role();
@@ -96,7 +96,8 @@ impl<M: StateMachine> Owner<M> {
         let is_changing = self.group.has_pending_change() || !membership.voters_outgoing.is_empty();
         let mut candidates =
             membership.nodes.iter().filter(|(replica, _)| is_changing || membership.voters.contains(replica));
-        let is_promised = candidates.all(|(_, node)| promised.contains(node));
+        let is_promised =
+            candidates.all(|(replica, node)| membership.is_witness(*replica) || promised.contains(node));
         let (since, reached) = match self.group.is_sole_voter() {
             true => (None, clock.now()),
             false if is_promised && (self.holds_lease() || self.context.has_bug(Bug::CloseWithoutLease)) => {

@@ -82,6 +82,10 @@ impl<M: StateMachine> Owner<M> {
         self.release_acknowledgements();
         let members = self.memberships.current();
         let holder = *members.voters.iter().find(|voter| members.nodes.get(voter) == Some(&node))?;
+        // The request is then that of a learner beside the witness.
+        if members.is_witness(holder) && !self.context.has_bug(Bug::WitnessHoldsLease) {
+            return None;
+        }
         let is_steady = !members.is_joint()
             && !self.group.has_pending_change()
             && self.grants.successor.is_none()

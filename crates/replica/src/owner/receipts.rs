@@ -62,7 +62,7 @@ impl<M: StateMachine> Owner<M> {
                 context: append.context.clone(),
                 ..Message::default()
             };
-            self.context.options.transport.send(to, self.shard(), vec![receipt], Urgency::Now);
+            self.context.transport_to(to).send(to, self.shard(), vec![receipt], Urgency::Now);
         }
     }
 

@@ -69,11 +69,13 @@ impl<M: StateMachine> Owner<M> {
             Role::Follower(_) => !leads,
         };
         if is_new_term || !is_same {
-            self.context.activity.set_role(&self.slot, term, leads.then(|| self.group.last_index()));
+            let offers = leads && (!M::IS_WITNESS || self.context.has_bug(Bug::WitnessClosesTime));
+            self.context.activity.set_role(&self.slot, term, offers.then(|| self.group.last_index()));
         }
         if is_same {
             return;
         }
+        self.feed_witness(None);
         if let Role::Leader(lost) = std::mem::replace(&mut self.role, Role::Follower(Follower::default())) {
             self.end_term(*lost);
         }
@@ -100,6 +102,7 @@ impl<M: StateMachine> Owner<M> {
     fn end_term(&mut self, mut lost: Leader<M>) {
         self.shared.lease.revoke();
         self.keeping.end_term();
+        self.publish_awaited(None);
         if self.context.has_bug(Bug::EvaluateAgainstDropped) {
             self.fault_injection.lost_overlay = std::mem::take(&mut lost.overlay);
         }
@@ -113,7 +116,8 @@ impl<M: StateMachine> Owner<M> {
     /// Publishes the leader, for tasks that look for the primary.
     fn publish_leader(&self) {
         let own = self.shared.name.replica;
-        let leader = if self.group.leads() { Some(own) } else { self.group.other_leader() };
+        let leader =
+            if self.group.leads() || self.serves_for_witness() { Some(own) } else { self.other_primary() };
         let number = leader.map_or(0, ReplicaId::get);
         if self.shared.leader.swap(number, Ordering::SeqCst) != number {
             self.shared.leader_changes.notify_waiters();

@@ -2,6 +2,7 @@
 //!
 //! Always holds: an attempt is forgotten only after its answer was handled. Otherwise the replica would still seem to be
 //! behind: the log would be compacted past the snapshot that it has just installed, and it would get another one.
+//! A witness offers none, and its own snapshot has only the membership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +13,14 @@ use base::versions::Feature;
 use base::{LogIndex, ReplicaId};
 
 use super::Owner;
+use crate::bugs::Bug;
 use crate::group::GroupOutput;
 use crate::machine::StateMachine;
 use crate::membership::stored_membership;
 use crate::pace::{Kind, Priority};
 use crate::snapshot::{Attempt, SnapshotHeader, SnapshotOffer};
 use crate::trace::Event;
+use crate::witness::WitnessView;
 
 /// The snapshots that are being sent, by their receivers. An attempt may outlast the leadership.
 #[derive(Default)]
@@ -115,6 +118,7 @@ impl<M: StateMachine> Owner<M> {
             voters.contains(&to) && 2 * voters.iter().filter(|voter| is_lost(voter)).count() >= voters.len()
         };
         if self.shard() == CATALOG_SHARD
+            || membership.is_witness(to)
             || blocks_majority(&membership.voters)
             || blocks_majority(&membership.voters_outgoing)
         {
@@ -130,19 +134,32 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn send_snapshots(&mut self, output: &GroupOutput) -> storage::Result<()> {
         for &to in &output.behind {
             let Some(&node) = self.memberships.current().nodes.get(&to) else { continue };
-            if !self.group.leads() || self.sending.index(to).is_some() || !self.has_room_for_snapshot(to) {
+            if !self.group.leads() || self.sending.index(to).is_some() {
                 continue;
             }
-            if self.awaits_founder(to) {
+            if M::IS_WITNESS && !self.context.has_bug(Bug::WitnessOffersSnapshot) {
+                // The replica may yet be founded, or complete the snapshot of an earlier leader.
+                self.group.probe_first_entry(to);
                 continue;
             }
-            let view = self.context.options.store.view(self.shared.name)?;
+            let is_witness = self.memberships.current().is_witness(to);
+            if !is_witness && (!self.has_room_for_snapshot(to) || self.awaits_founder(to)) {
+                continue;
+            }
+            let mut view = self.context.options.store.view(self.shared.name)?;
             let index = view.applied_index()?;
             let index_term = self.group.log().term_of(index);
             // A keyspace without a membership has applied no change of it, and none is durable.
             let stored = stored_membership(view.as_ref())?;
             let mut membership = stored.unwrap_or_else(|| self.memberships.durable().clone());
             membership.last_timestamp = self.entry_times.newest();
+            if is_witness {
+                // The receiver learns its role from this membership, so the change that adds it must be applied.
+                let is_ready = membership.is_witness(to) && self.may_skip_to(index);
+                let Some(leader) = self.role.leader_mut().filter(|_| is_ready) else { continue };
+                leader.feed.note_dropped(index);
+                view = Arc::new(WitnessView { index, membership: membership.encode() });
+            }
             let header = SnapshotHeader {
                 shard: self.shard(),
                 from: self.shared.name.replica,
@@ -164,7 +181,7 @@ impl<M: StateMachine> Owner<M> {
             let shared = self.shared.clone();
             let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));
             let offer = SnapshotOffer::new(header, view, M::check_pairs, contain, attempt);
-            self.context.options.transport.send_snapshot(node, offer);
+            self.context.transport_to(node).send_snapshot(node, offer);
         }
         Ok(())
     }

@@ -137,10 +137,13 @@ impl<M: StateMachine> Owner<M> {
         self.shared.waits_for_space.store(waiting.map_or(0, |replica| replica.get()), Ordering::Relaxed);
     }
 
-    /// Whether no voter has room to lead such writes, or full disks leave no majority to store them.
+    /// Whether no copy has room to lead such writes, or full disks leave no majority to store them.
     fn must_refuse(&self, purpose: Purpose) -> bool {
         let of_followers = if purpose == Purpose::Write { Purpose::Replication } else { purpose };
-        self.voters_with_room(purpose) == 0 || self.lacks_majority(of_followers)
+        let could_lead = |voter: ReplicaId| {
+            !self.memberships.current().is_witness(voter) && self.stopped_on(voter) < Some(purpose)
+        };
+        !self.present_voters().any(could_lead) || self.lacks_majority(of_followers)
     }
 
     fn lacks_majority(&self, purpose: Purpose) -> bool {
@@ -199,7 +202,9 @@ impl<M: StateMachine> Owner<M> {
         let is_needed = membership.is_joint()
             || membership.voters.contains(&replica) && self.lacks_majority(Purpose::Replication);
         match report.stopped < Some(Purpose::Delete) {
-            true => !is_needed && self.stored_bytes() >= report.room_bytes,
+            true => {
+                !is_needed && (membership.is_witness(replica) || self.stored_bytes() >= report.room_bytes)
+            }
             false => !is_needed || !self.is_close(report.commit),
         }
     }
@@ -209,7 +214,8 @@ impl<M: StateMachine> Owner<M> {
         if own.is_none() || self.ticks.now() < self.space.next_transfer {
             return;
         }
-        let successors = self.present_voters().filter_map(|voter| {
+        let copies = self.present_voters().filter(|voter| !self.memberships.current().is_witness(*voter));
+        let successors = copies.filter_map(|voter| {
             let (stopped, matched) = (self.space.reports.get(&voter)?.stopped, self.group.matched(voter)?);
             let is_better =
                 stopped < own && self.is_live(voter) && self.is_close(matched) && !self.is_paused(voter);

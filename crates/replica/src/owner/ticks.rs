@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::Owner;
+use crate::bugs::Bug;
 use crate::group::{HEARTBEAT_TICKS, TICK_MS, TICK_SLACK_MS};
 use crate::machine::StateMachine;
 
@@ -90,20 +91,22 @@ impl<M: StateMachine> Owner<M> {
         self.ticks.now += 1;
         self.ticks.stopping += u64::from(self.shared.stopping.load(Ordering::SeqCst));
         self.update_role();
-        let has_leader = self.group.other_leader().is_some();
+        let has_primary = self.other_primary().is_some();
         if let Some(follower) = self.role.follower_mut() {
-            follower.tick(has_leader);
+            follower.tick(has_primary);
         }
-        if !has_leader {
+        if self.group.other_leader().is_none() {
             self.search_leader();
         }
-        if sends_heartbeats && !self.group.is_sole_voter() {
+        let needs_lease = !M::IS_WITNESS || self.context.has_bug(Bug::WitnessHoldsLease);
+        if sends_heartbeats && !self.group.is_sole_voter() && needs_lease {
             // Extends the lease before it ends.
             self.prove(false);
         }
         self.watch_read_leases();
         self.watch_log();
         self.watch_space();
+        self.watch_witnesses(sends_heartbeats);
     }
 }
 

@@ -1,4 +1,6 @@
 //! When a leader gives its leadership to another voter: on request, when it stops, or when its disk is stalled.
+//!
+//! Always holds: the successor is a copy, never a witness.
 
 use base::ReplicaId;
 
@@ -17,15 +19,19 @@ impl<M: StateMachine> Owner<M> {
         }
     }
 
-    /// Whether this replica leads a group with other voters.
+    /// Whether this replica leads a group with other voting copies.
     pub(super) fn has_successors(&self) -> bool {
-        self.group.leads() && self.memberships.current().voters.len() > 1
+        self.group.leads() && self.successors().next().is_some()
+    }
+
+    fn successors(&self) -> impl Iterator<Item = ReplicaId> {
+        let (own, membership) = (self.shared.name.replica, self.memberships.current());
+        membership.voters.iter().copied().filter(move |voter| *voter != own && !membership.is_witness(*voter))
     }
 
     pub(super) fn transfer_to(&mut self, replica: ReplicaId) {
         self.update_role();
-        let is_other_voter =
-            replica != self.shared.name.replica && self.memberships.current().voters.contains(&replica);
+        let is_other_voter = self.successors().any(|voter| voter == replica);
         // During a transfer nothing is proposed, for as long as an election may take. So the other replica must be up.
         let may_transfer = is_other_voter && self.could_succeed(replica) && !self.postpones_transfer(replica);
         let Some(leader) = self.role.leader_mut().filter(|_| may_transfer) else { return };
@@ -44,9 +50,7 @@ impl<M: StateMachine> Owner<M> {
 
     /// The other voter with the longest log, preferably one that responds.
     fn most_advanced_voter(&self) -> Option<ReplicaId> {
-        let own = self.shared.name.replica;
-        let others = self.memberships.current().voters.iter().copied().filter(|voter| *voter != own);
-        others.max_by_key(|voter| {
+        self.successors().max_by_key(|voter| {
             (self.is_responding(*voter), !self.is_paused(*voter), self.group.matched(*voter))
         })
     }

@@ -1,4 +1,4 @@
-//! The upkeep of the Raft log on a disk that is nearly full.
+//! The upkeep of the Raft log on a disk that is nearly full, and on an idle node with witnesses.
 //!
 //! The engine keeps hundreds of MiB of old files: it purges only above a threshold, and then recycles them. Here all live entries are
 //! rewritten and the old files removed. Invariant: a rewrite begins only if the budget has room for all live entries.
@@ -23,14 +23,15 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
         Ok(used_bytes <= room || self.live_bytes(room)?.is_some())
     }
 
-    /// Frees the space of compacted entries, if they are most of the log.
-    pub(super) fn shrink(&self) -> Result<()> {
+    /// Frees the space of compacted entries, if they are most of the log, and the others have at most `live_bytes_max`.
+    pub(super) fn shrink(&self, live_bytes_max: u64) -> Result<()> {
         let stored_bytes = self.files.stored_bytes()?;
         // The two files that are being written have some space allocated in advance.
         if stored_bytes < self.file_bytes / 4 {
             return Ok(());
         }
-        let bytes_max = (stored_bytes / GAIN_FACTOR).min(self.budget.room(Purpose::Compaction));
+        let bytes_max =
+            (stored_bytes / GAIN_FACTOR).min(live_bytes_max).min(self.budget.room(Purpose::Compaction));
         let space = self
             .live_bytes(bytes_max)?
             .and_then(|bytes| self.budget.reserve(Purpose::Compaction, bytes).ok());
