@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use base::versions::{Feature, SUPPORTED, Versions};
 use base::{MemoryBudget, NodeId};
+use catalog::locality::ZONE_LABEL;
 use catalog::{Command, NodeFacts};
 use replica::spawn::Spawner;
 use router::{FIRST_NODE, Host, Router, RouterOptions, found_cluster};
@@ -35,6 +36,9 @@ const WITHOUT_SEGMENTS: Versions =
 const PREVIOUS: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.previous() };
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
+
+/// The machine whose node is only a witness.
+pub(crate) const WITNESS_MACHINE: u32 = 99;
 
 /// Starts a process on the disk of a node. Fails with the error that the process would report.
 pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> Result<Arc<Process>, String> {
@@ -165,8 +169,9 @@ pub(crate) fn router(
 pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
     match world.options.kind() {
-        Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
         Kind::Month => (seed % 5 == 4).then_some(PREVIOUS),
+        _ if world.options.has_witnesses() => None,
+        Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
         Kind::Search => (seed % 7 == 6).then_some(WITHOUT_SEGMENTS),
         _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
     }
@@ -174,8 +179,18 @@ pub(crate) fn older_versions(world: &World) -> Option<Versions> {
 
 fn founding(world: &World) -> Command {
     let versions = older_versions(world).unwrap_or(SUPPORTED);
-    let node = NodeFacts { versions, ..facts(FIRST_NODE.get()) };
+    let node = NodeFacts { versions, ..facts_in(world, FIRST_NODE.get()) };
     Command::Found { name: "sim".to_owned(), replication_factor: 3, node }
+}
+
+/// The facts of a machine with its role. Half of the random clusters with witnesses have their data in two zones.
+pub(crate) fn facts_in(world: &World, machine: u32) -> NodeFacts {
+    let (options, witness) = (world.options, machine == WITNESS_MACHINE);
+    let is_random = matches!(options.kind(), Kind::Cluster | Kind::Keys | Kind::Search);
+    let has_zones = is_random && options.has_witnesses() && options.seed % 13 < 6;
+    let zone =
+        has_zones.then(|| (ZONE_LABEL.to_owned(), format!("z{}", if witness { 2 } else { machine % 2 })));
+    NodeFacts { storage: !witness, witness, labels: zone.into_iter().collect(), ..facts(machine) }
 }
 
 pub(crate) fn facts(machine: u32) -> NodeFacts {

@@ -31,9 +31,11 @@ pub(crate) fn first_replica(shard: ShardId, node: NodeId) -> ReplicaId {
     ReplicaId(shard.get() * 2 + u64::from(node.get()))
 }
 
-/// The initial membership of a group.
+/// The initial membership of a group. The last founder may be the witness of the shard.
 pub(crate) fn first_members(world: &World, shard: ShardId) -> Membership {
+    let witness = world.founders.last().filter(|_| shard == SHARD && world.options.has_witnesses());
     Membership::of_voters(world.founders.iter().map(|node| (first_replica(shard, *node), *node)))
+        .with_witnesses(witness.map(|node| first_replica(shard, *node)))
 }
 
 /// Registers the first replicas in the ledger.
@@ -51,6 +53,9 @@ pub(crate) async fn found(host: &Host, world: &World, node: NodeId) -> base::Res
     let catalog = first_members(world, CATALOG_SHARD);
     host.create_catalog(replica(CATALOG_SHARD), &catalog, initial_batch(CATALOG_SHARD)).await?;
     let shard = first_members(world, SHARD);
+    if shard.is_witness(replica(SHARD)) {
+        return host.create_witness(SHARD, replica(SHARD), &shard).await;
+    }
     host.create_replica(SHARD, replica(SHARD), &shard, initial_batch(SHARD)).await?;
     Ok(())
 }
@@ -198,11 +203,10 @@ pub(crate) async fn transfer(world: &World, shard: ShardId, to: ReplicaId) {
     let _ = tokio::time::timeout(Duration::from_millis(TIMEOUT_MS), leader.transfer_to(to)).await;
 }
 
-/// Whether the replica runs on its node and has almost caught up with the leader.
-pub(crate) fn has_caught_up(world: &World, shard: ShardId, node: NodeId, replica: ReplicaId) -> bool {
+/// Whether the replica runs and has almost caught up with the leader.
+pub(crate) fn has_caught_up(world: &World, shard: ShardId, replica: ReplicaId) -> bool {
     let Some(leader) = leader(world, shard) else { return false };
-    let present = world.node(node).process().and_then(|process| Member::on(&process.host, shard));
-    present.is_some_and(|member| {
-        member.replica() == replica && member.applied().get() + 5 >= leader.commit().get()
-    })
+    world
+        .running_member(shard, replica)
+        .is_some_and(|member| member.applied.get() + 5 >= leader.commit().get())
 }

@@ -7,6 +7,7 @@ mod client;
 mod read_leases;
 mod repair;
 mod targeted;
+mod witnesses;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -68,7 +69,10 @@ async fn keep_dropping_removed_replicas(world: &Arc<World>) {
 
 /// Runs one fault from its start to its end.
 async fn inject(world: Arc<World>) {
-    match world.choose(30) {
+    let has_witnesses = world.options.has_witnesses();
+    match world.choose(if has_witnesses { 36 } else { 30 }) {
+        19..=20 | 26 if has_witnesses => witnesses::change_replicas(&world).await,
+        30.. => witnesses::fail_over_to_a_lagging_copy(&world).await,
         0..=3 => restart_node(&world, target(&world)).await,
         4 => restart_several_nodes(&world).await,
         5..=6 => pause(&world, target(&world)).await,

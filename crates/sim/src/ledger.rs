@@ -4,22 +4,25 @@
 //!
 //! - A term has one leader, which starts to lead once.
 //! - All replicas of a group commit the same entry at an index, and entry times ascend.
-//! - All replicas of a group with the same applied index have the same keys and values.
+//! - All copies of a group with the same applied index have the same keys and values.
 //! - In a whole cluster, enough disks have each acknowledged write ([`quorums`]).
+//! - Either copy and the log of a witness have all committed entries ([`witnesses`]).
 
 mod quorums;
+mod witnesses;
 
 use std::collections::BTreeMap;
 
 use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
-use replica::entry;
 use replica::trace::Event;
+use replica::{Membership, entry};
 use storage::memory::{MemoryRaftLog, MemoryStore};
-use storage::{Direction, KeyRange, KeyspaceName, LogBatch, LogEntry, RaftLog, Store, View};
+use storage::{Direction, KeyRange, KeyspaceName, LogBatch, LogEntry, RaftLog, ReplicaWrites, Store, View};
 
 use self::quorums::Quorums;
+use self::witnesses::Witnesses;
 use crate::hash::fnv;
 use crate::options::Kind;
 
@@ -35,6 +38,7 @@ pub(crate) struct Ledger {
     replicas: BTreeMap<ReplicaId, ReplicaLedger>,
     /// `None` in the runs that make groups without the catalog's log, or recover them.
     pub(crate) quorums: Option<Quorums>,
+    pub(crate) witnesses: Witnesses,
 }
 
 /// What all replicas of a group must agree on.
@@ -125,6 +129,14 @@ impl Ledger {
                 }
                 ledger.entries.extend(entries.into_iter().map(|entry| (entry.index, entry)));
             }
+            let found = ReplicaWrites {
+                clean: true,
+                entries: ledger.entries.values().cloned().collect(),
+                state: log.state(replica)?,
+                initial: log.initial(replica)?,
+                compact_to: None,
+            };
+            self.witnesses.note_synced(ledger.shard, replica, &found);
         }
         Ok(())
     }
@@ -146,10 +158,23 @@ impl Ledger {
     /// Records that a node has fsynced a write to its log.
     pub(crate) fn note_synced(&mut self, node: NodeId, batch: &LogBatch) {
         for (replica, writes) in &batch.replicas {
-            if let (Some(shard), Some(quorums)) = (self.shard_of(*replica), &mut self.quorums) {
+            let Some(shard) = self.shard_of(*replica) else { continue };
+            self.witnesses.note_synced(shard, *replica, writes);
+            if let Some(quorums) = &mut self.quorums {
                 quorums.note_durable(node, shard, &writes.entries);
             }
         }
+    }
+
+    /// Checks the disks of a group against the membership of a replica, if that replica has applied the newest change.
+    pub(crate) fn check_witness(
+        &mut self,
+        shard: ShardId,
+        applied: LogIndex,
+        membership: &Membership,
+    ) -> Result<(), String> {
+        let mut later = self.groups.entry(shard).or_default().committed.range(applied.next()..);
+        if later.any(|(_, entry)| entry.kind != 0) { Ok(()) } else { self.witnesses.check(shard, membership) }
     }
 
     /// Records an event. Fails with a description if the event contradicts earlier ones.
@@ -165,6 +190,7 @@ impl Ledger {
         if let (Some(own), Some(quorums)) = (self.replicas.get(&replica), &mut self.quorums) {
             quorums.observe((shard, replica), event, &own.entries)?;
         }
+        self.witnesses.observe(replica, event)?;
         match event {
             Event::Leads { term, first } => self.note_leader(shard, replica, *term, *first),
             Event::Committed { index } => self.note_committed(shard, replica, *index),
@@ -242,6 +268,12 @@ impl Ledger {
         let name = KeyspaceName { shard, replica, generation: state.generation };
         let Ok(view) = store.view(name) else { return Ok(()) };
         if view.applied_index() != Ok(applied) {
+            return Ok(());
+        }
+        let data = KeyRange { start: Bytes::from_static(&[2]), end: None };
+        let Ok(first) = view.scan(data, Direction::Forward).next().transpose() else { return Ok(()) };
+        self.witnesses.note_store(shard, replica, first.is_some())?;
+        if first.is_none() {
             return Ok(());
         }
         let Ok(hash) = hash_of(view.as_ref()) else { return Ok(()) };

@@ -38,7 +38,7 @@ mod month;
 mod large;
 mod run;
 
-pub use cluster::scenario::COUNT as SCENARIOS;
+pub use cluster::scenario::{COUNT as SCENARIOS, WITNESS_COUNT as WITNESS_SCENARIOS};
 pub use costs::{Cost, CostTable, Pattern};
 pub use counts::Counts;
 pub use options::{Kind, Options, Size};

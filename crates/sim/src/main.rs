@@ -34,6 +34,9 @@ struct Arguments {
     /// Of forty seeds, six run a cluster by default, two run keys, one searches, and two a scenario.
     #[arg(long, value_enum)]
     kind: Option<KindArgument>,
+    /// Begin all seeds with two copies and a witness, or with `false` none. By default, four of nineteen seeds do.
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", conflicts_with_all = ["model", "calls", "known", "bug"])]
+    witnesses: Option<bool>,
     /// Simulate a large cluster with this number of nodes, and the loss of the node with the most primaries.
     #[arg(long, value_name = "NODES", conflicts_with_all = ["kind", "faults"])]
     model: Option<u32>,
@@ -284,9 +287,10 @@ fn print(report: &Report, arguments: &Arguments, out: &mut impl Write) -> std::i
 /// The command with all options that shape a run, except for its seed.
 fn command(arguments: &Arguments, faults: u64) -> String {
     let Arguments { shards, led, .. } = arguments;
-    let program = match &arguments.bug {
-        Some(bug) => format!("cargo run -p psdb-sim -- --bug {bug}"),
-        None => "cargo run --release -p psdb-sim --".to_owned(),
+    let program = match (&arguments.bug, arguments.witnesses) {
+        (Some(bug), _) => format!("cargo run -p psdb-sim -- --bug {bug}"),
+        (None, Some(witnesses)) => format!("cargo run --release -p psdb-sim -- --witnesses {witnesses}"),
+        (None, None) => "cargo run --release -p psdb-sim --".to_owned(),
     };
     let rebuild = if arguments.no_rebuild { " --no-rebuild" } else { "" };
     match (arguments.model, arguments.kind.and_then(|kind| kind.to_possible_value())) {
@@ -305,6 +309,7 @@ fn template(arguments: &Arguments) -> std::io::Result<Options> {
     let usual = Options::new(0);
     Ok(Options {
         kind: kind(arguments),
+        witnesses: arguments.witnesses,
         faults: arguments.faults.unwrap_or(if arguments.model.is_some() { 0 } else { usual.faults }),
         trace_lines: arguments.trace_lines.unwrap_or(usual.trace_lines),
         bug: find_bug(arguments.bug.as_deref().filter(|name| *name != "all"))?,

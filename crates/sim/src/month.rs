@@ -63,6 +63,11 @@ pub(crate) async fn run(world: &Arc<World>) {
 
 async fn begin(operator: &mut Operator<'_>) -> Step {
     nodes::form(operator).await?;
+    // Two nodes with data and a witness need no setting.
+    let with_data = operator.machines.values().filter(|machine| !machine.is_witness).count();
+    if operator.world.options.has_witnesses() && (with_data > 2 || operator.world.chance(50)) {
+        settings::set_factor(operator, 2).await?;
+    }
     settings::turn_everything_on(operator).await?;
     definitions::create(operator).await
 }

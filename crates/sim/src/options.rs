@@ -43,6 +43,8 @@ pub struct Options {
     pub seed: u64,
     /// The kind of run; `None` if the seed selects it.
     pub kind: Option<Kind>,
+    /// Whether the run begins with two copies and a witness; `None` if the seed decides.
+    pub witnesses: Option<bool>,
     /// Largest number of concurrent clients.
     pub clients: u8,
     /// Smallest number of operations of each client. Clients continue until the faults are over.
@@ -121,7 +123,44 @@ const SEARCH_BUGS: [Bug; 5] = [
 /// The bugs that months find.
 const MONTH_BUGS: [Bug; 3] = [Bug::DeadNodesLowerQuorum, Bug::FailureQuotesValue, Bug::FullDiskCountsAsVoter];
 
+/// The bugs that groups with a witness find.
+const WITNESS_GROUP_BUGS: [Bug; 2] = [Bug::WitnessCompactsEarly, Bug::NewWitnessVotesEarly];
+
+/// The bugs that the scenarios with witnesses find.
+const WITNESS_SCENARIO_BUGS: [Bug; 11] = [
+    Bug::WitnessOffersSnapshot,
+    Bug::WitnessServesReads,
+    Bug::WitnessKeepsLeading,
+    Bug::WitnessClosesTime,
+    Bug::WitnessHoldsLease,
+    Bug::WitnessReleasesLog,
+    Bug::WitnessCountsAsCopy,
+    Bug::RecoveryIgnoresWitness,
+    Bug::WitnessOutsideArea,
+    Bug::BornWithOneCopy,
+    Bug::RepairTrustsWitness,
+];
+
 impl Options {
+    /// Whether the run begins with witnesses: four of nineteen seeds do. No random number decides it, so other seeds keep their runs.
+    pub(crate) fn has_witnesses(&self) -> bool {
+        match (self.kind(), self.bug.0) {
+            (Kind::Large(_) | Kind::Calls(_), _) => false,
+            (_, Some(bug)) => WITNESS_GROUP_BUGS.contains(&bug) || WITNESS_SCENARIO_BUGS.contains(&bug),
+            (_, None) => self.witnesses.unwrap_or((13..17).contains(&(self.seed % 19))),
+        }
+    }
+
+    /// The entries that the witnesses of a node may keep for absent copies, in the runs whose clients can cope with a full log.
+    pub(crate) fn witness_entries_max(&self) -> Option<u64> {
+        match self.kind() {
+            Kind::Groups => Some(10),
+            Kind::Month => (self.seed % 2 == 1).then_some(100),
+            Kind::Scenario => Some(250),
+            _ => None,
+        }
+    }
+
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
         let is_staged = self.seed.is_multiple_of(3) && self.bug.0.is_none();
@@ -142,6 +181,7 @@ impl Options {
                     Kind::Scenario
                 }
                 Bug::SwapUnchecked => Kind::Scenario,
+                _ if WITNESS_SCENARIO_BUGS.contains(&bug) => Kind::Scenario,
                 _ if SERIES_BUGS.contains(&bug) || BIRTH_BUGS.contains(&bug) => Kind::Scenario,
                 _ if KEY_BUGS.contains(&bug) => Kind::Keys,
                 _ if SEARCH_BUGS.contains(&bug) => Kind::Search,
@@ -164,6 +204,7 @@ impl Options {
         Options {
             seed,
             kind: None,
+            witnesses: None,
             clients: 6,
             operations: 20,
             faults: 10,

@@ -40,7 +40,7 @@ pub struct Report {
     pub column_scans: u64,
     /// What must not have happened.
     pub violations: Vec<String>,
-    /// The measurements of a large cluster, or the last state of a month that has failed.
+    /// The measurements of a large cluster, or the last state of a month or a cluster with witnesses that has failed.
     pub figures: Vec<String>,
     /// What operations have taken, in a run that counts it.
     pub costs: BTreeMap<Pattern, Cost>,
@@ -75,7 +75,10 @@ async fn simulate(options: Options) -> Report {
         () = world.violated.notified() => {}
         () = whole => {}
     }
-    if options.kind() == Kind::Month && !world.history.lock().violations.is_empty() {
+    if options.kind() != Kind::Groups
+        && (options.kind() == Kind::Month || options.has_witnesses())
+        && !world.history.lock().violations.is_empty()
+    {
         month::state::describe(&world);
     }
     world.nodes.values().for_each(crate::world::node::SimulatedNode::kill);
@@ -90,6 +93,9 @@ fn report(world: &World) -> Report {
     }
     for (disks, count) in world.ledger.lock().quorums.iter().flat_map(|quorums| &quorums.checked) {
         history.counts.add("check: disks at an acknowledgement", &format!("needed {disks}"), *count);
+    }
+    for (what, count) in &world.ledger.lock().witnesses.counts {
+        history.counts.add("check: witnesses", what, *count);
     }
     Report {
         seed: world.options.seed,

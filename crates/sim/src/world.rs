@@ -7,6 +7,7 @@ pub(crate) mod cpu;
 pub(crate) mod fence;
 pub(crate) mod gates;
 pub(crate) mod marks;
+pub(crate) mod members;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod process;
@@ -92,6 +93,7 @@ impl World {
         let numbers = |count: u32| (1..=count).map(NodeId);
         // The additional nodes join later or never.
         let (founders, total) = match options.kind() {
+            Kind::Groups if options.has_witnesses() => (3, 4),
             Kind::Groups if drawn == 1 => (1, 3),
             Kind::Groups => (drawn, drawn + 1),
             Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {

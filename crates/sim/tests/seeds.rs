@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replica::bugs::{Bug, InjectedBug};
-use sim::{CostTable, Counts, Kind, Options, Pattern, SCENARIOS, Size, run};
+use sim::{CostTable, Counts, Kind, Options, Pattern, SCENARIOS, Size, WITNESS_SCENARIOS, run};
 
 /// Number of seeds in every test run. `.ci/run` adds others for each change.
 const SEEDS: u64 = 60;
@@ -144,9 +144,22 @@ fn each_check_of_a_month_detects_its_bug() {
 
 #[test]
 fn no_scenario_has_a_violation() {
-    for seed in 0..SCENARIOS as u64 {
-        let report = run(Options { kind: Some(Kind::Scenario), ..Options::new(seed) });
-        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
+    for (witnesses, count) in [(Some(false), SCENARIOS), (Some(true), WITNESS_SCENARIOS)] {
+        for seed in 0..count as u64 {
+            let report = run(Options { kind: Some(Kind::Scenario), witnesses, ..Options::new(seed) });
+            assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
+        }
+    }
+}
+
+#[test]
+fn runs_with_witnesses_compare_their_logs_and_can_be_replayed() {
+    for kind in [Kind::Groups, Kind::Cluster, Kind::Month] {
+        let options = Options { kind: Some(kind), witnesses: Some(true), ..short(1) };
+        let report = run(options);
+        assert!(report.violations.is_empty(), "{kind:?}: {:#?}", report.violations);
+        assert!(report.counts.get("check: witnesses", "logs compared with the copies") > 0, "{kind:?}");
+        assert_eq!(report, run(options));
     }
 }
 

@@ -10,6 +10,7 @@ use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::Document;
 use bytes::Bytes;
 use catalog::placement::{voters_among, voters_max};
+use catalog::policy::Policy;
 use catalog::{Catalog, CollectionRecord, CollectionState, IndexState, ReplicaPlacement, ShardPlacement};
 use document::ShardKey;
 use futures::future::BoxFuture;
@@ -26,6 +27,7 @@ use crate::groups::{self, Member};
 use crate::options::Kind;
 use crate::rpc::call_router;
 use crate::world::World;
+use crate::world::members::RunningMember;
 use crate::{check, faults};
 
 /// Simulated time within which a healed cluster must match its catalog, in seconds.
@@ -106,7 +108,7 @@ pub(super) fn open_transaction(world: &World) -> Option<String> {
 /// Describes a shard that lacks replicas, among those that existed before and still exist.
 fn unreplicated(world: &World, before: &Catalog) -> Option<String> {
     let Some(now) = catalog(world) else { return Some("the catalog has no leader".to_owned()) };
-    let (nodes, wanted) = (world.members().len(), now.replicas_wanted());
+    let nodes = world.members().len();
     let placed_catalog = &now.cluster().catalog;
     if placed_catalog.len() != nodes {
         return Some(format!("the catalog is on {placed_catalog:?}, and there are {nodes} nodes"));
@@ -120,10 +122,20 @@ fn unreplicated(world: &World, before: &Catalog) -> Option<String> {
     }
     let kept = now.active().filter(|record| before.collection(record.id).is_some()).chain(now.archives());
     kept.flat_map(|record| record.kept_shards()).find_map(|placement| {
-        let lacks = placement.replicas.len() != wanted;
-        let lacking = lacks.then(|| format!("{} lacks replicas: {:?}", placement.shard, placement.replicas));
-        lacking.or_else(|| unsettled_group(world, placement.shard, &placement.replicas, LAG_ENTRIES_MAX))
+        let lacking = (!is_complete(&now, placement))
+            .then(|| format!("{} lacks replicas: {placement:?}", placement.shard));
+        lacking.or_else(|| unsettled_group(world, placement.shard, &with_witness(placement), LAG_ENTRIES_MAX))
     })
+}
+
+/// Whether the catalog has placed all copies of a shard, and its witness if it needs one.
+fn is_complete(catalog: &Catalog, placement: &ShardPlacement) -> bool {
+    placement.replicas.len() == catalog.replicas_wanted()
+        && placement.witness.is_some() == catalog.wants_witness(&Policy::default())
+}
+
+fn with_witness(placement: &ShardPlacement) -> Vec<ReplicaPlacement> {
+    placement.replicas.iter().chain(&placement.witness).cloned().collect()
 }
 
 /// Describes a difference between the cluster and its catalog.
@@ -161,10 +173,13 @@ fn unsettled(world: &World) -> Option<String> {
             return Some(format!("indexes of {} are not complete: {:?}", record.namespace, record.indexes));
         }
         for placement in &record.shard_map.shards {
-            if placement.replicas.len() != catalog.replicas_wanted() || !placement.leaving.is_empty() {
+            if !is_complete(&catalog, placement)
+                || !placement.leaving.is_empty()
+                || !placement.leaving_witnesses.is_empty()
+            {
                 return Some(format!("{} lacks replicas: {placement:?}", placement.shard));
             }
-            placed.insert(placement.shard, placement.replicas.clone());
+            placed.insert(placement.shard, with_witness(placement));
         }
     }
     let of_group = |(shard, replicas): (&ShardId, &Vec<_>)| unsettled_group(world, *shard, replicas, 0);
@@ -187,17 +202,14 @@ fn unsettled_group(
     if membership.is_joint() || membership.nodes != wanted || membership.voters.len() != voters {
         return Some(format!("{shard} has {membership:?}, and placed are {placed:?}"));
     }
-    let behind = wanted.iter().find(|(replica, node)| {
-        let process = world.node(**node).process();
-        let member = process.and_then(|process| Member::on(&process.host, shard));
+    let behind = wanted.iter().find(|(replica, _)| {
         // A replica that does not know yet that a change is committed may still need the vote of a removed replica.
-        let is_close = |member: Member| {
-            member.replica() == **replica
-                && member.applied().get() + lag_entries_max >= leader.commit().get()
-                && member.membership().voters == membership.voters
-                && !member.membership().is_joint()
+        let is_close = |member: RunningMember| {
+            member.applied.get() + lag_entries_max >= leader.commit().get()
+                && member.membership.voters == membership.voters
+                && !member.membership.is_joint()
         };
-        !member.is_some_and(is_close)
+        !world.running_member(shard, **replica).is_some_and(is_close)
     });
     behind.map(|(replica, node)| format!("{replica} of {shard} on {node} is behind"))
 }
@@ -212,8 +224,14 @@ fn unplaced_replica(
     let is_placed = |shard: &ShardId| {
         placed.get(shard).is_some_and(|replicas| replicas.iter().any(|replica| replica.node == node))
     };
-    let unplaced =
-        process.host.replicas().into_iter().map(|status| status.name.shard).find(|shard| !is_placed(shard));
+    let witnesses = process.host.witnesses().into_iter().map(|witness| witness.shard);
+    let unplaced = process
+        .host
+        .replicas()
+        .into_iter()
+        .map(|status| status.name.shard)
+        .chain(witnesses)
+        .find(|shard| !is_placed(shard));
     unplaced.map(|shard| format!("{node} has a replica of {shard} that the catalog did not place there"))
 }
 
@@ -324,7 +342,9 @@ fn check_owned(
 /// Checks the contents of every disk against the placements in the catalog.
 fn check_disks(world: &World, catalog: &Catalog) {
     let shards = catalog.collections().flat_map(|record| &record.shard_map.shards);
-    let all = shards.flat_map(|placement| &placement.replicas).chain(&catalog.cluster().catalog);
+    let all = shards
+        .flat_map(|placement| placement.replicas.iter().chain(&placement.witness))
+        .chain(&catalog.cluster().catalog);
     let placed: Vec<ReplicaPlacement> = all.cloned().collect();
     for node in world.members() {
         let here = placed.iter().filter(|placed| placed.node == node);

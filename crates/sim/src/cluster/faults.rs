@@ -38,7 +38,7 @@ const TIMEOUT_MS: u64 = 10_000;
 /// Runs one fault from its start to its end.
 pub(super) async fn inject(world: Arc<World>) {
     let world = &world;
-    match world.choose(26) {
+    match world.choose(if world.options.has_witnesses() { 32 } else { 26 }) {
         0..=4 => restart_node(world, target(world)).await,
         5 => restart_several_nodes(world).await,
         6..=7 => pause(world, target(world)).await,
@@ -52,7 +52,23 @@ pub(super) async fn inject(world: Arc<World>) {
         18..=19 => join(world).await,
         20..=22 => drain::drain(world).await,
         23 => stop_until_dead(world, target(world)).await,
-        _ => lose_a_node(world).await,
+        24..=25 => lose_a_node(world).await,
+        26..=27 => change_factor(world).await,
+        _ => alternate_nodes(world).await,
+    }
+}
+
+/// Changes between two and three copies.
+async fn change_factor(world: &Arc<World>) {
+    let Ok(_administering) = world.administration.try_lock() else { return };
+    let is_two = check::catalog(world).is_some_and(|catalog| catalog.cluster().replication_factor == 2);
+    nodes::set_factor(world, if is_two { 3 } else { 2 }).await;
+}
+
+/// One node fails when another one returns. If they have the two copies of a shard, only its witness has the last writes.
+async fn alternate_nodes(world: &Arc<World>) {
+    for _ in 0..2 {
+        restart_after(world, target(world), Ending::PowerOff, 1_500 + random_span_ms(world)).await;
     }
 }
 

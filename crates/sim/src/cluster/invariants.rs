@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{CollectionId, Epoch, LogIndex, NodeId, ShardId, Term};
+use catalog::policy::Policy;
 use catalog::{Catalog, CollectionRecord};
 
 use crate::groups;
@@ -19,6 +20,8 @@ use crate::world::process::Process;
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(40);
+/// The voters of a group if there are enough nodes: three copies, or two and a witness.
+const VOTERS: usize = 3;
 
 /// Shards with their first and last hash.
 type Owned = Vec<(ShardId, u64, u64)>;
@@ -86,8 +89,7 @@ impl InvariantChecker {
     }
 
     fn check_voters(&mut self, world: &World, catalog: &Catalog, process: &Process) {
-        let wanted = catalog.replicas_wanted();
-        let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
+        let wanted = catalog.replicas_wanted() + usize::from(catalog.wants_witness(&Policy::default()));
         let Some(applied) = groups::Member::on(&process.host, CATALOG_SHARD).map(|copy| copy.applied())
         else {
             return;
@@ -99,12 +101,12 @@ impl InvariantChecker {
         let unused_nodes: BTreeSet<NodeId> =
             catalog.nodes().filter(|node| !node.is_in_use()).map(|node| node.id).collect();
         // With too few remaining nodes, the groups have fewer replicas, at least until another node joins.
-        if wanted < factor || !unused_nodes.is_subset(&self.unused_nodes) {
+        if wanted < VOTERS || !unused_nodes.is_subset(&self.unused_nodes) {
             self.complete.clear();
             self.changed_at = Some(applied);
         }
         self.unused_nodes.extend(unused_nodes);
-        if wanted < factor {
+        if wanted < VOTERS {
             return;
         }
         for status in process.host.replicas().into_iter().filter(|status| status.is_leader) {
@@ -124,7 +126,9 @@ impl InvariantChecker {
             }
             // Ignore a group that is still changing: a change from the time when fewer replicas were required may
             // complete later.
-            let placed = catalog.placed(shard).unwrap_or_default().iter().map(|placed| placed.replica);
+            let witness = catalog.placement(shard).and_then(|(_, placed)| placed.witness.as_ref());
+            let placed =
+                catalog.placed(shard).unwrap_or_default().iter().chain(witness).map(|placed| placed.replica);
             let is_settled = placed.collect::<BTreeSet<_>>() == membership.nodes.keys().copied().collect();
             if is_settled && !voters.is_multiple_of(2) {
                 (*term, *commit, *floor) = (status.term, status.commit, (*floor).max(voters));

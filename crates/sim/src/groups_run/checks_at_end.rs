@@ -16,7 +16,7 @@ use storage::{Direction, KeyRange, View};
 use super::repair;
 use crate::check;
 use crate::faults;
-use crate::groups::{self, GROUPS, Member, SHARD};
+use crate::groups::{self, GROUPS, SHARD};
 use crate::world::World;
 
 /// Simulated time within which a healed cluster must serve again and its replicas must catch up, in seconds.
@@ -87,17 +87,16 @@ async fn recover_group(world: &Arc<World>, shard: ShardId) -> Option<Membership>
 }
 
 fn have_applied(world: &World, shard: ShardId, membership: &Membership, target: LogIndex) -> bool {
-    membership.nodes.iter().all(|(replica, node)| {
-        let process = world.node(*node).process();
-        let member = process.and_then(|process| Member::on(&process.host, shard));
-        member.is_some_and(|member| member.replica() == *replica && member.applied() >= target)
-    })
+    membership
+        .nodes
+        .keys()
+        .all(|replica| world.running_member(shard, *replica).is_some_and(|member| member.applied >= target))
 }
 
 fn statuses(world: &World) -> String {
     let of = |(node, process): &(NodeId, Arc<crate::world::process::Process>)| {
         let replicas: Vec<ReplicaStatus> = process.host.replicas();
-        format!("{node}: {replicas:?}")
+        format!("{node}: {replicas:?} {:?}", process.host.witnesses())
     };
     world.processes().iter().map(of).collect::<Vec<_>>().join("; ")
 }
@@ -105,7 +104,7 @@ fn statuses(world: &World) -> String {
 /// Checks every replica against the history, the log and itself, and all replicas against each other.
 async fn check_group(world: &Arc<World>, shard: ShardId, membership: &Membership) {
     let mut seen: BTreeMap<LogIndex, (ReplicaId, BTreeMap<Bytes, Bytes>)> = BTreeMap::new();
-    for (replica, node) in &membership.nodes {
+    for (replica, node) in membership.nodes.iter().filter(|(replica, _)| !membership.is_witness(**replica)) {
         let Some(process) = world.node(*node).process() else { continue };
         let Ok(view) = check_member(world, &process.host, shard, *replica).await else { continue };
         let applied = view.applied_index().unwrap_or(LogIndex(0));

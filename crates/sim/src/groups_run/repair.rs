@@ -17,6 +17,7 @@ use super::client;
 use crate::faults;
 use crate::groups::{self, GROUPS, Member, SHARD, TIMEOUT_MS};
 use crate::world::World;
+use crate::world::members::RunningMember;
 
 /// Number of attempts for a membership change, which faults may prevent.
 const ATTEMPTS_MAX: u64 = 400;
@@ -33,8 +34,8 @@ pub(crate) async fn change_replicas(world: &Arc<World>) {
     let old = world.pick(&membership.replicas());
     match world.choose(3) {
         0 if membership.voters.len() > 2 => remove(world, old).await,
-        1 if !free.is_empty() => add(world, SHARD, world.pick(&free), None).await,
-        _ if !free.is_empty() => add(world, SHARD, world.pick(&free), Some(old)).await,
+        1 if !free.is_empty() => add(world, SHARD, world.pick(&free), false, None).await,
+        _ if !free.is_empty() => add(world, SHARD, world.pick(&free), false, Some(old)).await,
         _ => {}
     }
 }
@@ -45,7 +46,7 @@ pub(crate) async fn lose_a_disk(world: &Arc<World>, flips: bool) {
     let Ok(_administering) = world.administration.try_lock() else { return };
     let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
     let node = world.pick(&nodes);
-    let mut lost = Vec::new();
+    let (mut lost, mut witnesses) = (Vec::new(), Vec::new());
     for shard in GROUPS {
         let membership = match is_founded(world) {
             true => settled_membership(world, shard).await,
@@ -54,6 +55,7 @@ pub(crate) async fn lose_a_disk(world: &Arc<World>, flips: bool) {
         let Some(membership) = membership.filter(|membership| membership.voters.len() >= 3) else { return };
         let replica = membership.nodes.iter().find(|(_, place)| **place == node);
         lost.extend(replica.map(|(replica, _)| (shard, *replica)));
+        witnesses.extend(membership.witnesses);
     }
     let is_lost = replace_disk(world, node, flips, &lost).await;
     // Sometimes replace the replicas although their disk is intact.
@@ -61,7 +63,10 @@ pub(crate) async fn lose_a_disk(world: &Arc<World>, flips: bool) {
         return;
     }
     for (shard, old) in lost {
-        replace_replica(world, shard, node, old).await;
+        match keeps_ids(world) {
+            true => recreate_replica(world, shard, node, old).await,
+            false => add(world, shard, node, witnesses.contains(&old), Some(old)).await,
+        }
     }
 }
 
@@ -122,14 +127,6 @@ async fn flip_a_bit(world: &Arc<World>, node: NodeId) -> bool {
     }
 }
 
-/// Replaces a lost replica by a new one on the same node.
-async fn replace_replica(world: &Arc<World>, shard: ShardId, node: NodeId, old: ReplicaId) {
-    if keeps_ids(world) {
-        return recreate_replica(world, shard, node, old).await;
-    }
-    add(world, shard, node, Some(old)).await;
-}
-
 /// Whether the injected bug is active that wiped replicas keep their ids.
 fn keeps_ids(world: &World) -> bool {
     world.options.bug.is(Bug::WipedReplicaKeepsItsId)
@@ -148,7 +145,13 @@ async fn recreate_replica(world: &Arc<World>, shard: ShardId, node: NodeId, old:
 }
 
 /// Adds a replica on a node and makes it a voter, possibly in place of another one.
-async fn add(world: &Arc<World>, shard: ShardId, node: NodeId, instead_of: Option<ReplicaId>) {
+pub(super) async fn add(
+    world: &Arc<World>,
+    shard: ShardId,
+    node: NodeId,
+    is_witness: bool,
+    instead_of: Option<ReplicaId>,
+) {
     let new = world.new_replica(shard);
     let waits = world.chance(80);
     for _ in 0..ATTEMPTS_MAX {
@@ -159,8 +162,9 @@ async fn add(world: &Arc<World>, shard: ShardId, node: NodeId, instead_of: Optio
             return drop_removed_replicas(world).await;
         }
         if !membership.nodes.contains_key(&new) {
-            groups::change(world, shard, vec![MemberChange::AddLearner(new, node)]).await;
-        } else if !waits || groups::has_caught_up(world, shard, node, new) {
+            let addition = if is_witness { MemberChange::AddWitness } else { MemberChange::AddLearner };
+            groups::change(world, shard, vec![addition(new, node)]).await;
+        } else if !waits || groups::has_caught_up(world, shard, new) {
             let may_go = transfer_away(world, shard, &membership, old).await;
             let promotion = (!membership.voters.contains(&new)).then_some(MemberChange::Promote(new));
             let removal = old.filter(|_| may_go).map(MemberChange::Remove);
@@ -214,9 +218,8 @@ pub(crate) async fn drop_removed_replicas(world: &Arc<World>) {
 
 /// Drops replicas of the shard that are not members, on all reachable nodes.
 pub(crate) fn drop_all_but(world: &Arc<World>, membership: &Membership) {
-    for (node, process) in world.processes() {
-        let Some(handle) = process.host.shard(SHARD) else { continue };
-        let replica = handle.replica();
+    for RunningMember { node, replica, .. } in world.running_members(SHARD) {
+        let Some(process) = world.node(node).process() else { continue };
         if membership.nodes.contains_key(&replica) || process.is_paused() {
             continue;
         }
@@ -224,7 +227,7 @@ pub(crate) fn drop_all_but(world: &Arc<World>, membership: &Membership) {
         let host = process.host.clone();
         process.spawn(Box::pin(async move {
             // If the process stops in the meantime, the replica is dropped later.
-            let _ = host.drop_replica(SHARD).await;
+            let _ = host.drop_this_replica(SHARD, replica).await;
         }));
     }
 }

@@ -117,8 +117,9 @@ impl Quorums {
                         "{replica} acknowledged {index} of {shard} on the disks of {disks:?}, which are no majority of {owed} voters"
                     ));
                 }
-                let is_shrinking =
-                    self.catalog.placement(shard).is_some_and(|(_, placed)| !placed.leaving.is_empty());
+                let is_shrinking = self.catalog.placement(shard).is_some_and(|(_, placed)| {
+                    !placed.leaving.is_empty() || !placed.leaving_witnesses.is_empty()
+                });
                 if let Some(voters) = self.voters.get(&replica)
                     && !is_shrinking
                     && proposed_at >= group.asked_since + REACTION
@@ -143,10 +144,15 @@ impl Quorums {
 }
 
 fn voters_asked(catalog: &Catalog, policy: &Policy) -> usize {
-    let given = catalog.nodes().filter(|node| {
-        node.is_member() && node.state == NodeState::InUse && node.facts.storage && policy.allows(&node.facts)
-    });
-    odd(given.count().min(catalog.cluster().replication_factor as usize))
+    let given = || {
+        catalog
+            .nodes()
+            .filter(|node| node.is_member() && node.state == NodeState::InUse && policy.allows(&node.facts))
+    };
+    let copies =
+        given().filter(|node| node.facts.storage).count().min(catalog.cluster().replication_factor as usize);
+    let has_third = given().filter(|node| node.facts.storage || node.facts.witness).count() > 2;
+    if copies == 2 && has_third && catalog.cluster().has_witnesses { 3 } else { odd(copies) }
 }
 
 /// Of an even number of replicas, one does not vote.

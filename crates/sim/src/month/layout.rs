@@ -18,6 +18,16 @@ const LAYOUTS: [&[&str]; 9] = [
     &["ap/e", "us/d", "eu/a", "eu/b", "eu/c"],
     &["us/a", "us/b", "us/c", "eu/a", "eu/b", "eu/c"],
 ];
+/// The same for months with witnesses, and the place of a node that is only a witness.
+const WITNESS_LAYOUTS: [(&[&str], Option<&str>); 7] = [
+    (&["eu/a", "eu/b"], Some("eu/c")),
+    (&["eu/a", "us/d"], Some("ap/e")),
+    (&["eu/a", "eu/a", "eu/b", "eu/b"], Some("us/a")),
+    (&["eu/a", "eu/b", "us/a", "us/b"], Some("ap/e")),
+    (&["eu/a", "eu/b", "eu/c"], None),
+    (&["us/d", "eu/a", "eu/a", "eu/a"], None),
+    (&["ap/e", "us/d", "eu/a", "eu/b", "eu/c"], None),
+];
 /// The places of later nodes.
 const PLACES: [&str; 8] = ["eu/a", "eu/a", "eu/b", "eu/c", "us/a", "us/a", "us/d", "ap/e"];
 
@@ -36,9 +46,14 @@ pub(super) enum Area {
 }
 
 impl Place {
-    /// The places of the nodes with which a month begins.
-    pub(super) fn draw_layout(world: &World) -> Vec<Place> {
-        world.pick(&LAYOUTS).iter().copied().map(Place::parse).collect()
+    /// The places of the nodes with which a month begins, and whether each node is only a witness.
+    pub(super) fn draw_layout(world: &World) -> Vec<(Place, bool)> {
+        let (with_data, witness) = match world.options.has_witnesses() {
+            true => world.pick(&WITNESS_LAYOUTS),
+            false => (world.pick(&LAYOUTS), None),
+        };
+        let with_data = with_data.iter().map(|place| (Place::parse(place), false));
+        with_data.chain(witness.map(|place| (Place::parse(place), true))).collect()
     }
 
     pub(super) fn draw(world: &World) -> Place {

@@ -13,20 +13,20 @@ use super::confinement;
 use super::layout::Place;
 use super::operator::{LastingFault, Machine, NotDone, Operator, Step};
 use crate::cluster::check::{RECOVERY_SECONDS_MAX, await_none, catalog};
-use crate::groups::{self, Member};
-use crate::{boot, faults};
+use crate::world::members::RunningMember;
+use crate::{boot, faults, groups};
 
 /// The most nodes at the same time.
 const NODES_MAX: usize = 7;
 
 /// Creates the cluster with the nodes of a layout.
 pub(super) async fn form(operator: &mut Operator<'_>) -> Step {
-    for (number, place) in (1..).zip(Place::draw_layout(operator.world)) {
-        let machine = Machine { number, place, is_draining: false };
+    for (number, (place, is_witness)) in (1..).zip(Place::draw_layout(operator.world)) {
+        let machine = Machine { number, place, is_witness, is_draining: false };
         if number == FIRST_NODE.get() {
             start(operator, FIRST_NODE, machine).await;
             introduce(operator, FIRST_NODE).await?;
-        } else {
+        } else if operator.is_upgraded || !is_witness {
             join(operator, machine).await?;
         }
     }
@@ -38,8 +38,12 @@ pub(super) async fn add(operator: &mut Operator<'_>) -> Step {
     if operator.machines.len() >= NODES_MAX || !world.has_room() {
         return Err(NotDone::Impossible);
     }
-    join(operator, Machine { number: world.joined() + 1, place: Place::draw(world), is_draining: false })
-        .await
+    let is_witness = world.options.has_witnesses() && operator.is_upgraded && world.chance(40);
+    join(
+        operator,
+        Machine { number: world.joined() + 1, place: Place::draw(world), is_witness, is_draining: false },
+    )
+    .await
 }
 
 pub(super) async fn drain(operator: &mut Operator<'_>) -> Step {
@@ -111,18 +115,21 @@ pub(super) async fn upgrade(operator: &mut Operator<'_>) -> Step {
     Ok(())
 }
 
-fn facts(operator: &Operator<'_>, Machine { number, place, .. }: Machine) -> NodeFacts {
+fn facts(operator: &Operator<'_>, Machine { number, place, is_witness, .. }: Machine) -> NodeFacts {
     let labels = [(REGION_LABEL, place.region), (ZONE_LABEL, place.zone)];
     NodeFacts {
         labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         versions: boot::older_versions(operator.world).filter(|_| !operator.is_upgraded).unwrap_or(SUPPORTED),
+        storage: !is_witness,
+        witness: is_witness,
         ..boot::facts(number)
     }
 }
 
 async fn join(operator: &mut Operator<'_>, machine: Machine) -> Step {
     let (facts, token) = (facts(operator, machine), format!("token {}", operator.clients.new_number()));
-    let what = format!("machine {} joins in {}", machine.number, machine.place);
+    let role = if machine.is_witness { " as a witness" } else { "" };
+    let what = format!("machine {} joins in {}{role}", machine.number, machine.place);
     let (node, _) =
         operator.command(&what, |router| async move { router.join_node(token, facts).await }).await?;
     start(operator, node, machine).await;
@@ -171,12 +178,10 @@ fn has_majorities(operator: &Operator<'_>) -> bool {
     let Some(catalog) = catalog(world) else { return false };
     let shards = catalog.collections().flat_map(|record| record.all_shards()).map(|placed| placed.shard);
     shards.chain([CATALOG_SHARD]).all(|shard| {
-        let members = Vec::from_iter(
-            up.iter().filter_map(|node| Member::on(&world.node(*node).process()?.host, shard)),
-        );
-        let has_majority = |member: &Member| {
-            let membership = member.membership();
-            let voting = members.iter().filter(|other| membership.voters.contains(&other.replica()));
+        let mut members = world.running_members(shard);
+        members.retain(|member| up.contains(&member.node));
+        let has_majority = |RunningMember { membership, .. }: &RunningMember| {
+            let voting = members.iter().filter(|other| membership.voters.contains(&other.replica));
             !membership.is_joint() && 2 * voting.count() > membership.voters.len()
         };
         groups::leader_node(world, shard).is_some_and(|node| up.contains(&node))

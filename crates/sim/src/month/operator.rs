@@ -51,6 +51,8 @@ pub(super) struct Machine {
     /// The number in its name, which a replacement keeps.
     pub(super) number: u32,
     pub(super) place: Place,
+    /// Whether its node is only a witness.
+    pub(super) is_witness: bool,
     pub(super) is_draining: bool,
 }
 
@@ -133,7 +135,10 @@ impl<'a> Operator<'a> {
 
     /// The nodes that could take the replicas of an area.
     pub(super) fn nodes_given(&self, area: Area) -> usize {
-        self.machines.values().filter(|machine| area.contains(machine.place) && !machine.is_draining).count()
+        self.machines
+            .values()
+            .filter(|machine| area.contains(machine.place) && !machine.is_draining && !machine.is_witness)
+            .count()
     }
 
     pub(super) fn new_name(&self, database: &str) -> Namespace {

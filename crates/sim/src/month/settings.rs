@@ -13,6 +13,7 @@ use super::confinement;
 use super::faults::DEAD_AFTER_S;
 use super::layout::Area;
 use super::operator::{NotDone, Operator, Step};
+use crate::cluster::check::catalog;
 
 /// Keeps the history and every dropped collection, and lets nodes count as dead soon.
 pub(super) async fn turn_everything_on(operator: &mut Operator<'_>) -> Step {
@@ -52,10 +53,21 @@ pub(super) async fn reset_placement(operator: &mut Operator<'_>) -> Step {
 }
 
 pub(super) async fn change_factor(operator: &mut Operator<'_>) -> Step {
-    let factor = operator.world.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]);
-    if factor == operator.factor {
+    let world = operator.world;
+    let factor = match world.options.has_witnesses() {
+        true => world.pick(&[1, 2, 2, 2, 2, 3, 3, 4]),
+        false => world.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]),
+    };
+    // An upgraded cluster gets its witnesses when the factor is set to 2 again.
+    let adds_witnesses =
+        factor == 2 && catalog(world).is_some_and(|catalog| !catalog.cluster().has_witnesses);
+    if factor == operator.factor && !(adds_witnesses && operator.is_upgraded) {
         return Err(NotDone::Impossible);
     }
+    set_factor(operator, factor).await
+}
+
+pub(super) async fn set_factor(operator: &mut Operator<'_>, factor: u32) -> Step {
     let what = format!("set the replication factor to {factor}");
     operator.command(&what, move |router| async move { router.set_replication_factor(factor).await }).await?;
     operator.factor = factor;

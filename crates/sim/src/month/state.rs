@@ -1,11 +1,11 @@
-//! Describes the nodes and groups of a month that has failed. The end of the trace seldom says why something is stuck.
+//! Describes the nodes and groups of a cluster whose run has failed. The end of the trace seldom says why something is stuck.
 
 use base::ShardId;
 use base::id::CATALOG_SHARD;
 use catalog::ReplicaPlacement;
 
-use crate::groups::Member;
 use crate::world::World;
+use crate::world::members::RunningMember;
 
 /// Adds the newest copy of the catalog to the report, and what each running replica knows of its group.
 pub(crate) fn describe(world: &World) {
@@ -14,7 +14,12 @@ pub(crate) fn describe(world: &World) {
         return;
     };
     for node in catalog.nodes().filter(|node| node.is_member()) {
-        let flags = [("dead", node.dead), ("full", node.lacks_space), ("slow", node.slow.is_some())];
+        let flags = [
+            ("witness", node.facts.witness),
+            ("dead", node.dead),
+            ("full", node.lacks_space),
+            ("slow", node.slow.is_some()),
+        ];
         let flags = Vec::from_iter(flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)));
         world.figure(format!("{} {:?} {:?} {flags:?}", node.id, node.facts.labels.values(), node.state));
     }
@@ -28,9 +33,13 @@ pub(crate) fn describe(world: &World) {
             "{name} ({policy}) {:?}, kept {is_kept}, reshard {phase:?}, retired {retired:?}",
             record.state
         ));
-        record
-            .all_shards()
-            .for_each(|placed| describe_group(world, placed.shard, &placed.replicas, &placed.leaving));
+        for placed in record.all_shards() {
+            describe_group(world, placed.shard, &placed.replicas, &placed.leaving);
+            for witness in placed.witnesses() {
+                let state = if placed.witness.as_ref() == Some(witness) { "placed" } else { "leaving" };
+                world.figure(format!("    the witness {} on {} is {state}", witness.replica, witness.node));
+            }
+        }
     }
 }
 
@@ -39,11 +48,9 @@ fn describe_group(world: &World, shard: ShardId, placed: &[ReplicaPlacement], le
         Vec::from_iter(replicas.iter().map(|placed| (placed.replica, placed.node)))
     };
     world.figure(format!("  {shard}: placed {:?}, leaving {:?}", list(placed), list(leaving)));
-    let leader = crate::groups::leader_node(world, shard);
-    for (node, process) in world.processes() {
-        let Some(member) = Member::on(&process.host, shard) else { continue };
-        let members = replica::trace::Event::Changed { membership: member.membership().as_ref().clone() };
-        let role = if leader == Some(node) { "leads" } else { "follows" };
-        world.figure(format!("    {} on {node} {role} at {}: {members}", member.replica(), member.applied()));
+    for RunningMember { node, replica, leads, applied, membership } in world.running_members(shard) {
+        let members = replica::trace::Event::Changed { membership: membership.as_ref().clone() };
+        let role = if leads { "leads" } else { "follows" };
+        world.figure(format!("    {replica} on {node} {role} at {applied}: {members}"));
     }
 }

@@ -146,7 +146,7 @@ impl Process {
         environment.start();
         let compaction = match world.options.kind() {
             Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
-                let entries_max = 3 + world.choose(40);
+                let (entries_max, usual) = (3 + world.choose(40), CompactionPolicy::default());
                 CompactionPolicy {
                     entries_max,
                     // Half of the processes keep nothing for absent replicas, so that snapshots stay frequent.
@@ -154,7 +154,11 @@ impl Process {
                     backlog_bytes_max: 64 * entries_max,
                     flush_interval_ms: 5 + world.choose(400),
                     upkeep_interval_ms: 20 + world.choose(400),
-                    ..CompactionPolicy::default()
+                    witness_entries_max: world
+                        .options
+                        .witness_entries_max()
+                        .unwrap_or(usual.witness_entries_max),
+                    ..usual
                 }
             }
             Kind::Large(_) | Kind::Calls(_) => CompactionPolicy::default(),
@@ -415,6 +419,10 @@ impl Environment {
         self.fsyncs.record(began.elapsed());
         self.log.sync()?;
         batches.iter().for_each(|batch| self.world.ledger.lock().note_synced(self.node, batch));
+        batches
+            .iter()
+            .flat_map(|batch| &batch.replicas)
+            .for_each(|(replica, _)| self.world.check_witness(*replica));
         Ok(())
     }
 

@@ -20,12 +20,12 @@ use crate::faults::{self, Ending};
 use crate::world::gates::{Effect, Gate};
 use crate::world::sleep_ms;
 
-const DOCUMENTS: usize = 60;
+pub(super) const DOCUMENTS: usize = 60;
 /// Longer than a builder waits for the others.
 const ALONE_MS: u64 = 7_000;
 const AWAY_MS: u64 = 40_000;
 
-async fn prepare(fixture: &Fixture) -> Outcome {
+pub(super) async fn prepare(fixture: &Fixture) -> Outcome {
     fixture.upgrade().await?;
     fixture.world.network.report_outages();
     for (node, _) in fixture.world.processes() {
@@ -42,13 +42,13 @@ async fn prepare(fixture: &Fixture) -> Outcome {
     Ok(())
 }
 
-async fn split(fixture: &Fixture) -> Outcome {
+pub(super) async fn split(fixture: &Fixture) -> Outcome {
     let (namespace, shard) = (namespace(PARTICIPANT), ShardSelector::Hash(0));
     fixture.command(|router, cx| async move { router.split_shard(&cx, &namespace, &shard, 3).await }).await
 }
 
 /// Stops the builders after their first page, except the one on the node of the source's primary.
-fn hold_pages(fixture: &Fixture) -> Arc<Gate> {
+pub(super) fn hold_pages(fixture: &Fixture) -> Arc<Gate> {
     fixture.world.gates.add(
         Effect::Hold,
         |_, request| matches!(request, PeerRequest::SourcePage(page) if !page.after.is_empty()),

@@ -70,6 +70,10 @@ impl Fixture {
         world.add_member(FIRST_NODE, FIRST_NODE.get());
         faults::start(world, FIRST_NODE).await;
         let fixture = Fixture { world: world.clone() };
+        // The scenarios with witnesses choose their other nodes.
+        if world.options.has_witnesses() {
+            return Ok(fixture);
+        }
         for machine in 2..=OTHER_ROUTER.get() {
             fixture.join(machine, machine < ROUTER.get()).await?;
         }

@@ -28,6 +28,7 @@ mod snapshots;
 mod statements;
 mod streams;
 mod undo;
+mod witnesses;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,7 +182,24 @@ const BIRTH_SCENARIOS: &[(&str, Scenario)] = scenarios![
 const SERIES_SCENARIOS: &[(&str, Scenario)] =
     scenarios![series::it_is_converted_and_packed_during_crashes_and_splits];
 
-/// The number of scenarios. So many consecutive seeds run each of them once.
+const WITNESS_SCENARIOS: &[(&str, Scenario)] = scenarios![
+    witnesses::the_primary_dies_while_the_other_copy_lags,
+    witnesses::the_witness_leads_beside_an_empty_copy,
+    witnesses::the_primary_dies_when_the_log_is_full,
+    witnesses::a_node_is_given_up_when_the_log_is_full,
+    witnesses::a_copy_is_built_beside_the_witness_before_its_log_is_full,
+    witnesses::a_write_waits_for_two_copies,
+    witnesses::a_lagging_copy_and_the_witness_are_recovered,
+    witnesses::a_confined_database_has_its_witnesses_at_home,
+    witnesses::a_shard_is_split_while_a_copy_is_away,
+    witnesses::a_copy_is_damaged_while_the_other_is_away,
+    witnesses::each_site_is_lost,
+];
+
+/// The number of scenarios with witnesses.
+pub const WITNESS_COUNT: usize = WITNESS_SCENARIOS.len();
+
+/// The number of the other scenarios. So many consecutive seeds run each of them once.
 pub const COUNT: usize = SCENARIOS.len()
     + STREAM_SCENARIOS.len()
     + OTHER_SCENARIOS.len()
@@ -193,6 +211,7 @@ pub const COUNT: usize = SCENARIOS.len()
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
     let all: Vec<_> = match world.options.bug.0 {
+        _ if world.options.has_witnesses() => WITNESS_SCENARIOS.iter().collect(),
         None => SCENARIOS
             .iter()
             .chain(STREAM_SCENARIOS)

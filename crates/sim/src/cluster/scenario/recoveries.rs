@@ -146,7 +146,7 @@ pub(super) async fn the_catalog_is_older_than_the_shards(fixture: &Fixture) -> O
 }
 
 /// Cuts the power of all nodes, recovers those that are not lost, and starts them.
-async fn recover(world: &Arc<World>, lost: &[NodeId]) -> Outcome {
+pub(super) async fn recover(world: &Arc<World>, lost: &[NodeId]) -> Outcome {
     world.schedule(&format!("all nodes stop, and {lost:?} are lost"));
     world.members().into_iter().for_each(|node| world.node(node).power_off(world));
     for node in lost {
@@ -180,9 +180,9 @@ fn replace_disks(world: &World) -> Result<(), Box<dyn std::error::Error>> {
             log: Arc::new(log),
             findings: Default::default(),
         };
-        reports.extend(Report::decode(&Report::encode(&[
-            survivor.report(Purpose::Recover, world.next_u64())?
-        ]))?);
+        let mut stored = Vec::new();
+        Report::write(&[survivor.report(Purpose::Recover, world.next_u64())?], &mut stored)?;
+        reports.extend(Report::decode(&stored)?);
         survivors.push(survivor);
     }
     for survivor in survivors {

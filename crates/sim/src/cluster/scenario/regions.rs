@@ -27,7 +27,11 @@ use crate::world::{World, sleep_ms};
 const DISTANCE_MS: u64 = 60;
 
 /// Adds nodes with data, and gives each node the label of its place. Returns the nodes of each place.
-async fn label(fixture: &Fixture, domain: Domain, places: &[&[u32]; 3]) -> Outcome<[BTreeSet<NodeId>; 3]> {
+pub(super) async fn label(
+    fixture: &Fixture,
+    domain: Domain,
+    places: &[&[u32]; 3],
+) -> Outcome<[BTreeSet<NodeId>; 3]> {
     fixture.upgrade().await?;
     for machine in OTHER_ROUTER.get() + 1..=places.concat().into_iter().max().unwrap_or_default() {
         fixture.join(machine, true).await?;
@@ -51,7 +55,7 @@ fn border(world: &World, nodes: &BTreeSet<NodeId>) -> BTreeSet<(NodeId, NodeId)>
 }
 
 /// Sets the policy of the scenarios' database, and waits until its shards have followed.
-async fn place(fixture: &Fixture, policy: Policy) -> Outcome {
+pub(super) async fn place(fixture: &Fixture, policy: Policy) -> Outcome {
     let mut policy = Some(policy);
     loop {
         let request = PlacementRequest {
