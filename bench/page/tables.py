@@ -289,6 +289,12 @@ def regions(output: Output) -> Table:
     return Table(header, rows)
 
 
+@measured_by("{python} -m bench.witness_bench --program {psdb}")
+def witnesses(output: Output) -> Table:
+    header, *rows = output.rows
+    return Table(header, rows)
+
+
 @measured_by("{python} tests/faults/resize.py --program {psdb} --gib 0.25 --cuts 20")
 def resharding(output: Output) -> Table:
     def row(name: str) -> list[str]:

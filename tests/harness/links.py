@@ -132,14 +132,16 @@ class LinkedNode(Node):
 
 
 class LinkedCluster:
-    """Running nodes n1, n2 and so on. Each place is "region/zone", "zone" or "". Use it in a `with`, inside that of its `Processes`."""
+    """Running nodes n1, n2 and so on. Each place is "region/zone", "zone" or "". With a place for a `witness`, a last node is only that.
+    Use it in a `with`, inside that of its `Processes`."""
 
-    def __init__(self, processes: Processes, program: str, places: Sequence[str]) -> None:
-        self.proxy, self.places = Proxy(), places
+    def __init__(self, processes: Processes, program: str, places: Sequence[str], witness: str | None = None) -> None:
+        self.proxy, self.places = Proxy(), places if witness is None else [*places, witness]
         self.nodes: list[LinkedNode] = []
-        for number, place in enumerate(places):
+        for number, place in enumerate(self.places):
             labels = zip(("--zone", "--region"), reversed(place.split("/")), strict=False)
             options = [word for label in labels if label[1] for word in label]
+            options += ["--witness"] if number == len(places) else []
             self.nodes.append(LinkedNode(self.proxy, number, processes, program, options, next(iter(self.nodes), None)).start())
         self.await_health()
 

@@ -1,0 +1,67 @@
+"""Three nodes get the same orders with a factor of 3 and of 2. Disk and CPU are the sums of all nodes, with the work that writes leave behind.
+
+The two clusters take updates in turns, so that both meet the same noise. The balancer is stopped, so that both keep the same shards."""
+
+import argparse
+import contextlib
+import time
+
+from bench import usage
+from bench.disk_bench.orders import INDEXES, Orders
+from bench.disk_bench.server import UPDATES
+from bench.scale_bench.clients import Clients
+from bench.scale_bench.operations import COLLECTION
+from bench.stream_bench.connection import DATABASE
+from bench.write_bench.table import progress
+from tests.harness import HOST, Cluster, Processes
+
+from .layout import Figures, ask, await_survival, shard
+
+CLIENTS_OF_A_NODE = 16
+TURNS, UPDATES_IN_A_TURN = 4, 40_000
+# For the Raft log to remove its files.
+REST_S = 30
+
+
+class Loaded:
+    def __init__(self, options: argparse.Namespace, processes: Processes, resources: contextlib.ExitStack, factor: int) -> None:
+        progress(f"the load with {factor} copies")
+        self.nodes = Cluster(processes, options.psdb, f"f{factor}n", 3, ["--cache-bytes", "256MiB"])
+        first = self.nodes[0]
+        ask(first, {"psdbReplication": 1, "factor": factor})
+        shard(first, f"{DATABASE}.{COLLECTION}")
+        await_survival(first)
+        ask(first, {"balancerStop": 1})
+        self.orders = Orders(resources.enter_context(first.connect())[DATABASE][COLLECTION], options.megabytes)
+        self.orders.collection.create_indexes(INDEXES)
+        self.orders.load()
+        self.load_s = self.cpu_s_at_rest()
+
+    def cpu_s_at_rest(self) -> float:
+        return usage.cpu_seconds_at_rest([node.process.pid for node in self.nodes])
+
+    def disk_bytes(self) -> int:
+        return sum(usage.space_bytes(node.data) for node in self.nodes)
+
+    def cpu_s_of_updates(self) -> float:
+        before = sum(usage.cpu_seconds(node.process.pid) for node in self.nodes)
+        with contextlib.ExitStack() as resources:
+            clients = Clients(resources, self.orders, CLIENTS_OF_A_NODE * [(HOST, node.port) for node in self.nodes])
+            with clients.running(UPDATES):
+                clients.run(operations=UPDATES_IN_A_TURN)
+        return self.cpu_s_at_rest() - before
+
+
+def measure(options: argparse.Namespace, processes: Processes) -> Figures:
+    with contextlib.ExitStack() as resources:
+        three, two = (Loaded(options, processes, resources, factor) for factor in (3, 2))
+        time.sleep(REST_S)
+        figures = {
+            f"disk at rest against three copies ({three.disk_bytes() / 1e9:.1f} GB)": two.disk_bytes() / three.disk_bytes(),
+            f"CPU of the load against three copies ({three.load_s:.0f} s)": two.load_s / three.load_s,
+        }
+        turns = [(three.cpu_s_of_updates(), two.cpu_s_of_updates()) for _ in range(TURNS)]
+        of_three, of_two = map(sum, zip(*turns, strict=True))
+        three.orders.check_totals()
+        two.orders.check_totals()
+        return figures | {f"CPU of an update against three copies ({1e6 * of_three / three.orders.increments:.0f} µs)": of_two / of_three}
