@@ -1,7 +1,7 @@
 """The fault campaign: runs real clients on a cluster of real processes, injects faults, and checks the results.
 
     campaign.py --program target/release/psdb [--nodes 3] [--rounds 2] [--seconds 12] [--faults kill,pause,...] [--directory D]
-                [--work split,merge,...] [--rust-client target/debug/fault-client] [--plain]
+                [--work split,merge,...] [--rust-client target/debug/fault-client] [--plain] [--witnesses spread|alone]
 
 Clients use TLS and sign in, unless `--plain` is given.
 
@@ -314,13 +314,16 @@ def main():
     arguments.add_argument("--rust-client", help="the client with the Rust driver; without it, all clients use pymongo")
     arguments.add_argument("--plain", action="store_true", help="a cluster without users, and clients without TLS")
     arguments.add_argument("--mostly-transactions", action="store_true", help="more clients with transactions, and one without")
+    arguments.add_argument("--witnesses", choices=("spread", "alone"), help="two copies, with witnesses on all nodes or on a last one without data")
     options = arguments.parse_args()
     directory = options.directory or tempfile.mkdtemp(prefix="psdb-faults-")
     os.makedirs(directory, exist_ok=True)
     kinds = faults.named(arguments, options.work, work.KINDS, "work") if options.work else []
     chosen = faults.named(arguments, options.faults or names(WORK_FAULTS if kinds else FAULTS), FAULTS)
+    if options.witnesses == "alone" and {work.Move, work.Drain}.intersection(kinds):
+        arguments.error("the work move and drain may choose any node, so it needs --witnesses spread")
     spare = int(any(kind.needs_node for kind in kinds))
-    running = faults.running_cluster(options.program, directory, options.nodes, chosen, spare, secure=not options.plain)
+    running = faults.running_cluster(options.program, directory, options.nodes, chosen, spare, not options.plain, options.witnesses)
     with running as (cluster, possible):
         rounds = run_all(cluster, possible, kinds, options, directory)
     sys.exit(1 if show_summary(rounds, directory) else 0)

@@ -34,9 +34,11 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, program, directory, count, network=None, disks=None, routers=0, first_port=27501, secure=False, cache_bytes=None):
+    def __init__(self, program, directory, count, network=None, disks=None, routers=0, first_port=27501, secure=False, cache_bytes=None,
+                 witnesses=None):
         """The last `routers` of the `count` nodes store no data. The ports of two clusters on loopback must differ by at least
-        200."""
+        200. With `witnesses`, shards have two copies; if it is "alone", the last node is only a witness."""
+        self.witnesses = witnesses
         self.program, self.directory, self.network, self.disks = program, directory, network, disks
         self.first_port, self.storing = first_port, count - routers
         self.cache_bytes = cache_bytes or CACHE_BYTES
@@ -64,12 +66,14 @@ class Cluster:
         if self.password:
             lines = ["auth = true", 'tls = "require"', f'cluster_secret_file = "{self.secret_file}"']
         lines += [f"disk_reserve_bytes = {DISK_RESERVE_BYTES}", f"cache_bytes = {self.cache_bytes}", "[cluster]"]
-        lines += ['name = "faults"', f"replication_factor = {min(self.storing, REPLICAS_MAX)}"]
+        lines += ['name = "faults"', f"replication_factor = {2 if self.witnesses else min(self.storing, REPLICAS_MAX)}"]
         for node in self.nodes:
             lines += ["[[nodes]]", f'name = "{node.name}"', f'listen = "{node.host}:{node.port}"']
             lines += [f'peer = "{node.host}:{node.peer_port}"', f'data = "{node.directory}"']
             if node.number > self.storing:
                 lines.append('roles = ["router"]')
+            elif node.number == count and self.witnesses == "alone":
+                lines.append('roles = ["witness"]')
         with open(self.config, "w") as file:
             file.write("\n".join(lines) + "\n")
 
@@ -248,7 +252,7 @@ def is_complete(answer, shard, count):
     """Whether the shard's group matches its placement in the catalog and has `count` voters. The catalog's own group may have
     other members, and five voters."""
     placed = next(each for each in all_shards(answer) if each["shard"] == shard)
-    wanted = sorted(replica["replica"] for replica in placed["replicas"])
+    wanted = sorted(replica["replica"] for replica in [*placed["replicas"], placed.get("witness")] if replica)
     for _, replica in replicas(answer):
         if replica["shard"] == shard and replica["role"] == "primary":
             members = replica["members"]

@@ -121,7 +121,7 @@ MOVE_THE_PRIMARY = {full, scarce, stall}
 
 
 @contextlib.contextmanager
-def running_cluster(program, directory, nodes, faults, spare=0, secure=False):
+def running_cluster(program, directory, nodes, faults, spare=0, secure=False, witnesses=None):
     """Starts a cluster, and yields it with the faults that are possible on this machine. Prints the skipped ones. There is room
     for `spare` additional nodes. In a secure cluster, clients must use TLS and sign in."""
     with contextlib.ExitStack() as undo:
@@ -134,7 +134,7 @@ def running_cluster(program, directory, nodes, faults, spare=0, secure=False):
             disks, faults = attempt(lambda: Disks(directory, nodes + spare), "disks of their own", NEED_DISKS, faults)
         if disks:
             undo.callback(disks.remove)
-        cluster = Cluster(os.path.abspath(program), directory, nodes, network, disks, secure=secure)
+        cluster = Cluster(os.path.abspath(program), directory, nodes, network, disks, secure=secure, witnesses=witnesses)
         undo.callback(cluster.stop_all)
         if disks:
             undo.callback(disks.heal)

@@ -68,9 +68,9 @@ def placed_on(answer, name):
 
 def left_over(answer):
     """Replicas that still exist on nodes but are not placed in the catalog, because their shard was replaced or moved."""
-    placed = {replica["replica"] for shard in all_shards(answer) for replica in shard["replicas"]}
-    return [(node["name"], replica["shard"], replica["replica"]) for node, replica in replicas(answer)
-            if replica["replica"] not in placed]
+    placed = {replica["replica"] for shard in all_shards(answer) for replica in [*shard["replicas"], shard.get("witness")] if replica}
+    return [(node["name"], replica["shard"], replica["replica"]) for node in answer["nodes"]
+            for replica in node.get("replicas", []) + node.get("witnesses", []) if replica["replica"] not in placed]
 
 
 def violations(client, namespace):

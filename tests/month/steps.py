@@ -1,7 +1,7 @@
 """The steps of a month. Each raises Impossible if the state has nothing to apply it to, and OperationFailure if it is refused.
 
-Invariants: the home region keeps three nodes and the factor stays at three or more, so every group owes three voters. Lasting faults
-leave the catalog its majority.
+Invariants: the home region keeps three nodes and the factor stays at two or more, so every group owes three voters, of which one may be
+a witness. Lasting faults leave the catalog its majority.
 """
 
 import math
@@ -36,7 +36,7 @@ def release(month):
 
 
 def change_factor(month):
-    month.command({"psdbReplication": 1, "factor": month.random.choice([3, 4])})
+    month.command({"psdbReplication": 1, "factor": month.random.choice([2, 3, 4])})
 
 
 def switch_balancer(month):

@@ -37,6 +37,7 @@ def begin(month):
     until(lambda: any(checks.files_with_mark(month, node, DATABASES[0]) for node in abroad), "a copy abroad")
     month.command({"psdbPlacement": DATABASES[0], "only": HOME})
     month.confined[DATABASES[0]] = set()
+    month.command({"psdbReplication": 1, "factor": month.random.choice([2, 3])})
 
 
 def take_step(month):
