@@ -5,7 +5,7 @@
 //! - Each action is an entry of the catalog or a transfer of leadership, and harmless by itself. So a crash or a new
 //!   leader leaves nothing half done.
 //! - A node is marked as dead only after it has not answered this leader for `node_dead_after_s` without
-//!   interruption.
+//!   interruption. That time is shorter while the log of a witness fills for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +34,7 @@ use crate::primaries::Primaries;
 use crate::shard_growth::ShardGrowth;
 use crate::transfer_pace::TransferPace;
 use crate::vitals::Counts;
+use crate::witness_relief::{self, OVERDUE_SILENCE};
 
 /// The interval between two rounds of the balancer.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -76,7 +77,7 @@ type WorkByNode = BTreeMap<NodeId, BTreeMap<CollectionId, Work>>;
 impl Memory {
     /// Notes the vital signs since the last round. Returns the marks to change, and the latencies of all clients.
     fn note_vitals(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) -> (Vec<Command>, [u64; 2]) {
-        let (mut round, mut latencies) = (BTreeMap::new(), [0_u64; 2]);
+        let (mut round, mut latencies) = (BTreeMap::<NodeId, Vitals>::new(), [0_u64; 2]);
         self.vitals.retain(|node, _| catalog.node(*node).is_some_and(|node| node.is_member()));
         for (node, counts) in loads.iter().filter_map(|(node, answer)| Some((*node, answer.vitals.as_ref()?)))
         {
@@ -88,6 +89,12 @@ impl Memory {
                 round.insert(node, Vitals { cores, ..vitals });
                 latencies = [0, 1].map(|at| latencies[at].saturating_add(own[at]));
             }
+        }
+        // A node that is only a witness may be small and far away. It is neither judged, nor a measure for others.
+        let is_compared = |node: &NodeId| catalog.node(*node).is_none_or(|node| !node.facts.witness);
+        round.retain(|node, _| is_compared(node));
+        for vitals in round.values_mut() {
+            vitals.round_trips.retain(|node, _| is_compared(node));
         }
         (self.slow.observe(catalog, &round, LOOK_INTERVAL), latencies)
     }
@@ -278,7 +285,9 @@ impl Balancer {
         let catalog = self.cluster.catalog_now().await?;
         let loads = survey_loads(&self.cluster, &catalog).await;
         let mut proposals = review(&catalog, &self.observe(&catalog, &loads)).proposals;
-        let postponed = self.disk_space.postpone(&catalog, &loads, &mut proposals);
+        let mut postponed =
+            witness_relief::postpone(&catalog, &loads, &mut proposals).into_iter().collect::<Vec<_>>();
+        postponed.extend(self.disk_space.postpone(&catalog, &loads, &mut proposals));
         Ok(proposals.into_iter().map(|proposal| proposal.reason).chain(postponed).collect())
     }
 
@@ -287,8 +296,8 @@ impl Balancer {
         let loads = survey_loads(&self.cluster, &catalog).await;
         let interval = self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
         let observed = self.observe(&catalog, &loads);
-        self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
-        self.abort_lost_reshards(&catalog, &observed).await?;
+        self.note_silent(&catalog, &loads).await?;
+        self.abort_lost_reshards(&catalog, &loads, &observed).await?;
         self.raise_version(&catalog).await?;
         mark_space(&self.cluster, &catalog, &loads).await?;
         let (marks, latencies) =
@@ -326,6 +335,7 @@ impl Balancer {
         let split = |proposals: &[Proposal]| {
             BTreeSet::from_iter(proposals.iter().filter_map(|own| split_for_load(&own.action)))
         };
+        witness_relief::postpone(catalog, loads, &mut proposals);
         let wanted = split(&proposals);
         self.disk_space.postpone(catalog, loads, &mut proposals);
         for collection in wanted.difference(&split(&proposals)) {
@@ -417,6 +427,7 @@ impl Balancer {
             Action::PlaceReplica { .. }
             | Action::MoveReplica { .. }
             | Action::RetireReplica { .. }
+            | Action::MoveWitness { .. }
             | Action::CancelMove { .. }
             | Action::SplitForLoad { .. } => {
                 unreachable!("the catalog has commands for these")
@@ -516,19 +527,20 @@ impl Balancer {
     }
 
     /// Marks nodes as dead that have not answered for too long, and as alive if they answer again.
-    async fn note_silent(&self, catalog: &Catalog, answered: &BTreeSet<NodeId>) -> Result<()> {
+    async fn note_silent(&self, catalog: &Catalog, loads: &Loads) -> Result<()> {
         let now = self.cluster.clock.monotonic();
         let limit = Duration::from_secs(u64::from(catalog.cluster().balancer.node_dead_after_s));
-        let mut commands = Vec::new();
+        let (overdue, mut commands) = (witness_relief::overdue_nodes(catalog, loads), Vec::new());
         {
             let mut memory = self.memory.lock();
-            memory.silent.retain(|node, _| !answered.contains(node));
+            memory.silent.retain(|node, _| !loads.contains_key(node));
             for node in catalog.nodes().filter(|node| node.is_member()) {
-                let is_silent = !answered.contains(&node.id);
+                let is_silent = !loads.contains_key(&node.id);
                 if !is_silent && node.dead {
                     commands.push(Command::MarkAlive { node: node.id });
                 } else if is_silent {
                     let since = *memory.silent.entry(node.id).or_insert(now);
+                    let limit = if overdue.contains(&node.id) { limit.min(OVERDUE_SILENCE) } else { limit };
                     if !node.dead && now.since(since) >= limit {
                         commands.push(Command::MarkDead { node: node.id });
                     }
@@ -543,10 +555,12 @@ impl Balancer {
         Ok(())
     }
 
-    async fn abort_lost_reshards(&self, catalog: &Catalog, observed: &Observed) -> Result<()> {
+    async fn abort_lost_reshards(&self, catalog: &Catalog, loads: &Loads, observed: &Observed) -> Result<()> {
         let (now, silent) = (self.cluster.clock.monotonic(), self.memory.lock().silent.clone());
         let silence = |node| silent.get(&node).map_or(Duration::ZERO, |since| now.since(*since));
-        for abort in lost_targets::aborts(catalog, |shard| observed.shards.contains_key(&shard), silence) {
+        let mut aborts = lost_targets::aborts(catalog, |shard| observed.shards.contains_key(&shard), silence);
+        aborts.extend(witness_relief::aborts(catalog, loads, |node| silence(node) >= LOOK_INTERVAL));
+        for abort in aborts {
             self.cluster.change_catalog(abort).await?;
         }
         Ok(())

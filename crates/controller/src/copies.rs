@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::versions::Feature;
-use base::{LogIndex, NodeId};
+use base::{LogIndex, NodeId, ReplicaId};
 use bytes::Bytes;
 use cluster::peer::{CopyReply, CopyRequest, DigestReport, GroupReport, PeerReply, PeerRequest};
 use cluster::{Cluster, survey};
 use replica::pace::{Kind, Priority, Task};
-use replica::{ReplicaHandle, StateMachine};
+use replica::{Membership, ReplicaHandle, StateMachine, WitnessStatus};
 
 use crate::scrub_state::ScrubState;
 
@@ -60,13 +60,21 @@ impl Copies {
                 let catalog = self.cluster.catalog_replica();
                 let shards =
                     host.shards().into_iter().map(|replica| (replica.replica(), replica.last_index()));
-                CopyReply::Held(shards.chain([(catalog.replica(), catalog.last_index())]).collect())
+                let witnesses =
+                    host.witnesses().into_iter().map(|witness| (witness.replica, witness.last_index));
+                CopyReply::Held(
+                    shards.chain(witnesses).chain([(catalog.replica(), catalog.last_index())]).collect(),
+                )
             }
             CopyRequest::Damaged(lost) => {
                 lost.iter().for_each(|(shard, replica)| host.replica_lost(*shard, *replica));
                 let here = lost.iter().filter_map(|(shard, _)| host.shard(*shard));
+                let witnesses = lost.iter().filter_map(|(shard, _)| host.witness(*shard));
                 CopyReply::Groups {
-                    running: here.map(|replica| group_report(&replica)).collect(),
+                    running: here
+                        .map(|replica| group_report(&replica))
+                        .chain(witnesses.map(witness_report))
+                        .collect(),
                     damaged: host.damaged().iter().map(|damage| damage.name.replica).collect(),
                 }
             }
@@ -107,13 +115,25 @@ pub(crate) async fn digest_report<M: StateMachine>(
 }
 
 pub(crate) fn group_report<M: StateMachine>(replica: &ReplicaHandle<M>) -> GroupReport {
-    let membership = replica.membership();
-    let voters = [&membership.voters, &membership.voters_outgoing];
     GroupReport {
         shard: replica.shard(),
         replica: replica.replica(),
         commit: replica.commit_index(),
         leads: replica.leader() == Some(replica.replica()),
-        voters: voters.into_iter().filter(|voters| !voters.is_empty()).cloned().collect(),
+        voters: voter_lists(&replica.membership()),
     }
+}
+
+/// It never claims to lead, because no copy can be rebuilt from it.
+fn witness_report(witness: WitnessStatus) -> GroupReport {
+    let WitnessStatus { shard, replica, commit, membership, .. } = witness;
+    GroupReport { shard, replica, commit, leads: false, voters: voter_lists(&membership) }
+}
+
+fn voter_lists(membership: &Membership) -> Vec<Vec<ReplicaId>> {
+    [&membership.voters, &membership.voters_outgoing]
+        .into_iter()
+        .filter(|voters| !voters.is_empty())
+        .cloned()
+        .collect()
 }

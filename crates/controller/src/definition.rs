@@ -188,15 +188,18 @@ impl Definitions {
             let now = catalog.collection(record.id);
             // It may have been brought back.
             now.filter(|now| now.state == CollectionState::Dropping).is_some_and(|now| {
-                // Leaving replicas count too, because one of them may lead.
+                // Leaving replicas count too, because one of them may lead. A witness has a vote, but no lease.
                 let left = |before: &ShardPlacement| {
                     let now = now.all_shards().find(|now| now.shard == before.shard);
-                    now.map_or(0, |now| now.members().count())
+                    now.map_or(
+                        0,
+                        |now| if majority { now.all_members().count() } else { now.members().count() },
+                    )
                 };
                 let is_open =
                     |before: &&ShardPlacement| now.log.switch.is_unused() || now.must_close(before.shard);
                 record.all_shards().filter(is_open).any(|before| match majority {
-                    true => left(before) * 2 > before.replicas.len(),
+                    true => left(before) * 2 > before.replicas.len() + usize::from(before.witness.is_some()),
                     false => left(before) > 0,
                 })
             })

@@ -140,6 +140,7 @@ impl DiskSpace {
                 ),
                 Action::PlaceReplica { .. }
                 | Action::RetireReplica { .. }
+                | Action::MoveWitness { .. }
                 | Action::CancelMove { .. }
                 | Action::TransferPrimary { .. } => return true,
             };

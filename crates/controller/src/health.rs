@@ -18,6 +18,7 @@ mod report;
 mod search_indexes;
 mod tasks;
 mod verdict;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use cluster::survey::ANSWER_TIMEOUT;
 use cluster::{Cluster, OperationContext, survey};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use replica::WitnessLog;
 use replica::bugs::Bug;
 
 use self::availability::{Group, GroupState};
@@ -48,6 +50,7 @@ use crate::expiry_failures::ExpiryFailures;
 use crate::number::number;
 use crate::scrub_state::ScrubState;
 use crate::status::Describe;
+use crate::witness_log;
 
 /// The advised pause between two requests, for each shard of the cluster.
 const REFRESH_PER_SHARD: Duration = Duration::from_millis(3);
@@ -148,6 +151,7 @@ impl SeenNode<'_> {
 struct Holdings {
     replicas: i64,
     primaries: i64,
+    witnesses: i64,
     bytes: u64,
     /// Whether no leader has reported the size of some shard.
     is_incomplete: bool,
@@ -264,6 +268,8 @@ impl HealthMonitor {
             let backups = BackupStatus::all(&catalog, &self.cluster.clock);
             let incomplete = IncompleteIndexes::of(&picture, cx);
             let others = [
+                witnesses::filling_log(&picture, sightings),
+                witnesses::missing(&picture, sightings),
                 network::cut_links(&picture, sightings),
                 network::broken_links(&picture, sightings),
                 placement::abroad(&picture, sightings),
@@ -355,6 +361,9 @@ impl<'c> Picture<'c> {
     fn confirm(&mut self, held: Option<&BTreeMap<ReplicaId, LogIndex>>) {
         let Some(held) = held else { return };
         for (_, primary) in self.primaries.values_mut() {
+            if let Some((witness, _, is_current)) = &mut primary.witness {
+                *is_current &= held.contains_key(witness);
+            }
             let Some(acknowledged) = primary.acknowledged.take() else { continue };
             let kept = acknowledged.iter().filter(|(replica, _, index)| held.get(replica) >= Some(index));
             primary.up_to_date = kept.map(|(_, node, _)| *node).collect();
@@ -418,6 +427,14 @@ impl<'c> Picture<'c> {
         self.report(node).is_some_and(|report| report.disk_full_s.is_some())
     }
 
+    fn witness_log(&self, node: NodeId) -> Option<WitnessLog> {
+        witness_log::read(&self.report(node)?.process)
+    }
+
+    fn has_full_log(&self, node: NodeId) -> bool {
+        self.witness_log(node).is_some_and(|log| log.is_full())
+    }
+
     fn group(&self, shard: ShardId) -> &Group<'c> {
         self.groups.get(&shard).expect("the groups were judged from the same catalog")
     }
@@ -434,6 +451,7 @@ impl<'c> Picture<'c> {
             let primary = self.primary(shard.shard);
             all.add(primary);
             shard.members().for_each(|replica| held.entry(replica.node).or_default().add(primary));
+            shard.witnesses().for_each(|witness| held.entry(witness.node).or_default().witnesses += 1);
             if let Some(node) = self.serving_node(shard) {
                 held.entry(node).or_default().primaries += 1;
             }
@@ -486,6 +504,12 @@ impl<'c> Picture<'c> {
             "primaries": held.primaries,
             "dataBytes": held.data_bytes(),
         };
+        if facts.witness {
+            described.insert("witness", true);
+        }
+        if facts.witness || held.witnesses > 0 {
+            described.insert("witnesses", held.witnesses);
+        }
         described.extend(match &seen.report {
             Ok(report) => report.process.clone(),
             Err(reason) => doc! { "reason": reason, "since": self.ago(seen.silence.unwrap_or_default()) },
@@ -497,9 +521,9 @@ impl<'c> Picture<'c> {
     fn describe_collection(&self, record: &CollectionRecord) -> Document {
         let position = |node: NodeId| self.position(node).map(|position| position as i32);
         let shard = |shard: &ShardPlacement| {
-            let Group { state, current, quorum, .. } = self.group(shard.shard);
+            let Group { state, current, quorum, witness, .. } = self.group(shard.shard);
             let primary = self.primaries.get(&shard.shard);
-            doc! {
+            let mut described = doc! {
                 "shard": number(shard.shard.get()),
                 "first": number_of_hash(shard.hashes.first),
                 "nodes": Vec::from_iter(shard.members().filter_map(|replica| position(replica.node))),
@@ -513,7 +537,11 @@ impl<'c> Picture<'c> {
                 },
                 "documents": primary.map(|(_, primary)| number(primary.documents)),
                 "bytes": primary.map(|(_, primary)| number(primary.bytes)),
+            };
+            if let Some(node) = witness.or(shard.witness.map(|placed| placed.node)).and_then(position) {
+                described.insert("witness", node);
             }
+            described
         };
         let shards = Vec::from_iter(record.shard_map.shards.iter().map(shard));
         doc! {

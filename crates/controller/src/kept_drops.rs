@@ -10,18 +10,19 @@ use storage::Purpose;
 
 /// Releases the collections that were dropped up to a time, and those that cannot stay.
 pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timestamp) {
+    let is_draining = catalog.node(cluster.node).is_some_and(|node| node.state != NodeState::InUse);
+    // A witness would hold up a drain, but frees no space.
     let is_here = |record: &CollectionRecord| {
         record
             .shard_map
             .shards
             .iter()
-            .flat_map(|shard| shard.members())
+            .flat_map(|shard| shard.members().chain(shard.witnesses().filter(|_| is_draining)))
             .any(|placed| placed.node == cluster.node)
     };
     let kept = catalog.collections().filter_map(|record| Some((record.kept_drop.as_ref()?.time, record)));
     let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record)));
     kept.sort_by_key(|(dropped, _)| *dropped);
-    let is_draining = catalog.node(cluster.node).is_some_and(|node| node.state != NodeState::InUse);
     for (position, (dropped, record)) in kept.into_iter().enumerate() {
         let reason = match () {
             () if dropped <= until => "its events are too old",
@@ -49,10 +50,12 @@ fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {
     let voters = record.kept_drop.as_ref().map_or(0, |kept| kept.replicas.saturating_sub(1) | 1) as usize;
     let is_alive = |node| catalog.node(node).is_some_and(|node| !node.dead && node.replaced_by.is_none());
     let policy = catalog.policy_of(&record.namespace);
-    let places =
-        catalog.nodes().filter(|node| node.is_in_use() && is_alive(node.id) && policy.allows(&node.facts));
-    let voters = voters.min(places.count());
+    let allowed = || catalog.nodes().filter(|node| is_alive(node.id) && policy.allows(&node.facts));
+    let has_witness_node = record.shard_map.shards.iter().any(|shard| shard.witness.is_some())
+        && allowed().any(|node| node.facts.witness && node.may_witness());
+    let voters =
+        voters.min(allowed().filter(|node| node.is_in_use()).count() + usize::from(has_witness_node));
     let mut shards = record.shard_map.shards.iter();
     !record.can_be_restored()
-        || shards.any(|shard| shard.members().filter(|placed| is_alive(placed.node)).count() < voters)
+        || shards.any(|shard| shard.all_members().filter(|placed| is_alive(placed.node)).count() < voters)
 }

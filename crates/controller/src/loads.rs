@@ -6,9 +6,9 @@ use std::time::Duration;
 use base::versions::Feature;
 use base::{CollectionId, NodeId, ShardId};
 use bson::{Bson, Document, doc};
-use catalog::Catalog;
 use catalog::balance::{CpuReport, Disk, ShardLoad, Work};
 use catalog::placement::voters_among;
+use catalog::{Catalog, ShardPlacement};
 use cluster::peer::{PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
 use query::execute::collection_count;
@@ -16,6 +16,7 @@ use replica::pace::Kind;
 use storage::Purpose;
 
 use crate::vitals::{self, Counts};
+use crate::witness_log;
 
 /// How long a node may take to report its load.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,6 +36,8 @@ pub(crate) struct ReportedNode {
     pub(crate) cpu: Option<CpuReport>,
     /// The time that its slowest copy for a move or a reshard still needs.
     pub(crate) copy_time_left: Option<Duration>,
+    /// See [`witness_log::is_filling`].
+    pub(crate) has_filling_log: bool,
 }
 
 pub(crate) struct ReportedShard {
@@ -68,6 +71,7 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
 /// collections, each as `[id, scattered, targeted, slices]`, and from version 17 on its `vitals`, and after a shard's fields the node of a learner.
 /// From version 23 on, work ends with `same keys, same filters`, and there may be its `cpu` and `copySecondsLeft`.
+/// A node with witnesses adds their `witnessLog`.
 pub async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog_copy();
     let mut shards = Vec::new();
@@ -76,10 +80,12 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
         let membership = replica.membership();
         let is_settled = !membership.is_joint()
             && placement.leaving.is_empty()
-            && placement.replicas.len() == membership.nodes.len()
-            && placement.replicas.iter().all(|placed| membership.nodes.contains_key(&placed.replica));
+            && placement.leaving_witnesses.is_empty()
+            && placement.all_members().count() == membership.nodes.len()
+            && placement.all_members().all(|placed| membership.nodes.contains_key(&placed.replica));
         let Some((documents, bytes)) = replica_size(cluster, &replica).await else { continue };
-        let learner = membership.learners.first().and_then(|learner| membership.nodes.get(learner));
+        let learner = membership.learners.iter().find(|learner| !membership.is_witness(**learner));
+        let learner = learner.and_then(|learner| membership.nodes.get(learner));
         let learner = learner.filter(|_| catalog.has(Feature::Regions)).map(|node| long(node.get().into()));
         let fields = [
             long(replica.shard().get()),
@@ -88,7 +94,7 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
             long(replica.operations()),
             is_settled.into(),
             long(replica.size_bytes().unwrap_or(bytes)),
-            long(complete_copies(&replica).await),
+            long(complete_copies(&replica, placement).await),
         ];
         shards.push(Bson::Array(fields.into_iter().chain(learner).collect()));
     }
@@ -121,6 +127,7 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
                 .map(|time| ("copySecondsLeft".to_owned(), long(time.as_secs()))),
         );
     }
+    loads.extend(witness_log::report(cluster));
     loads
 }
 
@@ -146,11 +153,12 @@ pub(crate) async fn replica_size(cluster: &Cluster, replica: &ShardHandle) -> Op
     Some((count.documents, count.bytes))
 }
 
-/// The number of a led group's members, if all have received the shard and enough of them vote. Otherwise zero.
-async fn complete_copies(replica: &ShardHandle) -> u64 {
+/// The number of a led group's copies, if all have received the shard, and enough of them and the placed witness vote. Otherwise zero.
+async fn complete_copies(replica: &ShardHandle, placement: &ShardPlacement) -> u64 {
     let membership = replica.membership();
     let is_complete = !membership.is_joint()
         && membership.voters.len() == voters_among(membership.nodes.len())
+        && placement.witness.is_none_or(|placed| membership.voters.contains(&placed.replica))
         && (membership.learners.is_empty() || {
             let progress = replica.progress().await;
             membership
@@ -158,7 +166,7 @@ async fn complete_copies(replica: &ShardHandle) -> u64 {
                 .iter()
                 .all(|learner| progress.get(learner).is_some_and(|matched| matched.get() > 0))
         });
-    if is_complete { membership.nodes.len() as u64 } else { 0 }
+    if is_complete { membership.copies().len() as u64 } else { 0 }
 }
 
 /// Parses a node's reply. Invalid shards are left out. Older programs send no sizes on disk and no copies.
@@ -189,6 +197,7 @@ fn loads_of(answer: &Document) -> ReportedNode {
         work: answer.get_array("work").into_iter().flatten().filter_map(work_of).collect(),
         vitals: answer.get_document("vitals").ok().and_then(Counts::read),
         cpu: answer.get("cpu").and_then(|cpu| bson::deserialize_from_bson(cpu.clone()).ok()),
+        has_filling_log: witness_log::read(answer).is_some_and(|log| witness_log::is_filling(&log)),
         copy_time_left: answer
             .get_i64("copySecondsLeft")
             .ok()

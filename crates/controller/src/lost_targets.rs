@@ -34,7 +34,7 @@ pub(crate) fn aborts(
                 && !Quorum::of_placed(target).is_met(may_answer)
         };
         let target = reshard.targets.iter().find(is_lost)?;
-        let silent = BTreeSet::from_iter(target.members().map(|placed| placed.node).filter(|node| !may_answer(*node)));
+        let silent = BTreeSet::from_iter(target.all_members().map(|placed| placed.node).filter(|node| !may_answer(*node)));
         let message = format!(
             "the reshard of {} was aborted, because its new shard {} has no majority without {}; the collection keeps its shards",
             record.namespace,

@@ -11,7 +11,7 @@ use base::{Code, Error, NodeId, Result};
 use bson::{Document, doc};
 use catalog::balance::Preview;
 use catalog::locality::{Domain, Locality};
-use catalog::placement::{for_new_shards, voters_among};
+use catalog::placement::{voters_among, voters_of_new_shard};
 use catalog::policy::{EVEN_REPLICAS, Policy};
 use catalog::survival::Survival;
 use catalog::{Catalog, CollectionRecord, Command, NodeRecord};
@@ -64,7 +64,7 @@ pub async fn placement(
     let released = remains.iter().filter(|abroad| abroad.record.keeps(abroad.shard.shard));
     let released = BTreeSet::from_iter(released.map(|abroad| abroad.record.namespace.full_name()));
     let preview = Preview::of(&catalog, &balancer.observe(&catalog, &loads), selects);
-    let new = for_new_shards(&catalog, &policy, 1).into_iter().map(|nodes| ("a new shard".to_owned(), nodes));
+    let new = [("a new shard".to_owned(), voters_of_new_shard(&catalog, &policy))];
     let (groups, mut survival) =
         (Vec::from_iter(preview.shards.iter().cloned().chain(new)), Survival::new(&catalog));
     let can_vote = |node| loads.get(&node).is_some_and(|load| load.has_room);
@@ -86,12 +86,15 @@ pub async fn placement(
         "primariesToMove": number(preview.primaries as u64),
         "region": &policy.region,
         "copies": copies(&policy),
-    "replicationFactor": i64::from(catalog.cluster().replication_factor),
+        "replicationFactor": i64::from(catalog.cluster().replication_factor),
         "exists": database.is_none_or(|name| catalog.active().any(|record| record.namespace.database == name)),
         "leavesArea": former.only.as_ref().filter(|_| leaves_area(&catalog, &former, &policy)),
         "archivesAwaitUpgrade": !catalog.has(Feature::Confinement) && has_archive_outside(&catalog, &policy),
         "dropsToRelease": Vec::from_iter(released),
     };
+    if catalog.wants_witness(&policy) {
+        reply.insert("witness", true);
+    }
     if database.is_none() {
         let own = catalog.policies().filter_map(|(name, policy)| {
             Some(doc! { "database": name?, "placement": policy.describe(), "copies": copies(&policy), "region": policy.region })
@@ -126,7 +129,8 @@ fn voters_of(catalog: &Catalog, nodes: &[NodeId]) -> Vec<NodeId> {
 }
 
 fn has_archive_outside(catalog: &Catalog, policy: &Policy) -> bool {
-    let members = catalog.archives().flat_map(|record| record.all_shards()).flat_map(|shard| shard.members());
+    let members =
+        catalog.archives().flat_map(|record| record.all_shards()).flat_map(|shard| shard.all_members());
     members.filter_map(|placed| catalog.node(placed.node)).any(|node| !policy.allows(&node.facts))
 }
 
@@ -134,9 +138,9 @@ fn has_archive_outside(catalog: &Catalog, policy: &Policy) -> bool {
 fn leaves_area(catalog: &Catalog, former: &Policy, new: &Policy) -> bool {
     let is_wider = new.only.is_none() || new.only == new.region && former.only != new.only;
     is_wider
-        || catalog
-            .nodes()
-            .any(|node| node.is_in_use() && new.allows(&node.facts) && !former.allows(&node.facts))
+        || catalog.nodes().any(|node| {
+            (node.is_in_use() || node.may_witness()) && new.allows(&node.facts) && !former.allows(&node.facts)
+        })
 }
 
 /// Takes the region out of areas that are written `REGION/ZONE`. An area that the `former` policy has, too, keeps its meaning.
@@ -190,7 +194,7 @@ fn check(catalog: &Catalog, policy: &Policy) -> Result<()> {
     let (allowed, wanted) =
         (nodes.iter().filter(|node| policy.allows(&node.facts)).count(), catalog.replicas_wanted());
     match (&policy.home, &policy.only) {
-        _ if wanted.is_multiple_of(2) && policy.needs_all_votes() => {
+        _ if wanted.is_multiple_of(2) && !catalog.wants_witness(policy) && policy.needs_all_votes() => {
             return Err(refused(EVEN_REPLICAS.to_owned()));
         }
         (_, Some(only)) if allowed < wanted => {
@@ -204,9 +208,7 @@ fn check(catalog: &Catalog, policy: &Policy) -> Result<()> {
         _ => {}
     }
     let (Some(domain), mut survival) = (policy.survive, Survival::new(catalog)) else { return Ok(()) };
-    for_new_shards(catalog, policy, 1)
-        .iter()
-        .for_each(|nodes| survival.add(|| "a shard".to_owned(), nodes, |_| true));
+    survival.add(|| "a shard".to_owned(), &voters_of_new_shard(catalog, policy), |_| true);
     if survival.survives(domain) {
         return Ok(());
     }

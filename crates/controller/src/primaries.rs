@@ -41,7 +41,7 @@ impl Primaries {
     }
 
     /// Transfers leadership from this node's replica to the one on `to`. Returns the commit index. Fails as stale if
-    /// this node's replica does not lead, or if the other node has no voter.
+    /// this node's replica does not lead, or if the other node has no voting copy.
     pub async fn hand_over_here(&self, shard: ShardId, to: NodeId) -> Result<LogIndex> {
         let stale = |message: String| Error::new(Code::STALE_CONFIG, message);
         let replica = self
@@ -53,7 +53,10 @@ impl Primaries {
             return Err(stale(format!("the primary of {shard} is not on this node")));
         }
         let membership = replica.membership();
-        let successor = membership.voters.iter().find(|voter| membership.nodes.get(voter) == Some(&to));
+        let successor = membership
+            .voters
+            .iter()
+            .find(|voter| membership.nodes.get(voter) == Some(&to) && !membership.is_witness(**voter));
         let name = self.cluster.catalog_copy().name_of(to);
         let successor = successor.ok_or_else(|| stale(format!("{shard} has no voting replica on {name}")))?;
         if self.cluster.is_too_early_for(to, shard).await {

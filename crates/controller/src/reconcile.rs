@@ -11,13 +11,14 @@
 
 mod births;
 mod group_steps;
+mod witnesses;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::{CollectionId, Result, ShardId};
+use base::{CollectionId, ReplicaId, Result, ShardId};
 use catalog::balance::Proposal;
 use catalog::placement::GroupWanted;
 use catalog::{
@@ -27,6 +28,7 @@ use cluster::retry::is_stale;
 use cluster::{Cluster, ShardHandle};
 use query::state::ShardState;
 use replica::Membership;
+use replica::bugs::Bug;
 use replica::pace::Limits;
 use shard::ShardService;
 use tokio::time::Instant;
@@ -135,23 +137,29 @@ impl Reconciler {
         let (catalog, host) = (self.cluster.catalog_copy(), &self.cluster.host);
         let seen = backlog.seen.take().filter(|_| Instant::now() < backlog.next_pass);
         let mut due = std::mem::take(&mut backlog.collections);
-        let (records, replicas) = match seen.and_then(|seen| Some((catalog.changed_since(&seen)?, seen))) {
-            Some((changed, seen)) => {
-                let former = changed
-                    .iter()
-                    .filter_map(|id| seen.collection(*id))
-                    .flat_map(|record| record.all_shards());
-                let replicas = former.filter_map(|placement| host.shard(placement.shard)).collect();
-                due.extend(changed);
-                (Vec::from_iter(due.iter().filter_map(|id| catalog.collection(*id))), replicas)
-            }
-            None => {
-                backlog.next_pass = Instant::now() + LOOK_INTERVAL;
-                (catalog.collections().collect(), host.shards())
-            }
-        };
+        let (records, replicas, witnesses) =
+            match seen.and_then(|seen| Some((catalog.changed_since(&seen)?, seen))) {
+                Some((changed, seen)) => {
+                    let former = changed
+                        .iter()
+                        .filter_map(|id| seen.collection(*id))
+                        .flat_map(|record| record.all_shards());
+                    let former = Vec::from_iter(former.map(|placement| placement.shard));
+                    let replicas = Vec::from_iter(former.iter().filter_map(|shard| host.shard(*shard)));
+                    let witnesses = Vec::from_iter(former.iter().filter_map(|shard| host.witness(*shard)));
+                    due.extend(changed);
+                    (Vec::from_iter(due.iter().filter_map(|id| catalog.collection(*id))), replicas, witnesses)
+                }
+                None => {
+                    backlog.next_pass = Instant::now() + LOOK_INTERVAL;
+                    (catalog.collections().collect(), host.shards(), host.witnesses())
+                }
+            };
         self.disk_space.follow_disk().await;
-        self.drop_forgotten_replicas(&catalog, replicas).await?;
+        let mut held =
+            Vec::from_iter(replicas.into_iter().map(|replica| (replica.shard(), replica.replica())));
+        held.extend(witnesses.into_iter().map(|witness| (witness.shard, witness.replica)));
+        self.drop_forgotten_replicas(&catalog, held).await?;
         records.iter().filter_map(|record| record.fence()).for_each(|token| self.expire_fence(token));
         for record in &records {
             let pending = match record.state {
@@ -199,6 +207,7 @@ impl Reconciler {
         for placement in record.kept_shards() {
             self.reshard_copies.build_target(record, placement, || ShardState::first(record, placement));
             self.start_replica(placement).await?;
+            self.start_witness(placement).await?;
         }
         for placement in record.kept_shards() {
             if placement.members().all(|placed| placed.node != self.cluster.node) {
@@ -213,11 +222,16 @@ impl Reconciler {
                 let wanted = GroupWanted {
                     shard: placement.shard,
                     placed: &placement.replicas,
+                    witness: placement.witness,
                     unfit: &self.unfit_voters(&catalog, placement.shard, &replica.membership()),
                     voters_max: usize::MAX,
                     quorum: &self.quorum(&catalog, placement.shard),
                 };
-                let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
+                let leaving = Leaving {
+                    replicas: &placement.leaving,
+                    witnesses: &placement.leaving_witnesses,
+                    cancels_seen: placement.cancels,
+                };
                 pending |= self.step_group(&wanted, leaving, &replica).await?;
                 if placement.is_unborn() {
                     self.report_birth(record, placement, wanted.quorum, &replica).await?;
@@ -240,6 +254,7 @@ impl Reconciler {
     /// Removes this node's replicas of shards that a reshard has replaced, and of targets that never came into use.
     async fn drop_retired(&self, record: &CollectionRecord) -> Result<()> {
         for placement in &record.retired {
+            self.end_witness(record, placement).await?;
             if let Some(replica) = self.archiver.replica_to_archive(record, placement) {
                 self.archiver.archive_log(record.id, replica);
                 continue;
@@ -256,42 +271,56 @@ impl Reconciler {
 
     /// Creates this node's replica of a new shard. A replica that joins later is created from a snapshot instead.
     async fn start_replica(&self, placement: &ShardPlacement) -> Result<()> {
-        // Leaving replicas are included, because all founders must begin with the same membership.
-        let founders = placement.members().filter(|placed| placed.founder);
-        let Some(mine) = founders.clone().find(|placed| placed.node == self.cluster.node) else {
+        let Some(mine) =
+            placement.members().find(|placed| placed.founder && placed.node == self.cluster.node)
+        else {
             return Ok(());
         };
         if self.cluster.host.shard(placement.shard).is_some() || self.cluster.host.is_damaged(mine.replica) {
             return Ok(());
         }
-        // After a restart, this node's copy may be older than the node's own state: the replica may have been dropped
-        // or moved away, and its id is never reused.
-        let now = self.cluster.catalog_now().await?;
-        let placed = now.placement(placement.shard).filter(|(record, now)| {
-            let is_kept = record.kept_shards().any(|kept| kept.shard == placement.shard);
-            let may_begin = |placed: &ReplicaPlacement| placed.replica == mine.replica && placed.founder;
-            // Only its group can say that a dropped shard has no events.
-            let is_needed = record.state == CollectionState::Active || record.must_archive(placement.shard);
-            is_needed && is_kept && now.members().any(may_begin)
-        });
-        let Some((record, _)) = placed else { return Ok(()) };
-        let state = ShardState::first(record, placement);
-        let membership = Membership::of_voters(founders.clone().map(|placed| (placed.replica, placed.node)));
+        let Some(record) = self.founded_collection(placement.shard, mine.replica).await? else {
+            return Ok(());
+        };
+        let (state, membership) = (ShardState::first(&record, placement), first_membership(placement));
         let replica = self
             .cluster
             .host
             .create_replica(placement.shard, mine.replica, &membership, state.initial_batch())
             .await?;
-        if founders.clone().nth(1).is_some() && placement.replicas.first() == Some(mine) {
+        // If the first copy is away, the other one need not wait for an election timeout.
+        let is_reached = |placed: &&ReplicaPlacement| {
+            placement.witness.is_none() || *placed == mine || self.cluster.peers.outage(placed.node).is_none()
+        };
+        if membership.voters.len() > 1 && placement.replicas.iter().find(is_reached) == Some(mine) {
             self.cluster.spawner.spawn(Box::pin(campaign(replica)));
         }
         Ok(())
+    }
+
+    /// The collection of a shard, if the current catalog still lets this founder begin. After a restart, this node's copy may be older
+    /// than the node's own state: the replica may have been dropped or moved away, and its id is never reused.
+    async fn founded_collection(
+        &self,
+        shard: ShardId,
+        founder: ReplicaId,
+    ) -> Result<Option<Arc<CollectionRecord>>> {
+        let now = self.cluster.catalog_now().await?;
+        let placed = now.placement(shard).filter(|(record, now)| {
+            let is_kept = record.kept_shards().any(|kept| kept.shard == shard);
+            let may_begin = |placed: &ReplicaPlacement| placed.replica == founder && placed.founder;
+            // Only its group can say that a dropped shard has no events.
+            let is_needed = record.state == CollectionState::Active || record.must_archive(shard);
+            is_needed && is_kept && now.all_members().any(may_begin)
+        });
+        Ok(placed.map(|(record, _)| Arc::clone(record)))
     }
 
     /// Removes this node's replicas of a dropped collection, and tells the catalog. Returns whether some must wait.
     async fn drop_replicas(&self, record: &CollectionRecord) -> Result<bool> {
         let mut pending = false;
         for placement in record.all_shards() {
+            self.end_witness(record, placement).await?;
             for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
                 // Open cursors have views that would keep the collection's files on the disk until the cursors
                 // expire.
@@ -348,12 +377,15 @@ impl Reconciler {
 
     /// Removes replicas that the catalog has forgotten: they have left their shard, or this node was down when their
     /// collection was dropped.
-    async fn drop_forgotten_replicas(&self, catalog: &Catalog, replicas: Vec<ShardHandle>) -> Result<()> {
-        for replica in replicas {
-            let (shard, own) = (replica.shard(), replica.replica());
+    async fn drop_forgotten_replicas(
+        &self,
+        catalog: &Catalog,
+        held: Vec<(ShardId, ReplicaId)>,
+    ) -> Result<()> {
+        for (shard, own) in held {
             let knows = |catalog: &Catalog| {
                 let placement = catalog.placement(shard).map(|(_, placement)| placement);
-                placement.map(|placement| placement.members().any(|placed| placed.replica == own))
+                placement.map(|placement| placement.all_members().any(|placed| placed.replica == own))
             };
             let is_forgotten = match knows(catalog) {
                 Some(true) => false,
@@ -361,6 +393,18 @@ impl Reconciler {
                 Some(false) => knows(&*self.cluster.catalog_now().await?) != Some(true),
                 None => catalog.knew_shard(shard),
             };
+            let is_outside = || {
+                let place = catalog.placement(shard).zip(catalog.node(self.cluster.node));
+                place.is_some_and(|((record, _), node)| {
+                    !catalog.policy_of(&record.namespace).allows(&node.facts)
+                })
+            };
+            if self.cluster.has_bug(Bug::WitnessOutsideArea)
+                && self.cluster.host.witness(shard).is_some()
+                && is_outside()
+            {
+                continue;
+            }
             if is_forgotten {
                 // A newer replica of the shard may already be on this node.
                 self.cluster.host.drop_this_replica(shard, own).await?;
@@ -377,20 +421,22 @@ impl Reconciler {
             return Ok(false);
         }
         let cluster = catalog.cluster();
-        if catalog.is_slow(self.cluster.node) && self.leave_catalog(catalog).await {
+        let is_witness = catalog.node(self.cluster.node).is_some_and(|node| node.facts.witness);
+        if (is_witness || catalog.is_slow(self.cluster.node)) && self.leave_catalog(catalog).await {
             return Ok(true);
         }
         let unfit = self.unfit_voters(catalog, CATALOG_SHARD, &replica.membership());
         let wanted = GroupWanted {
             shard: CATALOG_SHARD,
             placed: &cluster.catalog,
+            witness: None,
             unfit: &unfit,
             voters_max: placement::voters_max(catalog, CATALOG_SHARD),
             quorum: &self.quorum(catalog, CATALOG_SHARD),
         };
         // Moves of the catalog's replicas are never cancelled.
-        let leaving = Leaving { replicas: &cluster.leaving, cancels_seen: 0 };
-        let mut pending = self.step_group(&wanted, leaving, &replica).await?;
+        let leaving = Leaving { replicas: &cluster.leaving, witnesses: &[], cancels_seen: 0 };
+        let mut pending = self.step_group(&wanted, leaving, &replica).await? || is_witness;
         self.change_logs.switch_logs(catalog, due);
         for Proposal { action, reason } in balance::repairs(catalog) {
             let Some(command) = action.command(catalog) else { continue };
@@ -405,6 +451,14 @@ impl Reconciler {
         }
         Ok(pending)
     }
+}
+
+/// Leaving replicas are included, because all founders must begin with the same membership.
+fn first_membership(placement: &ShardPlacement) -> Membership {
+    let founders = placement.all_members().filter(|placed| placed.founder);
+    let witnesses = placement.witnesses().filter(|placed| placed.founder);
+    Membership::of_voters(founders.map(|placed| (placed.replica, placed.node)))
+        .with_witnesses(witnesses.map(|placed| placed.replica))
 }
 
 /// Lets the first replica of a new group campaign until the group has a leader.

@@ -5,7 +5,8 @@
 //! then gives it the vote, as after a move. If a majority is only missing because nodes are down, the repair waits.
 //!
 //! Always holds: a replica is set aside only while its group has a majority without it. Its data is removed only when
-//! its successor has all of the shard, or when the current catalog needs no replica of the shard here.
+//! its successor has all of the shard, or when the current catalog needs no replica of the shard here. A witness counts for
+//! the majority, but the leader must be a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +14,12 @@ use std::time::Duration;
 
 use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
-use catalog::{Catalog, CollectionState, Command, ReshardStep, ShardPlacement};
+use catalog::{Catalog, CollectionState, Command, ReplicaPlacement, ReshardStep, ShardPlacement};
 use cluster::peer::{CopyReply, CopyRequest, GroupReport};
 use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
+use replica::bugs::Bug;
 use replica::damage::Damage;
 use storage::Fault;
 use tokio::time::timeout;
@@ -130,7 +132,18 @@ impl Repair {
                     return Ok(());
                 }
             }
-            let is_placed = placement.is_some_and(|at| at.replicas.iter().any(|one| one.replica == replica));
+            let is_placed = placement
+                .is_some_and(|at| at.replicas.iter().chain(&at.witness).any(|one| one.replica == replica));
+            if self.cluster.has_bug(Bug::RepairTrustsWitness)
+                && is_placed
+                && is_current
+                && placement
+                    .and_then(|at| at.witness)
+                    .is_some_and(|witness| answers.answered.contains(&witness.node))
+            {
+                self.set_aside(vec![(shard, replica)]).await?;
+                continue;
+            }
             if let (Prospect::Led(leader), true) = (prospect, is_placed && is_current) {
                 replaceable.push((leader, shard, replica));
             }
@@ -141,12 +154,22 @@ impl Repair {
     /// Whether the replica has a complete successor, or the current catalog wants no replica of its shard here.
     fn is_obsolete(&self, damage: &Damage, current: Option<&Catalog>) -> bool {
         let is_here = |at: &ShardPlacement| at.members().any(|placed| placed.node == self.cluster.node);
-        self.cluster.host.shard(damage.name.shard).is_some_and(|new| new.replica() > damage.name.replica)
-            || current.is_some_and(|catalog| !kept_placement(catalog, damage.name.shard).is_some_and(is_here))
+        let (shard, replica, copy) = (damage.name.shard, damage.name.replica, self.cluster.catalog_copy());
+        // The log of a witness is needed until it has left its group. A copy on its node is not its successor.
+        let placement = kept_placement(current.unwrap_or(&copy), shard);
+        if placement.is_some_and(|at| at.witnesses().any(|placed| placed.replica == replica)) {
+            return false;
+        }
+        self.cluster.host.shard(shard).is_some_and(|new| new.replica() > replica)
+            || current.is_some() && !placement.is_some_and(is_here)
     }
 
+    /// The nodes of the other members. This node is among them while it has both a copy and a witness of the shard.
     fn other_nodes(&self, placement: &ShardPlacement) -> Vec<NodeId> {
-        placement.members().map(|placed| placed.node).filter(|node| *node != self.cluster.node).collect()
+        let is_here = |placed: &ReplicaPlacement| placed.node == self.cluster.node;
+        let has_both = placement.members().any(is_here) && placement.witnesses().any(is_here);
+        let others = placement.all_members().filter(|placed| has_both || !is_here(placed));
+        others.map(|placed| placed.node).collect()
     }
 
     /// Tells the other members of the groups about the damage, with one request for each node.
@@ -188,8 +211,12 @@ impl Repair {
         if proved.is_empty() {
             return Ok(());
         }
-        self.cluster.host.set_aside(&Vec::from_iter(proved.iter().map(|(_, replica)| *replica))).await?;
-        for (shard, replica) in proved {
+        self.set_aside(proved).await
+    }
+
+    async fn set_aside(&self, damaged: Vec<(ShardId, ReplicaId)>) -> Result<()> {
+        self.cluster.host.set_aside(&Vec::from_iter(damaged.iter().map(|(_, replica)| *replica))).await?;
+        for (shard, replica) in damaged {
             self.cluster.change_catalog(Command::ReplaceReplica { shard, replica }).await?;
             tracing::warn!(%shard, %replica, "a damaged replica was set aside, and is rebuilt from the other copies");
         }

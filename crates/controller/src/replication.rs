@@ -9,6 +9,7 @@ use base::id::CATALOG_SHARD;
 use base::versions::Feature;
 use base::{Code, Error, Result};
 use catalog::placement::{voters_among, voters_max};
+use catalog::policy::Policy;
 use catalog::{Catalog, Command, ShardPlacement};
 use cluster::Cluster;
 
@@ -21,6 +22,8 @@ pub struct ReplicationProgress {
     pub factor: u32,
     /// The replicas that each shard gets. They are fewer than the factor if the nodes are.
     pub copies: usize,
+    /// Whether each shard also gets a witness, where its placement allows one.
+    pub has_witness: bool,
     /// The number of shards, with the catalog.
     pub shards: usize,
     /// Those of them that have other replicas or voters than they should, or no primary.
@@ -48,6 +51,11 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
         loads.values().flat_map(|node| &node.shards).map(|led| (led.shard, led.copies)).collect();
     let shards =
         Vec::from_iter(catalog.active().chain(catalog.archives()).flat_map(|record| record.kept_shards()));
+    let wants_witness = |shard: &ShardPlacement| {
+        catalog
+            .placement(shard.shard)
+            .is_some_and(|(record, _)| catalog.wants_witness(&catalog.policy_of(&record.namespace)))
+    };
     let is_complete = |shard: &ShardPlacement| {
         // It gets its copies before it serves, and gives up a surplus once it has a primary.
         if shard.is_unborn() {
@@ -55,6 +63,8 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
         }
         shard.replicas.len() == copies
             && shard.leaving.is_empty()
+            && shard.leaving_witnesses.is_empty()
+            && (shard.witness.is_some() || !wants_witness(shard))
             && reported.get(&shard.shard) == Some(&(copies as u64))
     };
     let membership = cluster.catalog_replica().membership();
@@ -63,6 +73,7 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
     Ok(ReplicationProgress {
         factor: catalog.cluster().replication_factor,
         copies,
+        has_witness: catalog.wants_witness(&Policy::default()),
         shards: shards.len() + 1,
         pending: shards.iter().filter(|shard| !is_complete(shard)).count() + usize::from(is_catalog_pending),
     })

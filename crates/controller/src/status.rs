@@ -12,11 +12,12 @@ use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, Reshard, Reshard
 use cluster::command::config_database::number_of_hash;
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
-use replica::{Membership, ReplicaHandle, StateMachine};
+use replica::{Membership, ReplicaHandle, StateMachine, WitnessStatus};
 
 use crate::background_status::{self, BACKGROUND};
 use crate::number::number;
 use crate::scrub_state::ScrubState;
+use crate::witness_log;
 
 /// How long a node may take to report its status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -86,7 +87,7 @@ impl Status {
 
     /// The description of the process, `damaged`, `scrub`, `background`, `receiving`, and a document for each running replica of this
     /// node: its shard, collection, role, term, and last, committed and applied index. A primary also reports the progress of the other
-    /// replicas.
+    /// replicas. Witnesses are listed apart, as `witnesses` with their `witnessLog`.
     pub async fn node_status(&self) -> Document {
         let catalog = self.cluster.catalog_copy();
         let mut replicas = vec![Bson::Document(replica_status(&self.cluster.catalog_replica(), None).await)];
@@ -109,6 +110,14 @@ impl Status {
         status.extend(self.scrub.describe_copies());
         status.insert(BACKGROUND, background_status::describe(&self.cluster));
         status.insert("replicas", replicas);
+        let witnesses = self.cluster.host.witnesses();
+        if !witnesses.is_empty() {
+            status.insert(
+                "witnesses",
+                Vec::from_iter(witnesses.iter().map(|witness| witness_status(&catalog, witness))),
+            );
+        }
+        status.extend(witness_log::report(&self.cluster));
         status.insert("receiving", self.receiving());
         status
     }
@@ -117,6 +126,9 @@ impl Status {
 /// `held`: the number of replicas that a draining node still has.
 fn described(node: &NodeRecord, held: usize, answer: Result<Document, String>) -> Document {
     let mut facts = node_facts(node, held);
+    if node.facts.witness {
+        facts.insert("witness", true);
+    }
     match answer {
         Ok(status) => {
             facts.insert("health", "up");
@@ -159,16 +171,20 @@ fn shards_of(record: &CollectionRecord) -> impl Iterator<Item = Document> {
         let (first, last) = (number_of_hash(shard.hashes.first), number_of_hash(shard.hashes.last));
         let mut described = group(shard.shard.get(), Some(record.namespace.to_string()), &shard.replicas);
         described.extend(doc! { "first": first, "last": last, "leaving": shard.leaving.len() as i64 });
+        if let Some(witness) = &shard.witness {
+            described.insert("witness", placed(witness));
+        }
         described
     })
 }
 
 fn group(shard: u64, collection: Option<String>, replicas: &[catalog::ReplicaPlacement]) -> Document {
-    let placed = |replica: &catalog::ReplicaPlacement| {
-        doc! { "replica": number(replica.replica.get()), "node": i64::from(replica.node.get()) }
-    };
     let replicas: Vec<Bson> = replicas.iter().map(placed).map(Bson::Document).collect();
     doc! { "shard": number(shard), "collection": collection, "replicas": replicas }
+}
+
+fn placed(replica: &catalog::ReplicaPlacement) -> Document {
+    doc! { "replica": number(replica.replica.get()), "node": i64::from(replica.node.get()) }
 }
 
 fn reshards(catalog: &Catalog) -> Vec<Bson> {
@@ -225,16 +241,33 @@ async fn replica_status<M: StateMachine>(replica: &ReplicaHandle<M>, collection:
         let progress = replica.progress().await;
         let follower = |(replica, matched): (&ReplicaId, &LogIndex)| {
             let node = membership.nodes.get(replica).map(|node| i64::from(node.get()));
-            Bson::Document(doc! {
+            let mut member = doc! {
                 "replica": number(replica.get()),
                 "node": node,
                 "votes": membership.voters.contains(replica),
                 "matched": number(matched.get()),
-            })
+            };
+            if membership.is_witness(*replica) {
+                member.insert("witness", true);
+            }
+            member
         };
         status.insert("members", progress.iter().map(follower).collect::<Vec<_>>());
     }
     status
+}
+
+fn witness_status(catalog: &Catalog, witness: &WitnessStatus) -> Document {
+    doc! {
+        "shard": number(witness.shard.get()),
+        "collection": catalog.placement(witness.shard).map(|(record, _)| record.namespace.to_string()),
+        "replica": number(witness.replica.get()),
+        "votes": witness.membership.voters.contains(&witness.replica),
+        "leads": witness.leads,
+        "firstIndex": number(witness.first_index.get()),
+        "lastIndex": number(witness.last_index.get()),
+        "logBytes": number(witness.log_bytes),
+    }
 }
 
 fn role(membership: &Membership, replica: ReplicaId, leads: bool) -> &'static str {

@@ -198,7 +198,7 @@ async fn close(replica: &ShardHandle, epoch: Epoch) -> Result<bool> {
 /// Whether a majority of the voters has not been removed.
 pub(crate) fn can_have_primary(membership: &Membership, placement: &ShardPlacement) -> bool {
     let has_majority = |voters: &[ReplicaId]| {
-        placement.members().filter(|placed| voters.contains(&placed.replica)).count() * 2 > voters.len()
+        placement.all_members().filter(|placed| voters.contains(&placed.replica)).count() * 2 > voters.len()
     };
     has_majority(&membership.voters) && (!membership.is_joint() || has_majority(&membership.voters_outgoing))
 }

@@ -63,13 +63,11 @@ impl Quorum {
     /// The quorum to assume for a shard of which only the placement is known. While replicas move, its oldest ones may still be the
     /// voters: a shard without a majority gets new places too, but never moves there.
     pub fn of_placed(shard: &catalog::ShardPlacement) -> Quorum {
-        let mut members = Vec::from_iter(shard.members());
+        let mut members = Vec::from_iter(shard.all_members());
         members.sort_by_key(|member| member.replica);
-        let oldest = members.iter().take(if shard.leaving.is_empty() { 0 } else { shard.replicas.len() });
-        Quorum {
-            voters: shard.replicas.iter().map(|replica| replica.node).collect(),
-            outgoing: oldest.map(|replica| replica.node).collect(),
-        }
+        let voters = Vec::from_iter(shard.replicas.iter().chain(&shard.witness).map(|replica| replica.node));
+        let oldest = members.iter().take(if members.len() == voters.len() { 0 } else { voters.len() });
+        Quorum { voters, outgoing: oldest.map(|replica| replica.node).collect() }
     }
 
     /// Each set of nodes of which the group needs a majority.
@@ -111,7 +109,7 @@ pub struct PrimaryReport {
     /// The nodes whose replicas vote.
     #[n(2)]
     pub voters: Vec<NodeId>,
-    /// Those of them that are up to date, with the learner of an even number of replicas.
+    /// Those of them whose copies are up to date, with the learner of an even number of replicas.
     #[n(3)]
     pub up_to_date: Vec<NodeId>,
     /// The number of documents.
@@ -120,10 +118,13 @@ pub struct PrimaryReport {
     /// Their bytes.
     #[n(5)]
     pub bytes: u64,
-    /// The voters that are up to date, each with its node and the last committed entry that it has acknowledged. Since
+    /// The copies that are up to date, each with its node and the last committed entry that it has acknowledged. Since
     /// the cluster's version 4.
     #[n(6)]
     pub acknowledged: Option<Vec<(ReplicaId, NodeId, LogIndex)>>,
+    /// The witness among the voters, its node, and whether it is up to date. Since the cluster's version 25.
+    #[n(7)]
+    pub witness: Option<(ReplicaId, NodeId, bool)>,
 }
 
 #[cfg(test)]

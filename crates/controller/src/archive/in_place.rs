@@ -69,9 +69,17 @@ fn is_well_placed(catalog: &Catalog, replica: &ShardHandle) -> bool {
                 .node(placed.node)
                 .is_some_and(|node| node.takes_replicas() && policy.allows(&node.facts))
     };
+    let may_witness = |placed: ReplicaPlacement| {
+        membership.voters.contains(&placed.replica)
+            && catalog
+                .node(placed.node)
+                .is_some_and(|node| node.may_witness() && !node.dead && policy.allows(&node.facts))
+    };
     let wanted = catalog.replicas_under(&policy);
     placement.leaving.is_empty()
+        && placement.leaving_witnesses.is_empty()
+        && placement.witness.is_none_or(may_witness)
         && placement.replicas.len() == wanted
         && placement.replicas.iter().all(may_stay)
-        && membership.voters.len() == catalog::placement::voters_among(wanted)
+        && membership.voters.len() == catalog.voters_under(&policy)
 }

@@ -178,7 +178,7 @@ impl Build {
             let catalog = cluster.catalog_copy();
             let is_paused = self.record(&catalog)?.reshard.as_ref()?.paused;
             let (_, target) = catalog.placement(shard)?;
-            for placed in &target.leaving {
+            for placed in target.leaving.iter().chain(&target.leaving_witnesses) {
                 let command = if Some(placed.replica) != target.builder {
                     Command::ReplicaLeft { shard, replica: placed.replica, cancels_seen: target.cancels }
                 } else if is_paused {

@@ -5,6 +5,7 @@
 //!
 //! Always holds: a doubt counts against survival. A voter is relied on only if it answers, is intact, is known to be up to date, and has
 //! room on its disk. A loss is survived only if all nodes that remain still reach each other, and one of them accepts clients.
+//! A witness is a voter, and never a copy. It is relied on only while its log has room.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use base::versions::Feature;
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::{Document, doc};
 use catalog::placement::{unfit_voters, voters_among, voters_max};
+use catalog::policy::Policy;
 use catalog::survival::{Places, Survival};
 use catalog::{CollectionRecord, ReplicaPlacement, ReshardPhase};
 use cluster::peer::Quorum;
@@ -56,9 +58,15 @@ pub(super) struct Group<'c> {
     pub(super) state: GroupState,
     /// The nodes whose copies are up and known to be up to date.
     pub(super) current: Vec<NodeId>,
+    /// The node of the witness that votes, according to the primary.
+    pub(super) witness: Option<NodeId>,
+    /// The same, if that witness is up and up to date.
+    current_witness: Option<NodeId>,
+    /// Whether it has or should have a witness, and has none that is up to date.
+    pub(super) lacks_witness: bool,
     /// How many of the wanted copies it lacks.
     missing_copies: usize,
-    /// Whether it has a majority, but full disks make it refuse writes.
+    /// Whether it has a majority, but full disks or its witness's full log make it refuse writes.
     pub(super) lacks_space: bool,
     /// Whether it has fewer voters than the replication factor and the number of nodes ask for.
     pub(super) lacks_voters: bool,
@@ -75,6 +83,7 @@ impl Group<'_> {
     /// The voters that a shard gets by a move, which may end at any moment.
     fn next_voters(&self, picture: &Picture<'_>) -> Option<Vec<NodeId>> {
         let (now, mut nodes) = (&self.quorum.voters, Vec::from_iter(self.placed.iter().map(|own| own.node)));
+        nodes.extend(picture.catalog.placement(self.shard).and_then(|(_, shard)| Some(shard.witness?.node)));
         if self.role == GroupRole::Catalog || now.iter().all(|voter| nodes.contains(voter)) {
             return None;
         }
@@ -82,6 +91,14 @@ impl Group<'_> {
         nodes.sort_by_key(|node| (unfit.contains(node), !now.contains(node)));
         nodes.truncate(voters_among(nodes.len()));
         Some(nodes)
+    }
+
+    /// The nodes of the copies for which its witness keeps entries.
+    pub(super) fn lagging_copies(&self) -> impl Iterator<Item = NodeId> {
+        let lags = |node: &NodeId| {
+            self.witness.is_some_and(|witness| witness != *node) && !self.current.contains(node)
+        };
+        self.quorum.voters.iter().copied().filter(lags)
     }
 
     /// Whether clients wait for it.
@@ -145,18 +162,34 @@ fn judge<'c>(
     };
     let up_to_date = primary.iter().flat_map(|primary| &primary.up_to_date);
     let current = Vec::from_iter(up_to_date.copied().filter(|node| is_up(*node)));
+    let witnesses = || picture.catalog.placement(shard).into_iter().flat_map(|(_, shard)| shard.witnesses());
+    let voting = primary.and_then(|primary| primary.witness);
+    let witness = voting.map(|(_, node, _)| node);
+    let current_witness = witness.filter(|_| voting.is_some_and(|(_, _, is_current)| is_current));
+    // A node can have a witness beside a copy that is still empty, or damaged.
+    let has_witness = |node: NodeId| {
+        (primary.is_none() || witness == Some(node) || !quorum.outgoing.is_empty())
+            && witnesses().any(|replica| replica.node == node && !is_absent(replica))
+    };
+    let has_voter = |node: NodeId| {
+        let is_only_witness =
+            witnesses().any(|replica| replica.node == node) && !holds_copy(picture, shard, node);
+        has_witness(node) || current.contains(&node) || has_copy(node) && !is_only_witness
+    };
+    let is_up = |node: NodeId| is_up(node) || has_witness(node);
     // A replica that joins later gets its state from a leader, so it cannot help to elect one.
-    let is_founder = |node: NodeId| placed.iter().any(|replica| replica.node == node && replica.founder);
+    let is_founder = |node: NodeId| {
+        placed.iter().chain(witnesses()).any(|replica| replica.node == node && replica.founder)
+    };
     let waits_for_node = primary.is_none()
         && !quorum.sets().flatten().all(|node| is_up(*node))
-        && !quorum.is_met(|node| has_copy(node) || is_up(node) && is_founder(node));
+        && !quorum.is_met(|node| has_voter(node) || is_up(node) && is_founder(node));
     // A voter on a full disk gets no copy, even from a leader.
-    let can_vote =
-        |node: NodeId| current.contains(&node) || has_copy(node) || is_up(node) && !picture.is_full(node);
+    let can_vote = |node: NodeId| has_voter(node) || is_up(node) && !picture.is_full(node);
     let waits_for_space = !quorum.sets().flatten().all(|node| is_up(*node)) && !quorum.is_met(can_vote);
     let state = if !quorum.is_met(is_up) || waits_for_node || primary.is_some() && waits_for_space {
         GroupState::NoQuorum
-    } else if primary.is_none() || !quorum.is_met(|node| current.contains(&node) || has_copy(node)) {
+    } else if primary.is_none() || !quorum.is_met(has_voter) {
         // The leader of a quiesced group does not notice that its followers have lost their replicas.
         GroupState::Leaderless
     } else if current.len() < picture.copies_wanted {
@@ -169,15 +202,44 @@ fn judge<'c>(
         None => placed.iter().filter(|replica| has_copy(replica.node)).count(),
     };
     let stores = |node: NodeId| {
-        is_up(node) && picture.report(node).is_some_and(|report| report.stops_replication != Some(true))
+        is_up(node)
+            && picture.report(node).is_some_and(|report| report.stops_replication != Some(true))
+            && !(witness == Some(node) && picture.has_full_log(node))
     };
     let lacks_space = role == GroupRole::Data
         && state != GroupState::NoQuorum
         && (leader.is_some_and(|leader| picture.is_full(leader)) || !quorum.is_met(stores));
-    let voters_wanted = voters_among(picture.copies_wanted.min(voters_max(picture.catalog, shard)));
+    let policy =
+        || record.map_or_else(Policy::default, |record| picture.catalog.policy_of(&record.namespace));
+    let wants_witness = picture.copies_wanted == 2 && picture.catalog.wants_witness(&policy());
+    let members_wanted = picture.copies_wanted + usize::from(wants_witness);
+    let voters_wanted = voters_among(members_wanted.min(voters_max(picture.catalog, shard)));
+    // A third copy may still have the vote.
+    let lacks_witness = current_witness.is_none() && (witness.is_some() || wants_witness && copies <= 2);
     let lacks_voters = primary.is_some() && quorum.voters.len() < voters_wanted;
     let missing_copies = picture.copies_wanted.saturating_sub(copies);
-    Group { shard, record, role, placed, quorum, state, current, missing_copies, lacks_space, lacks_voters }
+    Group {
+        shard,
+        record,
+        role,
+        placed,
+        quorum,
+        state,
+        current,
+        witness,
+        current_witness,
+        lacks_witness,
+        missing_copies,
+        lacks_space,
+        lacks_voters,
+    }
+}
+
+fn holds_copy(picture: &Picture<'_>, shard: ShardId, node: NodeId) -> bool {
+    picture
+        .catalog
+        .placement(shard)
+        .is_some_and(|(_, shard)| shard.members().any(|placed| placed.node == node))
 }
 
 /// The losses that these groups survive as they are now, and still survive when their moves have ended.
@@ -202,6 +264,9 @@ pub(super) fn survival<'g, 'c: 'g>(
         }
         let acknowledges = |node| match picture.is_full(node) {
             true => picture.relies_on_full_disks,
+            false if group.witness == Some(node) => {
+                group.current_witness.is_some() && !picture.has_full_log(node)
+            }
             false => group.current.contains(&node),
         };
         group
@@ -231,7 +296,7 @@ pub(super) fn survival<'g, 'c: 'g>(
         survival.add_task(&task, answering().map(|seen| seen.record.id).filter(is_relay), ends);
     }
     if answering().any(|seen| seen.refusal().is_some()) {
-        let serving = answering().filter(|seen| seen.refusal().is_none());
+        let serving = answering().filter(|seen| seen.refusal().is_none() && !seen.record.facts.witness);
         survival.add_task("serve clients", serving.map(|seen| seen.record.id), &[]);
     }
     survival
@@ -264,6 +329,8 @@ pub(super) fn describe(picture: &Picture<'_>, is_removed: bool) -> Document {
         ("unavailableShards", shards().filter(|group| group.is_unavailable()).count()),
         ("shardsWithoutSpace", shards().filter(|group| group.lacks_space).count()),
         ("missingCopies", shards().map(|group| group.missing_copies).sum()),
+        ("missingWitnesses", shards().filter(|group| group.lacks_witness).count()),
+        ("fullWitnessLogs", picture.nodes.iter().filter(|seen| picture.has_full_log(seen.record.id)).count()),
         ("groupsLackingVoters", groups().filter(|group| group.lacks_voters).count()),
         ("silentNodes", picture.nodes.iter().filter(|seen| seen.report.is_err()).count()),
         ("fullNodes", picture.nodes.iter().filter(|seen| picture.is_full(seen.record.id)).count()),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::confinement::Abroad;
 use catalog::locality::Domain;
-use catalog::placement::for_new_shards;
+use catalog::placement::voters_of_new_shard;
 use catalog::policy::Policy;
 use catalog::survival::Survival;
 use catalog::{Catalog, CollectionState};
@@ -89,9 +89,7 @@ fn fatal_loss<'c>(picture: &Picture<'c>, policy: &Policy, groups: &[&Group<'c>])
     let (catalog, domain) = (picture.catalog, policy.survive?);
     let (now, mut best) = (availability::survival(picture, groups.iter().copied()), Survival::new(catalog));
     let is_alive = |node| catalog.node(node).is_some_and(|node| !node.dead);
-    for_new_shards(catalog, policy, 1)
-        .iter()
-        .for_each(|nodes| best.add(|| "a new shard".to_owned(), nodes, is_alive));
+    best.add(|| "a new shard".to_owned(), &voters_of_new_shard(catalog, policy), is_alive);
     let (name, why) = (domain.name(), flaw(&now, domain).or_else(|| flaw(&best, domain))?);
     let advice = match best.survives(domain) {
         true => "The nodes can meet the placement once all of them are healthy, and the balancer has moved the replicas.".to_owned(),

@@ -34,7 +34,10 @@ impl HealthMonitor {
         }
         let quorum = |shard: &ShardPlacement| match cluster.host.shard(shard.shard) {
             Some(replica) => Quorum::of(&replica.membership()),
-            None => Quorum::of_placed(shard),
+            None => cluster
+                .host
+                .witness(shard.shard)
+                .map_or_else(|| Quorum::of_placed(shard), |own| Quorum::of(&own.membership)),
         };
         match catalog.active().flat_map(|record| &record.shard_map.shards).map(quorum).any(reaches) {
             true => Ok(()),

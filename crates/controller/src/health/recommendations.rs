@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base::versions::Feature;
 use bson::{Document, doc};
+use catalog::policy::Policy;
 use catalog::settings::HISTORY_ENABLED;
 use catalog::{Catalog, CollectionRecord, SearchIndexRecord};
 
@@ -24,7 +25,35 @@ pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
         .into_iter()
         .chain(automatic_keys(picture.catalog))
         .chain(history(picture.catalog))
+        .chain(witnesses(picture.catalog))
         .collect()
+}
+
+/// Offers failover to a cluster with two copies and no witnesses.
+fn witnesses(catalog: &Catalog) -> Option<Document> {
+    if !catalog.has(Feature::Witnesses)
+        || catalog.replicas_wanted() != 2
+        || catalog.wants_witness(&Policy::default())
+    {
+        return None;
+    }
+    let (advice, command) = match catalog.nodes().filter(|node| node.may_witness()).count() {
+        0..=2 => (
+            "A witness is a small third node that votes and stores no documents. This prints the command that starts one:",
+            "psdb node invite --witness",
+        ),
+        _ => (
+            "A witness on a third node votes and stores no documents. A write then waits for two disks instead of one. Set the factor \
+             again to give each shard a witness:",
+            "psdb node replication 2",
+        ),
+    };
+    Some(doc! {
+        "setting": "witnesses",
+        "what": "Each shard has two copies and no witness, so the second copy cannot take over.",
+        "advice": advice,
+        "command": command,
+    })
 }
 
 /// Offers the history to an upgraded cluster, until somebody has decided.

@@ -17,6 +17,7 @@ use storage::Purpose;
 use super::{HealthMonitor, expiry, search_indexes};
 use crate::background_status::{self, BACKGROUND};
 use crate::loads::replica_size;
+use crate::witness_log;
 
 /// How far an up-to-date follower may be behind.
 const LAG_ENTRIES_MAX: u64 = 1_000;
@@ -74,6 +75,7 @@ impl HealthMonitor {
                 process.insert("waitingForSpace", waiting);
             }
             process.extend(expiry::report(&self.expiry_failures));
+            process.extend(witness_log::report(&self.cluster));
             let omissions = search_indexes::report(&self.cluster);
             let relayed = self
                 .cluster
@@ -87,8 +89,12 @@ impl HealthMonitor {
             connected.push(self.cluster.node);
             let shards = self.cluster.host.shards();
             let quorums = shards.iter().filter_map(|replica| untold_quorum(replica, &connected));
-            let quorums =
+            let mut quorums =
                 Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog_replica(), &connected)));
+            let mut witnesses = self.cluster.host.witnesses();
+            witnesses
+                .retain(|own| own.leads || own.leader_node.is_none_or(|leader| !connected.contains(&leader)));
+            quorums.extend(witnesses.iter().map(|own| (own.shard, own.applied, Quorum::of(&own.membership))));
             // Earlier programs skip the last three fields. A dead node delays the next version just when they matter.
             Box::new(NodeReport {
                 process,
@@ -117,19 +123,30 @@ impl HealthMonitor {
         let acknowledged = |voter: &ReplicaId| {
             Some((*voter, node(voter)?, replica.commit_index().min(*progress.get(voter)?)))
         };
+        let copies = membership.copies();
         // With an even number of replicas, one stays a learner, and is a copy like the others.
-        let is_placed = |placed: &[catalog::ReplicaPlacement]| placed.len() == membership.nodes.len();
+        let is_placed = |placed: &[catalog::ReplicaPlacement]| placed.len() == copies.len();
         let catalog = self.cluster.catalog_copy();
-        let has_lasting_learner = membership.learners.len() == 1
-            && membership.nodes.len() <= catalog.replicas_wanted()
-            && catalog.placed(shard).is_some_and(is_placed);
+        let has_lasting_learner =
+            membership.learners.iter().filter(|learner| copies.contains(learner)).count() == 1
+                && copies.len() <= catalog.replicas_wanted()
+                && catalog.placed(shard).is_some_and(is_placed);
         let learners = || membership.learners.iter().filter(|_| has_lasting_learner);
-        let current = || membership.voters.iter().chain(learners()).filter(is_current);
+        let current = || {
+            membership
+                .voters
+                .iter()
+                .chain(learners())
+                .filter(|member| copies.contains(member))
+                .filter(is_current)
+        };
+        let witness = membership.voters.iter().find(|voter| membership.is_witness(**voter));
         (!progress.is_empty()).then(|| PrimaryReport {
             shard,
             term: replica.term().get(),
             voters: membership.voters.iter().filter_map(node).collect(),
             up_to_date: current().filter_map(node).collect(),
+            witness: witness.and_then(|voter| Some((*voter, node(voter)?, is_current(&voter)))),
             documents: 0,
             bytes: 0,
             acknowledged: self.copies.may_ask().then(|| current().filter_map(acknowledged).collect()),

@@ -119,7 +119,8 @@ fn copy(
     // A copy to a silent node is listed too, so that the operator can cancel it.
     let received =
         picture.report(replica.node).and_then(|report| report.receiving.iter().find(|(of, _)| *of == id));
-    if received.is_none() && primary.voters.contains(&replica.node) {
+    let is_witness = primary.witness.is_some_and(|(_, node, _)| node == replica.node);
+    if received.is_none() && primary.voters.contains(&replica.node) && !is_witness {
         return None;
     }
     let leaving = shard.leaving.iter().find(|leaving| shard.replacement_of(leaving) == Some(replica.replica));

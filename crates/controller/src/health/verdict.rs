@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::id::CATALOG_SHARD;
 use base::{NodeId, ShardId};
 use bson::{Bson, Document, doc};
+use catalog::policy::Policy;
 use cluster::client_operations::REFUSALS;
 use cluster::command::BackupStatus;
 
@@ -34,7 +35,7 @@ pub(super) struct Problem {
 
 /// The shards in one state.
 #[derive(Default)]
-struct Affected {
+pub(super) struct Affected {
     shards: usize,
     collections: BTreeSet<String>,
     /// The silent nodes that have replicas of them.
@@ -115,6 +116,19 @@ fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
         (None, 0 | 1) => {
             format!("{nodes}, every shard has 1 copy; it takes 3 copies to survive the loss of a node")
         }
+        (None, 2) if picture.catalog.wants_witness(&Policy::default()) => {
+            let alone = picture
+                .groups
+                .values()
+                .filter(|group| group.role == GroupRole::Data && group.quorum.voters.len() == 1);
+            match affected_among(picture, alone) {
+                None => format!("{nodes}, every shard has 2 up-to-date copies and a witness"),
+                Some(alone) => format!(
+                    "{nodes}, every shard has 2 up-to-date copies; {} no failover, because the placement allows no node for a witness",
+                    alone.subject("has", "have")
+                ),
+            }
+        }
         (None, 2) => {
             format!(
                 "{nodes}, every shard has 2 up-to-date copies, of which one votes: one disk acknowledges a write, and there is no \
@@ -190,12 +204,26 @@ fn differing(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem
     let lists =
         reports.filter_map(|report| report.process.get_document("scrub").ok()?.get_array("differing").ok());
     let shards = BTreeSet::from_iter(lists.flatten().filter_map(Bson::as_i64));
+    let has_witness = |shard: &i64| {
+        picture.groups.get(&ShardId(shard.unsigned_abs())).is_some_and(|group| group.witness.is_some())
+    };
+    let advice = match shards.iter().any(has_witness) {
+        true => {
+            "A witness has no documents, so no third copy tells which one is damaged. Compare the primary's documents with the \
+                 secondary's, start the node with the wrong ones on an empty data directory, and scrub again."
+        }
+        false => {
+            "It takes a majority of three or more copies to tell which one is damaged. Scrub again when these run."
+        }
+    };
     (!shards.is_empty()).then(|| Problem {
         is_critical: false,
-        what: format!("The copies of {} differ", listed(shards.iter().map(|shard| format!("s{shard}")).collect())),
+        what: format!(
+            "The copies of {} differ",
+            listed(shards.iter().map(|shard| format!("s{shard}")).collect())
+        ),
         duration: sightings.see("differing", 0).0,
-        advice: "It takes a majority of three or more copies to tell which one is damaged. Scrub again when these run."
-            .to_owned(),
+        advice: advice.to_owned(),
         command: Some("psdb scrub".to_owned()),
     })
 }
@@ -292,7 +320,10 @@ fn refusing_nodes(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Pr
     let refusing = Vec::from_iter(picture.nodes.iter().filter(|seen| seen.refusal().is_some()));
     let reason = refusing.first()?.refusal()?;
     Some(Problem {
-        is_critical: picture.nodes.iter().all(|seen| seen.report.is_err() || seen.refusal().is_some()),
+        is_critical: picture
+            .nodes
+            .iter()
+            .all(|seen| seen.report.is_err() || seen.record.facts.witness || seen.refusal().is_some()),
         what: format!("Reads and writes are refused on {}: {reason}", names(&refusing)),
         duration: sightings.see("refusing nodes", 0).0,
         advice: "The node's log has the cause. Until it is removed, send clients to other nodes.".to_owned(),
@@ -348,6 +379,9 @@ fn silent_nodes(picture: &Picture<'_>) -> Option<Problem> {
         _ if lacks_quorum => "Without a majority, no copy can be rebuilt elsewhere.".to_owned(),
         (Some(obstacle), _) => obstacle,
         (None, Some(name)) => format!("{name} has no copies any more: remove it if it will not return."),
+        (None, None) if silent.iter().all(|seen| seen.record.facts.witness) => {
+            "A witness has no copies. If its machine is lost, add another witness with `psdb node invite --witness`.".to_owned()
+        }
         (None, None) if remaining < picture.copies_wanted => rebuild::ADD_NODE.to_owned(),
         (None, None) => format!(
             "The copies of a node are rebuilt on others when it has been silent for {} seconds.",
@@ -453,7 +487,7 @@ fn affected(picture: &Picture<'_>, wanted: GroupState) -> Option<Affected> {
     })
 }
 
-fn affected_among<'g>(
+pub(super) fn affected_among<'g>(
     picture: &Picture<'_>,
     groups: impl Iterator<Item = &'g Group<'g>>,
 ) -> Option<Affected> {
@@ -472,7 +506,7 @@ fn affected_among<'g>(
 
 impl Affected {
     /// The beginning of a sentence, up to its verb: "3 shards of shop.orders have".
-    fn subject(&self, singular: &str, plural: &str) -> String {
+    pub(super) fn subject(&self, singular: &str, plural: &str) -> String {
         let verb = if self.shards == 1 { singular } else { plural };
         format!(
             "{} of {} {verb}",
@@ -481,13 +515,13 @@ impl Affected {
         )
     }
 
-    fn silences(&self, picture: &Picture<'_>) -> impl Iterator<Item = Duration> {
+    pub(super) fn silences(&self, picture: &Picture<'_>) -> impl Iterator<Item = Duration> {
         self.silent.iter().filter_map(|node| picture.node(*node)?.silence)
     }
 }
 
 /// Whether a name is safe in a command that the operator pastes into a shell.
-fn is_shell_word(name: &str) -> bool {
+pub(super) fn is_shell_word(name: &str) -> bool {
     name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:".contains(letter))
 }
 

@@ -27,7 +27,7 @@ pub struct NodeProgress {
     pub state: NodeState,
     /// Whether the node has been unreachable for so long that its replicas are rebuilt on other nodes.
     pub is_dead: bool,
-    /// Number of shard replicas that the node still has, including those that are moving away.
+    /// Number of copies and witnesses that the node still has, including those that are moving away.
     pub replicas: usize,
     /// Number of replicas when the drain began. The same as `replicas` if the node is not being drained.
     pub replicas_total: usize,
@@ -175,7 +175,7 @@ impl Nodes {
 
 /// The shards that must work without a node before its data is given up. An unborn target has no group to ask, and is built again.
 pub(super) fn shards_relying_on(catalog: &Catalog, node: NodeId) -> Vec<ShardId> {
-    let held = catalog.replicas_on(node).map(|(shard, _)| shard);
+    let held = catalog.members_on(node).map(|(shard, _)| shard);
     held.filter(|shard| catalog.kept(*shard).is_some_and(|kept| !kept.is_unborn())).collect()
 }
 

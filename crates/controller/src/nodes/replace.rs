@@ -163,6 +163,9 @@ struct Groups {
 
 impl Groups {
     fn add(&mut self, status: &Document) {
+        let witnesses =
+            documents(status, "witnesses").filter(|witness| witness.get_bool("votes").unwrap_or(false));
+        self.voting.extend(witnesses.filter_map(|witness| witness.get_i64("replica").ok()));
         for replica in documents(status, "replicas") {
             let number = |name| replica.get_i64(name).unwrap_or_default();
             let role = replica.get_str("role").unwrap_or_default();

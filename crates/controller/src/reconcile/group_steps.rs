@@ -23,6 +23,7 @@ const LAG_ENTRIES_MAX: u64 = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leaving<'a> {
     pub(super) replicas: &'a [ReplicaPlacement],
+    pub(super) witnesses: &'a [ReplicaPlacement],
     /// The number of cancelled moves of the group at that time.
     pub(super) cancels_seen: u32,
 }
@@ -36,19 +37,17 @@ impl Reconciler {
         leaving: Leaving<'_>,
         replica: &ReplicaHandle<M>,
     ) -> Result<bool> {
-        let GroupWanted { shard, placed, .. } = *wanted;
+        let GroupWanted { shard, placed, witness, .. } = *wanted;
         let membership = replica.membership();
         if membership.is_joint() {
             return Ok(true);
         }
         self.report_left(shard, leaving, replica).await?;
-        let settled = |placed: &[ReplicaPlacement]| {
-            placed.len() == membership.nodes.len()
-                && placed.iter().all(|placed| membership.nodes.contains_key(&placed.replica))
-        };
+        let is_settled = placed.len() + usize::from(witness.is_some()) == membership.nodes.len()
+            && placed.iter().chain(&witness).all(|placed| membership.nodes.contains_key(&placed.replica));
         // A group has an even number of voters only between two steps.
         let is_odd = !membership.voters.len().is_multiple_of(2);
-        if settled(placed)
+        if is_settled
             && membership.learners.is_empty()
             && is_odd
             && membership.voters.len() <= wanted.voters_max
@@ -60,6 +59,8 @@ impl Reconciler {
             leader: replica.replica(),
             voters: &membership.voters,
             learners: &membership.learners,
+            witnesses: &membership.witnesses,
+            nodes: &membership.nodes,
             caught_up: &caught_up,
         };
         if next_step(wanted, &group).is_none() {
@@ -121,20 +122,30 @@ impl Reconciler {
         let mut quorum = QuorumFloor::of(catalog, shard);
         // A reshard must not wait until a silent node counts as dead.
         if let Some((_, target)) = catalog.placement(shard).filter(|(_, placement)| placement.is_unborn()) {
-            let others =
-                target.replicas.iter().map(|placed| placed.node).filter(|node| *node != self.cluster.node);
+            let others = target
+                .replicas
+                .iter()
+                .chain(&target.witness)
+                .map(|placed| placed.node)
+                .filter(|node| *node != self.cluster.node);
             quorum.absent.extend(others.filter(|node| self.cluster.peers.outage(*node).is_some()));
         }
         quorum
     }
 
-    /// Transfers the leadership of the catalog to a voter that is not slow. Returns whether there is one.
+    /// Transfers the leadership of the catalog to a voter that is not only a witness, and not slow. A witness also yields to a slow
+    /// voter. Returns whether there is one.
     pub(super) async fn leave_catalog(&self, catalog: &Catalog) -> bool {
         let replica = self.cluster.catalog_replica();
         let membership = replica.membership();
+        let is_witness = catalog.node(self.cluster.node).is_some_and(|node| node.facts.witness);
         let is_fit = |member: &ReplicaId| {
+            let node = membership.nodes.get(member).and_then(|node| catalog.node(*node));
             membership.voters.contains(member)
-                && membership.nodes.get(member).is_some_and(|node| !catalog.is_slow(*node))
+                && node.is_some_and(|node| {
+                    !node.facts.witness
+                        && if is_witness { node.may_vote() } else { !catalog.is_slow(node.id) }
+                })
         };
         replica.wake().await;
         let successor = self.caught_up(&replica).await.into_iter().find(is_fit);
@@ -156,7 +167,8 @@ impl Reconciler {
             (self.unfit_voters(&catalog, shard, membership), voters_max(&catalog, shard));
         let (placed, quorum) = (catalog.placed(shard), &self.quorum(&catalog, shard));
         let Some(placed) = placed else { return Ok(None) };
-        let wanted = GroupWanted { shard, placed, unfit: &unfit, voters_max, quorum };
+        let witness = catalog.placement(shard).and_then(|(_, placement)| placement.witness);
+        let wanted = GroupWanted { shard, placed, witness, unfit: &unfit, voters_max, quorum };
         Ok(next_step(&wanted, group).filter(|step| !crowds_needlessly(step, &wanted, group)))
     }
 
@@ -183,13 +195,13 @@ impl Reconciler {
         replica: &ReplicaHandle<M>,
     ) -> Result<()> {
         let has_left = |placed: &&ReplicaPlacement| !replica.membership().nodes.contains_key(&placed.replica);
-        let Leaving { replicas, cancels_seen } = leaving;
-        if !replicas.iter().any(|placed| has_left(&placed)) {
+        let Leaving { replicas, witnesses, cancels_seen } = leaving;
+        if !replicas.iter().chain(witnesses).any(|placed| has_left(&placed)) {
             return Ok(());
         }
         // A new leader may not have applied all changes that were committed before.
         replica.read().await?;
-        for gone in replicas.iter().filter(has_left) {
+        for gone in replicas.iter().chain(witnesses).filter(has_left) {
             let left = Command::ReplicaLeft { shard, replica: gone.replica, cancels_seen };
             self.cluster.change_catalog(left).await?;
         }
@@ -214,6 +226,12 @@ fn crowds_needlessly(step: &Step, wanted: &GroupWanted<'_>, now: &GroupNow<'_>) 
 fn changes(step: Step) -> Vec<MemberChange> {
     match step {
         Step::AddLearner(replica, node) => vec![MemberChange::AddLearner(replica, node)],
+        Step::AddWitness(replica, node) => vec![MemberChange::AddWitness(replica, node)],
+        Step::ForceWitness { witness, promote, remove } => {
+            let promoted =
+                promote.into_iter().map(MemberChange::Promote).chain([MemberChange::ForcePromote(witness)]);
+            promoted.chain(remove.into_iter().map(MemberChange::Remove)).collect()
+        }
         Step::Promote(replicas) => replicas.into_iter().map(MemberChange::Promote).collect(),
         Step::ForcePromote(replicas) => replicas.into_iter().map(MemberChange::ForcePromote).collect(),
         Step::Replace { promote, demote, remove } => {

@@ -5,7 +5,8 @@
 //! all members are asked.
 //!
 //! Always holds: a node judges only its own replica. That is damaged if at least two others, which are a majority of the
-//! voters, agree on another digest. Digests at different indexes are never compared.
+//! voters, agree on another digest. Digests at different indexes are never compared. A witness has nothing to compare, so of two
+//! copies that differ, neither is set aside.
 
 use std::time::Duration;
 
@@ -95,10 +96,12 @@ impl Scrubber {
         }
     }
 
-    /// The other nodes of the group. Each node begins with the next one, so that all of them are asked equally often.
+    /// The nodes of the other copies. Each node begins with the next one, so that all of them are asked equally often.
     fn members_to_compare<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Vec<NodeId> {
         let own = self.cluster.node;
-        let mut nodes = Vec::from_iter(replica.membership().nodes.values().copied());
+        let membership = replica.membership();
+        let mut nodes =
+            Vec::from_iter(membership.copies().iter().filter_map(|copy| membership.nodes.get(copy).copied()));
         nodes.retain(|node| *node != own && self.copies.may_ask());
         nodes.sort_by_key(|node| (*node < own, *node));
         nodes.dedup();

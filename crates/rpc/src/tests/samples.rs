@@ -752,6 +752,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             relayed: Some(vec![(base::NodeId(2), base::NodeId(3))]),
             process: everything(),
             primaries: vec![PrimaryReport {
+                witness: None,
                 shard: ShardId(2),
                 term: 3,
                 voters: vec![NodeId(1), NodeId(2)],

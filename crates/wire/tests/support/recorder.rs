@@ -523,9 +523,15 @@ impl ClusterBackend for Recorder {
     }
 
     fn replication_progress(&self) -> BoxFuture<'_, Result<router::ReplicationProgress>> {
-        Box::pin(
-            async move { Ok(router::ReplicationProgress { factor: 5, copies: 4, shards: 9, pending: 2 }) },
-        )
+        Box::pin(async move {
+            Ok(router::ReplicationProgress {
+                factor: 5,
+                copies: 4,
+                has_witness: false,
+                shards: 9,
+                pending: 2,
+            })
+        })
     }
 
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {

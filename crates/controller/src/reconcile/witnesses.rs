@@ -1,0 +1,52 @@
+//! Creates and removes the witnesses of this node.
+//!
+//! Always holds: the witness of an ended shard stays for as long as the shard may need a primary. With one copy away, the other copy
+//! can neither close the shard nor archive its log without the witness's vote.
+
+use base::Result;
+use catalog::{CollectionRecord, Command, ShardPlacement};
+
+use super::{Reconciler, first_membership};
+use crate::transactions::can_have_primary;
+
+impl Reconciler {
+    /// Creates this node's witness of a new shard. A witness that joins later is created by its leader.
+    pub(super) async fn start_witness(&self, placement: &ShardPlacement) -> Result<()> {
+        let (host, shard) = (&self.cluster.host, placement.shard);
+        let Some(mine) =
+            placement.witnesses().find(|placed| placed.founder && placed.node == self.cluster.node)
+        else {
+            return Ok(());
+        };
+        if host.witness(shard).is_some() || host.is_damaged(mine.replica) {
+            return Ok(());
+        }
+        if self.founded_collection(shard, mine.replica).await?.is_some() {
+            host.create_witness(shard, mine.replica, &first_membership(placement)).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes this node's witness of a dropped or replaced shard, unless it is still needed, and tells the catalog.
+    pub(super) async fn end_witness(
+        &self,
+        record: &CollectionRecord,
+        placement: &ShardPlacement,
+    ) -> Result<()> {
+        let (host, shard) = (&self.cluster.host, placement.shard);
+        let Some(mine) = placement.witnesses().find(|placed| placed.node == self.cluster.node) else {
+            return Ok(());
+        };
+        let (must_close, must_archive) = (record.must_close(shard), record.must_archive(shard));
+        if must_close && must_archive {
+            self.start_witness(placement).await?;
+        }
+        let can_vote = || host.witness(shard).is_some_and(|own| can_have_primary(&own.membership, placement));
+        if record.keeps(shard) || (must_close || must_archive) && can_vote() {
+            return Ok(());
+        }
+        host.drop_this_replica(shard, mine.replica).await?;
+        let gone = Command::ReplicaGone { collection: record.id, replica: mine.replica };
+        self.cluster.change_catalog(gone).await.map(drop)
+    }
+}
