@@ -163,10 +163,10 @@ proptest! {
     fn a_new_shard_has_all_its_voters_or_is_refused(factor in 1..8_u32, dead in prop::collection::vec(any::<bool>(), 1..9)) {
         let mut cluster = Cluster::new(factor, &vec![None; dead.len()]);
         (1..).zip(&dead).filter(|(_, dead)| **dead).for_each(|(node, _)| cluster.run(&Command::MarkDead { node: NodeId(node) }));
-        let (voters, alive) = (voters_among(dead.len().min(factor as usize)), dead.iter().filter(|dead| !**dead).count());
+        let (voters, alive) = (voters_among(dead.len().min(if factor == 2 { 3 } else { factor as usize })), dead.iter().filter(|dead| !**dead).count());
         if 2 * alive > voters {
             cluster.run(&creation("shop"));
-            let are_dead = Vec::from_iter(groups(&cluster)[0].iter().map(|node| dead[node.get() as usize - 1]));
+            let are_dead = Vec::from_iter(cluster.shards()[0].all_members().map(|placed| dead[placed.node.get() as usize - 1]));
             prop_assert_eq!(are_dead, Vec::from_iter((0..voters).map(|at| at >= alive)));
         } else {
             prop_assert_eq!(cluster.refusal(&creation("shop")).code, Code::OPERATION_FAILED);

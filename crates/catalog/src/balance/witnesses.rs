@@ -152,3 +152,8 @@ fn propose(model: &mut Model<'_>, shard: usize, to: Option<NodeId>, why: &str) -
     let from = placement.witness.map(|placed| placed.replica);
     Proposal { action: Action::MoveWitness { shard: placement.shard, from, to }, reason }
 }
+
+#[cfg(test)]
+mod examples;
+#[cfg(test)]
+mod properties;
