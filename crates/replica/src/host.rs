@@ -374,6 +374,16 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.options.log_writer.fsyncs()
     }
 
+    /// For how long the running write of the Raft log has waited for the disk.
+    pub fn log_stall(&self) -> std::time::Duration {
+        self.inner.context.options.log_writer.stall()
+    }
+
+    /// How long ago the last completed write of the Raft log began.
+    pub fn log_write_age(&self) -> Option<std::time::Duration> {
+        self.inner.context.options.log_writer.last_write_age()
+    }
+
     /// Replicas for which this node is receiving a snapshot or building tables, each with its shard and the bytes of keys and values
     /// received so far.
     pub fn receiving(&self) -> Vec<(ShardId, ReplicaId, u64)> {

@@ -68,6 +68,14 @@ struct Shared {
     /// Signalled when there is room again.
     drained: Condvar,
     counters: Counters,
+    starts: Mutex<WriteStarts>,
+}
+
+/// When the latest writes began.
+#[derive(Default)]
+struct WriteStarts {
+    running: Option<Instant>,
+    completed: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -103,6 +111,7 @@ impl GroupCommitWriter {
             filled: Condvar::new(),
             drained: Condvar::new(),
             counters: Counters::default(),
+            starts: Mutex::default(),
         });
         let in_thread = shared.clone();
         let thread = std::thread::Builder::new()
@@ -130,6 +139,14 @@ impl GroupCommitWriter {
 impl LogWriter for GroupCommitWriter {
     fn fsyncs(&self) -> DurationReading {
         self.shared.counters.durations.read()
+    }
+
+    fn stall(&self) -> Duration {
+        self.shared.starts.lock().running.map_or(Duration::ZERO, |start| start.elapsed())
+    }
+
+    fn last_write_age(&self) -> Option<Duration> {
+        self.shared.starts.lock().completed.map(|start| start.elapsed())
     }
 
     /// Blocks while the queue is full.
@@ -217,10 +234,12 @@ impl Shared {
         let entries: usize = merged.replicas.iter().map(|(_, writes)| writes.entries.len()).sum();
         let bytes = batch_bytes(&merged);
         let start = Instant::now();
+        self.starts.lock().running = Some(start);
         log.write(merged)?;
         if self.options.fsync_delay_us > 0 {
             std::thread::sleep(Duration::from_micros(self.options.fsync_delay_us));
         }
+        *self.starts.lock() = WriteStarts { running: None, completed: Some(start) };
         let add = |counter: &AtomicU64, amount: u64| counter.fetch_add(amount, Ordering::Relaxed);
         let counters = &self.counters;
         add(&counters.fsyncs, 1);

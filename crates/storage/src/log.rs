@@ -129,6 +129,16 @@ pub trait LogWriter: Send + Sync + 'static {
     fn fsyncs(&self) -> base::DurationReading {
         base::DurationReading::default()
     }
+
+    /// For how long the running write has waited for the disk. Zero if none runs.
+    fn stall(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
+    /// How long ago the last completed write began. The disk has worked since then.
+    fn last_write_age(&self) -> Option<std::time::Duration> {
+        None
+    }
 }
 
 /// The extent of a replica's log, which limits where entries can be appended.

@@ -201,6 +201,9 @@ pub enum PeerRequest {
     /// Brings the node's copy of the catalog up to date, and asks for its index. Since the cluster's version 21.
     #[n(91)]
     RefreshCatalog,
+    /// Asks whether the node's disk works. Since the cluster's version 25.
+    #[n(125)]
+    LogWriteAge,
 }
 
 /// An operation with its context.
@@ -502,6 +505,9 @@ pub enum PeerReply {
     /// Like `Promised`, with the last index of the node's log of the catalog. Since the cluster's version 17.
     #[n(73)]
     PromisedAfter(#[n(0)] LogIndex),
+    /// How many milliseconds ago the last completed write of the node's Raft log began.
+    #[n(125)]
+    LogWriteAge(#[n(0)] Option<u64>),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

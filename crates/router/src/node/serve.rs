@@ -127,6 +127,10 @@ impl Router {
                     Ok(_) => Ok(PeerReply::Index(self.cluster.catalog_replica().applied_index())),
                     Err(error) => Err(PeerFailure::Refused { error, primary: None }),
                 },
+                PeerRequest::LogWriteAge => {
+                    let age = self.cluster.host.log_write_age();
+                    Ok(PeerReply::LogWriteAge(age.map(|age| age.as_millis() as u64)))
+                }
                 PeerRequest::WallClock => Ok(PeerReply::WallClock(self.cluster.clock.wall_ms())),
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.status.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.monitor.health_report().await)),

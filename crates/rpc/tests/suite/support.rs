@@ -137,6 +137,7 @@ impl Service for Recorder {
                 | PeerRequest::FollowerIndexUses(_)
                 | PeerRequest::Health
                 | PeerRequest::WallClock
+                | PeerRequest::LogWriteAge
                 | PeerRequest::RefreshCatalog
                 | PeerRequest::WithheldError(_)
                 | PeerRequest::SourcePage(_)
