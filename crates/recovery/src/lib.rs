@@ -8,18 +8,22 @@
 //!
 //! [`Plan::in_memory`] is step 3 for reading a copy of a directory. `server` and the simulator call this crate.
 //!
-//! Of a damaged copy, only the damaged blocks are lost (`docs/decisions/060-salvage.md`).
+//! Of a damaged copy, only the damaged blocks are lost (`docs/decisions/060-salvage.md`). A copy that is behind gets the later
+//! entries of a surviving witness (`continued`).
 //!
 //! Invariants: equal reports give equal plans, on any machine. A survivor's own store and Raft log are only read. This crate
 //! reads no clock and draws no random number.
 
 // What survivors have, and what is lost.
+mod outline;
+mod witness_log;
 mod report;
 mod loss;
 mod spare;
 
 // The plan, a pure function of the reports.
 mod collection;
+mod continued;
 mod orphans;
 mod plan;
 
@@ -33,7 +37,9 @@ mod write;
 mod in_memory;
 
 pub use loss::Loss;
+pub use outline::Position;
 pub use plan::{Member, Plan, Purpose, ShardPlan};
-pub use report::{IdRange, Position, Report, ShardCopy};
+pub use report::{IdRange, Report, ShardCopy};
 pub use spare::SpareCatalog;
 pub use survivor::{Findings, Survivor};
+pub use witness_log::OpenAt;

@@ -11,6 +11,8 @@ use crate::IdRange;
 pub enum Loss {
     /// No survivor has a copy of the shard.
     NoCopy(Namespace, ShardId),
+    /// Its witness on the node with this name has later entries, but no copy reaches the first of them.
+    WitnessUnused(Namespace, ShardId, String),
     /// Its only copies are damaged. This many documents can be read, and this is the damage.
     Damaged(Namespace, ShardId, u64, String),
     /// Its damage concerns these documents.
@@ -56,6 +58,11 @@ impl fmt::Display for Loss {
                     "Shard {shard} of {namespace} has no copy. Its documents are lost, and it comes back empty."
                 )
             }
+            Loss::WitnessUnused(namespace, shard, node) => write!(
+                f,
+                "The witness of shard {shard} of {namespace} on {node} knows of later changes, which are lost. It keeps only a \
+                 log, and no surviving copy reaches the beginning of that log."
+            ),
             Loss::Damaged(namespace, shard, documents, damage) => write!(
                 f,
                 "Shard {shard} of {namespace} has only a damaged copy ({damage}). It keeps the {documents} documents that \

@@ -15,6 +15,7 @@ use replica::offline::NewGroup;
 use storage::KvBatch;
 
 use crate::collection::{self, Copies};
+use crate::continued::Witnesses;
 use crate::report::CatalogCopy;
 use crate::{Loss, Position, Report, ShardCopy, orphans};
 
@@ -89,7 +90,13 @@ impl Plan {
         )?;
         let mut old = newest.load().map_err(|fault| fault.to_string())?;
         old.check_supports(SUPPORTED).map_err(|error| error.message)?;
-        let copies = best_copies(&reports, bug);
+        let witnesses =
+            if bug.is(Bug::RecoveryIgnoresWitness) { Witnesses::default() } else { Witnesses::new(&reports) };
+        let mut copies = witnesses.copies(&reports, &old);
+        if purpose == Purpose::Recover {
+            copies.extend(witnesses.rebuilt(&reports, &old, &copies));
+        }
+        let copies = best_copies(&copies, bug);
         let notes = reports.iter().flat_map(|report| {
             report.notes.iter().map(|note| Loss::Note(old.name_of(report.node), note.clone()))
         });
@@ -98,10 +105,19 @@ impl Plan {
             losses.push(Loss::CatalogDamaged(damage.clone()));
             losses.extend(orphans::adopt(&mut old, &newest.logged, &reports, &copies));
         }
-        let survivors = survivors(&reports, &old)?;
+        let mut survivors = survivors(&reports, &old)?;
+        // The first one leads the catalog.
+        survivors.sort_by_key(|node| node.facts.witness);
+        let has_witness_node = survivors.iter().any(|node| node.facts.witness);
+        if purpose == Purpose::Recover && has_witness_node && !survivors.iter().any(|node| node.facts.storage)
+        {
+            return Err("no survivor stores data: a witness keeps only the log of recent changes. Recover it together with \
+                 a node that has copies, or restore a backup".to_owned());
+        }
         let mut planner = Planner {
             purpose,
             copies: &copies,
+            witnesses: &witnesses,
             catalog: &old,
             storing: survivors.iter().filter(|node| node.facts.storage).copied().collect(),
             ids: old.ids_after_recovery(),
@@ -202,9 +218,9 @@ fn survivors<'a>(reports: &[&Report], catalog: &'a Catalog) -> Result<Vec<&'a No
 }
 
 /// The newest copy of each shard. A damaged copy counts only if there is no other.
-fn best_copies<'a>(reports: &[&'a Report], bug: InjectedBug) -> Copies<'a> {
+fn best_copies(copies: &[ShardCopy], bug: InjectedBug) -> Copies<'_> {
     let mut best = Copies::new();
-    for copy in reports.iter().flat_map(|report| &report.shards) {
+    for copy in copies {
         // It stands for a removed replica, and not for a shard whose clients have deleted everything.
         if copy.state.as_ref().is_some_and(|state| state.is_vacated) {
             continue;
@@ -214,7 +230,7 @@ fn best_copies<'a>(reports: &[&'a Report], bug: InjectedBug) -> Copies<'a> {
             (None, None) if bug.is(Bug::RecoverFromLongestLog) => {
                 copy.position.index.cmp(&known.position.index)
             }
-            (None, None) => copy.position.compare(known.position),
+            (None, None) => copy.position.compare(known.position).then(known.witness().cmp(&copy.witness())),
             // Without a manifest, the tables of a replica that was replaced may turn up.
             (Some(_), Some(_)) if copy.node == known.node => copy.replica.cmp(&known.replica),
             (Some(_), Some(_)) => copy.documents.cmp(&known.documents),
@@ -250,6 +266,7 @@ fn new_catalog(old: &CatalogCopy, changes: KvBatch) -> KvBatch {
 struct Planner<'a> {
     purpose: Purpose,
     copies: &'a Copies<'a>,
+    witnesses: &'a Witnesses<'a>,
     catalog: &'a Catalog,
     /// The survivors that store shards.
     storing: Vec<&'a NodeRecord>,
@@ -273,8 +290,16 @@ impl Planner<'_> {
             let copy = self.copies.get(&shard).copied();
             self.losses.extend(losses_of(&namespace, shard, copy));
             (placement.replicas, placement.leaving, placement.builder) = (Vec::new(), Vec::new(), None);
+            (placement.witness, placement.leaving_witnesses) = (None, Vec::new());
             if self.purpose == Purpose::Read && copy.is_none_or(ShardCopy::is_unfilled) {
                 continue;
+            }
+            if let Some(log) = self.witnesses.newer(shard, copy).first() {
+                self.losses.push(Loss::WitnessUnused(
+                    namespace.clone(),
+                    shard,
+                    self.catalog.name_of(log.node),
+                ));
             }
             let any = || Some(storing.get(self.shards.len().checked_rem(storing.len())?)?.id);
             let node = copy

@@ -1,11 +1,12 @@
 //! What one survivor has, as a value that can be taken to the machines of the others.
 //!
-//! A report has the whole catalog, with the key of the cluster's authority, and no documents. `docs/internals/formats/DATA_DIRECTORY.md` describes its
-//! stored form.
+//! A report has the whole catalog, with the key of the cluster's authority. Its only documents are those in the logs of witnesses.
+//! `docs/internals/formats/DATA_DIRECTORY.md` describes its stored form.
 
-use std::cmp::Ordering;
+use std::io::{Cursor, Read, Write};
+use std::sync::Arc;
 
-use base::{CollectionId, LogIndex, NodeId, ShardId, Term, Timestamp};
+use base::{CollectionId, IndexId, LogIndex, NodeId, ShardId, Timestamp};
 use bson::Binary;
 use bytes::Bytes;
 use catalog::log::Definition;
@@ -13,9 +14,15 @@ use catalog::{Catalog, RecoveryId};
 use query::encoding::{decode_record, encode_record};
 use query::state::ShardState;
 use serde::{Deserialize, Serialize};
+use storage::{Fault, RaftLog};
+
+use crate::outline::{Outline, Position};
+use crate::witness_log::{EntrySource, OpenAt, WitnessLog};
 
 /// The first bytes of stored reports.
 const MAGIC: &[u8] = b"psdb recovery report\n";
+/// Bytes of the version and the checksum that follow them.
+const RECORD_HEADER_BYTES: usize = 5;
 
 /// See the module's comment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,25 +42,9 @@ pub struct Report {
     /// Sentences about damage that its copies do not show.
     #[serde(default)]
     pub(crate) notes: Vec<String>,
-}
-
-/// How new a copy is: its last entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
-    /// The term. `None` if the Raft log cannot be read to its end. The copy may then lack entries that it has acknowledged.
-    pub term: Option<Term>,
-    /// The index.
-    pub index: LogIndex,
-}
-
-impl Position {
-    /// Compares as an election does (Raft, section 5.4.1). Without both terms, the index decides.
-    pub(crate) fn compare(self, other: Position) -> Ordering {
-        match (self.term, other.term) {
-            (Some(own), Some(others)) => (own, self.index).cmp(&(others, other.index)),
-            _ => (self.index, self.term).cmp(&(other.index, other.term)),
-        }
-    }
+    /// The logs of its witnesses.
+    #[serde(default)]
+    pub(crate) witnesses: Vec<WitnessLog>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -86,7 +77,7 @@ pub struct ShardCopy {
     pub node: NodeId,
     /// The shard.
     pub shard: ShardId,
-    /// The survivor's replica.
+    /// The survivor's replica, or the witness if the copy is made from its log alone.
     pub(crate) replica: base::ReplicaId,
     /// Its last entry.
     pub position: Position,
@@ -101,6 +92,22 @@ pub struct ShardCopy {
     pub ranges: Vec<IdRange>,
     /// The shard's state, if it can be read.
     pub(crate) state: Option<ShardState>,
+    /// The indexes that the state leaves out, because their entries are damaged.
+    #[serde(default)]
+    pub(crate) damaged_indexes: Vec<IndexId>,
+    /// The entries that it does not know to be committed. A witness may have others in their place.
+    #[serde(default)]
+    pub(crate) tail: Option<Outline>,
+    /// In a plan: the entries that it gets from a witness. The other fields include them.
+    #[serde(skip)]
+    pub(crate) continuation: Option<Continuation>,
+}
+
+/// The entries of a witness after an index, which replace those of a copy.
+#[derive(Clone, Debug)]
+pub(crate) struct Continuation {
+    pub(crate) after: LogIndex,
+    pub(crate) log: WitnessLog,
 }
 
 /// The documents between two intact ones, in the order of `_id`. Some of them may be missing.
@@ -115,6 +122,11 @@ pub struct IdRange {
 }
 
 impl ShardCopy {
+    /// The survivor whose witness has its last entries, if the copy itself lacks them.
+    pub fn witness(&self) -> Option<NodeId> {
+        self.continuation.as_ref().map(|continuation| continuation.log.node)
+    }
+
     /// Whether a reshard had not filled it yet.
     pub(crate) fn is_unfilled(&self) -> bool {
         self.damage.is_none() && !self.is_whole()
@@ -132,25 +144,75 @@ struct Reports {
 }
 
 impl Report {
-    /// The stored form of some reports.
+    /// The stored form of some reports without the entries of their witnesses. That is enough for a plan.
     pub fn encode(reports: &[Report]) -> Vec<u8> {
         let record = document::record::to_vec(&Reports { reports: reports.to_vec() });
         [MAGIC, &encode_record(&record)].concat()
     }
 
-    /// Reads the stored form. Fails with the end of a sentence about it.
-    pub fn decode(stored: &[u8]) -> Result<Vec<Report>, String> {
+    /// Writes the whole stored form.
+    pub fn write(reports: &[Report], out: &mut dyn Write) -> storage::Result<()> {
+        out.write_all(&Report::encode(reports)).map_err(|error| Fault::io(error.to_string()))?;
+        reports.iter().flat_map(|report| &report.witnesses).try_for_each(|log| log.write(out))
+    }
+
+    /// Reads the stored form, up to the entries of witnesses. Fails with the end of a sentence about it.
+    pub fn read(open: OpenAt) -> Result<Vec<Report>, String> {
+        let unreadable = |error: std::io::Error| format!("cannot be read: {error}");
+        let (mut file, mut stored) = (open(0).map_err(unreadable)?, Vec::new());
+        // A BSON document begins with its length.
+        let head_bytes = MAGIC.len() + RECORD_HEADER_BYTES + size_of::<u32>();
+        file.by_ref().take(head_bytes as u64).read_to_end(&mut stored).map_err(unreadable)?;
+        let length = stored
+            .strip_prefix(MAGIC)
+            .and_then(|head| head.last_chunk())
+            .copied()
+            .map_or(0, u32::from_le_bytes);
+        let rest_bytes = u64::from(length).saturating_sub(size_of::<u32>() as u64);
+        file.take(rest_bytes).read_to_end(&mut stored).map_err(unreadable)?;
         let record = stored.strip_prefix(MAGIC).ok_or("is not a report of 'psdb recover --report'")?;
         let body = decode_record(MAGIC, record).map_err(|_| "is damaged, or from a newer release")?;
         let read = document::record::from_slice::<Reports>(body);
-        Ok(read.map_err(|error| format!("cannot be read by this release: {error}"))?.reports)
+        let mut reports = read.map_err(|error| format!("cannot be read by this release: {error}"))?.reports;
+        let mut offset = stored.len() as u64;
+        for log in reports.iter_mut().flat_map(|report| &mut report.witnesses) {
+            log.source = Some(EntrySource::Report(Arc::clone(&open), offset));
+            offset = offset.saturating_add(log.bytes);
+        }
+        Ok(reports)
+    }
+
+    /// The same from memory.
+    pub fn decode(stored: &[u8]) -> Result<Vec<Report>, String> {
+        let stored = Bytes::copy_from_slice(stored);
+        Report::read(Arc::new(move |offset| {
+            let mut reader = Cursor::new(stored.clone());
+            reader.set_position(offset);
+            Ok(Box::new(reader) as Box<dyn Read>)
+        }))
+    }
+
+    /// Whether it has entries of witnesses, and so the values of documents.
+    pub fn has_entries(&self) -> bool {
+        self.witnesses.iter().any(|log| log.bytes > 0)
+    }
+
+    /// Takes the entries of its witnesses from this Raft log, as far as that has them.
+    pub fn use_log(&mut self, log: &Arc<dyn RaftLog>) {
+        for witness in &mut self.witnesses {
+            if matches!(log.bounds(witness.replica), Ok(Some((_, last))) if last >= witness.outline.last().index)
+            {
+                witness.source = Some(EntrySource::Log(Arc::clone(log)));
+            }
+        }
     }
 
     /// Whether both are of the same node, which has not changed in between.
     pub fn is_same_as(&self, other: &Report) -> bool {
         let copies = |report: &Report| {
             let shards = report.shards.iter().map(|copy| (copy.replica, copy.position, copy.documents));
-            (report.catalog.as_ref().map(|copy| copy.position), shards.collect::<Vec<_>>())
+            let logs = report.witnesses.iter().map(|log| (log.replica, log.outline.last(), log.bytes));
+            (report.catalog.as_ref().map(|copy| copy.position), shards.chain(logs).collect::<Vec<_>>())
         };
         (&self.cluster_id, self.node) == (&other.cluster_id, other.node) && copies(self) == copies(other)
     }

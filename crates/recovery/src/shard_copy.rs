@@ -43,6 +43,9 @@ pub(crate) fn read(
         damage: state.as_ref().err().map(Fault::to_string),
         ranges: Vec::new(),
         state: state.ok(),
+        damaged_indexes: Vec::new(),
+        tail: None,
+        continuation: None,
     };
     if purpose == Purpose::Recover
         && let Err(fault) = check(&mut copy, view.as_ref())
@@ -63,8 +66,10 @@ pub(crate) fn read(
                 "Indexes or events of shard {} are damaged ({}). Its documents are intact.",
                 name.shard, lost.cause
             ));
-            Arc::make_mut(&mut state.indexes)
-                .retain(|index| replayed.lost_in(&encoding::index_range(index.spec.id)).is_none());
+            let ids = state.indexes.iter().map(|index| index.spec.id);
+            copy.damaged_indexes =
+                ids.filter(|id| replayed.lost_in(&encoding::index_range(*id)).is_some()).collect();
+            Arc::make_mut(&mut state.indexes).retain(|index| !copy.damaged_indexes.contains(&index.spec.id));
         }
         return copy;
     }

@@ -6,13 +6,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
-use base::{NodeId, ReplicaId};
+use base::{LogIndex, NodeId, ReplicaId};
 use replica::damage::replicas_set_aside;
-use replica::offline;
-use storage::{Fault, KeyspaceName, KvBatch, LostRange, RaftLog, Store};
+use replica::offline::{self, StoredReplica};
+use storage::{Fault, KeyspaceName, KvBatch, LostRange, RaftLog, Store, View};
 
+use crate::outline::Outline;
 use crate::replayed::Replayed;
-use crate::{Purpose, Report, SpareCatalog, catalog_copy, shard_copy};
+use crate::report::Continuation;
+use crate::witness_log::WitnessLog;
+use crate::{Purpose, Report, ShardCopy, SpareCatalog, catalog_copy, shard_copy};
 
 /// Bytes of the store that are checked at a time.
 const VERIFIED_BYTES: u64 = 64 << 20;
@@ -56,10 +59,15 @@ impl Survivor {
         // Damage that concerns no single keyspace shows when they are read.
         while purpose == Purpose::Recover && self.store.verify(VERIFIED_BYTES) == Ok(false) {}
         let set_aside = replicas_set_aside(self.log.as_ref()).unwrap_or_default();
+        let mut witnesses = Vec::new();
         for keyspace in self.keyspaces()?.into_values() {
             let name = keyspace.name;
+            if offline::is_witness(self.store.as_ref(), self.log.as_ref(), name) {
+                witnesses.extend(WitnessLog::read(self.node, &self.log, name.replica));
+                continue;
+            }
             // Nothing is left of it.
-            let Ok(mut replayed) = self.replay(&keyspace) else { continue };
+            let Ok(mut replayed) = self.replay(&keyspace, offline::END) else { continue };
             clock = clock.max(replayed.time);
             if name.shard == CATALOG_SHARD {
                 catalog = Some((name.replica, replayed));
@@ -71,7 +79,8 @@ impl Survivor {
                     .lost_ranges
                     .push(LostRange::anywhere("its node has set it aside, and its documents may be wrong"));
             }
-            let copy = shard_copy::read(self.node, name, replayed, purpose, &mut notes);
+            let tail = self.tail(&keyspace, &replayed);
+            let copy = ShardCopy { tail, ..shard_copy::read(self.node, name, replayed, purpose, &mut notes) };
             clock = clock.max(copy.time);
             shards.push(copy);
         }
@@ -79,7 +88,8 @@ impl Survivor {
         let catalog = catalog_copy::read(stored.as_ref(), self.spare(replica).as_ref(), &mut notes);
         let catalog = Some(catalog).filter(|catalog| catalog.damage.is_none() || !shards.is_empty());
         let (cluster_id, node, nonce) = (self.cluster_id.clone(), self.node, nonce.cast_signed());
-        Ok(Report { cluster_id, node, nonce, clock, catalog, shards, notes })
+        let clock = witnesses.iter().map(|log| log.time).fold(clock, Ord::max);
+        Ok(Report { cluster_id, node, nonce, clock, catalog, shards, notes, witnesses })
     }
 
     pub(crate) fn keyspaces(&self) -> storage::Result<BTreeMap<ReplicaId, Keyspace>> {
@@ -98,11 +108,58 @@ impl Survivor {
         Ok(names.into_iter().map(keyspace).collect())
     }
 
-    pub(crate) fn replay(&self, Keyspace { name, lost_ranges }: &Keyspace) -> storage::Result<Replayed> {
-        Ok(Replayed::new(
-            offline::read(self.store.as_ref(), self.log.as_ref(), *name, !lost_ranges.is_empty())?,
-            lost_ranges,
-        ))
+    fn read(&self, keyspace: &Keyspace, until: LogIndex) -> storage::Result<StoredReplica> {
+        offline::read(
+            self.store.as_ref(),
+            self.log.as_ref(),
+            keyspace.name,
+            !keyspace.lost_ranges.is_empty(),
+            until,
+        )
+    }
+
+    fn replay(&self, keyspace: &Keyspace, until: LogIndex) -> storage::Result<Replayed> {
+        Ok(Replayed::new(self.read(keyspace, until)?, &keyspace.lost_ranges))
+    }
+
+    /// The outline of the entries that a copy does not know to be committed. `whole` is the copy with them.
+    fn tail(&self, keyspace: &Keyspace, whole: &Replayed) -> Option<Outline> {
+        let begin = |copy: &Replayed| Outline::new(copy.position, |key| copy.view.get(key).ok().flatten());
+        let replica = keyspace.name.replica;
+        let commit = self.log.state(replica).ok().flatten().map_or(LogIndex(0), |state| state.commit);
+        if commit >= whole.position.index {
+            return Some(begin(whole));
+        }
+        let mut tail = begin(&self.replay(keyspace, commit).ok()?);
+        for logged in offline::readable(self.log.as_ref(), replica, tail.after.index.next()) {
+            if logged.index == tail.last().index.next() {
+                tail.push(logged.term, &logged.entry.batch);
+            }
+        }
+        Some(tail)
+    }
+
+    /// The contents of a copy of a plan, whose replica has this keyspace.
+    pub(crate) fn contents(
+        &self,
+        copy: &ShardCopy,
+        keyspace: Option<&Keyspace>,
+    ) -> storage::Result<Arc<dyn View>> {
+        let keyspace = keyspace
+            .ok_or_else(|| Fault::corruption(format!("the copy of {} is no longer there", copy.shard)));
+        let Some(Continuation { after, log }) = &copy.continuation else {
+            return Ok(self.replay(keyspace?, offline::END)?.view);
+        };
+        let mut stored = match copy.replica == log.replica {
+            true => StoredReplica::at(None, *after),
+            false => self.read(keyspace?, *after)?,
+        };
+        let damaged =
+            |fault: Fault| fault.context(format!("reading the log of the witness of shard {}", copy.shard));
+        log.for_each(&mut |index, data| {
+            if index > *after { stored.append(&data).map_err(damaged) } else { Ok(()) }
+        })?;
+        Ok(Replayed::new(stored, &[]).view)
     }
 
     /// The spare of the catalog with the later entries, unless it is from before a rebuild or a recovery.
@@ -113,7 +170,10 @@ impl Survivor {
         let mut state = KvBatch::default();
         spare.pairs.iter().for_each(|(key, value)| state.put(key.bytes.clone(), value.bytes.clone()));
         is_own.then(|| {
-            Replayed::new(offline::read_after(self.log.as_ref(), spare.replica, state, spare.index), &[])
+            Replayed::new(
+                offline::read_after(self.log.as_ref(), spare.replica, state, spare.index, offline::END),
+                &[],
+            )
         })
     }
 }

@@ -12,7 +12,7 @@ use query::series::source_index;
 use query::staged::with_committed;
 use query::state::ShardState;
 use replica::offline::{self, NewGroup};
-use storage::{Direction, Fault, KeyspaceName, KvBatch, RaftLog, Store, View};
+use storage::{Direction, KeyspaceName, KvBatch, RaftLog, Store, View};
 
 use crate::replayed::everything;
 use crate::shard_copy::{salvage, salvaged_view};
@@ -28,7 +28,10 @@ impl Plan {
     pub fn size_bytes(&self, survivor: &Survivor) -> storage::Result<u64> {
         let names = survivor.keyspaces()?;
         let kept = self.shards_on(survivor.node).filter_map(|shard| names.get(&shard.copy.as_ref()?.replica));
-        Ok(kept.filter_map(|keyspace| survivor.store.size_bytes(keyspace.name).ok()).sum())
+        let logged = self
+            .shards_on(survivor.node)
+            .filter_map(|shard| Some(shard.copy.as_ref()?.continuation.as_ref()?.log.bytes));
+        Ok(kept.filter_map(|keyspace| survivor.store.size_bytes(keyspace.name).ok()).chain(logged).sum())
     }
 
     /// Writes the survivor's part.
@@ -69,13 +72,7 @@ impl Plan {
             store.create_keyspace(name)?;
             let (mut last, mut state) = (KvBatch::default(), shard.state.clone());
             if let Some(copy) = &shard.copy {
-                let gone = || Fault::corruption(format!("the copy of {} is no longer there", copy.shard));
-                last = fill(
-                    shard,
-                    &mut state,
-                    name,
-                    survivor.replay(names.get(&copy.replica).ok_or_else(gone)?)?.view,
-                )?;
+                last = fill(shard, &mut state, name, survivor.contents(copy, names.get(&copy.replica))?)?;
             }
             last.ops.extend(state.initial_batch().ops);
             shard.group.complete(store, name.replica, last)?;

@@ -24,6 +24,9 @@ use crate::{Membership, clock_bound, entry};
 /// Bytes of entries that are read at a time.
 const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
+/// An index after all entries.
+pub const END: LogIndex = LogIndex(u64::MAX);
+
 /// A replica as a stopped node has it.
 pub struct StoredReplica {
     /// Its keyspace. `None` if the Raft log has everything.
@@ -63,15 +66,32 @@ pub fn keyspaces(store: &dyn Store, log: &dyn RaftLog) -> storage::Result<Vec<Ke
     Ok(names.into_values().collect())
 }
 
-/// Reads a replica, whose keyspace may be known to be damaged. Faults if neither the store nor the Raft log has any of it.
+/// Whether the Raft log or the keyspace says that a replica is a witness.
+pub fn is_witness(store: &dyn Store, log: &dyn RaftLog, name: KeyspaceName) -> bool {
+    let logged = log.state(name.replica).ok().flatten().map(|state| state.membership);
+    let stored = store.view(name).and_then(|view| view.get(MEMBERSHIP_KEY)).ok().flatten();
+    let mut memberships =
+        logged.into_iter().chain(stored).filter_map(|stored| Membership::decode(&stored).ok());
+    memberships.any(|membership| membership.is_witness(name.replica))
+}
+
+/// Whether the entries after this index are all that a group ever had.
+pub fn is_beginning(index: LogIndex) -> bool {
+    index == INITIAL_INDEX
+}
+
+/// Reads a replica, whose keyspace may be known to be damaged. It leaves out the entries after `until` that the keyspace has not
+/// applied. Faults if neither the store nor the Raft log has any of it.
 pub fn read(
     store: &dyn Store,
     log: &dyn RaftLog,
     name: KeyspaceName,
     is_damaged: bool,
+    until: LogIndex,
 ) -> storage::Result<StoredReplica> {
     let stored = store.view(name).and_then(|view| Ok((view.applied_index()?, view)));
     let applied = stored.as_ref().map_or(LogIndex(0), |(applied, _)| *applied);
+    let until = until.max(applied);
     // A log that was never compacted does not depend on the keyspace, which may be damaged or not durable yet.
     if (is_damaged || applied == LogIndex(0))
         && name.generation == FIRST_GENERATION
@@ -79,7 +99,7 @@ pub fn read(
         && let Some(initial) =
             log.initial(name.replica).ok().flatten().and_then(|initial| entry::decode(&initial).ok())
     {
-        let replica = read_after(log, name.replica, initial.batch, INITIAL_INDEX);
+        let replica = read_after(log, name.replica, initial.batch, INITIAL_INDEX, until);
         if applied == LogIndex(0) || !replica.lacks_entries && replica.index >= applied {
             return Ok(replica);
         }
@@ -88,7 +108,7 @@ pub fn read(
     if is_damaged {
         replica.repeat_applied(log, name.replica);
     }
-    replica.replay(log, name.replica);
+    replica.replay(log, name.replica, until);
     match stored {
         Err(fault) if replica.changes.is_empty() => Err(fault),
         _ => Ok(replica),
@@ -96,15 +116,22 @@ pub fn read(
 }
 
 /// Reads a replica without the store, from its whole state as of an index.
-pub fn read_after(log: &dyn RaftLog, replica: ReplicaId, state: KvBatch, index: LogIndex) -> StoredReplica {
+pub fn read_after(
+    log: &dyn RaftLog,
+    replica: ReplicaId,
+    state: KvBatch,
+    index: LogIndex,
+    until: LogIndex,
+) -> StoredReplica {
     let mut read = StoredReplica::at(None, index);
     read.add(state);
-    read.replay(log, replica);
+    read.replay(log, replica, until);
     read
 }
 
 impl StoredReplica {
-    fn at(view: Option<Arc<dyn View>>, index: LogIndex) -> StoredReplica {
+    /// A replica with this keyspace, or an empty one.
+    pub fn at(view: Option<Arc<dyn View>>, index: LogIndex) -> StoredReplica {
         StoredReplica {
             view,
             changes: BTreeMap::new(),
@@ -114,6 +141,13 @@ impl StoredReplica {
             lacks_entries: false,
             outdated: BTreeSet::new(),
         }
+    }
+
+    /// Adds the next entry from the log of another replica ([`Logged::data`]). Faults if it is damaged.
+    pub fn append(&mut self, data: &Bytes) -> storage::Result<()> {
+        self.add_entry(decode(data)?);
+        self.index = self.index.next();
+        Ok(())
     }
 
     fn add(&mut self, batch: KvBatch) {
@@ -146,8 +180,8 @@ impl StoredReplica {
     /// that reach its index without a break: a lost entry may have overwritten the others.
     fn repeat_applied(&mut self, log: &dyn RaftLog, replica: ReplicaId) {
         let mut repeated = StoredReplica::at(self.view.clone(), LogIndex(0));
-        for (index, _, entry) in
-            readable(log, replica, LogIndex(0)).take_while(|(index, ..)| *index <= self.index)
+        for Logged { index, entry, .. } in
+            readable(log, replica, LogIndex(0)).take_while(|logged| logged.index <= self.index)
         {
             if index != repeated.index.next() {
                 repeated = StoredReplica::at(self.view.clone(), index);
@@ -164,14 +198,16 @@ impl StoredReplica {
         }
     }
 
-    /// Adds the entries after its index.
-    fn replay(&mut self, log: &dyn RaftLog, replica: ReplicaId) {
+    /// Adds the entries after its index, up to `until`.
+    fn replay(&mut self, log: &dyn RaftLog, replica: ReplicaId, until: LogIndex) {
         let state = log.state(replica).ok().flatten();
         self.term = state
             .as_ref()
             .filter(|state| state.truncated_index == self.index)
             .map(|state| state.truncated_term);
-        for (index, term, entry) in readable(log, replica, self.index) {
+        for Logged { index, term, entry, .. } in
+            readable(log, replica, self.index).take_while(|logged| logged.index <= until)
+        {
             if index > self.index {
                 self.lacks_entries |= index != self.index.next();
                 self.add_entry(entry);
@@ -179,7 +215,7 @@ impl StoredReplica {
             (self.index, self.term) = (index, Some(term));
         }
         let last = log.bounds(replica).ok().flatten().map(|(_, last)| last);
-        if Some(self.index) < last.max(state.as_ref().map(|state| state.commit)) {
+        if Some(self.index) < last.max(state.as_ref().map(|state| state.commit)).min(Some(until)) {
             self.term = None;
         }
         let time =
@@ -188,12 +224,24 @@ impl StoredReplica {
     }
 }
 
+/// An entry of a Raft log.
+pub struct Logged {
+    /// Its index.
+    pub index: LogIndex,
+    /// Its term.
+    pub term: Term,
+    /// Its changes.
+    pub entry: Entry,
+    /// Their stored form. Empty if it has none.
+    pub data: Bytes,
+}
+
+fn decode(data: &Bytes) -> storage::Result<Entry> {
+    if data.is_empty() { Ok(Entry::default()) } else { entry::decode(data) }
+}
+
 /// The entries from an index on, without those that cannot be read.
-fn readable(
-    log: &dyn RaftLog,
-    replica: ReplicaId,
-    from: LogIndex,
-) -> impl Iterator<Item = (LogIndex, Term, Entry)> {
+pub fn readable(log: &dyn RaftLog, replica: ReplicaId, from: LogIndex) -> impl Iterator<Item = Logged> {
     let (mut next, end) = log
         .bounds(replica)
         .ok()
@@ -206,8 +254,8 @@ fn readable(
     });
     chunks.flatten().filter_map(|LogEntry { index, term, kind, data }| {
         // The other kinds change the membership, which ends with the group.
-        let has_changes = kind == 0 && !data.is_empty();
-        Some((index, term, if has_changes { entry::decode(&data).ok()? } else { Entry::default() }))
+        let data = if kind == 0 { data } else { Bytes::new() };
+        Some(Logged { index, term, entry: decode(&data).ok()?, data })
     })
 }
 

@@ -4,7 +4,7 @@
 //! Each directory has all of its old data or all of the new, also after kill -9, and the same command then continues with the
 //! same plan.
 
-use std::io::Write;
+use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,14 +38,16 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Writes the reports of stopped nodes to a file that only its owner can read.
-    pub fn write_report(data: &[PathBuf], keys: Option<&KeySource>, file: &Path) -> Result<(), Failure> {
-        let (_, reports) = open_all(data, keys)?;
+    /// Writes the reports of stopped nodes to a file that only its owner can read. Returns whether it has the logs of witnesses.
+    pub fn write_report(data: &[PathBuf], keys: Option<&KeySource>, file: &Path) -> Result<bool, Failure> {
+        let (_locked, reports) = open_all(data, keys)?;
         let mut options = std::fs::File::options();
         let created = options.write(true).create_new(true).mode(0o600).open(file);
-        let written = created.and_then(|mut file| {
-            file.write_all(&Report::encode(&reports))?;
-            file.sync_all()
+        let written = created.and_then(|file| {
+            let mut out = BufWriter::new(&file);
+            Report::write(&reports, &mut out).map_err(|fault| std::io::Error::other(fault.message))?;
+            out.flush()?;
+            file.sync_all().map(|()| reports.iter().any(Report::has_entries))
         });
         written
             .map_err(|error| Failure::Start(format!("cannot create the report {}: {error}", file.display())))
@@ -185,22 +187,42 @@ fn open_all(data: &[PathBuf], keys: Option<&KeySource>) -> Result<(Vec<StoppedNo
 }
 
 fn read_reports(file: &Path) -> Result<Vec<Report>, Failure> {
-    let stored = std::fs::read(file).map_err(|error| format!("cannot be read: {error}"));
-    let reports = stored.and_then(|stored| Report::decode(&stored));
+    let path = file.to_owned();
+    let reports = Report::read(Arc::new(move |offset| {
+        let mut file = std::fs::File::open(&path)?;
+        // A pipe cannot seek.
+        if offset > 0 {
+            file.seek(SeekFrom::Start(offset))?;
+        }
+        Ok(Box::new(BufReader::new(file)) as Box<dyn Read>)
+    }));
     reports.map_err(|what| Failure::Start(format!("{} {what}", file.display())))
 }
 
 /// The reports of an earlier run of the same command, if it was interrupted, or if no node has served since.
 fn interrupted(nodes: &[StoppedNode], own: &[Report]) -> Result<Option<Vec<Report>>, Failure> {
     let Some(node) = nodes.first() else { return Ok(None) };
-    let Some(Ok(saved)) = node.directory.peek(REPORTS).map(|saved| Report::decode(&saved)) else {
+    let Some(Ok(mut saved)) = node.directory.peek(REPORTS).map(|saved| Report::decode(&saved)) else {
         return Ok(None);
     };
     let Ok(plan) = Plan::new(&saved, Purpose::Recover, Default::default()) else { return Ok(None) };
     let is_pending = |own: &Report| saved.iter().any(|report| report.is_same_as(own));
-    let continues = match own.iter().any(is_pending) {
+    let has_pending = own.iter().any(is_pending);
+    let continues = match has_pending {
         true => own.iter().all(|own| is_pending(own) || plan.was_followed_by(own)),
         false => own.iter().all(|own| plan.is_latest_change_of(own)),
     };
-    Ok((continues && saved.len() == own.len()).then_some(saved))
+    if !continues || saved.len() != own.len() {
+        return Ok(None);
+    }
+    // Saved reports lack the entries of witnesses. A directory that has followed the plan has set them aside.
+    for (node, own) in nodes.iter().zip(own).filter(|_| has_pending) {
+        for report in saved.iter_mut().filter(|report| report.node == own.node && report.has_entries()) {
+            match report.is_same_as(own) {
+                true => report.use_log(&node.survivor.log),
+                false => stopped::logs_set_aside(&node.directory)?.iter().for_each(|log| report.use_log(log)),
+            }
+        }
+    }
+    Ok(Some(saved))
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use recovery::{Findings, SpareCatalog, Survivor};
 use storage::{
-    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogOptions, MasterKey, SalvagedLog, Store,
-    StoreOptions,
+    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogOptions, MasterKey, RaftLog,
+    SalvagedLog, Store, StoreOptions,
 };
 
 use crate::Failure;
@@ -124,6 +124,14 @@ fn store_options(directory: &DataDirectory, cache_bytes: Option<u64>) -> Result<
 
 pub(crate) fn open_log(directory: &DataDirectory) -> storage::Result<EngineRaftLog> {
     EngineRaftLog::open(&directory.raft_path(), &log_options(directory))
+}
+
+/// The readable Raft logs that a directory has set aside.
+pub(crate) fn logs_set_aside(directory: &DataDirectory) -> storage::Result<Vec<Arc<dyn RaftLog>>> {
+    let folders = directory.data_set_aside()?;
+    let logs =
+        folders.iter().filter_map(|aside| SalvagedLog::open(&aside.raft, &log_options(directory)).ok());
+    Ok(logs.map(|log| Arc::new(log) as Arc<dyn RaftLog>).collect())
 }
 
 fn log_options(directory: &DataDirectory) -> LogOptions {

@@ -29,7 +29,7 @@ pub(super) struct Arguments {
     /// Follow the plan without asking.
     #[arg(long)]
     yes: bool,
-    /// For survivors on several machines: only write what this one has to a new file. It contains the cluster's keys.
+    /// For survivors on several machines: only write what this one has to a new file. It contains the cluster's keys, and the documents in its witnesses' logs.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["yes", "with"])]
     report: Option<PathBuf>,
     /// The report of a survivor. Give the reports of all survivors to each of them, its own included.
@@ -42,9 +42,12 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let keys = arguments.keys.source();
     if let Some(file) = &arguments.report {
-        Recovery::write_report(&arguments.data, keys.as_ref(), file)?;
+        let warning = match Recovery::write_report(&arguments.data, keys.as_ref(), file)? {
+            true => " The file is not encrypted, and has the documents in the logs of this node's witnesses.",
+            false => "",
+        };
         return output::say(format!(
-            "Wrote {}. Copy it to the other survivors, and keep this node stopped.",
+            "Wrote {}. Copy it to the other survivors, and keep this node stopped.{warning}",
             file.display()
         ));
     }
@@ -98,7 +101,8 @@ fn show(plan: &Plan) -> Result<(), Failure> {
             Some(copy) => {
                 let time = bson::DateTime::from_millis(copy.time.millis()).try_to_rfc3339_string().ok();
                 let time = time.filter(|_| copy.time.seconds > 0).unwrap_or_default();
-                [name(copy.node).to_owned(), output::grouped(copy.documents), time]
+                let log = copy.witness().map(|node| format!(" + log of {}", name(node))).unwrap_or_default();
+                [format!("{}{log}", name(copy.node)), output::grouped(copy.documents), time]
             }
             None => ["none".to_owned(), String::new(), String::new()],
         });

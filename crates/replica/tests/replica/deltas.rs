@@ -117,11 +117,16 @@ async fn a_stopped_replica_is_read_with_its_deltas_or_names_the_keys_without_a_b
     let (store, log) = node.crash().open().expect("intact");
     let name = store.keyspaces().expect("intact")[0];
     for is_damaged in [false, true] {
-        let read = offline::read(&store, &log, name, is_damaged).expect("readable");
+        let read = offline::read(&store, &log, name, is_damaged, offline::END).expect("readable");
         assert_eq!((read.changes.get(&b"text"[..]), read.outdated.len()), (Some(&text("bcd")), 0));
     }
-    let read =
-        offline::read_after(&log, name.replica, stored("z"), store.applied_index(name).expect("intact"));
+    let read = offline::read_after(
+        &log,
+        name.replica,
+        stored("z"),
+        store.applied_index(name).expect("intact"),
+        offline::END,
+    );
     assert_eq!(read.changes[&b"text"[..]], Some("z".repeat(BYTES).into()));
     assert_eq!(Vec::from_iter(read.outdated), ["text"]);
 }
