@@ -22,6 +22,7 @@
 
 // The way to the shards.
 mod route;
+mod time_nodes;
 mod read_times;
 mod dispatch;
 

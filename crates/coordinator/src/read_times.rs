@@ -25,6 +25,8 @@ use parking_lot::Mutex;
 use replica::Lifetime;
 use replica::bugs::Bug;
 
+use crate::time_nodes::{ShardNodes, needed_voters};
+
 /// How long a node may take to open a time. After that, the snapshot does without it.
 const ANSWER_MS_MAX: u64 = 200;
 /// The same for a node that has not answered lately, and for how long that is remembered. So a node that hangs does not delay
@@ -65,7 +67,7 @@ pub struct ReadTimes {
     of_transactions: [Choices; 2],
     of_collections: Mutex<BTreeMap<CollectionId, Weak<Choices>>>,
     /// The nodes with replicas of shards, and the catalog that says so.
-    data_nodes: Mutex<(Weak<Catalog>, BTreeSet<NodeId>)>,
+    data_nodes: Mutex<(Weak<Catalog>, ShardNodes)>,
     /// Recent times, which clients may name again, and when the other nodes were last told of each.
     recent: Mutex<BTreeMap<Timestamp, (base::MonoTime, Arc<ReadTime>)>>,
     /// Times of snapshot reads before their first renewal, and when each was chosen.
@@ -183,20 +185,24 @@ impl ReadTimes {
     }
 
     /// The members that have replicas of shards or vote in the catalog. No other node can know of a write that these have not heard of.
-    fn nodes_with_data(&self, catalog: &Arc<Catalog>) -> BTreeSet<NodeId> {
+    /// Witnesses count only in place of `absent` nodes.
+    fn nodes_with_data(&self, catalog: &Arc<Catalog>, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut known = self.data_nodes.lock();
         if !std::ptr::eq(known.0.as_ptr(), Arc::as_ptr(catalog)) {
-            *known = (
-                Arc::downgrade(catalog),
-                catalog.collections().flat_map(|record| nodes_of(record)).collect(),
-            );
+            *known = (Arc::downgrade(catalog), ShardNodes::of(catalog.collections().map(|record| &**record)));
         }
-        let nodes = known.1.iter().copied().chain(self.cluster.catalog_voters());
-        nodes.filter(|node| catalog.node(*node).is_some_and(|node| node.is_member())).collect()
+        let mut nodes = known.1.needed(absent);
+        nodes.extend(needed_voters(self.cluster.catalog_voters(), |node| is_witness(catalog, node), absent));
+        nodes.retain(|node| catalog.node(*node).is_some_and(|node| node.is_member()));
+        nodes
     }
 
     async fn propose_times(&self, cx: &OperationContext, mut purpose: Purpose<'_>) -> Result<ReadTime> {
         let (mut lead_ms, mut next_lead_ms, mut nodes) = (self.first_lead.ms(), LEAD_MS_MIN, BTreeSet::new());
+        let mut absent = BTreeSet::from_iter(self.silent.lock().keys().copied());
+        if let Purpose::Transaction(far) = purpose {
+            absent.extend(far);
+        }
         for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
             let catalog = self.cluster.catalog_copy();
@@ -205,10 +211,11 @@ impl ReadTimes {
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
             }
             nodes.insert(self.cluster.node);
-            match purpose {
-                Purpose::Operation(record) => nodes.extend(nodes_of(record)),
-                _ => nodes.append(&mut self.nodes_with_data(&catalog)),
-            }
+            let needed = |absent: &BTreeSet<NodeId>| match purpose {
+                Purpose::Operation(record) => ShardNodes::of([record]).needed(absent),
+                _ => self.nodes_with_data(&catalog, absent),
+            };
+            nodes.append(&mut needed(&absent));
             // The time must still be ahead when it reaches a far node. The first lead covers near ones.
             let farthest =
                 nodes.iter().map(|node| self.cluster.peers.round_trip(*node)).max().unwrap_or_default();
@@ -233,6 +240,13 @@ impl ReadTimes {
             lead_ms = self.cluster.clock.lead_ms().max(0) + next_lead_ms;
             next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
             let Some((mut chosen, logs)) = opened else { continue };
+            if !chosen.silent.iter().all(|node| absent.contains(node)) {
+                absent.extend(&chosen.silent);
+                if !needed(&absent).is_subset(&nodes) {
+                    // A witness must answer in place of a silent node.
+                    continue;
+                }
+            }
             // Nothing that this node does from now on happens before this time.
             let heard = self.cluster.clock.hear(time).await;
             heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
@@ -256,7 +270,7 @@ impl ReadTimes {
                 _ => match self.catalog_then(cx, &chosen).await? {
                     // Without the catalog's voters, the router may not have heard of a replica that has moved since.
                     Some(_) if !is_confirmed_by_voters => Names::AtTheTime,
-                    Some(then) if self.nodes_with_data(then).is_subset(&nodes) => return Ok(chosen),
+                    Some(then) if self.nodes_with_data(then, &absent).is_subset(&nodes) => return Ok(chosen),
                     // This node's copy of the catalog has lacked a replica.
                     Some(_) => continue,
                     None => Names::Copied(catalog),
@@ -368,7 +382,9 @@ impl ReadTimes {
         let cluster = &self.cluster;
         let far =
             if FarNodes::may_exist(cluster) { FarNodes::beyond(cluster, &voters()) } else { Vec::new() };
-        if FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }
+        // A witness is asked only if its answer is needed.
+        let are_witnesses = far.iter().all(|node| is_witness(&cluster.catalog_copy(), *node));
+        if are_witnesses || FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }
     }
 
     /// Opens a time on these nodes in the background.
@@ -462,7 +478,7 @@ impl ReadTimes {
         times.extend(std::iter::from_fn(due).map(|(_, time)| time));
         for time in times {
             self.cluster.host.renew_read_time(time);
-            let nodes = self.nodes_with_data(&self.cluster.catalog_copy());
+            let nodes = self.nodes_with_data(&self.cluster.catalog_copy(), &BTreeSet::new());
             self.announce_time(time, nodes.into_iter().filter(|node| *node != self.cluster.node));
         }
     }
@@ -486,9 +502,9 @@ fn opened(node: NodeId, answer: &Result<PeerReply, PeerFailure>) -> Option<Opene
     (is_promised || matches!(answer, Ok(PeerReply::Opened(true)))).then_some(Opened { node, is_promised })
 }
 
-/// The nodes with replicas of a collection, with repetitions.
-fn nodes_of(record: &CollectionRecord) -> impl Iterator<Item = NodeId> {
-    record.all_shards().flat_map(|shard| shard.members()).map(|replica| replica.node)
+/// Whether a node is only a witness.
+fn is_witness(catalog: &Catalog, node: NodeId) -> bool {
+    catalog.node(node).is_some_and(|node| node.facts.witness)
 }
 
 #[cfg(test)]

@@ -25,17 +25,19 @@ pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<(
         }
         _ => concern.check(written_to)?,
     }
-    let copies = match &concern.nodes {
-        // The others are on a majority already.
-        Some(Nodes::Number(copies)) if *copies > written_to / 2 + 1 => *copies,
-        _ => return Ok(()),
-    };
+    let Some(Nodes::Number(wanted @ 2..)) = concern.nodes else { return Ok(()) };
     // The catalog has a replica on every node, and does not wait for each of them.
     if !matches!(call.spec.latency, LatencyKind::Write | LatencyKind::Read) && !transaction::is_commit(call) {
         return Ok(());
     }
     let context = until_timeout(concern, call);
-    for namespace in written(call)? {
+    let (copies, namespaces) = if wanted > written_to / 2 + 1 {
+        (wanted, written(call)?)
+    } else {
+        // A majority has the write already, but that may be one of two copies and their witness.
+        (2, witnessed(call)?)
+    };
+    for namespace in namespaces {
         let waited = backend.await_copies(&context, &namespace, copies).await;
         waited.map_err(
             |error| if error.code == Code::MAX_TIME_MS_EXPIRED { concern.timed_out() } else { error },
@@ -52,6 +54,17 @@ fn until_timeout(concern: &WriteConcern, call: &Call<'_>) -> OperationContext {
         context.deadline = Some(context.deadline.map_or(until, |deadline| deadline.min(until)));
     }
     context
+}
+
+/// The collections with witnesses that a command writes.
+fn witnessed(call: &Call<'_>) -> Result<Vec<Namespace>> {
+    let backend = &call.state.backend;
+    match written(call) {
+        Ok(all) => Ok(all.into_iter().filter(|namespace| backend.has_witness(Some(namespace))).collect()),
+        // Another node has executed the transaction.
+        Err(error) if transaction::is_commit(call) && backend.has_witness(None) => Err(error),
+        Err(_) => Ok(Vec::new()),
+    }
 }
 
 /// The collections that a command writes.

@@ -111,7 +111,7 @@ impl Cluster {
         running.is_some_and(|running| running.is_running(owner, self.clock.monotonic()))
     }
 
-    /// Keeps the snapshot of a transaction on all nodes, of which any may get a primary. Returns whether its router runs it.
+    /// Keeps the snapshot of a transaction on all nodes that may get a primary. Returns whether its router runs it.
     pub async fn hold_transaction(&self, owner: Owner) -> bool {
         let until = self.clock.monotonic() + SILENCE_MAX;
         let hold = |node| async move {
@@ -132,7 +132,9 @@ impl Cluster {
         }
         let catalog = self.catalog_copy();
         let mut others = Vec::new();
-        for node in catalog.nodes().filter(|node| node.is_member() && node.id != owner.router) {
+        for node in
+            catalog.nodes().filter(|node| node.is_member() && !node.facts.witness && node.id != owner.router)
+        {
             others.push(hold(node.id));
         }
         join_all(others).await;

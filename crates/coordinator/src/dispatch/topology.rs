@@ -22,7 +22,7 @@ impl Topology for Live<'_> {
     }
 
     fn node_count(&self) -> usize {
-        self.client.cluster().catalog_copy().nodes().count()
+        self.client.cluster().catalog_copy().nodes().filter(|node| !node.facts.witness).count()
     }
 
     fn has(&self, feature: Feature) -> bool {

@@ -33,6 +33,8 @@ pub trait WriteBackend: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<()>>;
     /// The number of nodes that each document is on, if all nodes are up. It limits the `w` of a write concern.
     fn copies_max(&self) -> usize;
+    /// Whether a shard of this collection, or of any, has a witness, so that a committed write may be on only one copy.
+    fn has_witness(&self, namespace: Option<&Namespace>) -> bool;
     /// Waits for a limited time until [`WriteBackend::copies_max`] is `copies`, if not all of the `listed` nodes have joined.
     fn await_listed_nodes<'a>(
         &'a self,
@@ -72,6 +74,17 @@ impl WriteBackend for Router {
         copies: usize,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.coordinator.writes.await_copies(cx, namespace, copies))
+    }
+
+    fn has_witness(&self, namespace: Option<&Namespace>) -> bool {
+        let catalog = self.cluster.catalog_copy();
+        let has_one = |record: &catalog::CollectionRecord| {
+            record.all_shards().any(|shard| shard.witnesses().next().is_some())
+        };
+        match namespace {
+            Some(namespace) => catalog.find(namespace).is_some_and(|record| has_one(record)),
+            None => catalog.active().any(|record| has_one(record)),
+        }
     }
 
     fn copies_max(&self) -> usize {

@@ -103,7 +103,12 @@ impl ShardClient {
     /// Asks for the leases of a large collection that is about to be exported, and waits briefly. The export needs them only to open its views.
     pub async fn lease_for_export(&self, record: &Arc<CollectionRecord>) {
         let cluster = &self.cluster;
-        if !cluster.host.has_spare_cache() || cluster.peers.longest_round_trip() > EXPORT_WAIT_MAX / 2 {
+        let has_far_copy = || {
+            let mut copies = record.shard_map.shards.iter().flat_map(|shard| &shard.replicas);
+            cluster.peers.longest_round_trip() > EXPORT_WAIT_MAX / 2
+                && copies.any(|copy| cluster.peers.round_trip(copy.node) > EXPORT_WAIT_MAX / 2)
+        };
+        if !cluster.host.has_spare_cache() || has_far_copy() {
             return;
         }
         let lease = async {

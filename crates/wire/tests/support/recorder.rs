@@ -382,6 +382,10 @@ impl WriteBackend for Recorder {
         Box::pin(async move { self.record(cx, format!("await {copies} copies of {namespace}")) })
     }
 
+    fn has_witness(&self, namespace: Option<&Namespace>) -> bool {
+        namespace.is_some_and(|namespace| namespace.full_name().ends_with(".witnessed"))
+    }
+
     fn copies_max(&self) -> usize {
         3
     }
