@@ -22,6 +22,7 @@ mod module_order;
 mod outage;
 mod process;
 mod recover;
+mod recover_witness;
 mod refusals;
 mod repair;
 mod salvage;

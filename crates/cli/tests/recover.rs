@@ -282,12 +282,12 @@ pub(crate) fn three_nodes() -> [NodeProcess; 3] {
     [first, second, third]
 }
 
-fn join(member: &NodeProcess, files: &NodeFiles) -> NodeProcess {
+pub(crate) fn join(member: &NodeProcess, files: &NodeFiles) -> NodeProcess {
     NodeProcess::start_in(files, &["--join", &peer(member)])
 }
 
 /// The node's address for other nodes.
-fn peer(node: &NodeProcess) -> String {
+pub(crate) fn peer(node: &NodeProcess) -> String {
     let address = || Some(node.log().split_once("other nodes on ")?.1.split_once('\n')?.0.to_owned());
     until("the address in the log", || address().is_some());
     address().expect("it was there")
@@ -304,7 +304,7 @@ pub(crate) fn copy_of(files: &NodeFiles, name: &str) -> NodeFiles {
     copy
 }
 
-fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 

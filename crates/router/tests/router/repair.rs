@@ -4,6 +4,8 @@
 pub(crate) mod cluster;
 #[path = "repair/definitions.rs"]
 mod definitions;
+#[path = "repair/far_witness.rs"]
+mod far_witness;
 #[path = "repair/full_disks.rs"]
 mod full_disks;
 #[path = "repair/replication.rs"]

@@ -26,6 +26,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
 const LATENCY: Duration = Duration::from_millis(1);
+pub(crate) const FAR_ROUND_TRIP: Duration = Duration::from_millis(70);
 
 /// The nodes n1, n2, ... and the network between them.
 pub(crate) struct Cluster {
@@ -42,6 +43,8 @@ pub(crate) struct Cluster {
     pub(crate) operations: Mutex<Vec<usize>>,
     /// A node that gets the messages of the catalog's group so much later.
     pub(crate) late_catalog: Mutex<Option<(NodeId, Duration)>>,
+    /// A node that is [`FAR_ROUND_TRIP`] away from the others.
+    pub(crate) far: Mutex<Option<NodeId>>,
     /// The nodes that were asked to open the time of a snapshot.
     pub(crate) opened_times: Mutex<BTreeSet<NodeId>>,
     /// When each node was last killed.
@@ -81,6 +84,7 @@ impl Cluster {
             is_instant,
             operations: Mutex::default(),
             late_catalog: Mutex::default(),
+            far: Mutex::default(),
             opened_times: Mutex::default(),
             killed: Mutex::default(),
         });
@@ -181,10 +185,16 @@ impl Cluster {
         }
     }
 
+    fn is_far(&self, from: NodeId, to: NodeId) -> bool {
+        self.far.lock().is_some_and(|far| (from == far) != (to == far))
+    }
+
     /// Lets a message travel to a node, if that runs.
     async fn reach(&self, from: NodeId, to: NodeId) -> Option<Arc<Process>> {
         let process = |node| self.running.lock().get(&node).cloned();
-        if self.is_instant.load(Ordering::Relaxed) {
+        if self.is_far(from, to) {
+            sleep(FAR_ROUND_TRIP / 2).await;
+        } else if self.is_instant.load(Ordering::Relaxed) {
             // The links differ, so that a node may hear of a new group from its leader first.
             for _ in 0..if from == NodeId(1) { 20 * to.get() } else { 1 } {
                 tokio::task::yield_now().await;
@@ -288,6 +298,14 @@ impl Transport for Process {
 }
 
 impl Peers for Process {
+    fn round_trip(&self, to: NodeId) -> Duration {
+        if self.cluster.is_far(self.node, to) { FAR_ROUND_TRIP } else { Duration::ZERO }
+    }
+
+    fn longest_round_trip(&self) -> Duration {
+        self.cluster.far.lock().map_or(Duration::ZERO, |_| FAR_ROUND_TRIP)
+    }
+
     fn outage(&self, node: NodeId) -> Option<Outage> {
         let since = *self.cluster.killed.lock().get(&node)?;
         let outage = Outage { reason: "it was killed".to_owned(), duration: since.elapsed() };

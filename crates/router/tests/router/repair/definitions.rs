@@ -21,14 +21,14 @@ use super::cluster::Cluster;
 use crate::support::{insertion, named};
 
 /// Notes the commands that take time.
-struct Stopwatch {
+pub(super) struct Stopwatch {
     /// The time between two commands.
-    pause: Duration,
-    delayed: Vec<(&'static str, Duration)>,
+    pub(super) pause: Duration,
+    pub(super) delayed: Vec<(&'static str, Duration)>,
 }
 
 impl Stopwatch {
-    async fn time<T>(&mut self, what: &'static str, command: BoxFuture<'_, base::Result<T>>) {
+    pub(super) async fn time<T>(&mut self, what: &'static str, command: BoxFuture<'_, base::Result<T>>) {
         let started = Instant::now();
         command.await.expect(what);
         self.delayed.extend(Some((what, started.elapsed())).filter(|(_, taken)| !taken.is_zero()));
@@ -38,7 +38,7 @@ impl Stopwatch {
     }
 }
 
-async fn define(router: &Router, watch: &mut Stopwatch) {
+pub(super) async fn define(router: &Router, watch: &mut Stopwatch) {
     let cx = &OperationContext::default();
     let insert = |name| router.write(cx, WriteCommand::new(named(name), vec![insertion(&doc! { "_id": 1 })]));
     let index = |name, field: &str, unique| {
