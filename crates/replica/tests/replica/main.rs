@@ -15,3 +15,4 @@ mod read_at;
 mod snapshots;
 mod support;
 mod time;
+mod witnesses;

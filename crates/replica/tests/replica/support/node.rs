@@ -123,6 +123,8 @@ impl TestNode {
                 entries_max: options.log_entries_max,
                 bytes_max: 4 << 20,
                 kept_entries_max,
+                witness_entries_max: 500,
+                witness_bytes_max: 16 << 20,
                 backlog_bytes_max: 64 << 10,
                 ..CompactionPolicy::default()
             },
