@@ -62,8 +62,8 @@ const remove = (name) => ({
   perform: () => admin({ psdbNode: 1, remove: name }),
 });
 
-function nodeChanges({ name, dead, draining, replicas }) {
-  const removable = dead || (draining && !replicas);
+function nodeChanges({ name, dead, draining, replicas, witnesses }) {
+  const removable = dead || (draining && !replicas && !witnesses);
   return [...(removable ? [remove(name)] : []), draining ? cancelDrain(name) : drain(name)];
 }
 

@@ -13,7 +13,7 @@ import { Metrics } from "../metrics.jsx";
 import { BalancerDialog, NodeDialog, ReshardDialog, ShardDialog, TaskDialog } from "./actions.jsx";
 import { KeyAdviceDialog } from "./key-advice.jsx";
 import { NodeFacts } from "./node.jsx";
-import { isAvailable, Legend, NodeState, Picture, SHARD_LEVELS, toneOf } from "./picture.jsx";
+import { isAvailable, Legend, membersOf, NodeState, Picture, SHARD_LEVELS, toneOf } from "./picture.jsx";
 import { Background } from "./background.jsx";
 import { Capacity } from "./capacity.jsx";
 import { Tasks } from "./tasks.jsx";
@@ -31,6 +31,7 @@ function shardsOf({ collections = [], nodes } = {}) {
       next: shards[index + 1]?.first,
       nodes: shard.nodes.map((node) => nodes[node]),
       primary: nodes[shard.primary],
+      witness: nodes[shard.witness],
     })),
   );
 }
@@ -91,8 +92,8 @@ function Collections({ collections, open }) {
 }
 
 function Shards({ shards, onShard }) {
-  const secondaries = ({ nodes, primary }) =>
-    nodes.filter((node) => node !== primary).map(({ name, up }) => (up ? name : `${name} (down)`));
+  const shown = ({ name, up }) => (up ? name : `${name} (down)`);
+  const secondaries = ({ nodes, primary }) => nodes.filter((node) => node !== primary).map(shown);
   const columns = [
     { title: "Shard", cell: (shard) => shard.name },
     { title: "Collection", kind: "text", cell: (shard) => shard.collection },
@@ -103,6 +104,10 @@ function Shards({ shards, onShard }) {
     },
     { title: "Primary", cell: (shard) => shard.primary?.name ?? "none" },
     { title: "Secondaries", cell: (shard) => secondaries(shard).join(", ") },
+    shards.some(({ witness }) => witness) && {
+      title: "Witness",
+      cell: ({ witness }) => (witness ? shown(witness) : "none"),
+    },
     { title: "Documents", kind: "number", cell: (shard) => number(shard.documents) },
     { title: "Size", kind: "number", cell: (shard) => bytes(shard.bytes) },
     onShard && {
@@ -172,14 +177,16 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
   const open = (Dialog, props) => setDialog(<Dialog {...props} onClose={() => setDialog()} />);
   const onShard = hasMajority && ((shard) => open(ShardDialog, { shard, nodes: health.nodes }));
   // A drain must move every replica of its node.
-  const isMovable = (member) => all.every((shard) => isAvailable(shard) || !shard.nodes.includes(member));
+  const isMovable = (member) => all.every((shard) => isAvailable(shard) || !membersOf(shard).includes(member));
   const single = health.nodes.find(({ name }) => name === node);
   const narrow =
     (name) =>
     (value = "") =>
       location.assign(link("cluster", { node, collection, [name]: value }));
   const chosen = ({ name }) => !node || name === node;
-  const shards = all.filter((shard) => (!collection || shard.collection === collection) && shard.nodes.some(chosen));
+  const shards = all.filter(
+    (shard) => (!collection || shard.collection === collection) && membersOf(shard).some(chosen),
+  );
   const onTask = (task) => open(TaskDialog, { task, shard: all.find(({ shard }) => shard === task.shard) });
   return (
     <>
@@ -203,7 +210,7 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
       )}
       {single && <NodeFacts node={single} />}
       <div class="row">
-        <Legend />
+        <Legend hasWitnesses={all.some(({ witness }) => witness)} />
         <Select
           label="Collection"
           all="All collections"

@@ -1,6 +1,6 @@
 // The page of one node: where it is, what it runs, and what it has.
 
-import { bytes, count, duration, time } from "../../format.js";
+import { bytes, count, duration, number, time } from "../../format.js";
 import { useMay } from "../../privileges.js";
 import { link } from "../../route.js";
 import { Panel } from "../../ui/parts.jsx";
@@ -15,6 +15,9 @@ import { Panel } from "../../ui/parts.jsx";
  * @property {Record<string, string>} [labels]
  * @property {boolean} up
  * @property {boolean} storage
+ * @property {boolean} [witness]
+ * @property {number} [witnesses]
+ * @property {{bytes: number, bytesMax: number, entries: number, entriesMax: number}} [witnessLog]
  * @property {number} replicas
  * @property {number} primaries
  * @property {?number} [dataBytes]
@@ -41,6 +44,24 @@ export function consoleAddress({ admin, listen }) {
 }
 
 /**
+ * The role of a node that gets no copies.
+ * @type {(node: Node) => string | false}
+ */
+export const limitedRole = ({ storage, witness }) => !storage && (witness ? "Witness only" : "Router only");
+
+/**
+ * The numbers of a node's copies, primaries and witnesses. Empty if it has none, and gets no copies.
+ * @type {(node: Node) => string}
+ */
+export const holdings = ({ storage, replicas, primaries, witnesses }) =>
+  [
+    (storage || replicas) && `${count(replicas, "replica")}, ${count(primaries, "primary", "primaries")}`,
+    witnesses && count(witnesses, "witness", "witnesses"),
+  ]
+    .filter(Boolean)
+    .join(", ");
+
+/**
  * Leaves out the facts without a value.
  * @param {{title: string, facts: Record<string, import("preact").ComponentChildren>}} props
  */
@@ -62,7 +83,7 @@ const Facts = ({ title, facts }) => (
 /** @param {{node: Node}} props */
 export function NodeFacts({ node }) {
   const may = useMay();
-  const { up, uptimeSeconds = NaN } = node;
+  const { up, uptimeSeconds = NaN, witnessLog: log } = node;
   const address = consoleAddress(node);
   const addresses = {
     "For clients": node.listen,
@@ -82,9 +103,12 @@ export function NodeFacts({ node }) {
       }
     : { "No answer since": time(node.since), Reason: node.reason };
   const data = {
-    Role: !node.storage && "Router only",
-    Shards: `${count(node.replicas, "replica")}, ${count(node.primaries, "primary", "primaries")}`,
+    Role: limitedRole(node),
+    Shards: holdings(node),
     "Size of their documents": bytes(node.dataBytes),
+    "Log of witnesses":
+      log &&
+      `${bytes(log.bytes)} of ${bytes(log.bytesMax)}, ${number(log.entries)} of ${number(log.entriesMax)} entries`,
     "Free disk space": up && bytes(node.diskFreeBytes),
   };
   return (

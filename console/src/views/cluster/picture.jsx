@@ -2,10 +2,11 @@
 // are too many for a tile each, a node shows one bar, until the user chooses a node or a collection.
 
 import { useState } from "preact/hooks";
-import { byName, bytes, count, number, time } from "../../format.js";
+import { byName, bytes, number, time } from "../../format.js";
 import { link } from "../../route.js";
 import { Badge, Bar } from "../../ui/parts.jsx";
 import { nodeVerb } from "./actions.jsx";
+import { holdings, limitedRole } from "./node.jsx";
 
 const TILES_MAX = 600;
 /** More nodes get smaller cards, and those that are down come first. */
@@ -17,6 +18,9 @@ export const SHARD_LEVELS = { ok: "ok", degraded: "warning", unavailable: "criti
 /** Whether a shard has a primary. */
 export const isAvailable = (shard) => shard.state !== "unavailable";
 
+/** The nodes with a copy or the witness of a shard. A node has both while it gets a copy in place of its witness. */
+export const membersOf = ({ nodes, witness }) => (witness && !nodes.includes(witness) ? [...nodes, witness] : nodes);
+
 /**
  * The style of an element of the class "toned", for the collection at a position. Steps of the golden ratio never repeat
  * a hue, and keep neighbours far apart. No hue is reddish, which would look like a fault.
@@ -26,16 +30,17 @@ export const toneOf = (position) => ({ "--angle": String(Math.round(60 + 285 * (
 /** The state of a node in a word. */
 export function NodeState({ node }) {
   if (!node.up) return <Badge level="critical">{node.dead ? "dead" : "down"}</Badge>;
-  if (node.draining) return <Badge level="warning">{node.replicas ? "draining" : "drained"}</Badge>;
+  if (node.draining) return <Badge level="warning">{node.replicas || node.witnesses ? "draining" : "drained"}</Badge>;
   if (node.slow) return <Badge level="warning">slow {node.slow.cause === "cpu" ? "CPU" : node.slow.cause}</Badge>;
   return <Badge level="ok">up</Badge>;
 }
 
 /** What the tiles mean. */
-export const Legend = () => (
+export const Legend = ({ hasWitnesses }) => (
   <div class="row grow legend">
     <span class="tile hue-0 leads">primary</span>
     <span class="tile hue-0">secondary</span>
+    {hasWitnesses && <span class="tile hue-0 witness">witness</span>}
     <span class="tile hue-0 moving">moving</span>
     <span class="tile critical lost">unavailable</span>
   </div>
@@ -45,15 +50,17 @@ export const Legend = () => (
 function Tile({ shard, node, tasks, pointed, onPoint, onShard }) {
   const move = tasks.find((task) => task.shard === shard.shard && [task.from, task.to].includes(node.name));
   const leads = shard.primary === node;
+  const isWitness = !shard.nodes.includes(node);
   const lost = !node.up || !isAvailable(shard);
   const classes = [
     "tile",
     lost ? "critical lost" : "toned",
     leads && "leads",
+    isWitness && "witness",
     move && "moving",
     pointed === shard.name && "pointed",
   ];
-  const label = `${shard.name} of ${shard.collection}, ${leads ? "primary" : lost ? "replica" : "secondary"}, ${move?.title ?? shard.state}`;
+  const label = `${shard.name} of ${shard.collection}, ${isWitness ? "witness" : leads ? "primary" : lost ? "replica" : "secondary"}, ${move?.title ?? shard.state}`;
   return (
     <button
       class={classes.filter(Boolean).join(" ")}
@@ -128,9 +135,7 @@ function NodeCard({ node, onNode, children }) {
       <p class="muted" title={node.reason ?? node.slow?.reason}>
         {[node.listen, node.version].filter(Boolean).join(" · ")}
         <br />
-        {node.storage
-          ? `${count(node.replicas, "replica")}, ${count(node.primaries, "primary", "primaries")}`
-          : "Router only"}
+        {[limitedRole(node), holdings(node)].filter(Boolean).join(", ")}
         <br />
         {node.up
           ? `${bytes(node.diskFreeBytes)} free, ${bytes(node.residentBytes)} memory`
@@ -145,7 +150,7 @@ function NodeCard({ node, onNode, children }) {
 export function Picture({ nodes, links, shards, tasks, mayChange, onShard, onNode }) {
   const [pointed, onPoint] = useState();
   const held = new Map(nodes.map((node) => [node, []]));
-  for (const shard of shards) for (const node of shard.nodes) held.get(node)?.push(shard);
+  for (const shard of shards) for (const node of membersOf(shard)) held.get(node)?.push(shard);
   const counts = [...held.values()].map(({ length }) => length);
   const tiled = counts.reduce((sum, each) => sum + each, 0) <= TILES_MAX;
   const dense = nodes.length > CARDS_MAX;
