@@ -14,9 +14,13 @@ from urllib.error import HTTPError
 from control_plane import ControlPlane
 from pods import Pods
 
+# The number by which tests name the pod of the witness.
+WITNESS = 9
+
 
 def number(pod: dict) -> int:
-    return int(pod["metadata"]["name"].rpartition("-")[2])
+    name, _, index = pod["metadata"]["name"].rpartition("-")
+    return WITNESS if name.endswith("-witness") else int(index)
 
 
 def tag(pod: dict) -> str:
@@ -67,7 +71,7 @@ class Kubelet:
 
     def watch(self) -> None:
         """A watch has every change in order, so no short state is missed."""
-        path = f"{self.path}/pods?labelSelector=app.kubernetes.io/name=psdb"
+        path = f"{self.path}/pods?labelSelector=app.kubernetes.io/name!=psdb-replace"
         version = self.plane.call("GET", path)["metadata"]["resourceVersion"]
         while not self.stopping.is_set():
             with self.plane.open("GET", f"{path}&watch=true&timeoutSeconds=1&resourceVersion={version}") as events:

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import tomllib
 from contextlib import closing
 from urllib.parse import quote
 
@@ -87,6 +88,8 @@ def test_the_job_runs_where_the_nodes_may(selector: dict | None) -> None:
     [
         ({"replicas": 0}, "replicas"),
         ({"replica": 3}, "replica"),
+        ({"replicas": 1, "witness": {"enabled": True}}, "2 or more"),
+        ({"zones": ["a", "b"], "witness": {"enabled": True, "zone": "b"}}, "a further zone"),
         ({"auth": {"username": "a@b"}}, "username"),
         ({"auth": {"password": "a", "existingSecret": "b"}}, "not both"),
         ({"zones": ["a"], "zonesFromMachines": True}, "not both"),
@@ -105,6 +108,23 @@ def test_wrong_values_are_refused(values: dict, reason: str) -> None:
     refused = attempt(*template(), input=json.dumps(values))
     assert refused.returncode != 0
     assert reason in refused.stderr
+
+
+@pytest.mark.parametrize("release", ["psdb", "a" * 53])
+def test_a_witness_is_small_and_apart_and_outdates_no_pod(release: str) -> None:
+    plain = {"replicas": 2, "zones": ["a", "b"], "env": {"PSDB_CACHE_BYTES": "1GiB"}, "nodeSelector": {"pool": "db"}}
+    values = plain | {"witness": {"enabled": True, "zone": "c"}}
+    own, others = (render(values, release, "--show-only", f"templates/{name}.yaml") for name in ("witness", "statefulset"))
+    assert others["StatefulSet"]["spec"] == render(plain, release)["StatefulSet"]["spec"]
+    objects, name, pod = render(values, release), own["Service"]["metadata"]["name"], own["StatefulSet"]["spec"]["template"]
+    assert re.fullmatch(r"[a-z][-a-z0-9]{0,43}-witness", name)
+    assert own["Service"]["spec"]["selector"] == pod["metadata"]["labels"] != objects["ClientService"]["spec"]["selector"]
+    assert pod["spec"]["nodeSelector"] == {"pool": "db", "topology.kubernetes.io/zone": "c"}
+    assert pod["spec"]["containers"][0]["resources"]["limits"] == {"memory": "512Mi"}
+    assert "PSDB_CACHE_BYTES" not in json.dumps(pod)
+    node = tomllib.loads(objects["ConfigMap"]["data"]["psdb.toml"])["nodes"][-1]
+    assert (node["roles"], node["advertise"]) == (["witness"], f"{name}-0.{name}.{NAMESPACE}.svc.cluster.local")
+    assert "witness" not in notes(values)
 
 
 def test_pods_get_their_zones() -> None:

@@ -12,7 +12,7 @@ import pytest
 from containers import Image
 from control_plane import ControlPlane
 from hosts import Network
-from kubelet import Kubelet, is_ready, tag
+from kubelet import WITNESS, Kubelet, is_ready, tag
 from pods import Pods
 from support import REPOSITORY, attempt, built, run, wait_until
 
@@ -206,6 +206,16 @@ def test_the_job_upgrades_and_rolls_back(release: Release) -> None:
     release.wait_for("broken", None, "new")
     release.run("helm rollback psdb")
     assert (release.tags(), release.kubelet.deleted[3:]) == (("new",) * 3, [0, 1, 1, 0])
+
+
+def test_a_witness_is_replaced_in_turn_and_shares_the_budget(release: Release) -> None:
+    release.install("psdb-*.tgz --set replicas=2,witness.enabled=true")
+    release.kubelet.failing = {(WITNESS, "old")}
+    release.wait_for("old", "old", None)
+    release.run("kubectl wait poddisruptionbudget/psdb --for 'jsonpath={.status.disruptionsAllowed}=0'")
+    release.run(f"{UPGRADE} --set image.tag=new,kubectlImage=tools")
+    release.run(f"{UPGRADE} --set image.tag=newer")
+    assert (release.tags(), release.kubelet.deleted) == (("newer",) * 3, [WITNESS, 0, 1, 0, 1, WITNESS])
 
 
 def test_the_job_installs_upgrades_and_grows_a_single_node(release: Release) -> None:

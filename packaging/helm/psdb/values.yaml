@@ -9,6 +9,24 @@ image:
 # The number of nodes. Before you lower it, drain and remove the last nodes.
 replicas: 3
 
+# One further pod that is only a witness, with which two nodes or two zones survive the loss of either. A new cluster then keeps two
+# copies of each shard. Before you turn it off, drain and remove its node.
+witness:
+  enabled: false
+  # The zone in which it must run. Default: it prefers a zone and a machine without other nodes.
+  zone: ""
+  # Its volume keeps the writes that an absent node lacks.
+  storageSize: 10Gi
+  resources:
+    requests:
+      cpu: 100m
+      memory: 512Mi
+    limits:
+      memory: 512Mi
+  # Default: those of the other pods.
+  nodeSelector: {}
+  tolerations: []
+
 # An image with sh, sleep and kubectl. With it, a Job replaces the pods during `helm upgrade` and `helm rollback`.
 # Without it, the pods stay as they are until you run this chart's script replace-pods.
 kubectlImage: ""

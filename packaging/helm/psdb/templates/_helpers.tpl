@@ -10,6 +10,22 @@
 {{- $name -}}
 {{- end }}
 
+{{/* The same for the witness, or nothing. */}}
+{{- define "psdb.witness" -}}
+{{- if (.Values.witness | default dict).enabled -}}
+{{- $name := include "psdb.name" . -}}
+{{- if gt (len $name) 44 -}}
+{{- $name = printf "%s-%s" (trunc 35 $name) (sha256sum .Release.Name | trunc 8) -}}
+{{- end -}}
+{{ $name }}-witness
+{{- end -}}
+{{- end }}
+
+{{/* One of these two names. The objects of the witness are rendered with .isWitness. */}}
+{{- define "psdb.setName" -}}
+{{ if .isWitness }}{{ include "psdb.witness" . }}{{ else }}{{ include "psdb.name" . }}{{ end }}
+{{- end }}
+
 {{/* What follows the name of a pod in its host name. */}}
 {{- define "psdb.domain" -}}
 {{ include "psdb.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
@@ -45,12 +61,12 @@ off, so that a new chart alone outdates no pod.
 {{- end }}
 
 {{- define "psdb.selector" -}}
-app.kubernetes.io/name: psdb
+app.kubernetes.io/name: psdb{{ if .isWitness }}-witness{{ end }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "psdb.metadata" -}}
-name: {{ include "psdb.name" . }}
+name: {{ include "psdb.setName" . }}
 namespace: {{ .Release.Namespace | quote }}
 labels:
   {{- include "psdb.selector" . | nindent 2 }}

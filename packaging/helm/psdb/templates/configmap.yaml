@@ -18,3 +18,17 @@ data:
     labels = { zone = "{{ index . (mod $index (len .)) }}" }
     {{- end }}
     {{- end }}
+    {{- with include "psdb.witness" . }}
+
+    [[nodes]]
+    name = "{{ . }}-0"
+    roles = ["witness"]
+    listen = "{{ $.Values.listen }}"
+    advertise = "{{ . }}-0.{{ . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}"
+    {{- with $.Values.witness.zone }}
+    labels = { zone = "{{ . }}" }
+    {{- end }}
+
+    [cluster]
+    replication_factor = 2
+    {{- end }}

@@ -14,8 +14,10 @@ metadata:
   {{- $metadata | nindent 2 }}
 {{- $pods := list }}
 {{- range until (int .Values.replicas) }}{{ $pods = append $pods (printf "%s-%d" $name .) }}{{ end }}
+{{- $sets := list $name }}
+{{- with include "psdb.witness" . }}{{ $sets = append $sets . }}{{ $pods = append $pods (printf "%s-0" .) }}{{ end }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: {{ toJson $sets }}}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ toJson $pods }}}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }}}

@@ -1,3 +1,4 @@
+{{- define "psdb.headlessService" }}
 # The names of the pods.
 apiVersion: v1
 kind: Service
@@ -13,6 +14,8 @@ spec:
     - {name: clients, port: 27017, targetPort: clients}
     - {name: peers, port: 27117, targetPort: peers}
     - {name: admin, port: 27217, targetPort: admin}
+{{- end }}
+{{- include "psdb.headlessService" . }}
 {{- if include "psdb.clientService" . }}
 ---
 # One address for all ready nodes. Clients need loadBalanced=true, because a cursor or a transaction belongs to one node.

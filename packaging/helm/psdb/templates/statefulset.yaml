@@ -63,8 +63,13 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "psdb.metadata" . | nindent 2 }}
+  {{- if and (include "psdb.witness" .) (not .isWitness) }}
+  # For the script replace-pods.
+  annotations:
+    psdb/witness: {{ include "psdb.witness" . }}
+  {{- end }}
 spec:
-  serviceName: {{ include "psdb.name" . }}
+  serviceName: {{ include "psdb.setName" . }}
   replicas: {{ int .Values.replicas }}
   # No pod is ready before a majority runs, so none may wait for another.
   podManagementPolicy: Parallel
