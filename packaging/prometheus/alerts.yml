@@ -41,6 +41,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Shards lack up-to-date copies. Run psdb status, which says what to do.
+      - alert: PsdbWitnessesMissing
+        expr: max by (job) (psdb_cluster_witnesses_missing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Shards lack their witness, and would stop without either copy. Run psdb status, which says what to do.
+      - alert: PsdbWitnessLogFilling
+        expr: psdb_witness_log_bytes > psdb_witness_log_limit_bytes / 4 or psdb_witness_log_entries > psdb_witness_log_limit_entries / 4
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Witnesses keep the writes that a copy lacks, and writes are refused when their log is full. Run psdb status, which says what to do.
       - alert: PsdbTooFewVoters
         expr: max by (job) (psdb_cluster_groups_lacking_voters) > 0
         for: 15m

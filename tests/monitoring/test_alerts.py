@@ -18,6 +18,8 @@ FAULTS = {
     "PsdbCatalogUnavailable": (2, {"psdb_cluster_catalog_has_majority": (1, 0)}),
     "PsdbWritesRefused": (2, {"psdb_cluster_shards_without_space": (0, 1)}),
     "PsdbCopiesMissing": (15, {"psdb_cluster_copies_missing": (0, 1)}),
+    "PsdbWitnessesMissing": (15, {"psdb_cluster_witnesses_missing": (0, 1)}),
+    "PsdbWitnessLogFilling": (1, {"psdb_witness_log_bytes": (25, 26), "psdb_witness_log_limit_bytes": (100, 100)}),
     "PsdbTooFewVoters": (15, {"psdb_cluster_groups_lacking_voters": (0, 1)}),
     "PsdbNoLossSurvived": (15, {"psdb_cluster_losses_survived": (1, 0), "psdb_cluster_nodes": (3, 3)}),
     "PsdbClusterCritical": (5, {"psdb_cluster_health_level": (1, 2)}),
@@ -56,6 +58,7 @@ def test_each_alert_fires_once_its_fault_has_lasted(tmp_path):
     tests = [scenario(alert, *fault) for alert, fault in FAULTS.items()]
     tests.append(scenario("PsdbNoLossSurvived", 15, {"psdb_cluster_losses_survived": (0, 0), "psdb_cluster_nodes": (2, 2)}, fires=False))
     tests.append(scenario("PsdbShardsUnavailable", 2, {"psdb_cluster_shards_unavailable": ("NaN", 1)}))
+    tests.append(scenario("PsdbWitnessLogFilling", 1, {"psdb_witness_log_entries": (25, 26), "psdb_witness_log_limit_entries": (100, 100)}))
     file = tmp_path / "tests.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
     for words in (["check", "rules", RULES], ["test", "rules", file]):

@@ -32,3 +32,4 @@ mod sign_in;
 mod system_variables;
 mod transactions;
 mod watch;
+mod witnesses;

@@ -28,7 +28,7 @@ use crate::access_options::{AccessOptions, providers};
 use crate::address::{address, admin_address, peer_port};
 use crate::advertise::Advertise;
 use crate::key_source::KeySource;
-use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
+use crate::roles::{ROUTER_ROLE, STORAGE_ROLE, WITNESS_ROLE};
 use crate::size::Size;
 use crate::{Failure, LogFormat, SecurityOptions, TlsMode};
 
@@ -100,6 +100,16 @@ struct NodeSection {
     labels: BTreeMap<String, String>,
 }
 
+impl NodeSection {
+    fn has_role(&self, role: &str) -> bool {
+        self.roles.iter().flatten().any(|given| given.get_ref() == role)
+    }
+
+    fn stores(&self) -> bool {
+        self.roles.is_none() || self.has_role(STORAGE_ROLE)
+    }
+}
+
 /// A node of the file, with defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfiguredNode {
@@ -113,6 +123,7 @@ pub(crate) struct ConfiguredNode {
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) data: Option<PathBuf>,
     pub(crate) storage: bool,
+    pub(crate) witness: bool,
     pub(crate) labels: BTreeMap<String, String>,
 }
 
@@ -135,7 +146,9 @@ pub(crate) fn check_name(name: &str, what: &str) -> Result<(), String> {
 /// Checks a configuration file without starting a node. The error has a line for every mistake.
 pub fn check_config(path: &Path) -> Result<String, Failure> {
     let (file, nodes) = ConfigFile::read(path)?;
-    let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+    let shown =
+        |node: &ConfiguredNode| format!("{}{}", node.name, if node.witness { " as a witness" } else { "" });
+    let names = Vec::from_iter(nodes.iter().map(shown));
     let factor = file.replication_factor();
     Ok(format!(
         "{}: {} nodes ({}), replication factor {factor}",
@@ -347,19 +360,7 @@ impl Check<'_> {
             Ok(SocketAddr::new(listen.ip(), peer_port(listen.port())))
         })?;
         let admin = node.admin.as_ref().and_then(|given| self.admin_address(given));
-        let mut storage = node.roles.is_none();
-        for role in node.roles.iter().flatten() {
-            match role.get_ref().as_str() {
-                STORAGE_ROLE => storage = true,
-                ROUTER_ROLE => {}
-                other => self.wrong(
-                    role,
-                    format!(
-                        "'{other}' is not a role of a node; the roles are '{STORAGE_ROLE}' and '{ROUTER_ROLE}'"
-                    ),
-                ),
-            }
-        }
+        self.roles(node);
         let data = node.data.as_ref().map(|data| data.get_ref().clone());
         let advertise = self.advertise.clone();
         let written = node.peer.as_ref().or(node.listen.as_ref()).map(Spanned::get_ref);
@@ -382,9 +383,26 @@ impl Check<'_> {
             reached_at,
             admin,
             data,
-            storage,
+            storage: node.stores(),
+            witness: node.has_role(WITNESS_ROLE),
             labels: node.labels.clone(),
         })
+    }
+
+    fn roles(&mut self, node: &NodeSection) {
+        for role in node.roles.iter().flatten() {
+            let sentence = match role.get_ref().as_str() {
+                WITNESS_ROLE if node.stores() => format!(
+                    "a node with the role '{WITNESS_ROLE}' has no copies, so it cannot have the role '{STORAGE_ROLE}'. \
+                     A node with copies gets witnesses without that role"
+                ),
+                STORAGE_ROLE | ROUTER_ROLE | WITNESS_ROLE => continue,
+                other => format!(
+                    "'{other}' is not a role of a node; the roles are '{STORAGE_ROLE}', '{ROUTER_ROLE}' and '{WITNESS_ROLE}'"
+                ),
+            };
+            self.wrong(role, sentence);
+        }
     }
 
     fn address<T>(
@@ -432,11 +450,7 @@ impl Check<'_> {
 
     fn replication_factor(&mut self, file: &ConfigFile) {
         let Some(factor) = &file.cluster.replication_factor else { return };
-        let holds_data = |node: &&NodeSection| {
-            let named = |role: &Spanned<String>| role.get_ref() == STORAGE_ROLE;
-            node.roles.as_ref().is_none_or(|roles| roles.iter().any(named))
-        };
-        let (value, storage) = (*factor.get_ref(), file.nodes.iter().filter(holds_data).count());
+        let (value, storage) = (*factor.get_ref(), file.nodes.iter().filter(|node| node.stores()).count());
         if value == 0 || value > REPLICATION_FACTOR_MAX {
             self.wrong(
                 factor,
@@ -554,6 +568,10 @@ roles = ["storage", "router"]
         assert!(line == 3 && sentence.contains("role 'storage' is only 3"), "{line} {sentence}");
         let (line, sentence) = mistake_in("[\"storage\", \"router\"]", "[\"storage\", \"arbiter\"]");
         assert!(line == 20 && sentence.contains("'arbiter' is not a role"), "{line} {sentence}");
+        let (line, sentence) = mistake_in("\"router\"", "\"witness\"");
+        assert!(line == 20 && sentence.contains("cannot have the role 'storage'"), "{line} {sentence}");
+        let (line, sentence) = mistake_in("\"storage\"", "\"witness\"");
+        assert!(line == 3 && sentence.contains("role 'storage' is only 2"), "{line} {sentence}");
         let (line, sentence) = mistake_in("127.0.0.1:27018", "10.0.0.1:27018");
         assert!(line == 14 && sentence.contains("insecure = true"), "{line} {sentence}");
         let (line, sentence) = mistake_in("127.0.0.1:27217", "10.0.0.1:27217");

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::{LogIndex, ShardId};
 use parking_lot::Mutex;
 use replica::pace::{Kind, Task};
 use router::Host;
@@ -21,6 +22,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const ROTATION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// About the most that one step rewrites.
 const STEP_BYTES_MAX: u64 = 64 << 20;
+/// A witness whose log is too long to be rewritten, and has not been compacted for this time, waits for a copy.
+const WITNESS_BYTES_MAX: u64 = 4 << 20;
+const WITNESS_PATIENCE: Duration = Duration::from_secs(20);
 const WARNING: &str = "encryption";
 const PUBLIC_KEY: &str = "the master key is the hash of an empty answer, which everybody knows: put a secret key before it, and run \
                           'psdb encryption rotate' and 'psdb encryption rewrite'";
@@ -38,6 +42,24 @@ pub(crate) struct Encryption {
 struct Work {
     is_stopped: bool,
     rotation_failed: Option<Instant>,
+    /// A witness with a long log during a rewrite, its first index, and since when that is so.
+    long_log: Option<((ShardId, LogIndex), Instant)>,
+}
+
+impl Work {
+    /// Says why a rewrite cannot end, if a witness is the reason. Unlike a copy, it must not release its log.
+    fn witness_obstacle(&mut self, host: &Host, is_rewriting: bool) -> Option<String> {
+        let earlier = self.long_log.take();
+        let witnesses = is_rewriting.then(|| host.witnesses())?;
+        let long = witnesses.iter().filter(|witness| witness.log_bytes > WITNESS_BYTES_MAX);
+        let starts = Vec::from_iter(long.map(|witness| (witness.shard, witness.first_index)));
+        let unchanged = earlier.filter(|(start, _)| starts.contains(start));
+        self.long_log = unchanged.or_else(|| Some((*starts.first()?, Instant::now())));
+        let ((shard, _), _) = unchanged.filter(|(_, since)| since.elapsed() > WITNESS_PATIENCE)?;
+        Some(format!(
+            "the witness of {shard} keeps its log until the absent copy has caught up, or its node is removed"
+        ))
+    }
 }
 
 impl Encryption {
@@ -118,8 +140,10 @@ impl Encryption {
                 .map(|why| format!("the master key was not changed, and the old one is still needed: {why}"));
         }
         let failure = self.rewrite(engines, host, wanted.rewrite, &mut status.outdated_bytes).err();
+        let waits_for_log = status.outdated_bytes > 0 && engines.raft_log.outdated_bytes() != Ok(0);
+        let obstacle = failure.map(|fault| fault.to_string()).or(work.witness_obstacle(host, waits_for_log));
         status.rewrite_error =
-            failure.map(|fault| format!("files cannot be written under the current key yet: {fault}"));
+            obstacle.map(|why| format!("files cannot be written under the current key yet: {why}"));
         self.publish(status);
     }
 

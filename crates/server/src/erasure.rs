@@ -165,7 +165,9 @@ impl Erasure {
         is_urgent: bool,
     ) -> storage::Result<Option<ReplicaId>> {
         // Otherwise each split, move or drop would cost an absent node snapshots of all its shards.
-        if !is_urgent && self.host.metrics().kept_bytes.load(Ordering::Relaxed) > KEPT_BYTES_MAX {
+        let kept_bytes =
+            self.host.metrics().kept_bytes.load(Ordering::Relaxed).max(self.host.witness_log().bytes);
+        if !is_urgent && kept_bytes > KEPT_BYTES_MAX {
             *pass = None;
             return Ok(None);
         }

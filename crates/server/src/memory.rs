@@ -11,6 +11,9 @@ const MACHINE_BYTES_MIN: u64 = 512 * MIB;
 /// A machine that is sold with 16 GiB shows a little less.
 const MACHINE_BYTES_PER_FLUSH_FACTOR: u64 = 15 << 30;
 const FLUSH_FACTOR_MAX: u64 = 4;
+/// The defaults of a node that is only a witness. It reads nothing but the catalog, and applications do not connect to it.
+pub(crate) const WITNESS_CACHE_BYTES: u64 = 16 * MIB;
+pub(crate) const WITNESS_REQUEST_MEMORY: u64 = 64 * MIB;
 
 /// The default size of the cache.
 pub(crate) fn default_cache_bytes(machine_bytes: u64) -> u64 {

@@ -116,6 +116,7 @@ impl Server {
         crate::scripts::host(&router, &ground.settings, ground.memory);
         described.get_or_init(|| Arc::downgrade(&router));
         ground.check_belonging(&router, &place)?;
+        ground.check_role(&host, &place)?;
         engines.begin_compressing(&ground.directory, &host);
         let founding = tokio::select! {
             founding = ground.complete_founding(&router, &host, &certificates, &place) => founding?,

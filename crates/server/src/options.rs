@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
+use base::versions::{Feature, SUPPORTED, Versions};
 use catalog::locality::Domain;
 
 use crate::access_options::AccessOptions;
@@ -16,7 +17,10 @@ use crate::advertise::Advertise;
 use crate::config::{ConfigFile, check_name, node_called};
 use crate::first_user::{FirstUser, FirstUserOptions};
 use crate::key_source::KeySource;
-use crate::memory::{default_cache_bytes, default_request_memory, machine_memory_bytes};
+use crate::memory::{
+    WITNESS_CACHE_BYTES, WITNESS_REQUEST_MEMORY, default_cache_bytes, default_request_memory,
+    machine_memory_bytes,
+};
 use crate::security_options::{SecurityOptions, SecuritySettings};
 use crate::{Failure, LogFormat};
 
@@ -48,6 +52,8 @@ pub struct Options {
     pub admin: Option<String>,
     /// Peer addresses of nodes of the cluster to join.
     pub join: Vec<String>,
+    /// Whether the node is only a witness. Default: as its roles in the configuration file say.
+    pub witness: bool,
     /// The node's name. Default: the catalog chooses one.
     pub name: Option<String>,
     /// Its labels `zone` and `region`. Default: those of the configuration file.
@@ -133,7 +139,7 @@ pub struct Settings {
     /// Peer addresses of nodes of the cluster to join. If empty, the node creates a cluster or follows the
     /// configuration file.
     pub join: Vec<String>,
-    /// Peer addresses of the other nodes in the configuration file.
+    /// Peer addresses of the other nodes in the configuration file, witnesses last.
     pub others: Vec<String>,
     /// The names of the nodes in the configuration file, by their peer addresses.
     pub names: BTreeMap<String, String>,
@@ -151,6 +157,8 @@ pub struct Settings {
     pub replication_factor: u32,
     /// Whether the node stores data.
     pub storage: bool,
+    /// Whether the node is only a witness. It then stores no data.
+    pub witness: bool,
     /// The location of the node, and the name of the replica set if the cluster looks like one.
     pub labels: BTreeMap<String, String>,
     /// Size of the store's cache, in bytes.
@@ -245,7 +253,11 @@ impl Options {
         }
         let needs_tls = for_clients().any(|address| !address.ip().is_loopback()) && !insecure;
         let security = self.security.clone().or(file.security()).resolve(needs_tls)?;
-        let others = nodes.iter().enumerate().filter(|(other, _)| Some(*other) != position);
+        let mut others = Vec::from_iter(nodes.iter().filter(|other| Some(*other) != node));
+        others.sort_by_key(|other| other.witness);
+        let founder = nodes.iter().position(|node| !node.witness).unwrap_or(0);
+        let witness = self.witness || node.is_some_and(|node| node.witness);
+        let (cache_bytes, request_memory) = self.memory(&file, witness);
         let name = self.name.clone().or_else(|| Some(node?.name.clone()));
         Ok(Settings {
             data,
@@ -265,24 +277,19 @@ impl Options {
             first_user,
             authorities_file: self.authorities_file.clone(),
             join: self.join.clone(),
-            others: others.map(|(_, other)| other.reached_at.clone()).collect(),
+            others: others.iter().map(|other| other.reached_at.clone()).collect(),
             names: nodes.iter().map(|node| (node.reached_at.clone(), node.name.clone())).collect(),
-            founds: position.is_none_or(|position| position == 0),
+            founds: position.is_none_or(|position| position == founder),
             claimed_by: None,
             is_named: name.is_some(),
             name: name.unwrap_or_default(),
             cluster_name: file.cluster.name.clone(),
             replication_factor: file.replication_factor(),
-            storage: node.is_none_or(|node| node.storage),
+            storage: !witness && node.is_none_or(|node| node.storage),
+            witness,
             labels,
-            cache_bytes: self
-                .cache_bytes
-                .or(file.cache_bytes.map(|size| size.0))
-                .unwrap_or_else(|| default_cache_bytes(machine_memory_bytes())),
-            request_memory: self
-                .request_memory
-                .or(file.request_memory.map(|size| size.0))
-                .unwrap_or_else(|| default_request_memory(machine_memory_bytes())),
+            cache_bytes,
+            request_memory,
             max_connections: self.max_connections.or(file.max_connections).unwrap_or(CONNECTIONS_MAX),
             audit_log,
             access,
@@ -298,9 +305,27 @@ impl Options {
             log_format: self.log_format.or(file.log_format),
         })
     }
+
+    /// The sizes of the cache and of the memory for clients. Those in the file are meant for the nodes that serve, and not for a witness.
+    fn memory(&self, file: &ConfigFile, is_witness: bool) -> (u64, u64) {
+        let (cache_bytes, request_memory) = match is_witness {
+            true => (WITNESS_CACHE_BYTES, WITNESS_REQUEST_MEMORY),
+            false => (
+                file.cache_bytes.map_or_else(|| default_cache_bytes(machine_memory_bytes()), |size| size.0),
+                file.request_memory
+                    .map_or_else(|| default_request_memory(machine_memory_bytes()), |size| size.0),
+            ),
+        };
+        (self.cache_bytes.unwrap_or(cache_bytes), self.request_memory.unwrap_or(request_memory))
+    }
 }
 
 impl Settings {
+    /// The versions of the clusters in which the node can work. An older release would take a witness for a router.
+    pub(crate) fn versions(&self) -> Versions {
+        if self.witness { Versions { min: Feature::Witnesses.since(), ..SUPPORTED } } else { SUPPORTED }
+    }
+
     /// The addresses on which the node listens for clients.
     pub(crate) fn client_ips(&self) -> impl Iterator<Item = IpAddr> {
         [self.listen.ip()].into_iter().chain(self.also_listen.iter().copied())
@@ -401,6 +426,24 @@ mod tests {
         let refusal = with("0.0.0.0:9000", false).expect_err("refused").to_string();
         assert!(refusal.contains("0.0.0.0:9000") && refusal.contains("--insecure"), "{refusal}");
         assert!(with("0.0.0.0:9000", true).is_ok());
+    }
+
+    #[test]
+    fn a_witness_of_a_file_neither_founds_the_cluster_nor_takes_the_memory_of_the_others() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("psdb.toml");
+        let text = "cache_bytes = '8GiB'\nnodes = [{name = 'w', listen = '127.0.0.1:1', roles = ['witness']}, \
+                    {name = 'a', listen = '127.0.0.1:2'}, {name = 'b', listen = '127.0.0.1:3'}]";
+        std::fs::write(&path, text).expect("written");
+        let resolved = ["w", "a", "b"].map(|name| {
+            let (data, config, node) = (Some("x".into()), Some(path.clone()), Some(name.to_owned()));
+            let node = Options { data, config, node, ..Options::default() }.resolve().expect("valid");
+            (node.founds, node.storage, node.cache_bytes)
+        });
+        assert_eq!(
+            resolved,
+            [(false, false, WITNESS_CACHE_BYTES), (true, true, 8 << 30), (false, true, 8 << 30)]
+        );
     }
 
     #[test]

@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::certificates::{endorsed, now_s};
 use crate::options::Settings;
-use crate::roles::STORAGE_ROLE;
+use crate::roles::{STORAGE_ROLE, WITNESS_ROLE};
 use crate::system::now_ms;
 
 /// For so long at most, the snapshots of shards wait for a starting node to learn how it must compress them. The wait is limited because
@@ -216,8 +216,10 @@ impl Service for PeerService {
 }
 
 fn facts(request: &JoinRequest) -> NodeFacts {
+    let has = |role: &str| request.roles.iter().any(|given| given == role);
     NodeFacts {
-        storage: request.roles.is_empty() || request.roles.iter().any(|role| role == STORAGE_ROLE),
+        storage: request.roles.is_empty() || has(STORAGE_ROLE),
+        witness: has(WITNESS_ROLE) && !has(STORAGE_ROLE),
         name: request.name.clone(),
         listen: request.listen.clone(),
         peer: request.peer.clone(),

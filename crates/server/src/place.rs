@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::SUPPORTED;
 use base::{Entropy, NodeId};
 use client::{Client, ConnectionString};
 use router::FIRST_NODE;
@@ -20,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::address::is_loopback;
 use crate::options::Settings;
-use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
+use crate::roles::{ROUTER_ROLE, STORAGE_ROLE, WITNESS_ROLE};
 use crate::{Failure, founding};
 
 /// Timeout of one request to another node.
@@ -31,6 +30,8 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 /// Number of attempts between two log messages.
 const ATTEMPTS_A_LINE: u64 = 25;
+const WITNESS_CANNOT_FOUND: &str = "a witness cannot create a cluster, because it stores no documents. Start the nodes for the data first. \
+     Then run 'psdb node invite --witness' there, and use the command that it prints";
 
 /// The identity of a node in a cluster.
 pub(crate) struct Place {
@@ -78,6 +79,7 @@ impl JoiningNode<'_> {
             }
             if standing.silent.is_empty() && self.settings.founds {
                 return match founding::listen(self.settings, self.security).await {
+                    None if self.settings.witness => Err(Failure::Options(WITNESS_CANNOT_FOUND.to_owned())),
                     None => Ok(self.found()),
                     Some(call) => self.rejoin(&call, &token).await,
                 };
@@ -138,7 +140,7 @@ impl JoiningNode<'_> {
                 match rpc::join(seed, self.security, expected.clone(), request, ATTEMPT_TIMEOUT).await {
                     Ok(reply) => return joined(reply, private_key),
                     Err(PeerFailure::Refused { error, .. }) if is_final(&error) => {
-                        return Err(Failure::Start(format!("{seed} refuses this node: {}", error.message)));
+                        return Err(self.refused(seed, &error.message));
                     }
                     Err(PeerFailure::Refused { error, .. }) if refusals.get(seed) != Some(&error.message) => {
                         warn!("cannot join through {seed} yet: {}", error.message);
@@ -159,6 +161,17 @@ impl JoiningNode<'_> {
             attempts += 1;
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    fn refused(&self, seed: &str, message: &str) -> Failure {
+        // Releases without witnesses take this node for a much newer program.
+        let reason = match message.strip_suffix("first upgrade all nodes to a release in between") {
+            Some(versions) if self.settings.witness => {
+                format!("{versions}upgrade all nodes before you add a witness")
+            }
+            _ => message.to_owned(),
+        };
+        Failure::Start(format!("{seed} refuses this node: {reason}"))
     }
 
     /// How the node recognises its cluster. Fails if it could not, and other machines could pass for the cluster.
@@ -196,6 +209,9 @@ impl JoiningNode<'_> {
         if self.settings.storage {
             roles.push(STORAGE_ROLE.to_owned());
         }
+        if self.settings.witness {
+            roles.push(WITNESS_ROLE.to_owned());
+        }
         JoinRequest {
             name: self.settings.name_at(&self.listen),
             listen: self.listen.clone(),
@@ -205,7 +221,7 @@ impl JoiningNode<'_> {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_name: self.settings.cluster_name.clone(),
             token: token.to_owned(),
-            versions: SUPPORTED,
+            versions: self.settings.versions(),
             public_key: Some(public_key.to_vec().into()),
             secret: invitation.map(|invitation| InvitationSecret(invitation.secret.to_vec().into())),
         }

@@ -4,3 +4,5 @@
 pub(crate) const STORAGE_ROLE: &str = "storage";
 /// The role of nodes that serve clients, which every node has.
 pub(crate) const ROUTER_ROLE: &str = "router";
+/// The role of nodes that have only witnesses, and no copies.
+pub(crate) const WITNESS_ROLE: &str = "witness";

@@ -2,10 +2,11 @@
 //!
 //! A node that was started with a name for the set has it as a label in the catalog, so all nodes know it. The primary is the node of
 //! the catalog's leader, and the election is its term. Every node still executes every command.
+//! A node that is only a witness looks like an arbiter, of which drivers are not told.
 //!
 //! Always holds: the counter of the topology rises whenever what `hello` says of the set changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{NodeId, Result, Term, Timestamp};
@@ -43,6 +44,8 @@ pub(crate) struct ReplicaSet {
     pub(crate) name: String,
     /// The address for clients of each node. This node is among them.
     pub(crate) hosts: BTreeMap<NodeId, String>,
+    /// Those of them that are only witnesses.
+    pub(crate) witnesses: BTreeSet<NodeId>,
     pub(crate) own: NodeId,
     primary: Option<NodeId>,
     term: Term,
@@ -68,16 +71,20 @@ impl ReplicaSet {
         }
         let labels = own.facts.labels.iter().filter(|(label, _)| *label != REPLICA_SET_LABEL);
         let tags = labels.map(|(label, value)| (label.clone(), Bson::from(value.as_str()))).collect();
-        Some(ReplicaSet { name, hosts, own: members.own, primary: members.leader, term: members.term, tags })
+        let witnesses = witnesses_among(nodes);
+        // A witness hands the catalog over in a moment.
+        let primary = members.leader.filter(|leader| !witnesses.contains(leader));
+        Some(ReplicaSet { name, hosts, witnesses, own: members.own, primary, term: members.term, tags })
     }
 
     /// The set that the status commands show while `hello` shows routers. It has the name of the cluster.
     pub(crate) fn of_routers(own: Option<&OwnNode>, members: Members) -> ReplicaSet {
         let nodes = members.nodes.iter().map(|node| (node.id, &node.facts));
         let nodes = nodes.chain(own.map(|own| (members.own, &own.facts)));
+        let witnesses = witnesses_among(nodes.clone());
         let hosts = nodes.map(|(id, facts)| (id, facts.listen.clone())).collect();
         let Members { cluster: name, own, leader: primary, term, .. } = members;
-        ReplicaSet { name, hosts, own, primary, term, tags: Document::new() }
+        ReplicaSet { name, hosts, witnesses, own, primary, term, tags: Document::new() }
     }
 
     /// The change by which the only node gets this address.
@@ -100,6 +107,11 @@ impl ReplicaSet {
         self.primary == Some(self.own)
     }
 
+    /// The addresses of the nodes that are for clients.
+    pub(crate) fn serving_hosts(&self) -> impl Iterator<Item = &String> {
+        self.hosts.iter().filter(|(node, _)| !self.witnesses.contains(node)).map(|(_, host)| host)
+    }
+
     /// The address of the node with this number in `psdbStatus`.
     pub(crate) fn host(&self, node: i64) -> Option<&str> {
         self.hosts.get(&NodeId(node.try_into().ok()?)).map(String::as_str)
@@ -113,13 +125,17 @@ impl ReplicaSet {
     /// The fields of `hello` that describe the set, except for whether this node is the primary. Every node reads current data,
     /// so its last write is `now`.
     pub(crate) fn describe(&self, now: Timestamp) -> Document {
+        let is_witness = self.witnesses.contains(&self.own);
         let mut set = doc! {
-            "hosts": Vec::from_iter(self.hosts.values().cloned()),
+            "hosts": Vec::from_iter(self.serving_hosts().cloned()),
             "setName": &self.name,
             // Drivers take the hosts from the primary whether or not it rises.
             "setVersion": 1,
-            "secondary": !self.is_primary(),
+            "secondary": !self.is_primary() && !is_witness,
         };
+        if is_witness {
+            set.insert("arbiterOnly", true);
+        }
         for (field, node) in [("primary", self.primary), ("me", Some(self.own))] {
             if let Some(host) = node.and_then(|node| self.hosts.get(&node)) {
                 set.insert(field, host);
@@ -142,6 +158,10 @@ impl ReplicaSet {
     pub(crate) fn operation_time(&self, time: Timestamp) -> Document {
         doc! { "ts": bson::Timestamp { time: time.seconds, increment: time.counter }, "t": self.term() }
     }
+}
+
+fn witnesses_among<'f>(nodes: impl IntoIterator<Item = (NodeId, &'f NodeFacts)>) -> BTreeSet<NodeId> {
+    nodes.into_iter().filter(|(_, facts)| facts.witness).map(|(id, _)| id).collect()
 }
 
 /// What `hello` says of the cluster.

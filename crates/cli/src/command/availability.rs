@@ -34,7 +34,7 @@ pub(super) enum Outage {
 /// What the nodes say about their own replicas.
 pub(super) struct Copies<'d> {
     cluster: &'d Document,
-    /// By the id of the replica.
+    /// Copies and witnesses, by the id of the replica.
     running: BTreeMap<i64, &'d Document>,
     /// For each shard, the node and the replica that claim to lead it in the latest term.
     claims: BTreeMap<i64, (&'d Document, &'d Document)>,
@@ -51,6 +51,9 @@ impl<'d> Copies<'d> {
         let unavailable = documents(cluster, UNAVAILABLE).map(outage).collect();
         let mut copies = Copies { cluster, running: BTreeMap::new(), claims: BTreeMap::new(), unavailable };
         for node in documents(cluster, "nodes") {
+            copies
+                .running
+                .extend(documents(node, "witnesses").map(|witness| (number(witness, "replica"), witness)));
             for replica in documents(node, "replicas") {
                 copies.running.insert(number(replica, "replica"), replica);
                 let shard = number(replica, "shard");

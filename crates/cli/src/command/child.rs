@@ -37,6 +37,8 @@ pub(super) struct ChildOptions {
     pub(super) peer_port: u16,
     /// The peer port of a node of the cluster to join.
     pub(super) join: Option<u16>,
+    /// Whether it is only a witness.
+    pub(super) is_witness: bool,
     /// Further options of `psdb start`.
     pub(super) more: Vec<String>,
 }
@@ -47,7 +49,7 @@ impl ChildOptions {
         // Hold both ports until both are known, so that they differ.
         let held = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
         let (port, peer_port) = (held.0.local_addr()?.port(), held.1.local_addr()?.port());
-        Ok(ChildOptions { directory, name, port, peer_port, join: None, more: Vec::new() })
+        Ok(ChildOptions { directory, name, port, peer_port, join: None, is_witness: false, more: Vec::new() })
     }
 }
 
@@ -76,6 +78,7 @@ impl Server {
             command.args(["--join", &format!("127.0.0.1:{peer_port}")]);
         }
         let child = command
+            .args(options.is_witness.then_some("--witness"))
             .args(&options.more)
             .arg("--port-file")
             .arg(port_file.path())

@@ -47,6 +47,17 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts two nodes for the copies, and one that is only a witness.
+    pub(super) async fn start_with_witness(directory: &Path) -> Result<Cluster, Failure> {
+        let mut cluster = Cluster { nodes: Vec::new(), options: Vec::new(), retired: 0 };
+        for (name, is_witness) in [("n1", false), ("n2", false), ("w1", true)] {
+            let options = ChildOptions::on_free_ports(directory.join(name), name.to_owned())?;
+            cluster.start_with(ChildOptions { is_witness, ..options }).await?;
+        }
+        cluster.wait_until_replicated().await?;
+        Ok(cluster)
+    }
+
     /// Starts a node in each of these regions, each a `round_trip` from the others.
     pub(super) async fn start_in_regions(
         directory: &Path,
@@ -113,11 +124,20 @@ impl Cluster {
         self.nodes.len() - self.retired
     }
 
-    /// The connection string with all nodes, and a database.
+    /// The connection string with all nodes except witnesses, and a database.
     pub(super) fn uri(&self, database: &str) -> String {
-        let addresses: Vec<String> =
-            self.options.iter().map(|options| format!("127.0.0.1:{}", options.port)).collect();
+        let addresses: Vec<String> = self
+            .options
+            .iter()
+            .filter(|options| !options.is_witness)
+            .map(|options| format!("127.0.0.1:{}", options.port))
+            .collect();
         format!("mongodb://{}/{database}", addresses.join(","))
+    }
+
+    /// Whether a node is only a witness.
+    pub(super) fn has_witness(&self) -> bool {
+        self.options.iter().any(|options| options.is_witness)
     }
 
     /// The name of a node.

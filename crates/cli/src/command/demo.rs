@@ -19,7 +19,7 @@ use super::growth;
 use super::history::undo;
 use super::load::{LoadOptions, load_records};
 use super::regions::{self, REGIONS, ROUND_TRIP};
-use super::status::documents;
+use super::status::{documents, nodes_table};
 use crate::bench::{empty_histogram, latency};
 use crate::collection::Collection;
 use crate::connection::connect;
@@ -48,7 +48,7 @@ const CITY_SHARDS: i32 = 12;
 /// Start a cluster, load 34,006 cities, run queries, measure, kill a node while a client writes, add a node, and stop.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Examples:\n  psdb demo --nodes 3\n  psdb demo --nodes 5\n  psdb demo --regions\n  psdb demo --nodes 3 --keep --no-chaos\n  \
+    after_help = "Examples:\n  psdb demo --nodes 3\n  psdb demo --nodes 5\n  psdb demo --witness\n  psdb demo --regions\n  psdb demo --nodes 3 --keep --no-chaos\n  \
     psdb demo --keep --data ./demo-data"
 )]
 pub(super) struct Arguments {
@@ -59,6 +59,9 @@ pub(super) struct Arguments {
     /// Start a node in each of three regions, with simulated distances. Give a database a home, and let that region fail.
     #[arg(long, conflicts_with = "nodes")]
     regions: bool,
+    /// Start two nodes with copies and one that is only a witness. Kill the node of a primary, and let the other copy take over.
+    #[arg(long, conflicts_with_all = ["nodes", "regions"])]
+    witness: bool,
     /// The data directory [default: a temporary directory that is deleted at the end].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -82,6 +85,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     let mut cluster = match arguments.regions {
         true => Cluster::start_in_regions(&directory, &REGIONS, ROUND_TRIP).await?,
+        false if arguments.witness => Cluster::start_with_witness(&directory).await?,
         false => Cluster::start(&directory, arguments.nodes).await?,
     };
     let mut outcome = if arguments.regions {
@@ -105,6 +109,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 
 async fn change_nodes(cluster: &mut Cluster, nodes: u8) -> Result<(), Failure> {
     match nodes {
+        _ if cluster.has_witness() => chaos::run(cluster).await,
         0..=2 => Ok(()),
         // An earlier demo in this directory has added its node.
         3..SHARDED_FROM if cluster.len() > usize::from(nodes) => chaos::run(cluster).await,
@@ -139,12 +144,22 @@ async fn tour(cluster: &Cluster) -> Result<(), Failure> {
     let reader =
         Reader::open(Source::from_bytes(CITIES.to_vec()), FileName::default(), &ReadOptions::default())?;
     let loaded = load_records(reader, cities, LoadOptions::default()).await?;
-    let copies = if cluster.len() > 2 { ", with three replicas each" } else { "" };
+    let copies = match cluster.len() {
+        ..=2 => "",
+        _ if cluster.has_witness() => ", with two copies each",
+        _ => ", with three replicas each",
+    };
     output::say(format!(
         "Loaded {} cities in {:.1} s{copies} (data: GeoNames, CC BY 4.0)\nConnection string: {uri}",
         output::grouped(loaded.documents),
         loaded.elapsed.as_secs_f64()
     ))?;
+    if cluster.has_witness() {
+        output::say(format!(
+            "\nThe witness votes and keeps the recent log, so either copy can take over. It stores no documents.\n{}",
+            nodes_table(&cluster.status().await?)
+        ))?;
+    }
     questions(&client).await?;
     mistake(&client).await?;
     if base::IS_DEBUG_BUILD {

@@ -15,7 +15,7 @@ use crate::execute;
 use crate::failure::Failure;
 use crate::output;
 
-/// Where an invited node is.
+/// Where an invited node is, and its role.
 #[derive(clap::Args)]
 pub(super) struct NewPlace {
     /// The zone of the new node [default: that of the node that answers, unless the cluster has several regions or confined data].
@@ -24,6 +24,9 @@ pub(super) struct NewPlace {
     /// The region of the new node [default: that of the other nodes in its zone].
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
+    /// The new node is only a witness: a small machine at a third place, with which two copies fail over.
+    #[arg(long)]
+    witness: bool,
 }
 
 /// Parses a duration like 90s, 30m, 12h or 2d.
@@ -72,7 +75,7 @@ pub(super) async fn invite(
 impl NewPlace {
     /// The options for the new node, and what the operator must check about them.
     async fn options(self, client: &Client, status: &Document) -> (Document, Option<String>) {
-        let NewPlace { mut zone, mut region } = self;
+        let NewPlace { mut zone, mut region, witness } = self;
         let (nodes, mut note) = (|| documents(status, "nodes"), None);
         let [zones, regions] =
             ["zone", "region"].map(|name| BTreeSet::from_iter(nodes().filter_map(|node| label(node, name))));
@@ -81,6 +84,7 @@ impl NewPlace {
             let mut found = BTreeSet::from_iter(in_zone.filter_map(|node| label(node, "region")));
             region = region.or(found.pop_first().filter(|_| found.is_empty()));
         } else if region.is_none()
+            && !witness
             && regions.len() <= 1
             && zones.len() + regions.len() > 0
             && let Some(own) = answering_node(status)
@@ -93,6 +97,9 @@ impl NewPlace {
             ));
         }
         let (mut options, mut missing) = (Document::new(), Vec::new());
+        if witness {
+            options.insert("--witness", true);
+        }
         for (option, value, known) in [("--region", region, regions), ("--zone", zone, zones)] {
             if let Some(value) = value {
                 options.insert(option, value);
@@ -100,8 +107,9 @@ impl NewPlace {
                 missing.push(format!("{option} (other nodes have {})", Vec::from_iter(known).join(", ")));
             }
         }
+        let advice = if witness { " A witness belongs in a place without copies." } else { "" };
         let request = (!missing.is_empty())
-            .then(|| format!("Say where the new node is: add {}.", missing.join(" and ")));
+            .then(|| format!("Say where the new node is: add {}.{advice}", missing.join(" and ")));
         (options, request.or(note))
     }
 }

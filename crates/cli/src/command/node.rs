@@ -44,7 +44,7 @@ enum Action {
     },
     /// Print the command that adds another machine to the cluster. Paste it there.
     #[command(
-        after_help = "Examples:\n  psdb node invite\n  psdb node invite --uses 2 --expires 12h\n  psdb node invite --zone eu-b"
+        after_help = "Examples:\n  psdb node invite\n  psdb node invite --uses 2 --expires 12h\n  psdb node invite --zone eu-b\n  psdb node invite --witness"
     )]
     Invite {
         #[command(flatten)]
@@ -85,13 +85,13 @@ enum Action {
         #[arg(long)]
         cancel: bool,
     },
-    /// Show or change the replication factor: the number of nodes that have a replica of each shard.
+    /// Show or change the replication factor: the number of nodes that have a copy of each shard.
     #[command(after_help = "Examples:\n  psdb node replication\n  psdb node replication 5\n\n\
         A change waits until all shards have their replicas. It goes on if the command is interrupted.")]
     Replication {
         #[command(flatten)]
         target: Target,
-        /// The new factor, from 1 to 7. It takes 3 to keep serving without a node.
+        /// The new factor, from 1 to 7. It takes 3 to keep serving without a node, or 2 and a third node for witnesses.
         factor: Option<u32>,
     },
     /// Remove drained or dead nodes from the cluster. They can be stopped then.
@@ -149,7 +149,9 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
         if is("draining") {
             output::say(format!("{name} is being drained"))?;
         }
-        if is("dead") {
+        if is("dead") && is("witness") {
+            output::say(format!("{name} is dead; 'psdb node invite --witness' adds another witness"))?;
+        } else if is("dead") {
             output::say(format!("{name} is dead; 'psdb status' says whether its copies can be rebuilt"))?;
         }
     }
@@ -209,13 +211,13 @@ async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure
     let mut command = doc! { "psdbReplication": 1 };
     command.extend(wanted.map(|factor| doc! { "factor": factor }).unwrap_or_default());
     let (bar, mut stall) = (output::progress(Some(0), REPLICATION_TEMPLATE), Stall::default());
-    let [factor, copies, shards, pending] = loop {
+    let ([factor, copies, shards, pending], has_witness) = loop {
         let reply = client.run_command("admin", command.clone()).await?;
         command.remove("factor");
         let progress = ["factor", "copies", "shards", "pending"].map(|name| execute::number(&reply, name));
         let [factor, _, shards, pending] = progress;
         if pending == 0 || wanted != Some(factor) {
-            break progress;
+            break (progress, reply.get_bool("witness").unwrap_or(false));
         }
         bar.set_length(shards.unsigned_abs());
         bar.set_position((shards - pending).unsigned_abs());
@@ -228,12 +230,21 @@ async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure
             "another client has changed the replication factor to {factor}"
         )));
     }
-    let replicas = if copies == 1 { "1 replica".to_owned() } else { format!("{copies} replicas") };
+    let replicas = match copies {
+        1 => "1 replica".to_owned(),
+        _ if has_witness => format!("{copies} copies and a witness"),
+        _ => format!("{copies} replicas"),
+    };
     let state = match pending {
         0 if copies < factor => format!("every shard has {replicas}, and gets more when nodes are added"),
         0 => format!("every shard has {replicas}"),
         _ => format!("{pending} of {shards} shards do not have {replicas} yet"),
     };
+    if copies == 2 && !has_witness && wanted.is_some() {
+        output::warn(
+            "warning: two copies do not fail over without a witness; 'psdb doctor' says how to add one",
+        );
+    }
     output::say(format!("The replication factor is {factor}; {state}"))
 }
 

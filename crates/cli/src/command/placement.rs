@@ -136,10 +136,18 @@ pub(super) async fn warn_of_small_quorum(client: &Client) {
     let smallest = [&reply]
         .into_iter()
         .chain(documents(&reply, "databases"))
-        .min_by_key(|own| number(own, "copies"))
+        .min_by_key(|own| number(own, "copies") + witnesses(own))
         .unwrap_or(&reply);
     let (copies, factor) = (number(smallest, "copies"), number(&reply, "replicationFactor"));
-    if disks(copies) < disks(factor) {
+    if witnesses(smallest) > 0 {
+        return;
+    }
+    if factor == 2 {
+        output::warn(format!(
+            "warning: a write to {} is acknowledged by 1 disk, and nothing fails over. 'psdb doctor' says how to get two copies and a witness",
+            smallest.get_str("database").unwrap_or("the cluster")
+        ));
+    } else if disks(copies) < disks(factor) {
         output::warn(format!(
             "warning: {} has nodes for only {copies} of its {factor} copies, so a write is now acknowledged by {} instead of {} disks. Add a node to \
              restore that quorum",
@@ -155,13 +163,16 @@ pub(super) async fn smaller_quorum_without(client: &Client, name: &str) -> Optio
     let reply = ask(client, None, &Document::new(), false).await.ok()?;
     let status = client.run_command("admin", doc! { "psdbStatus": 1 }).await.ok()?;
     let is = |node: &Document, flag: &str| node.get_bool(flag).unwrap_or(false);
-    let in_use = documents(&status, "nodes").filter(|node| is(node, "storage") && !is(node, "draining"));
+    let in_use = documents(&status, "nodes")
+        .filter(|node| (is(node, "storage") || is(node, "witness")) && !is(node, "draining"));
     let (removed, staying): (Vec<_>, Vec<_>) =
         in_use.partition(|node| text(node, "name") == name || text(node, "listen") == name);
     let removed = removed.into_iter().find(|node| is(node, "dead"))?;
     let mut placements = [&reply].into_iter().chain(documents(&reply, "databases"));
     placements.find_map(|own| {
-        let left = i64::try_from(staying.iter().filter(|node| allows(own, node)).count()).ok()?;
+        let count = |role| staying.iter().filter(|node| allows(own, node) && is(node, role)).count();
+        let left = i64::try_from(count("storage")).ok()?;
+        let left = left + i64::from(left == 2 && count("witness") > 0);
         // A node whose labels have changed still has its replicas, and their votes.
         let database = own.get_str("database").ok();
         let is_placed_so = |shard: &&Document| {
@@ -174,7 +185,7 @@ pub(super) async fn smaller_quorum_without(client: &Client, name: &str) -> Optio
         let held = documents(&status, "shards").filter(is_placed_so).filter(has_replica);
         let held = held.filter_map(|shard| i64::try_from(documents(shard, "replicas").count()).ok());
         let copies = held.chain(allows(own, removed).then(|| number(own, "copies"))).max()?;
-        let (before, after) = (disks(copies.min(number(&reply, "replicationFactor"))), disks(left));
+        let (before, after) = (disks(copies.min(number(&reply, "replicationFactor")) + witnesses(own)), disks(left));
         (after < before).then(|| {
             let whose = own.get_str("database").unwrap_or("the cluster");
             format!(
@@ -195,9 +206,14 @@ fn allows(reply: &Document, node: &Document) -> bool {
     (area == region || area == zone) && reply.get_str("region").ok().is_none_or(|pinned| pinned == region)
 }
 
-/// How many disks acknowledge a write. Of an even number of copies, one does not vote.
-fn disks(copies: i64) -> i64 {
-    (copies + 1) / 2
+/// The number of witnesses that the placement in a reply gives each shard.
+fn witnesses(reply: &Document) -> i64 {
+    reply.get_bool("witness").map_or(0, i64::from)
+}
+
+/// How many disks acknowledge a write. Of an even number of replicas, one does not vote.
+fn disks(replicas: i64) -> i64 {
+    (replicas + 1) / 2
 }
 
 /// A reply in sentences.

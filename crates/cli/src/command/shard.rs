@@ -159,6 +159,9 @@ fn described(status: &Document, shard: &Document) -> Document {
         "last": execute::number(shard, "last"),
         "nodes": nodes,
     };
+    if let Ok(witness) = shard.get_document("witness") {
+        described.insert("witness", node_name(status, execute::number(witness, "node")));
+    }
     if let Some((node, primary)) = primary_of(status, number) {
         described.extend(doc! {
             "primary": text(node, "name"),
@@ -175,12 +178,13 @@ fn row(shard: &Document) -> Vec<String> {
         Err(_) => String::new(),
     };
     let nodes = shard.get_array("nodes").into_iter().flatten().filter_map(Bson::as_str);
+    let witness = shard.get_str("witness").map(|node| format!(" (witness {node})")).unwrap_or_default();
     vec![
         text(shard, "shard"),
         text(shard, "collection"),
         execute::number(shard, "first").to_string(),
         shard.get_str("primary").unwrap_or("none").to_owned(),
-        nodes.collect::<Vec<_>>().join(" "),
+        nodes.collect::<Vec<_>>().join(" ") + &witness,
         count("documents"),
         count("bytes"),
     ]

@@ -20,6 +20,7 @@ const FIRST_PASSWORD_VARIABLE: &str = "PSDB_FIRST_PASSWORD";
 #[command(after_help = "Examples:\n  \
     psdb start --data /var/lib/psdb\n  \
     psdb start --data ./d2 --listen 127.0.0.1:27018 --join 127.0.0.1:27117\n  \
+    psdb start --data ./w1 --listen 127.0.0.1:27019 --join 127.0.0.1:27117 --witness\n  \
     psdb start --data ./d1 --admin 127.0.0.1:27217\n  \
     psdb start --data ./data --listen 10.0.0.1 --auth --audit-log audit.log\n  \
     psdb start --data ./copy --listen 127.0.0.1:28000 --read-only\n  \
@@ -64,6 +65,10 @@ pub(super) struct Arguments {
     /// The token from 'psdb node invite'.
     #[arg(long, env = "PSDB_TOKEN", value_name = "TOKEN", requires = "join")]
     token: Option<String>,
+    /// Be only a witness: the third voter of shards with two copies. The node keeps their recent log, and no documents. It needs
+    /// this option at every start.
+    #[arg(long, env = "PSDB_WITNESS", conflicts_with = "read_only")]
+    witness: bool,
     /// The node's name, which must be unique in the cluster [default: n1, n2, ... in the order of joining].
     #[arg(long, env = "PSDB_NAME", value_name = "NAME", conflicts_with = "config")]
     name: Option<String>,
@@ -239,6 +244,9 @@ pub(super) fn options_of_single_node(data: &Path) -> Result<server::Options, Fai
     if arguments.read_only || arguments.config.is_some() || !arguments.join.is_empty() {
         return Err(Failure::usage("PSDB_CONFIG, PSDB_JOIN and PSDB_READ_ONLY need 'psdb start'"));
     }
+    if arguments.witness {
+        return Err(Failure::usage("PSDB_WITNESS needs 'psdb start'"));
+    }
     options(arguments)
 }
 
@@ -255,6 +263,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         replica_set: arguments.replica_set,
         admin: arguments.admin,
         join: arguments.join.iter().map(|seed| seed.trim().to_owned()).collect(),
+        witness: arguments.witness,
         name: arguments.name,
         zone: arguments.zone,
         region: arguments.region,

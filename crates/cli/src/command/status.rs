@@ -208,6 +208,7 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
     let label =
         |node: &Document, name: &str| Some(node.get_document("labels").ok()?.get_str(name).ok()?.to_owned());
     let is_labelled = |name: &&str| documents(cluster, "nodes").any(|node| label(node, name).is_some());
+    let any_witness = documents(cluster, "nodes").any(|node| !witnesses_cell(node).is_empty());
     let places = Vec::from_iter(["region", "zone"].into_iter().filter(is_labelled));
     let row = |node: &Document| {
         let primaries = documents(node, "replicas").filter(|replica| copies.is_primary(replica)).count();
@@ -227,6 +228,7 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
             if up { format!("{primaries} of {replicas}") } else { text(node, "reason") },
         ];
         row.splice(1..1, places.iter().map(|name| label(node, name).unwrap_or_default()));
+        row.extend(any_witness.then(|| witnesses_cell(node)));
         if any_admin {
             row.push(node.get_str("admin").unwrap_or_default().to_owned());
         }
@@ -235,10 +237,27 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
     let rows: Vec<Vec<String>> = documents(cluster, "nodes").map(row).collect();
     let mut header = vec!["node", "clients", "health", "version", "up for", "disk free", "primaries"];
     header.splice(1..1, places);
+    header.extend(any_witness.then_some("witnesses"));
     if any_admin {
         header.push("admin");
     }
     table::fitted_rows(&header, &rows, &["admin", "version", "up for", "disk free"], output::table_width())
+}
+
+/// The number of a node's witnesses, how full their log is, and whether the node has nothing else. Empty if none of that applies.
+fn witnesses_cell(node: &Document) -> String {
+    let count = documents(node, "witnesses").count();
+    let percent = node.get_document("witnessLog").map_or(0, |log| {
+        let part =
+            |used, max| execute::number(log, used).saturating_mul(100) / execute::number(log, max).max(1);
+        part("bytes", "bytesMax").max(part("entries", "entriesMax"))
+    });
+    let parts = [
+        (count > 0).then(|| count.to_string()),
+        node.get_bool("witness").unwrap_or(false).then(|| "witness only".to_owned()),
+        (percent > 0).then(|| format!("log {percent}% full")),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join(", ")
 }
 
 /// The transactions of each node's clients. `None` if there have been none.
@@ -277,10 +296,15 @@ fn shard_row(cluster: &Document, copies: &Copies<'_>, shard: &Document) -> Vec<S
     let number = execute::number(shard, "shard");
     let collection = shard.get_str("collection").unwrap_or("(catalog)").to_owned();
     let Some((node, primary)) = copies.primary(number) else {
-        let copy = |placed: &Document| {
-            format!("{} ({})", node_name(cluster, execute::number(placed, "node")), copies.state(placed))
+        let shown = |placed: &Document, role: &str| {
+            format!(
+                "{} ({}{role})",
+                node_name(cluster, execute::number(placed, "node")),
+                copies.state(placed)
+            )
         };
-        let placed = Vec::from_iter(documents(shard, "replicas").map(copy));
+        let mut placed = Vec::from_iter(documents(shard, "replicas").map(|copy| shown(copy, "")));
+        placed.extend(shard.get_document("witness").map(|witness| shown(witness, ", witness")));
         let why = match copies.unavailable.get(&number) {
             Some(Outage::NoMajority) => "none: unavailable",
             _ => "none",
@@ -293,7 +317,8 @@ fn shard_row(cluster: &Document, copies: &Copies<'_>, shard: &Document) -> Vec<S
     let other = |member: &Document| {
         let lag = copies.lag(member, committed);
         let learns = if member.get_bool("votes").unwrap_or(false) { "" } else { ", learner" };
-        format!("{} ({lag}{learns})", node_name(cluster, execute::number(member, "node")))
+        let role = if member.get_bool("witness").unwrap_or(false) { ", witness" } else { "" };
+        format!("{} ({lag}{role}{learns})", node_name(cluster, execute::number(member, "node")))
     };
     let others: Vec<String> = others.map(other).collect();
     let term = execute::number(primary, "term").to_string();

@@ -20,7 +20,7 @@ const NODES_PER_PAUSE: usize = 3;
 const EXTENDED_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The metric of each field of `counts`, and its description.
-const COUNTS: [(&str, &str, &str); 7] = [
+const COUNTS: [(&str, &str, &str); 9] = [
     ("psdb_cluster_shards_unavailable", "unavailableShards", "Shards that have no primary or no majority."),
     (
         "psdb_cluster_shards_without_space",
@@ -36,6 +36,16 @@ const COUNTS: [(&str, &str, &str); 7] = [
         "psdb_cluster_groups_lacking_voters",
         "groupsLackingVoters",
         "Raft groups with fewer voters than the replication factor and the nodes allow.",
+    ),
+    (
+        "psdb_cluster_witnesses_missing",
+        "missingWitnesses",
+        "Witnesses of shards that are down, behind, or not made yet.",
+    ),
+    (
+        "psdb_cluster_witness_logs_full",
+        "fullWitnessLogs",
+        "Nodes whose witnesses have no room for more log, so that writes are refused.",
     ),
     ("psdb_cluster_nodes_silent", "silentNodes", "Nodes that do not answer this node."),
     ("psdb_cluster_nodes_full", "fullNodes", "Nodes whose disks have no room for writes."),

@@ -31,6 +31,7 @@ pub(super) fn collect(view: &NodeView) -> Result<String, String> {
         replicas(&mut out, &host.replicas());
         replication(&mut out, &host.metrics());
         snapshots(&mut out, running, &host.metrics());
+        witnesses(&mut out, host);
         damage(&mut out, host);
         background(&mut out, host.scheduler());
         frames(&mut out, running);
@@ -451,6 +452,35 @@ fn kept_logs(out: &mut Exposition, metrics: &HostMetrics) {
         "Times that a shard stopped keeping a long log for a replica, which then needs a snapshot.",
         load(&metrics.kept_logs_released),
     );
+}
+
+fn witnesses(out: &mut Exposition, host: &Host) {
+    let log = host.witness_log();
+    out.gauge("psdb_witnesses", "Witnesses of shards on this node.", size(host.witnesses().len()));
+    for (name, help, value) in [
+        (
+            "psdb_witness_log_bytes",
+            "Bytes of entries that this node's witnesses keep because a copy lacks them.",
+            log.bytes,
+        ),
+        (
+            "psdb_witness_log_limit_bytes",
+            "The most bytes that this node's witnesses can keep before writes are refused.",
+            log.bytes_max,
+        ),
+        (
+            "psdb_witness_log_entries",
+            "Entries that this node's witnesses keep because a copy lacks them.",
+            log.entries,
+        ),
+        (
+            "psdb_witness_log_limit_entries",
+            "The most entries that this node's witnesses can keep before writes are refused.",
+            log.entries_max,
+        ),
+    ] {
+        out.gauge(name, help, number(value));
+    }
 }
 
 fn snapshots(out: &mut Exposition, running: &Running, metrics: &HostMetrics) {

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::versions::SUPPORTED;
 use catalog::{Command, NodeFacts};
 use replica::history::Witness;
 use replica::pace::Compactions;
@@ -183,6 +182,20 @@ impl Foundation {
         }
     }
 
+    /// Fails if the node is started as a witness and is none, or the reverse. A node keeps that role for as long as its directory.
+    pub(super) fn check_role(&self, host: &Host, place: &Place) -> Result<(), Failure> {
+        let catalog = host.catalog_state();
+        let own = catalog.as_ref().and_then(|catalog| catalog.node(place.identity.node_id));
+        let Some(own) = own.filter(|own| own.facts.witness != self.settings.witness) else { return Ok(()) };
+        let (role, with) = if own.facts.witness { ("only", "with") } else { ("not", "without") };
+        Err(Failure::Options(format!(
+            "the data directory {} belongs to {}, which is {role} a witness: start it {with} --witness (the role 'witness' in a \
+             configuration file). To change the role, drain and remove the node, and let it join with an empty directory",
+            self.settings.data.display(),
+            own.facts.name
+        )))
+    }
+
     /// The information about this process in the cluster's status.
     pub(super) fn describe(
         &self,
@@ -217,8 +230,9 @@ impl Foundation {
             listen: self.published.listen.clone(),
             peer: self.published.peer.clone(),
             storage: self.settings.storage,
+            witness: self.settings.witness,
             labels: self.settings.labels.clone(),
-            versions: SUPPORTED,
+            versions: self.settings.versions(),
         }
     }
 }

@@ -97,6 +97,11 @@ pub(super) struct Member<'e> {
     pub(super) name: &'e str,
     /// Whether it gets copies of shards.
     pub(super) stores: bool,
+    /// Whether it gets witnesses and no copies.
+    pub(super) is_witness: bool,
+    /// Empty without a label.
+    pub(super) region: &'e str,
+    pub(super) zone: &'e str,
     pub(super) free_bytes: Option<i64>,
     /// `None` if it is silent, or runs an older release.
     pub(super) setup: Option<NodeSetup>,
@@ -109,15 +114,28 @@ impl Evidence {
     pub(super) fn members(&self) -> Vec<Member<'_>> {
         let members = documents(&self.health, "nodes").map(|node| {
             let is = |name| node.get_bool(name).unwrap_or(false);
+            let is_in_use = !is("draining") && !is("dead");
             Member {
                 name: text(node, "name"),
-                stores: is("storage") && !is("draining") && !is("dead"),
+                stores: is("storage") && is_in_use,
+                is_witness: is("witness") && is_in_use,
+                region: text(node, "region"),
+                zone: text(node, "zone"),
                 free_bytes: node.get_i64("diskFreeBytes").ok(),
                 setup: parsed(node, NodeSetup::FIELD),
                 encryption: parsed(node, NodeEncryption::FIELD),
             }
         });
         members.collect()
+    }
+
+    pub(super) fn replication_factor(&self) -> usize {
+        usize::try_from(self.health.get_i64("replicationFactor").unwrap_or(0)).unwrap_or(0)
+    }
+
+    /// The number of copies that the factor and the nodes give a shard.
+    pub(super) fn copies_wanted(&self) -> usize {
+        self.members().iter().filter(|member| member.stores).count().min(self.replication_factor())
     }
 
     /// The shards of all collections.

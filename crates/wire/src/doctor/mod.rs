@@ -15,6 +15,7 @@ mod reach;
 mod redundancy;
 mod review;
 mod security;
+mod witnesses;
 
 #[cfg(test)]
 mod tests;
@@ -29,11 +30,12 @@ use self::finding::{Finding, State, counted};
 
 type Check = fn(&Evidence) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 17] = [
+const CHECKS: [(&str, Check); 18] = [
     ("health", health),
     ("copies", redundancy::copies),
     ("machines", redundancy::machines),
     ("losses", redundancy::losses),
+    ("witnesses", witnesses::check),
     ("backup", backup::check),
     ("history", reach::check),
     ("users", security::users),
@@ -99,8 +101,8 @@ fn health(evidence: &Evidence) -> Vec<Finding> {
 
 /// The settings that health offers to a cluster which was founded without them. They do not change the verdict.
 fn settings(evidence: &Evidence) -> Vec<Finding> {
-    let offered =
-        documents(&evidence.health, "recommendations").filter(|offer| offer.contains_key("setting"));
+    let offered = documents(&evidence.health, "recommendations")
+        .filter(|offer| offer.contains_key("setting") && !redundancy::offers_witnesses(offer));
     let finding = |offer| {
         let remedy = format!(
             "{} `{}` sets {}.",

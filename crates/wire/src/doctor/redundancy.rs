@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base::words::listed;
 use bson::{Bson, Document};
 
-use super::evidence::{Evidence, text};
+use super::evidence::{Evidence, Member, documents, text};
 use super::finding::{Finding, counted, of_nodes, or_ok};
 
 /// The fewest copies of which a majority is left without one.
@@ -13,29 +13,63 @@ const COPIES_MIN: usize = 3;
 
 const ADD_NODES: &str =
     "Run three nodes, each on its own machine. `psdb node invite` prints the command that adds one.";
+const ADD_WITNESS: &str = "Run `psdb node invite --witness`, and paste its `psdb start --witness` command on a small third machine. \
+     Without `--witness`, that machine gets copies.";
 const SPREAD: &str = "Give each node its own machine: add one with `psdb node invite`, and empty an old one with `psdb node drain NAME`.";
 
+/// Whether a recommendation of `psdbHealth` says that two copies lack a witness. That is a problem, which [`copies`] reports.
+pub(super) fn offers_witnesses(recommendation: &Document) -> bool {
+    text(recommendation, "setting") == "witnesses"
+}
+
 pub(super) fn copies(evidence: &Evidence) -> Vec<Finding> {
-    let nodes = evidence.members().iter().filter(|member| member.stores).count();
-    let factor = evidence.health.get_i64("replicationFactor").unwrap_or(0);
-    let lacking =
-        evidence.shards().filter(|shard| shard.get_i32("copies").unwrap_or(0) < COPIES_MIN as i32).count();
-    let why = format!("It takes {COPIES_MIN} copies to keep serving without one.");
-    vec![if nodes < COPIES_MIN {
-        Finding::problem(format!("The data is on {}. {why}", counted(nodes, "node")), ADD_NODES)
-    } else if factor < COPIES_MIN as i64 {
+    let (members, factor) = (evidence.members(), evidence.replication_factor());
+    let nodes = members.iter().filter(|member| member.stores).count();
+    let has_witness_node = members.iter().any(|member| member.is_witness);
+    let why = format!("It takes {COPIES_MIN} copies, or 2 and a witness, to keep serving without one.");
+    vec![if nodes < 2 || nodes == 2 && !has_witness_node {
+        let remedy = if nodes == 2 { ADD_WITNESS } else { ADD_NODES };
+        Finding::problem(format!("The data is on {}. {why}", counted(nodes, "node")), remedy)
+    } else if factor < 2 {
         Finding::problem(
             format!("The replication factor is {factor}. {why}"),
             "Run `psdb node replication 3`.",
         )
-    } else if lacking > 0 {
+    } else if factor == 2 && documents(&evidence.health, "recommendations").any(offers_witnesses) {
         Finding::problem(
-            format!("There are fewer than {COPIES_MIN} up-to-date copies of {}.", counted(lacking, "shard")),
-            "Start the nodes that are down, and wait until `psdb status` shows all copies.",
+            format!("The replication factor is 2, and was set before this cluster had witnesses. {why}"),
+            "Run `psdb node replication 2` again, which gives each shard a witness, or `psdb node replication 3`.",
         )
     } else {
-        Finding::ok(format!("Every shard has at least {COPIES_MIN} up-to-date copies."))
+        current_copies(evidence)
     }]
+}
+
+/// For a cluster that has the nodes and the settings for three voters.
+fn current_copies(evidence: &Evidence) -> Finding {
+    let is_witnessed = |shard: &Document| shard.contains_key("witness") && text(shard, "state") == "ok";
+    let lacks = |shard: &&Document| {
+        shard.get_i32("copies").unwrap_or(0) + i32::from(is_witnessed(shard)) < COPIES_MIN as i32
+    };
+    let remedy = "Start the nodes that are down, and wait until `psdb status` shows all copies.";
+    let wants_witnesses = evidence.copies_wanted() == 2;
+    match evidence.shards().filter(lacks).count() {
+        0 if wants_witnesses => Finding::ok("Every shard has 2 up-to-date copies and a witness."),
+        0 if evidence.shards().any(is_witnessed) => Finding::ok(format!(
+            "Every shard has at least {COPIES_MIN} up-to-date copies, or 2 and a witness."
+        )),
+        0 => Finding::ok(format!("Every shard has at least {COPIES_MIN} up-to-date copies.")),
+        lacking if wants_witnesses => Finding::problem(
+            format!("A copy or the witness of {} is missing or behind.", counted(lacking, "shard")),
+            &format!(
+                "{remedy} Witnesses need this release on all nodes, and a third node that the placement allows."
+            ),
+        ),
+        lacking => Finding::problem(
+            format!("There are fewer than {COPIES_MIN} up-to-date copies of {}.", counted(lacking, "shard")),
+            remedy,
+        ),
+    }
 }
 
 /// Too few copies are the matter of [`copies`]. This warns only of zones and regions that are labelled, and could be survived.
@@ -51,7 +85,10 @@ pub(super) fn losses(evidence: &Evidence) -> Vec<Finding> {
         let of_domain = survives.get_document(domain).ok()?;
         let remedy = match of_domain.get_i32("count").ok()? {
             ..=1 => return None,
-            2 => format!("It takes nodes in three {domain}s to keep serving without one."),
+            2 => format!(
+                "It takes nodes in three {domain}s to keep serving without one. With a replication factor of 2, the third needs only a \
+                 witness: `psdb node invite --witness --{domain} NAME`."
+            ),
             _ => "Start the nodes that are down, and wait for the balancer. `psdb placement` shows what keeps data in one place.".to_owned(),
         };
         let because = of_domain.get_str("because").ok()?;
@@ -71,15 +108,20 @@ pub(super) fn machines(evidence: &Evidence) -> Vec<Finding> {
         setup.machine.is_none().then(|| Finding::unknown("the machine cannot be identified.", remedy))
     });
     let members = evidence.members();
+    let uses_witness_node = evidence.copies_wanted() == 2 && members.iter().any(|member| member.is_witness);
+    let votes = |member: &Member<'_>| member.stores || uses_witness_node && member.is_witness;
     // The names of the nodes of each machine, by their positions.
     let mut machines = BTreeMap::<&str, BTreeMap<i32, &str>>::new();
-    for (position, member) in (0..).zip(&members).filter(|(_, member)| member.stores) {
+    for (position, member) in (0..).zip(&members).filter(|(_, member)| votes(member)) {
         if let Some(machine) = member.setup.as_ref().and_then(|setup| setup.machine.as_deref()) {
             machines.entry(machine).or_default().insert(position, member.name);
         }
     }
     if findings.is_empty() && machines.len() < COPIES_MIN {
         let message = match machines.len() {
+            2 if uses_witness_node => {
+                "All copies and witnesses are on two machines, and the loss of one can stop the cluster."
+            }
             2 => "All copies are on two machines, and the loss of one can stop the cluster.",
             _ => "All copies are on one machine, and are lost with it.",
         };
@@ -102,8 +144,9 @@ pub(super) fn machines(evidence: &Evidence) -> Vec<Finding> {
             }
         });
     }
+    let kinds = if uses_witness_node { "data or witnesses" } else { "data" };
     or_ok(
         findings,
-        format!("The nodes with data run on {} different machines or virtual machines.", machines.len()),
+        format!("The nodes with {kinds} run on {} different machines or virtual machines.", machines.len()),
     )
 }

@@ -81,8 +81,8 @@ fn a_ready_cluster_passes_every_check() {
     let reach = doc! { "seconds": 86_400_i64, "retentionSeconds": 86_400_i64, "complete": true };
     let reply = examine(&Evidence { reach, ..ready() });
     assert_eq!(text(&reply, "summary"), "Ready for production");
-    // The check `settings` has findings only if health offers a setting.
-    assert_eq!(documents(&reply, "findings").count(), CHECKS.len() - 1);
+    // The check `settings` has findings only if health offers a setting, and `witnesses` only if something is wrong.
+    assert_eq!(documents(&reply, "findings").count(), CHECKS.len() - 2);
 }
 
 #[test]
@@ -236,4 +236,50 @@ fn the_days_of_a_disk_follow_its_trend_and_not_its_compactions() {
     );
     assert_eq!(with(180, |age| if age < 20 { GIB } else { 50 * GIB }), "");
     assert!(with(29, |_| GIB).starts_with("unknown: On n2, there are too few measurements"));
+}
+
+/// Two copies and a witness, with a node in each of these zones. n3 is only a witness.
+fn witnessed(machines: &str, zones: &str) -> Evidence {
+    let mut evidence = cluster(machines, |_| ());
+    for (node, zone) in evidence.health.get_array_mut("nodes").expect("nodes").iter_mut().zip(zones.chars()) {
+        let node = node.as_document_mut().expect("a node");
+        let is_witness = text(node, "name") == "n3";
+        node.extend(doc! { "zone": zone.to_string(), "witness": is_witness, "storage": !is_witness });
+    }
+    with_shard(evidence, doc! { "voters": [0, 1, 2], "copies": 2, "witness": 2, "state": "ok" })
+}
+
+fn with_shard(mut evidence: Evidence, shard: Document) -> Evidence {
+    evidence.health.insert("collections", vec![doc! { "shards": [shard] }]);
+    evidence
+}
+
+#[test]
+fn a_witness_needs_its_own_machine_and_site_and_two_copies() {
+    assert_eq!(complaints(&witnessed("abc", "xyz")), "");
+    assert_eq!(complaints(&witnessed("abc", "xxx")), "");
+    let three = || doc! { "voters": [0, 1, 3], "copies": 3 };
+    let behind = doc! { "copies": 2, "witness": 2, "state": "degraded" };
+    for (evidence, expected) in [
+        (witnessed("abb", "xyz"), "problem: All copies and witnesses are on two machines"),
+        (witnessed("abc", "xyy"), "warning: The witness n3 shares its zone"),
+        (with_shard(witnessed("abc", "xyz"), behind), "problem: A copy or the witness of 1 shard"),
+        (
+            with_shard(witnessed("abcd", "xyzx"), three()),
+            "warning: A shard with 3 copies has no witness on n3",
+        ),
+        (with_shard(witnessed("abcd", "xxzx"), three()), "warning: No shard has a witness on n3"),
+    ] {
+        let found = complaints(&evidence);
+        assert!(found.starts_with(expected) && found.lines().count() == 1, "{found}");
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_with_two_copies_is_offered_witnesses_once() {
+    let mut evidence = with_shard(ready(), doc! { "voters": [0], "copies": 2, "state": "ok" });
+    let offer = doc! { "setting": "witnesses", "command": "psdb node replication 2" };
+    evidence.health.extend(doc! { "replicationFactor": 2_i64, "recommendations": [offer] });
+    assert!(complaints(&evidence).starts_with("problem: The replication factor is 2, and was set before"));
+    assert_eq!(examine(&evidence).to_string().matches("psdb node replication 2").count(), 1);
 }

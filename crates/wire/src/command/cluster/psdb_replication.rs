@@ -30,6 +30,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut reply = Reply::new();
         reply.count("factor", u64::from(progress.factor));
         reply.count("copies", progress.copies as u64);
+        if progress.has_witness {
+            reply.bool("witness", true);
+        }
         reply.count("shards", progress.shards as u64);
         reply.count("pending", progress.pending as u64);
         Ok(reply.ok())

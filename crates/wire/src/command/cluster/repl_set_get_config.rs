@@ -51,13 +51,14 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
 
 fn member(node: &Document, set: &ReplicaSet) -> Document {
     let id = node.get_i64("node").unwrap_or_default();
+    let is_witness = node.get_bool("witness").unwrap_or(false);
     doc! {
         "_id": narrow(id),
         "host": set.host(id).unwrap_or(node.get_str("listen").unwrap_or_default()),
-        "arbiterOnly": false,
+        "arbiterOnly": is_witness,
         "buildIndexes": true,
         "hidden": false,
-        "priority": 1.0,
+        "priority": if is_witness { 0.0 } else { 1.0 },
         "tags": {},
         "secondaryDelaySecs": 0_i64,
         "votes": 1,

@@ -31,6 +31,7 @@ pub(crate) const SPEC: Spec = Spec {
 /// MongoDB's numbers for the states of a member.
 const PRIMARY: i32 = 1;
 const SECONDARY: i32 = 2;
+const ARBITER: i32 = 7;
 const DOWN: i32 = 8;
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
@@ -62,7 +63,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             "syncSourceId": -1,
             "majorityVoteCount": voters / 2 + 1,
             "votingMembersCount": voters,
-            "writableVotingMembersCount": voters,
+            "writableVotingMembersCount": voters - i32::try_from(set.witnesses.len()).unwrap_or(0),
             "optimes": optimes(&set, now),
             "members": members,
         };
@@ -98,6 +99,7 @@ fn member(node: &Document, set: &ReplicaSet, now: Timestamp, asked: DateTime) ->
     let leads = catalog.is_some_and(|replica| replica.get_str("role").is_ok_and(|role| role == "primary"));
     let (state, words) = match (up, leads) {
         (false, _) => (DOWN, "(not reachable/healthy)"),
+        _ if node.get_bool("witness").unwrap_or(false) => (ARBITER, "ARBITER"),
         (true, true) => (PRIMARY, "PRIMARY"),
         (true, false) => (SECONDARY, "SECONDARY"),
     };

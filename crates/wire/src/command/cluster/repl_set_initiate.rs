@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use crate::call::{Audit, Call, Needs, Spec};
-use crate::fields::{Accepts, Field, Fields, Unless, ignored, refused, required};
+use crate::fields::{Accepts, Field, Fields, Unless, field, ignored, refused, required};
 use crate::replica_set::ReplicaSet;
 
 pub(crate) const SPEC: Spec = Spec {
@@ -40,7 +40,7 @@ const CONFIG: &[Field] = &[
 
 const MEMBER: &[Field] = &[
     ignored("_id", Accepts::Integer, "nodes have ids of their own"),
-    refused("arbiterOnly", Accepts::BoolOrNumber, Unless::False, EQUAL),
+    field("arbiterOnly", Accepts::BoolOrNumber),
     refused("buildIndexes", Accepts::BoolOrNumber, Unless::True, EQUAL),
     refused("hidden", Accepts::BoolOrNumber, Unless::False, EQUAL),
     required("host", Accepts::String),
@@ -88,15 +88,26 @@ pub(super) async fn configure(call: &Call<'_>, set: &ReplicaSet, config: RawDoc<
         return Err(invalid(format!("The set is called '{}' by {flag}, and not '{name}'", set.name)));
     }
     let members = fields.value("members").and_then(|members| members.as_array());
-    let given: Vec<String> =
-        members.iter().flat_map(|members| members.iter()).map(host).collect::<Result<_>>()?;
-    let actual: BTreeSet<&String> = set.hosts.values().collect();
+    let mut given = Vec::new();
+    for member in members.iter().flat_map(|members| members.iter()) {
+        // `hello` does not list witnesses, so a configuration may lack them too.
+        match read_member(member)? {
+            (host, _) if set.witnesses.iter().any(|node| set.hosts.get(node) == Some(&host)) => {}
+            (host, false) => given.push(host),
+            (host, true) => {
+                return Err(invalid(format!(
+                    "{host} cannot be arbiterOnly: {EQUAL}, unless it has joined with 'psdb start --witness'."
+                )));
+            }
+        }
+    }
+    let actual: BTreeSet<&String> = set.serving_hosts().collect();
     if given.len() == actual.len() && given.iter().collect::<BTreeSet<_>>() == actual {
         return Ok(());
     }
     let is_free = call.state.settings.node.as_ref().is_some_and(|node| !node.has_chosen_address);
     match given.as_slice() {
-        [only] if actual.len() == 1 && is_free => call.state.change_settings(vec![set.initiate(only)?]).await,
+        [only] if set.hosts.len() == 1 && is_free => call.state.change_settings(vec![set.initiate(only)?]).await,
         [_, _, ..] if call.state.is_mongod() => Err(invalid(
             "PSDB as mongod is a replica set of one member. Several nodes form a cluster with 'psdb start --join'.".to_owned(),
         )),
@@ -107,8 +118,8 @@ pub(super) async fn configure(call: &Call<'_>, set: &ReplicaSet, config: RawDoc<
     }
 }
 
-/// The address of a member as drivers compare it: in lower case, and with a port.
-fn host(member: Value<'_>) -> Result<String> {
+/// The address of a member as drivers compare it: in lower case, and with a port. Also whether it is an arbiter.
+fn read_member(member: Value<'_>) -> Result<(String, bool)> {
     let Value::Document(DocRef::Raw(member)) = member else {
         return Err(invalid("Each member must be a document".to_owned()));
     };
@@ -124,7 +135,9 @@ fn host(member: Value<'_>) -> Result<String> {
     let is_host =
         is_name || name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).is_some_and(is_address);
     match port.filter(|port| *port != 0 && is_host && text.len() <= HOST_BYTES_MAX) {
-        Some(port) => Ok(format!("{}:{port}", name.to_ascii_lowercase())),
+        Some(port) => {
+            Ok((format!("{}:{port}", name.to_ascii_lowercase()), fields.bool("arbiterOnly") == Some(true)))
+        }
         None => Err(invalid(
             "The host of a member must be a name or an address, with an optional port".to_owned(),
         )),
