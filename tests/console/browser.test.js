@@ -454,6 +454,25 @@ scenario("100 nodes and 10,000 shards make a page of limited size", async () => 
   await page.unrouteAll({ behavior: "wait" });
 });
 
+scenario("witnesses are shown beside their copies", async () => {
+  const health = JSON.parse(LARGE_CLUSTER);
+  const [collection] = health.collections;
+  health.nodes = health.nodes.filter(({ up }) => up).slice(0, 3);
+  Object.assign(health.nodes[2], { storage: false, witness: true, replicas: 0, witnesses: 1 });
+  const shard = { ...collection.shards[0], state: "ok", nodes: [0, 1], primary: 0, copies: 2, witness: 2 };
+  const json = { ...health, refreshMs: 1000, tasks: [], collections: [{ ...collection, shards: [shard] }] };
+  await page.route("**/api/command", (route) =>
+    route.request().postDataJSON().command.psdbHealth ? route.fulfill({ json }) : route.continue(),
+  );
+  await visit(page, "cluster");
+  await page.reload();
+  await sees(page, "Witness only, 1 witness");
+  await sees(panel(page, "Shards"), "Witness");
+  assert.equal(await page.getByRole("button", { name: /, witness, ok$/ }).count(), 1);
+  await checkAccessibility();
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 scenario("nodes die and come back", async () => {
   await visit(page, "overview");
   await sees(verdict, HEALTHY);

@@ -195,3 +195,19 @@ def test_a_key_in_the_data_directory_is_a_warning(processes, key):
         node.stop()
         assert any("is in the data directory" in warning for warning in described.get("warnings", [])) == is_inside
         node.options = ["--encryption-key-file", node.options[1].rename(node.data / "key")]
+
+
+def test_a_rewrite_waits_for_the_log_of_a_witness(processes, key):
+    options = ["--encryption-key-file", key]
+    cluster = Cluster(processes, PROGRAM, count=2, options=options)
+    witness = cluster.add([*options, "--witness"])
+    assert psdb("node", "replication", 2, "--uri", cluster[0].address).returncode == 0
+    cluster[1].stop()
+    with cluster[0].connect() as client:
+        client.shop[NAME].insert_many({FIELD: VALUE, "pad": secrets.token_bytes(50_000)} for _ in range(120))
+    assert marked(witness) == set()
+    refused = psdb("encryption", "rewrite", "--uri", cluster[0].address)
+    assert refused.returncode == 1 and "keeps its log until the absent copy" in refused.stdout
+    assert states(witness)[2]["isRewriting"]
+    cluster[1].start()
+    until(lambda: all(state and not state["isRewriting"] and not state["rewriteError"] for state in states(witness)), "the end of the rewrite")

@@ -47,6 +47,12 @@ pub(crate) fn kept_entries_max(machine_bytes: u64) -> u64 {
     (machine_bytes / 16 / INDEX_BYTES).min(ENTRIES_MAX)
 }
 
+/// The same for the entries that witnesses keep. A node that has nothing else gives their index an eighth of its memory, which can be a
+/// quarter just after the index has grown.
+pub(crate) fn witness_entries_max(machine_bytes: u64, is_witness_only: bool) -> u64 {
+    kept_entries_max(machine_bytes.saturating_mul(if is_witness_only { 2 } else { 1 }))
+}
+
 /// The warning for a node that may need more memory than it has, or that has next to none for clients.
 pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64) -> Option<String> {
     if request_memory < MIB {

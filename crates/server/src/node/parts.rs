@@ -116,6 +116,9 @@ impl Foundation {
         compaction.unflushed_bytes_max *= memory::flush_factor(memory::machine_memory_bytes());
         compaction.kept_entries_max = memory::kept_entries_max(memory::machine_memory_bytes());
         compaction.kept_bytes_max = compaction.kept_bytes_max.min(self.files.kept_log_bytes());
+        compaction.witness_entries_max =
+            memory::witness_entries_max(memory::machine_memory_bytes(), self.settings.witness);
+        compaction.witness_bytes_max = compaction.witness_bytes_max.min(self.files.kept_log_bytes());
         let options = HostOptions {
             node: place.identity.node_id,
             store: engines.segments.watch(engines.store.clone()),

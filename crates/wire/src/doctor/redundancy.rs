@@ -47,19 +47,22 @@ pub(super) fn copies(evidence: &Evidence) -> Vec<Finding> {
 
 /// For a cluster that has the nodes and the settings for three voters.
 fn current_copies(evidence: &Evidence) -> Finding {
-    let is_witnessed = |shard: &Document| shard.contains_key("witness") && text(shard, "state") == "ok";
+    let is_witnessed = |shard: &Document| shard.contains_key("witness");
     let lacks = |shard: &&Document| {
         shard.get_i32("copies").unwrap_or(0) + i32::from(is_witnessed(shard)) < COPIES_MIN as i32
     };
     let remedy = "Start the nodes that are down, and wait until `psdb status` shows all copies.";
     let wants_witnesses = evidence.copies_wanted() == 2;
-    match evidence.shards().filter(lacks).count() {
+    let missing =
+        evidence.health.get_document("counts").and_then(|counts| counts.get_i64("missingWitnesses"));
+    let missing = usize::try_from(missing.unwrap_or(0)).unwrap_or(0);
+    match evidence.shards().filter(lacks).count().max(missing) {
         0 if wants_witnesses => Finding::ok("Every shard has 2 up-to-date copies and a witness."),
         0 if evidence.shards().any(is_witnessed) => Finding::ok(format!(
             "Every shard has at least {COPIES_MIN} up-to-date copies, or 2 and a witness."
         )),
         0 => Finding::ok(format!("Every shard has at least {COPIES_MIN} up-to-date copies.")),
-        lacking if wants_witnesses => Finding::problem(
+        lacking if wants_witnesses || missing > 0 => Finding::problem(
             format!("A copy or the witness of {} is missing or behind.", counted(lacking, "shard")),
             &format!(
                 "{remedy} Witnesses need this release on all nodes, and a third node that the placement allows."

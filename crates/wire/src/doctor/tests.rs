@@ -246,7 +246,7 @@ fn witnessed(machines: &str, zones: &str) -> Evidence {
         let is_witness = text(node, "name") == "n3";
         node.extend(doc! { "zone": zone.to_string(), "witness": is_witness, "storage": !is_witness });
     }
-    with_shard(evidence, doc! { "voters": [0, 1, 2], "copies": 2, "witness": 2, "state": "ok" })
+    with_shard(evidence, doc! { "voters": [0, 1, 2], "copies": 2, "witness": 2 })
 }
 
 fn with_shard(mut evidence: Evidence, shard: Document) -> Evidence {
@@ -259,11 +259,12 @@ fn a_witness_needs_its_own_machine_and_site_and_two_copies() {
     assert_eq!(complaints(&witnessed("abc", "xyz")), "");
     assert_eq!(complaints(&witnessed("abc", "xxx")), "");
     let three = || doc! { "voters": [0, 1, 3], "copies": 3 };
-    let behind = doc! { "copies": 2, "witness": 2, "state": "degraded" };
+    let mut behind = witnessed("abc", "xyz");
+    behind.health.insert("counts", doc! { "missingWitnesses": 1_i64 });
     for (evidence, expected) in [
         (witnessed("abb", "xyz"), "problem: All copies and witnesses are on two machines"),
         (witnessed("abc", "xyy"), "warning: The witness n3 shares its zone"),
-        (with_shard(witnessed("abc", "xyz"), behind), "problem: A copy or the witness of 1 shard"),
+        (behind, "problem: A copy or the witness of 1 shard"),
         (
             with_shard(witnessed("abcd", "xyzx"), three()),
             "warning: A shard with 3 copies has no witness on n3",
@@ -277,7 +278,7 @@ fn a_witness_needs_its_own_machine_and_site_and_two_copies() {
 
 #[test]
 fn an_upgraded_cluster_with_two_copies_is_offered_witnesses_once() {
-    let mut evidence = with_shard(ready(), doc! { "voters": [0], "copies": 2, "state": "ok" });
+    let mut evidence = with_shard(ready(), doc! { "voters": [0], "copies": 2 });
     let offer = doc! { "setting": "witnesses", "command": "psdb node replication 2" };
     evidence.health.extend(doc! { "replicationFactor": 2_i64, "recommendations": [offer] });
     assert!(complaints(&evidence).starts_with("problem: The replication factor is 2, and was set before"));
