@@ -123,7 +123,7 @@ impl Client {
 
     async fn send_with_retries(
         &self,
-        command: Command<'_>,
+        mut command: Command<'_>,
     ) -> Result<(DocBuf, PooledConnection<'_>), ClientError> {
         let retryability = self.retryability(&command);
         let (mut session, mut exhausted) = (None, None);
@@ -138,6 +138,7 @@ impl Client {
             }
             let identified = retryability == Retryability::Read || session.is_some();
             let last = attempt == ATTEMPTS_MAX || !identified;
+            command.can_move = !last;
             let sent = Instant::now();
             match self.servers.send_command(server, &mut connection.socket, &command, session.as_ref()).await
             {

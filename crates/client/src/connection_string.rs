@@ -25,6 +25,12 @@ const PORT: u16 = 27_017;
 /// The default of `serverSelectionTimeoutMS`. Shorter than in drivers, because people wait for it at a prompt.
 const SERVER_SELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default of `heartbeatFrequencyMS`, and its limits. A check costs nothing while no reply is late, so it is never rarer.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// The options with which MongoDB's drivers leave a hung node within seconds (`docs/operate/HUNG_NODES.md`). Each connection string of
+/// several nodes that PSDB prints has them. This client does not need them.
+pub const DRIVER_OPTIONS: &str = "heartbeatFrequencyMS=500&connectTimeoutMS=1000";
 const POOL_SIZE: usize = 100;
 const READ_PREFERENCES: [&str; 5] =
     ["primary", "primaryPreferred", "secondary", "secondaryPreferred", "nearest"];
@@ -77,6 +83,8 @@ pub struct ConnectionString {
     pub waits_for_start: bool,
     /// `connectTimeoutMS`: how long a new connection may take.
     pub connect_timeout: Duration,
+    /// `heartbeatFrequencyMS`: how long a reply may be outstanding before the server is checked, and the interval between two checks.
+    pub check_interval: Duration,
     /// `socketTimeoutMS`: how long a command may take. `None` is no limit.
     pub socket_timeout: Option<Duration>,
     /// `maxPoolSize`: the most connections in use for each server, and so the most commands that run there at the same
@@ -173,6 +181,7 @@ impl ConnectionString {
             server_selection_timeout: SERVER_SELECTION_TIMEOUT,
             waits_for_start: true,
             connect_timeout: CONNECT_TIMEOUT,
+            check_interval: CHECK_INTERVAL_MAX,
             socket_timeout: None,
             pool_size: POOL_SIZE,
             app_name: "psdb".to_owned(),
@@ -203,6 +212,10 @@ impl ConnectionString {
             "compressors" => self.set_compressors(&value),
             "connecttimeoutms" => self.connect_timeout = timeout(name, &value)?.unwrap_or(Duration::MAX),
             "directconnection" => self.direct = flag(name, &value)?,
+            "heartbeatfrequencyms" => {
+                self.check_interval =
+                    timeout(name, &value)?.unwrap_or_default().clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
+            }
             "loadbalanced" => self.load_balanced = flag(name, &value)?,
             "maxpoolsize" => self.pool_size = pool_size(name, &value)?,
             "readpreference" => self.read_preference = Some(read_preference(&value)?),

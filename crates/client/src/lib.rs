@@ -53,7 +53,7 @@ mod change_stream;
 
 pub use self::client::Client;
 pub use change_stream::ChangeStream;
-pub use connection_string::{ConnectionString, HostPort};
+pub use connection_string::{ConnectionString, DRIVER_OPTIONS, HostPort};
 pub use cursor::DocumentCursor;
 pub use error::{ClientError, ServerError};
 pub use invalid_batch::INVALID_DOCUMENT;

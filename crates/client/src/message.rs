@@ -26,6 +26,8 @@ pub(crate) struct Command<'c> {
     pub(crate) body: RawDoc<'c>,
     /// The documents of an insert, or the statements of an update.
     documents: &'c [RawDoc<'c>],
+    /// Whether it is repeated on another server if it gets no reply. Then it waits less long for a silent server.
+    pub(crate) can_move: bool,
 }
 
 /// A logical session for retryable writes.
@@ -62,7 +64,7 @@ pub(crate) fn encode(document: &Document) -> Result<DocBuf, ClientError> {
 
 impl<'c> Command<'c> {
     pub(crate) fn new(database: &'c str, body: RawDoc<'c>, documents: &'c [RawDoc<'c>]) -> Command<'c> {
-        Command { database, body, documents }
+        Command { database, body, documents, can_move: false }
     }
 
     /// The whole message, with space for the header at its start.

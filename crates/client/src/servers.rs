@@ -2,7 +2,8 @@
 //!
 //! A server is available until it fails. A background task then reconnects until the server answers and is available
 //! again. Commands wait for a failed server only if no other server is available. Only then, too, do they go to a node that was
-//! removed from its cluster.
+//! removed from its cluster, or to one that is avoided: it says that it is impaired, or is late with a check. A command that can be
+//! repeated leaves a late server. Other commands wait until the check has failed.
 //!
 //! A load balancer fails only if a new connection does. A connection that breaks says something only about the node behind it.
 //!
@@ -29,8 +30,10 @@ use crate::probe;
 use crate::sign_in::{KeyCache, sign_in};
 use crate::socket::{NO_ANSWER, ServerDescription, Socket};
 
-/// How long a reply may be outstanding before the server is checked, and the interval between two checks.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A check is late after this time, plus twice the time in which the connection was opened.
+const CHECK_LATE_AFTER: Duration = Duration::from_secs(1);
+/// The least time for signing in, which takes several round trips and much CPU time.
+const SIGN_IN_TIME_MIN: Duration = Duration::from_secs(2);
 /// How long a server may take to answer the `hello` of a check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many consecutive attempts of a check must fail. A single timeout may be caused by a pause of this process.
@@ -61,8 +64,18 @@ struct Server {
     state: Mutex<ServerState>,
     /// What the server has said on the newest connection.
     is_removed: AtomicBool,
+    /// Whether other servers are preferred, until a background task finds this one well.
+    is_avoided: AtomicBool,
     /// When the server last answered a check. Locked during a check.
     last_check: tokio::sync::Mutex<Option<Instant>>,
+}
+
+/// The order in which available servers are selected.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Preferred,
+    Avoided,
+    Removed,
 }
 
 #[derive(Default)]
@@ -95,6 +108,7 @@ impl Servers {
             permits: Semaphore::new(options.pool_size),
             state: Mutex::default(),
             is_removed: AtomicBool::new(false),
+            is_avoided: AtomicBool::new(false),
             last_check: tokio::sync::Mutex::default(),
         };
         let servers = options.hosts.iter().map(server).collect();
@@ -136,8 +150,10 @@ impl Servers {
             };
             let attempt = self.try_connect(server, deadline).await;
             // Also after a refusal, because the users of a removed node are stale.
-            let is_removed = |position| self.server(position).is_removed();
-            if is_removed(server) && self.select_server().is_some_and(|other| !is_removed(other)) {
+            let rank = self.server(server).rank();
+            if rank > Rank::Preferred
+                && self.select_server().is_some_and(|other| self.server(other).rank() < rank)
+            {
                 continue;
             }
             if let Some(connection) = attempt? {
@@ -176,7 +192,7 @@ impl Servers {
         };
         let opened = match server.idle_socket() {
             Some(socket) => Ok(socket),
-            None => self.open(server, self.connect_limit(deadline)).await?,
+            None => self.open(position, self.connect_limit(deadline)).await?,
         };
         match opened {
             Ok(socket) => {
@@ -189,17 +205,24 @@ impl Servers {
         }
     }
 
-    /// Opens a connection that is signed in, within `limit`. The inner error says why the server is not available. The
+    /// Opens a connection that is signed in, within about `limit`. The inner error says why the server is not available. The
     /// outer one is that of an available server that refuses the user.
-    async fn open(&self, server: &Server, limit: Duration) -> Result<Result<Socket, String>, ClientError> {
-        let began = Instant::now();
+    async fn open(
+        self: &Arc<Self>,
+        position: usize,
+        limit: Duration,
+    ) -> Result<Result<Socket, String>, ClientError> {
+        let (server, began) = (self.server(position), Instant::now());
         let mut socket = match Socket::open(&server.host, &self.options, limit).await {
             Ok(socket) => socket,
             Err(reason) => return Ok(Err(reason)),
         };
         server.is_removed.store(socket.server.is_removed, Ordering::Relaxed);
+        if socket.server.is_impaired {
+            self.avoid(position);
+        }
         let signing_in = sign_in(&mut socket, &self.options.sign_in, &self.keys);
-        match timeout(limit.saturating_sub(began.elapsed()), signing_in).await {
+        match timeout(limit.saturating_sub(began.elapsed()).max(SIGN_IN_TIME_MIN), signing_in).await {
             Ok(Ok(())) => Ok(Ok(socket)),
             Ok(Err(ClientError::Lost(reason))) => Ok(Err(reason)),
             Ok(Err(refused)) => Err(refused),
@@ -241,8 +264,8 @@ impl Servers {
         let cluster_time = self.options.gossips_time.then(|| self.cluster_time.field()).flatten();
         let message = command.write(&self.options, &socket.server, session, cluster_time.as_ref())?;
         let reply = match self.options.socket_timeout {
-            None => self.exchange(server, socket, message).await,
-            Some(limit) => timeout(limit, self.exchange(server, socket, message))
+            None => self.exchange(server, socket, message, command.can_move).await,
+            Some(limit) => timeout(limit, self.exchange(server, socket, message, command.can_move))
                 .await
                 .unwrap_or_else(|_| Err(format!("no reply within {} ms", limit.as_millis()))),
         };
@@ -253,7 +276,12 @@ impl Servers {
         }
         match ServerError::in_reply(&reply) {
             None => Ok(reply),
-            Some(error) => Err(ClientError::Refused(Box::new(error))),
+            Some(error) => {
+                if error.code == base::Code::SHUTDOWN_IN_PROGRESS {
+                    self.avoid(server);
+                }
+                Err(ClientError::Refused(Box::new(error)))
+            }
         }
     }
 
@@ -262,21 +290,26 @@ impl Servers {
         server: usize,
         socket: &mut Socket,
         message: Vec<u8>,
+        can_move: bool,
     ) -> Result<DocBuf, String> {
-        let node = socket.server;
+        let (node, late_after) = (socket.server, CHECK_LATE_AFTER + 2 * socket.opening_time);
         let mut reply = pin!(socket.exchange(message));
         let outcome = loop {
             // A check would reach any node.
             if self.options.load_balanced {
                 break reply.await;
             }
-            if let Ok(reply) = timeout(SILENCE_MAX, &mut reply).await {
+            if let Ok(reply) = timeout(self.options.check_interval, &mut reply).await {
                 break reply;
             }
             let checked = tokio::select! {
                 biased;
                 reply = &mut reply => break reply,
                 checked = self.check(server) => checked,
+                () = sleep(late_after), if can_move && self.has_alternative(server) => {
+                    self.avoid(server);
+                    return Err(NO_ANSWER.to_owned());
+                }
             };
             if let Err(reason) = checked {
                 break Err(reason);
@@ -323,6 +356,20 @@ impl Servers {
         }
     }
 
+    /// Whether there is a server besides this one that is available and preferred.
+    fn has_alternative(&self, position: usize) -> bool {
+        let is_good =
+            |server: &Server| server.rank() == Rank::Preferred && server.state.lock().failure.is_none();
+        self.servers.iter().enumerate().any(|(other, server)| other != position && is_good(server))
+    }
+
+    /// Prefers the other servers, if there are any, until this one is well.
+    fn avoid(self: &Arc<Self>, position: usize) {
+        if self.servers.len() > 1 && !self.server(position).is_avoided.swap(true, Ordering::Relaxed) {
+            tokio::spawn(end_avoidance(Arc::downgrade(self), position));
+        }
+    }
+
     /// Marks a server as failed, closes its idle connections, and starts the task that reconnects.
     fn mark_failed(self: &Arc<Self>, position: usize, reason: String) {
         let mut state = self.server(position).state.lock();
@@ -336,7 +383,7 @@ impl Servers {
         self.servers.get(position).expect("positions come from this list")
     }
 
-    /// The available server with the fewest running commands. Equally loaded servers take turns, and removed ones come last.
+    /// Of the available servers of the best rank, the one with the fewest running commands. Equally loaded servers take turns.
     fn select_server(&self) -> Option<usize> {
         let count = self.servers.len();
         let first = self.next_start.fetch_add(1, Ordering::Relaxed) % count;
@@ -344,7 +391,7 @@ impl Servers {
         positions.filter(|position| self.server(*position).state.lock().failure.is_none()).min_by_key(
             |position| {
                 let server = self.server(*position);
-                (server.is_removed(), Reverse(server.permits.available_permits()))
+                (server.rank(), Reverse(server.permits.available_permits()))
             },
         )
     }
@@ -374,8 +421,12 @@ impl Servers {
 }
 
 impl Server {
-    fn is_removed(&self) -> bool {
-        self.is_removed.load(Ordering::Relaxed)
+    fn rank(&self) -> Rank {
+        match (self.is_removed.load(Ordering::Relaxed), self.is_avoided.load(Ordering::Relaxed)) {
+            (true, _) => Rank::Removed,
+            (false, true) => Rank::Avoided,
+            (false, false) => Rank::Preferred,
+        }
     }
 
     fn failure(&self) -> String {
@@ -389,13 +440,27 @@ impl Server {
     }
 }
 
+/// Checks an avoided server until it answers and is not impaired, or the client is dropped.
+async fn end_avoidance(servers: Weak<Servers>, position: usize) {
+    loop {
+        sleep(RECOVERY_INTERVAL_MAX).await;
+        let Some(servers) = servers.upgrade() else { return };
+        let server = servers.server(position);
+        let opened = Socket::open(&server.host, &servers.options, CHECK_TIMEOUT).await;
+        if opened.is_ok_and(|socket| !socket.server.is_impaired) {
+            server.is_avoided.store(false, Ordering::Relaxed);
+            return;
+        }
+    }
+}
+
 /// Reconnects to a failed server until it answers, and marks it as available.
 async fn recover(servers: Weak<Servers>, position: usize) {
     let mut interval = RECOVERY_INTERVAL_MIN;
     // Ends when the client is dropped.
     while let Some(servers) = servers.upgrade() {
         let server = servers.server(position);
-        let idle = match servers.open(server, servers.options.connect_timeout).await {
+        let idle = match servers.open(position, servers.options.connect_timeout).await {
             Ok(Ok(socket)) => Some(vec![socket]),
             Ok(Err(reason)) => {
                 server.state.lock().failure = Some(reason);

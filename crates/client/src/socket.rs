@@ -55,6 +55,8 @@ pub(crate) struct ServerDescription {
     pub(crate) has_retryable_writes: bool,
     /// Whether it was removed from its cluster, and only answers to say so.
     pub(crate) is_removed: bool,
+    /// Whether it asks its clients to prefer other nodes, because it is cut off or its disk hangs.
+    pub(crate) is_impaired: bool,
     /// Behind a load balancer: the node at the other end.
     pub(crate) service_id: Option<ObjectId>,
 }
@@ -70,6 +72,8 @@ pub(crate) struct Socket {
     /// The best mechanism for the password of the user in the connection string.
     pub(crate) mechanism: Mechanism,
     pub(crate) server: ServerDescription,
+    /// How long connecting and `hello` have taken.
+    pub(crate) opening_time: Duration,
 }
 
 impl Socket {
@@ -108,6 +112,7 @@ impl Socket {
         host: &HostPort,
         options: &ConnectionString,
     ) -> Result<(Socket, Option<HostPort>), String> {
+        let began = tokio::time::Instant::now();
         let stream = TcpStream::connect((host.host.as_str(), host.port)).await.map_err(error_text)?;
         // Each command is written at once, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true).map_err(error_text)?;
@@ -122,6 +127,7 @@ impl Socket {
             is_primary: true,
             has_retryable_writes: false,
             is_removed: false,
+            is_impaired: false,
             service_id: None,
         };
         let mut socket = Socket {
@@ -133,8 +139,10 @@ impl Socket {
             marks_invalid_documents: options.marks_invalid_documents,
             mechanism: Mechanism::Sha256,
             server,
+            opening_time: Duration::ZERO,
         };
         let primary = socket.handshake(options).await?;
+        socket.opening_time = began.elapsed();
         Ok((socket, primary))
     }
 
@@ -261,6 +269,7 @@ fn describe(hello: DocRef<'_>) -> ServerDescription {
         is_primary,
         has_retryable_writes: has_sessions && (is_router || in_set),
         is_removed: is_set("removed"),
+        is_impaired: is_set("psdbImpaired"),
         service_id,
     }
 }

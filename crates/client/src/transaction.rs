@@ -1,11 +1,13 @@
-//! Multi-document transactions. All commands of one go to the same node. Nothing is retried: that is left to the caller.
+//! Multi-document transactions. All statements of one go to the same node. If that node fails during the commit, another node is asked
+//! for the outcome. Repeating a transaction is left to the caller.
 
-use bson::{Document, doc};
+use base::Code;
+use bson::{Bson, Document, doc};
 use document::DocBuf;
 
 use crate::client::Client;
 use crate::cursor::DocumentCursor;
-use crate::error::ClientError;
+use crate::error::{ClientError, ServerError};
 use crate::message::{self, Command, WriteSession};
 use crate::route::Route;
 
@@ -16,16 +18,38 @@ pub struct ClientTransaction {
     session: WriteSession,
     /// To the node that got the first statement.
     route: Option<Route>,
+    /// From the reply to the last statement. With it, any node can find the outcome.
+    recovery_token: Option<Bson>,
+    is_repeated: bool,
+    /// The transient error of all further commands, after a repeated transaction has lost its node.
+    loss: Option<ClientError>,
 }
 
 impl Client {
     /// A new transaction. It begins with its first statement.
     pub fn transaction(&self) -> ClientTransaction {
-        ClientTransaction { client: self.clone(), session: self.next_session(), route: None }
+        ClientTransaction {
+            client: self.clone(),
+            session: self.next_session(),
+            route: None,
+            recovery_token: None,
+            is_repeated: false,
+            loss: None,
+        }
     }
 }
 
 impl ClientTransaction {
+    /// Says that the caller repeats the transaction after a transient error. If there are other nodes, a statement that loses its node
+    /// then fails with such an error.
+    pub fn repeated(self) -> ClientTransaction {
+        ClientTransaction { is_repeated: self.has_other_nodes(), ..self }
+    }
+
+    fn has_other_nodes(&self) -> bool {
+        self.client.options().hosts.len() > 1 || self.client.options().load_balanced
+    }
+
     /// Runs a statement and returns the reply.
     pub async fn run_command(&mut self, database: &str, command: Document) -> Result<Document, ClientError> {
         Ok(self.send(database, command).await?.0.to_document())
@@ -47,6 +71,7 @@ impl ClientTransaction {
 
     /// Returns the reply and the route to the node that sent it.
     async fn send(&mut self, database: &str, mut command: Document) -> Result<(DocBuf, &Route), ClientError> {
+        self.loss.clone().map_or(Ok(()), Err)?;
         let servers = &self.client.servers;
         let route = match &mut self.route {
             Some(route) => route,
@@ -59,8 +84,19 @@ impl ClientTransaction {
         };
         command.insert("autocommit", false);
         let body = message::encode(&command)?;
-        let command = Command::new(database, body.as_raw(), &[]);
-        Ok((route.send(&command, Some(&self.session)).await?, route))
+        let mut command = Command::new(database, body.as_raw(), &[]);
+        command.can_move = self.is_repeated;
+        self.recovery_token = None;
+        match route.send(&command, Some(&self.session)).await {
+            Ok(reply) => {
+                self.recovery_token = reply.as_doc().get("recoveryToken").map(|token| token.to_bson());
+                Ok((reply, route))
+            }
+            Err(error) if self.is_repeated && is_loss(&error) => {
+                Err(self.loss.insert(transient(error)).clone())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Commits the transaction, and waits until it is fsynced on a majority.
@@ -69,24 +105,53 @@ impl ClientTransaction {
     }
 
     /// Aborts the transaction.
-    pub async fn abort(self) {
+    pub async fn abort(mut self) {
+        self.recovery_token = None;
         // This fails if the server has aborted it already, or will do so because it cannot be reached.
         let _ = self.end(doc! { "abortTransaction": 1, "writeConcern": { "w": 1 } }).await;
     }
 
     async fn end(mut self, command: Document) -> Result<(), ClientError> {
-        let ended = match self.route {
-            Some(_) => self.run_command("admin", command).await.map(drop),
+        self.loss.take().map_or(Ok(()), Err)?;
+        let ended = match self.route.take() {
+            Some(route) => self.send_end(route, command).await,
             None => Ok(()),
         };
-        if let Some(route) = &self.route {
-            route
-                .set_has_transaction(ended.as_ref().is_err_and(|error| !error.is_transient_in_transaction()));
-        }
         // Without a reply, the command may still be running in the session.
         if matches!(ended, Ok(()) | Err(ClientError::Refused(_))) {
             self.client.sessions.lock().push(self.session);
         }
         ended
     }
+
+    async fn send_end(&self, route: Route, mut fields: Document) -> Result<(), ClientError> {
+        fields.insert("autocommit", false);
+        let token = self.recovery_token.clone().filter(|_| self.has_other_nodes());
+        let body = message::encode(&fields)?;
+        let mut command = Command::new("admin", body.as_raw(), &[]);
+        command.can_move = token.is_some();
+        let ended = route.send(&command, Some(&self.session)).await.map(drop);
+        route.set_has_transaction(ended.as_ref().is_err_and(|error| !error.is_transient_in_transaction()));
+        let Some(token) = token.filter(|_| ended.as_ref().is_err_and(is_loss)) else { return ended };
+        let servers = &self.client.servers;
+        let Ok(connection) = servers.connect().await else { return ended };
+        fields.insert("recoveryToken", token);
+        let body = message::encode(&fields)?;
+        let command = Command::new("admin", body.as_raw(), &[]);
+        Route::of(servers, connection).send(&command, Some(&self.session)).await.map(drop)
+    }
+}
+
+/// Whether the node has failed, or has sent the client away.
+fn is_loss(error: &ClientError) -> bool {
+    matches!(error, ClientError::Lost(_) | ClientError::Unreachable(_))
+        || error.code() == Some(Code::SHUTDOWN_IN_PROGRESS)
+}
+
+/// The loss of a node before the commit, as a server would report it.
+fn transient(error: ClientError) -> ClientError {
+    let code = error.code().unwrap_or(Code::HOST_UNREACHABLE);
+    let reply = doc! { "ok": 0, "code": code.0, "errmsg": error.to_string(), "errorLabels": ["TransientTransactionError"] };
+    let refusal = message::encode(&reply).ok().as_ref().and_then(ServerError::in_reply);
+    refusal.map_or(error, |refusal| ClientError::Refused(Box::new(refusal)))
 }

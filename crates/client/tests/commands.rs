@@ -182,7 +182,49 @@ async fn a_server_that_hangs_is_replaced_by_another_one() {
         client.run_command("shop", insert).await.expect("the second server answers");
     }
     assert_eq!(first.command().await, second.command().await);
-    assert!(first.has_no_command(), "it is marked as failed");
+    assert!(first.has_no_command(), "it is avoided");
+}
+
+#[tokio::test]
+async fn an_impaired_server_is_used_only_if_there_is_no_other() {
+    let mut impaired =
+        ScriptedServer::start_as(doc! { "isWritablePrimary": true, "psdbImpaired": true }, []).await;
+    let well = ScriptedServer::start([]).await;
+    let both = client(&[&impaired, &well], client::DRIVER_OPTIONS);
+    assert!(both.options().warnings.is_empty());
+    for _ in 0..4 {
+        both.run_command("a", doc! { "drop": "b" }).await.expect("the second server answers");
+    }
+    assert!(impaired.has_no_command());
+    client(&[&impaired], "").run_command("a", doc! { "ping": 1 }).await.expect("the only server answers");
+}
+
+#[tokio::test]
+async fn a_commit_without_a_reply_asks_another_server_for_the_outcome() {
+    let token = doc! { "hash": 7 };
+    let mut first =
+        ScriptedServer::start([Action::Reply(doc! { "ok": 1, "recoveryToken": &token }), Action::Freeze])
+            .await;
+    let mut second = ScriptedServer::start([]).await;
+    let mut transaction = client(&[&first, &second], "").transaction();
+    transaction.run_command("a", doc! { "insert": "b" }).await.expect("the first server answers");
+    transaction.commit().await.expect("the second server answers");
+    let (statement, commit) = (first.command().await, second.command().await);
+    assert_eq!(commit.get_document("recoveryToken").ok(), Some(&token));
+    assert_eq!(
+        (commit.get("lsid"), commit.get("txnNumber")),
+        (statement.get("lsid"), statement.get("txnNumber"))
+    );
+}
+
+#[tokio::test]
+async fn a_repeated_transaction_that_has_lost_a_statement_is_transient_and_never_commits() {
+    let (first, second) = (ScriptedServer::start([Action::Close]).await, ScriptedServer::start([]).await);
+    let mut transaction = client(&[&first, &second], "").transaction().repeated();
+    let lost = transaction.run_command("a", doc! { "insert": "b" }).await.expect_err("there is no reply");
+    assert!(lost.is_transient_in_transaction(), "{lost}");
+    assert!(transaction.commit().await.is_err_and(|error| error.is_transient_in_transaction()));
+    assert_eq!((first.connections().len(), second.connections().len()), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, RawBson, doc, rawdoc};
-use client::{Client, ClientError};
+use client::{Client, ClientError, DRIVER_OPTIONS};
 use hdrhistogram::Histogram;
 use interchange::{FileName, ReadOptions, Reader, Source};
 use tempfile::TempDir;
@@ -131,8 +131,8 @@ async fn keep_running(cluster: &mut Cluster) -> Result<(), Failure> {
 }
 
 async fn tour(cluster: &Cluster) -> Result<(), Failure> {
-    let uri = cluster.uri(DATABASE);
-    let client = connect(&uri)?;
+    let client = connect(&cluster.uri(DATABASE))?;
+    let uri = for_drivers(&cluster.uri(DATABASE));
     let cities = Collection::new(&client, DATABASE, COLLECTION);
     cities.drop().await?;
     if cluster.len() >= usize::from(SHARDED_FROM) {
@@ -319,6 +319,11 @@ async fn durable_inserts(client: &Client) -> Result<Histogram<u64>, Failure> {
     Ok(latencies)
 }
 
+/// Adds the options that drivers need if there are several nodes. The commands of `psdb` get none, and so need no quotes in a shell.
+fn for_drivers(uri: &str) -> String {
+    if uri.contains(',') { format!("{uri}?{DRIVER_OPTIONS}") } else { uri.to_owned() }
+}
+
 fn what_next(uri: &str, keep: bool) -> String {
     if keep {
         return format!(
@@ -326,7 +331,8 @@ fn what_next(uri: &str, keep: bool) -> String {
              psdb shell {uri}\n  \
              psdb find demo.cities '{{country: \"IS\"}}' --uri {uri}\n  \
              psdb bench --workload A --seconds 10 --uri {uri}\n\
-             or any MongoDB driver with the connection string {uri}"
+             or any MongoDB driver with the connection string {}",
+            for_drivers(uri)
         );
     }
     "\nWhat to try next\n  \

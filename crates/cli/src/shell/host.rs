@@ -210,9 +210,9 @@ impl Host {
                 return self.connect(link, options);
             }
             ("close", []) => drop(self.connections.borrow_mut().remove(&link)),
-            ("begin", []) => {
+            ("begin", [Bson::Boolean(is_repeated)]) => {
                 let (transaction, link) =
-                    (OpenTransaction::new(self.server(link)?.client()?), self.new_link());
+                    (OpenTransaction::new(self.server(link)?.client()?, *is_repeated), self.new_link());
                 self.transactions.borrow_mut().insert(link, Rc::new(transaction));
                 return Ok(link.0.into());
             }

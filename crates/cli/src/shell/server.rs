@@ -52,8 +52,9 @@ impl Server for NoServer {
 pub(super) struct OpenTransaction(Mutex<Option<ClientTransaction>>);
 
 impl OpenTransaction {
-    pub(super) fn new(client: &Client) -> OpenTransaction {
-        OpenTransaction(Mutex::new(Some(client.transaction())))
+    pub(super) fn new(client: &Client, is_repeated: bool) -> OpenTransaction {
+        let transaction = client.transaction();
+        OpenTransaction(Mutex::new(Some(if is_repeated { transaction.repeated() } else { transaction })))
     }
 
     pub(super) async fn commit(&self) -> Result<(), ClientError> {

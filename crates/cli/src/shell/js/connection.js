@@ -40,8 +40,12 @@ class Session {
     return database(this, name);
   }
   startTransaction() {
+    this.#begin(false);
+  }
+  /** @param {boolean} isRepeated Whether a transient error leads to another attempt. */
+  #begin(isRepeated) {
     if (this.#transaction) throw misuse("the session already has a transaction");
-    [this.#transaction, this.#commit] = [host("link", this.link, "begin"), null];
+    [this.#transaction, this.#commit] = [host("link", this.link, "begin", isRepeated), null];
   }
   commitTransaction() {
     if (!this.#commit) {
@@ -70,7 +74,7 @@ class Session {
   withTransaction(work) {
     const deadline = Date.now() + RETRY_MS;
     for (let backoff = 5; ; backoff = Math.min(2 * backoff, BACKOFF_MS_MAX)) {
-      this.startTransaction();
+      this.#begin(true);
       try {
         const result = awaited(work(this));
         if (this.#transaction) this.commitTransaction();
