@@ -9,6 +9,7 @@
 
 mod availability;
 mod expiry;
+mod impairment;
 mod network;
 mod placement;
 mod readiness;

@@ -12,6 +12,7 @@ use base::{Interrupt, InterruptReason, MonoTime, Namespace, SessionId, Stamp, Us
 use bytes::Bytes;
 use document::RawDoc;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// The state of a client connection that other connections can access.
 #[derive(Debug)]
@@ -40,6 +41,8 @@ pub(crate) struct Client {
     pub(crate) authority: AuthorityCache,
     /// The running command.
     pub(crate) running: Mutex<Running>,
+    /// Notified again and again while the node is impaired (`dismissal`).
+    pub(crate) impaired: Notify,
 }
 
 /// What the next `saslContinue` of a connection must bring.
@@ -90,6 +93,7 @@ impl Client {
             streamed_topology: Mutex::default(),
             load_balanced: AtomicBool::new(false),
             running: Mutex::default(),
+            impaired: Notify::new(),
         }
     }
 
@@ -162,6 +166,11 @@ impl Clients {
     /// Removes a connection, and returns it.
     pub(crate) fn remove(&self, id: u64) -> Option<Arc<Client>> {
         self.by_id.lock().remove(&id)
+    }
+
+    /// The id of the newest connection.
+    pub(crate) fn last_id(&self) -> u64 {
+        self.last_id.load(Ordering::Relaxed)
     }
 
     /// All connections.

@@ -25,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 use crate::clients::Client;
 use crate::command::{self, outlives_client};
 use crate::departure::Departure;
+use crate::dismissal::dismissal;
 use crate::dispatch::{self, Outcome};
 use crate::state::{WireState, stop_requested};
 use crate::transfer;
@@ -42,6 +43,8 @@ const SERVED_BYTES_MAX: usize = 256 * 1024;
 const READ_AHEAD_BYTES: usize = 1024 * 1024;
 /// How often a connection with more bytes ahead is checked for being closed.
 const CLOSED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a client that is sent away may take to accept its last reply.
+const HANG_UP_LIMIT: Duration = Duration::from_secs(2);
 
 /// The answer to a browser. No message of the protocol starts like its request: it would be half a gigabyte long.
 const HTTP_REPLY: &str = "HTTP/1.0 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n\r\n\
@@ -117,7 +120,10 @@ impl Connection {
                     );
                 }
                 Ok(Some(message)) => {
-                    self.state.turns.take().await;
+                    // Drivers give up a node that answers their monitors late.
+                    if !is_small_hello(&message) {
+                        self.state.turns.take().await;
+                    }
                     match self.answer(message).await {
                         Ok(()) => {}
                         // Writes may have arrived behind this request.
@@ -288,7 +294,7 @@ impl Connection {
     async fn answer_op_msg(&mut self, request: Arc<Request>, envelope: Envelope) -> Result<(), CloseReason> {
         let mut response_to = envelope.request_id;
         loop {
-            let mut reply = match self.execute(&request, String::new()).await? {
+            let mut reply = match self.execute(&request, String::new(), Some(response_to)).await? {
                 None => return Ok(()),
                 Some(Outcome::Reply(reply)) => reply,
                 Some(Outcome::Close) => return Err(CloseReason::Orderly),
@@ -334,7 +340,7 @@ impl Connection {
 
     async fn answer_op_query(&mut self, query: &LegacyQuery, envelope: Envelope) -> Result<(), CloseReason> {
         let mut reply = match command::request_of_query(query) {
-            Ok((database, request)) => match self.execute(&Arc::new(request), database).await? {
+            Ok((database, request)) => match self.execute(&Arc::new(request), database, None).await? {
                 None => return Ok(()),
                 Some(Outcome::Reply(reply)) => reply,
                 Some(Outcome::Close) => return Err(CloseReason::Orderly),
@@ -352,12 +358,14 @@ impl Connection {
     }
 
     /// Runs a command in this task or on the query threads. Returns `None` if it ends with its client, which has left.
+    /// `response_to` is the id that the reply to an OP_MSG names.
     async fn execute(
         &mut self,
         request: &Arc<Request>,
         default_database: String,
+        response_to: Option<i32>,
     ) -> Result<Option<Outcome>, CloseReason> {
-        let Connection { state, client, stream, buffer, departure, memory, .. } = self;
+        let Connection { state, client, stream, buffer, departure, memory, last_request_id, .. } = self;
         let body = request.body.as_raw();
         if departure.is_some() && !request.more_to_come && !outlives_client(body) {
             return Ok(None);
@@ -372,12 +380,19 @@ impl Connection {
             memory.account()
         ));
         let ahead = state.settings.memory.reservation();
-        let mut watching = pin!(wait_for_disconnect(stream, buffer, &ahead));
         if departure.is_none() {
-            tokio::select! {
+            let dismissed = tokio::select! {
                 biased;
                 outcome = &mut running => return outcome.map(Some).ok_or_else(panicked),
-                () = &mut watching => {}
+                () = wait_for_disconnect(stream, buffer, &ahead) => None,
+                reply = dismissal(state, client, request) => Some(reply),
+            };
+            if let Some(reply) = dismissed {
+                let request_id = last_request_id.wrapping_add(1);
+                let last = reply
+                    .zip(response_to)
+                    .map(|(reply, to)| message::finish_op_msg(reply.into_message(), request_id, to, false));
+                Box::pin(hang_up(stream, last.unwrap_or_default())).await;
             }
         }
         let departure = *departure.get_or_insert_with(Departure::now);
@@ -452,6 +467,29 @@ async fn wait_for_disconnect(stream: &mut Stream, buffer: &mut BytesMut, ahead: 
     }
 }
 
+/// Sends a last message, and closes this half of the connection.
+async fn hang_up(stream: &mut Stream, last: Vec<u8>) {
+    let closing = async {
+        stream.write_all(&last).await?;
+        stream.shutdown().await
+    };
+    // The client may have left, or may not read.
+    let _ = tokio::time::timeout(HANG_UP_LIMIT, closing).await;
+}
+
+/// Whether a message that is not yet validated looks like a handshake, or like the `hello` of a monitor.
+fn is_small_hello(message: &[u8]) -> bool {
+    const ADMIN_COMMANDS: &[u8] = b"admin.$cmd\0";
+    // After the flags, an OP_MSG has the kind of its section, and an OP_QUERY a collection and two numbers.
+    let body = match message.get(HEADER_BYTES + 4..).filter(|_| message.len() <= BUFFER_BYTES) {
+        Some([0, body @ ..]) => Some(body),
+        rest => rest.and_then(|rest| rest.strip_prefix(ADMIN_COMMANDS)?.get(8..)),
+    };
+    // The name follows the length of the document and the type of its first field.
+    let name = body.and_then(|body| body.get(5..)).unwrap_or_default();
+    name.starts_with(b"hello\0") || name.starts_with(b"isMaster\0") || name.starts_with(b"ismaster\0")
+}
+
 /// Whether a message is the handshake of a driver that supports backpressure. A handshake is small, and never compressed.
 fn supports_backpressure(header: Header, message: &Bytes) -> bool {
     let request = match header.opcode {
@@ -483,4 +521,27 @@ fn too_slow() -> CloseReason {
 
 fn truncated() -> CloseReason {
     CloseReason::Protocol("the client disconnected in the middle of a message".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+
+    #[test]
+    fn only_a_small_hello_passes_the_commands_that_wait_for_their_turn() {
+        for (command, passes) in [
+            (doc! { "hello": 1 }, true),
+            (doc! { "isMaster": true }, true),
+            (doc! { "hello": 1, "comment": "x".repeat(BUFFER_BYTES) }, false),
+            (doc! { "find": "hello" }, false),
+            (doc! {}, false),
+        ] {
+            let message = message::finish_op_msg(Reply::from_document(&command).into_message(), 1, 0, false);
+            let (head, section) = message.split_at(HEADER_BYTES + 4);
+            let query = [head, b"admin.$cmd\0", &[0; 8], &section[1..]].concat();
+            assert_eq!([is_small_hello(&message), is_small_hello(&query)], [passes; 2], "{command}");
+        }
+    }
 }

@@ -60,6 +60,7 @@ pub mod compatibility;
 mod operations;
 mod acknowledgement;
 mod departure;
+mod dismissal;
 mod author;
 mod dispatch;
 

@@ -25,7 +25,8 @@ fn is_answered(call: &Call<'_>) -> bool {
     }
 }
 
-fn is_command_line(hello: &Call<'_>) -> Option<bool> {
+/// Whether this is the handshake of PSDB's own client.
+pub(crate) fn is_command_line(hello: &Call<'_>) -> Option<bool> {
     let driver = hello.fields.value("client")?.as_document()?.get("driver")?.as_document()?;
     Some(driver.get("name")?.as_str()? == "psdb")
 }

@@ -14,9 +14,10 @@ use access::throttle::Throttle;
 use base::{Clock, Entropy, MemoryBudget, MonoTime, Result, SessionId, Timestamp};
 use bson::oid::ObjectId;
 use catalog::SettingChange;
+use parking_lot::Mutex;
 use router::{Backend, ExpiryMetrics, TransactionMetrics};
 use tokio::sync::watch;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::access_policy::{AccessPolicy, SignInPolicy};
 use crate::clients::{Client, Clients};
@@ -99,6 +100,14 @@ impl Default for Settings {
     }
 }
 
+/// A time in which other nodes can serve clients better than this one.
+#[derive(Clone, Copy)]
+struct Impairment {
+    reason: &'static str,
+    /// The id of the last connection that was opened before.
+    last_connection: u64,
+}
+
 /// The state that all client connections of a node share.
 pub struct WireState {
     pub(crate) backend: Arc<dyn Backend>,
@@ -126,6 +135,7 @@ pub struct WireState {
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
     topologies: Topologies,
+    impairment: Mutex<Option<Impairment>>,
     stopping: watch::Sender<bool>,
 }
 
@@ -165,6 +175,7 @@ impl WireState {
             cursor_sessions: CursorSessions::default(),
             throttle: Throttle::default(),
             topologies: Topologies::default(),
+            impairment: Mutex::default(),
             stopping: watch::Sender::new(false),
         }
     }
@@ -233,6 +244,31 @@ impl WireState {
     pub fn refusal(&self) -> Option<&'static str> {
         let audits_data = !self.settings.access.audit_filter.is_empty();
         (audits_data && self.audit_log()?.is_blocking()).then_some("the required audit log cannot be written")
+    }
+
+    /// Why this node sends its clients to other nodes, if it does.
+    pub fn impairment(&self) -> Option<&'static str> {
+        self.impairment.lock().map(|impairment| impairment.reason)
+    }
+
+    /// Whether the node is impaired, and was not yet when this connection was opened.
+    pub(crate) fn predates_impairment(&self, client: &Client) -> bool {
+        self.impairment.lock().is_some_and(|impairment| client.id <= impairment.last_connection)
+    }
+
+    /// Begins, continues or ends sending clients away. Call it several times a second: each call reaches the commands that are running.
+    pub fn set_impairment(&self, reason: Option<&'static str>) {
+        let before = *self.impairment.lock();
+        let last_connection = before.map_or_else(|| self.clients.last_id(), |before| before.last_connection);
+        *self.impairment.lock() = reason.map(|reason| Impairment { reason, last_connection });
+        if reason.is_some() {
+            self.clients.all().iter().for_each(|client| client.impaired.notify_waiters());
+        }
+        match (before, reason) {
+            (None, Some(reason)) => warn!(reason, "sending clients to other nodes"),
+            (Some(_), None) => info!("no longer sending clients to other nodes"),
+            _ => {}
+        }
     }
 
     /// The caches that `server` must fill with the keys of identity providers.

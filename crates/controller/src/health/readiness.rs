@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::ShardPlacement;
+use catalog::{Catalog, ShardPlacement};
 use cluster::peer::Quorum;
 
 use super::HealthMonitor;
@@ -32,16 +32,22 @@ impl HealthMonitor {
         if cluster.clock.monotonic().since(self.started) < REJOIN_TIME {
             return Err("this node knows no leader of the catalog");
         }
-        let quorum = |shard: &ShardPlacement| match cluster.host.shard(shard.shard) {
+        match self.shard_quorums(&catalog).any(reaches) {
+            true => Ok(()),
+            false => Err("this node reaches no leader of the catalog, and no majority of any shard"),
+        }
+    }
+
+    /// The quorums of all shards, as far as this node knows them.
+    pub(super) fn shard_quorums(&self, catalog: &Catalog) -> impl Iterator<Item = Quorum> {
+        let cluster = &self.cluster;
+        let quorum = move |shard: &ShardPlacement| match cluster.host.shard(shard.shard) {
             Some(replica) => Quorum::of(&replica.membership()),
             None => cluster
                 .host
                 .witness(shard.shard)
                 .map_or_else(|| Quorum::of_placed(shard), |own| Quorum::of(&own.membership)),
         };
-        match catalog.active().flat_map(|record| &record.shard_map.shards).map(quorum).any(reaches) {
-            true => Ok(()),
-            false => Err("this node reaches no leader of the catalog, and no majority of any shard"),
-        }
+        catalog.active().flat_map(|record| &record.shard_map.shards).map(quorum)
     }
 }

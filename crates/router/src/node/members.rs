@@ -66,6 +66,14 @@ impl Router {
         self.controller.monitor.readiness()
     }
 
+    /// Reports several times a second why clients should leave this node, or that they need not. Does not end.
+    pub fn watch_impairment<'a>(
+        &'a self,
+        report: &'a (dyn Fn(Option<&'static str>) + Sync),
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.controller.monitor.watch_impairment(report))
+    }
+
     /// The name of a node, as this node's copy of the catalog has it.
     pub fn node_name(&self, node: NodeId) -> Option<String> {
         self.cluster.node_name(node)

@@ -543,7 +543,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     )));
     requests.push(PeerRequest::RefreshCatalog);
     requests.push(PeerRequest::Health);
-    requests.push(PeerRequest::WallClock);
+    requests.extend([PeerRequest::WallClock, PeerRequest::LogWriteAge]);
     requests.push(directory::table_request());
     requests.push(PeerRequest::IsBuilding(ShardId(3)));
     let births = router::peer::BirthProgressRequest { targets: vec![ShardId(3)], is_urgent: true };
@@ -727,6 +727,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             voters: vec![base::NodeId(u32::MAX)],
         })),
         Ok(PeerReply::WallClock(i64::MAX)),
+        Ok(PeerReply::LogWriteAge(Some(7))),
         Ok(PeerReply::ReadLeases(vec![
             None,
             Some(replica::ReadLease { index: LogIndex(7), duration_ms: 200 }),

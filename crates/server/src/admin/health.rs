@@ -123,7 +123,8 @@ impl NodeView {
         if let Some(reason) = running.state.refusal() {
             return Err(format!("this node refuses reads and writes: {reason}"));
         }
-        running.router.readiness().map_err(str::to_owned)
+        running.router.readiness()?;
+        running.state.impairment().map_or(Ok(()), missing)
     }
 
     /// Collects the page of metrics. Fails with a message.

@@ -79,6 +79,13 @@ pub(super) async fn follow_settings(state: Arc<wire::WireState>) {
     }
 }
 
+/// Sends clients away while this node is cut off, or its disk hangs.
+pub(super) async fn follow_impairment(router: Arc<Router>, state: Arc<wire::WireState>) {
+    let report: Box<dyn Fn(Option<&'static str>) + Send + Sync> =
+        Box::new(move |reason| state.set_impairment(reason));
+    router.watch_impairment(&*report).await;
+}
+
 async fn sweep_cursors(router: Arc<Router>) {
     loop {
         tokio::time::sleep(CURSOR_SWEEP_INTERVAL).await;

@@ -20,6 +20,7 @@ use crate::authentication::handshake;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored};
 use crate::metrics::LatencyKind;
+use crate::removed_node::is_command_line;
 use crate::replica_set::Topology;
 use crate::state::stop_requested;
 use crate::version::WIRE_VERSION_MAX;
@@ -29,6 +30,8 @@ const LOG_TARGET: &str = "wire::command::hello";
 
 /// The longest time to wait for a topology change, in milliseconds.
 const AWAIT_MS_MAX: u64 = 3_600_000;
+/// How late an impaired node answers, so that drivers prefer even distant nodes (`crate::dismissal`). Far below `connectTimeoutMS`.
+const IMPAIRED_DELAY: Duration = Duration::from_millis(300);
 
 const FIELDS: &[Field] = &[
     field("backpressure", Accepts::Any),
@@ -69,6 +72,10 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             call.client.set_load_balanced();
         }
         let awaited = awaited(call)?;
+        let is_timed = awaited.is_none() && !call.client.is_load_balanced();
+        if is_timed && call.state.impairment().is_some() && is_command_line(call) != Some(true) {
+            tokio::time::sleep(IMPAIRED_DELAY).await;
+        }
         let topology = match awaited {
             Some((counter, await_ms)) => wait_for_change(call, counter, await_ms).await,
             None => call.state.topology(),
@@ -172,6 +179,9 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     // Only the command line gets this far on such a node (`removed_node`), and then prefers the other nodes.
     if call.state.backend.is_removed() {
         reply.bool("removed", true);
+    }
+    if call.state.impairment().is_some() {
+        reply.bool("psdbImpaired", true);
     }
     let compressors = agreed_compressors(call);
     if !compressors.is_empty() {
