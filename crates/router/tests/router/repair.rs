@@ -12,6 +12,8 @@ mod full_disks;
 mod replication;
 #[path = "repair/reshards.rs"]
 mod reshards;
+#[path = "repair/witnesses.rs"]
+mod witnesses;
 
 use std::ops::Range;
 use std::sync::Arc;

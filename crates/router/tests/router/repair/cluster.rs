@@ -25,6 +25,8 @@ use storage::{Fault, KeyspaceName, KvBatch, Result, Store, View};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
+/// A budget that a test can fill.
+pub(crate) const WITNESS_ENTRIES_MAX: u64 = 400;
 const LATENCY: Duration = Duration::from_millis(1);
 pub(crate) const FAR_ROUND_TRIP: Duration = Duration::from_millis(70);
 
@@ -122,7 +124,7 @@ impl Cluster {
             spawner: process.clone(),
             transport: process.clone(),
             trace: None,
-            compaction: CompactionPolicy::default(),
+            compaction: CompactionPolicy { witness_entries_max: WITNESS_ENTRIES_MAX, ..Default::default() },
             bug: Default::default(),
         };
         let started = Host::start(options).await.expect("the host starts");

@@ -20,7 +20,12 @@ impl Cluster {
         sleep(Duration::from_secs(8)).await;
     }
 
-    async fn try_write(&self, node: u32, collection: &str, statement: WriteStatement) -> Result<()> {
+    pub(super) async fn try_write(
+        &self,
+        node: u32,
+        collection: &str,
+        statement: WriteStatement,
+    ) -> Result<()> {
         let command = WriteCommand::new(named(collection), vec![statement]);
         let reply = self.node(node).router().write(&OperationContext::default(), command).await?;
         assert_eq!((reply.n, reply.write_errors), (1, vec![]));
@@ -49,7 +54,7 @@ impl Cluster {
         self.node(node).host().shard(self.shard(node)).expect("it has one").applied_index()
     }
 
-    async fn assert_problem(&self, words: &str) {
+    pub(super) async fn assert_problem(&self, words: &str) {
         let problems = self.health(1).await.get("problems").expect("a list").to_string();
         assert!(problems.contains(words), "{problems}");
     }

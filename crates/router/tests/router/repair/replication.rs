@@ -46,7 +46,12 @@ async fn follow_the_factor(versions: Versions, fewest: usize) {
     cluster.node(1).router().set_balancer(false).await.expect("stops");
     for (factor, catalog_voters) in [(5, 5), (2, fewest), (4, fewest), (1, fewest), (3, fewest), (5, 5)] {
         cluster.replicate(factor).await;
-        let copies = (1..=5).filter(|node| !cluster.keyspaces(*node).is_empty()).count();
+        let is_witness = |node: &u32| cluster.node(*node).host().witness(cluster.shard(1)).is_some();
+        assert_eq!(
+            (1..=5).filter(is_witness).count(),
+            usize::from(factor == 2 && versions.max.has(Feature::Witnesses))
+        );
+        let copies = (1..=5).filter(|node| !cluster.keyspaces(*node).is_empty() && !is_witness(node)).count();
         assert_eq!((copies, cluster.catalog_voters()), (factor as usize, catalog_voters));
         let health = cluster.health(1).await;
         assert_eq!(health.get_str("level").ok(), Some("ok"), "{health}");

@@ -13,29 +13,29 @@ const DEAD_AFTER: Duration = Duration::from_secs(DEAD_AFTER_S as u64);
 const TARGETS: usize = 3;
 
 impl Cluster {
-    fn things_record(&self) -> CollectionRecord {
+    pub(super) fn things_record(&self) -> CollectionRecord {
         let catalog = self.node(1).host().catalog_state().expect("it serves");
         CollectionRecord::clone(catalog.find(&things()).expect("created"))
     }
 
-    async fn propose(&self, command: Command) {
+    pub(super) async fn propose(&self, command: Command) {
         self.node(1).host().catalog().expect("it serves").write(command).await.expect("n1 leads");
     }
 
-    async fn begin_split(&self, is_small: bool) {
+    pub(super) async fn begin_split(&self, is_small: bool) {
         let record = self.things_record();
         let plan = ReshardPlan::of_key(&record, vec![self.shard(1)], HashRange::WHOLE.split(TARGETS));
         let plan = ReshardPlan { is_small, ..plan };
         self.propose(Command::BeginReshard { collection: record.id, reshards_seen: 0, plan }).await;
     }
 
-    async fn pause_split(&self, paused: bool) {
+    pub(super) async fn pause_split(&self, paused: bool) {
         let (collection, step) = (self.things_record().id, ReshardStep::Pause { paused });
         self.propose(Command::StepReshard { collection, reshard: base::ReshardId(1), step }).await;
     }
 
     /// The split has ended, and so many shards serve all documents.
-    async fn expect_serving(&self, shards: usize) {
+    pub(super) async fn expect_serving(&self, shards: usize) {
         let record = self.things_record();
         assert_eq!((record.reshard, record.shard_map.shards.len()), (None, shards));
         self.insert(1, 10..11).await;

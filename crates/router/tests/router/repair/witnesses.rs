@@ -1,0 +1,222 @@
+//! Two copies and a witness: what the cluster does and says when one of the three is away, damaged or replaced.
+
+use base::{Code, NodeId};
+use catalog::policy::Policy;
+use catalog::{NodeFacts, ShardPlacement};
+use router::{ClusterBackend, DefinitionBackend, PlacementRequest};
+
+use super::cluster::WITNESS_ENTRIES_MAX;
+use super::*;
+
+const WITNESSED: &str = "3 nodes, every shard has 2 up-to-date copies and a witness";
+const SETTLING: Duration = Duration::from_secs(15);
+
+impl Cluster {
+    /// The facts of the witness n3.
+    fn witness_facts(&self) -> NodeFacts {
+        NodeFacts { storage: false, witness: true, ..self.facts(3) }
+    }
+
+    async fn add_witness(self: &Arc<Self>, token: &str) {
+        let joined = self.node(1).router().join_node(token.to_owned(), self.witness_facts()).await;
+        self.start_node(joined.expect("joins").0.get()).await;
+    }
+
+    fn placed(&self) -> ShardPlacement {
+        self.things_record().shard_map.shards[0].clone()
+    }
+
+    /// Waits, and expects these words in the health, and that the loss of so many nodes is survived.
+    async fn expect_health(&self, words: &[&str], survived: i32) {
+        sleep(SETTLING).await;
+        let health = self.health(1).await;
+        assert!(words.iter().all(|words| health.to_string().contains(words)), "{words:?}: {health}");
+        assert_eq!(
+            health.get_document("survives").expect("judged").get_i32("nodes").ok(),
+            Some(survived),
+            "{health}"
+        );
+    }
+
+    /// Writes about so many percent of a witness's budget.
+    async fn fill_log(&self, percent: u64) -> base::Result<()> {
+        for _ in 0..WITNESS_ENTRIES_MAX * percent / 100 {
+            self.try_write(1, "things", updating(set(doc! { "_id": 0 }, doc! { "$inc": { "n": 1 } })))
+                .await?;
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+}
+
+/// The copies are on n1 and n2.
+async fn with_witness_node() -> Arc<Cluster> {
+    let cluster = filled(2, SUPPORTED).await;
+    cluster.node(1).router().set_balancer(false).await.expect("stops");
+    cluster.expect_health(&["no failover", "psdb node invite --witness"], 0).await;
+    cluster.add_witness("first").await;
+    cluster.balance();
+    cluster.expect_health(&[WITNESSED], 1).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filling_log_is_a_warning_until_it_is_full_and_the_absent_node_is_given_up() {
+    let cluster = with_witness_node().await;
+    cluster.kill(2);
+    cluster.fill_log(40).await.expect("a copy and the witness are a majority");
+    let words = ["all data is available", "only 1 of 2 up-to-date copies", "% full", "psdb node remove n2"];
+    cluster.expect_health(&words, 0).await;
+    assert_eq!(cluster.fill_log(150).await.expect_err("the log is full").code, Code::OUT_OF_DISK_SPACE);
+    cluster.expect_health(&["critical", "the witness n3 keeps for n2 is full: writes are refused"], 0).await;
+    cluster.node(1).router().remove_node(&OperationContext::default(), NodeId(2)).await.expect("removes");
+    cluster.expect_health(&["every shard has 1 copy"], 0).await;
+    cluster.insert(1, 10..11).await;
+    assert!(cluster.node(3).host().witnesses().is_empty());
+    cluster.add_node(4).await;
+    cluster.expect_health(&[WITNESSED], 1).await;
+    assert_eq!(cluster.found(4, ReadMode::Nearest).await, 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_built_on_the_node_of_the_witness_before_its_log_is_full() {
+    let cluster = filled(3, SUPPORTED).await;
+    cluster.node(1).router().set_balancer(false).await.expect("stops");
+    cluster.balance();
+    cluster.replicate(2).await;
+    cluster.expect_health(&[WITNESSED], 1).await;
+    let before = cluster.placed();
+    let lost = before.members().map(|placed| placed.node.get()).max().expect("two");
+    cluster.kill(lost);
+    cluster.expect_health(&["only 1 of 2 up-to-date copies"], 0).await;
+    assert_eq!(cluster.placed(), before, "the log has room, so the node may return");
+    cluster.fill_log(40).await.expect("fits");
+    cluster.expect_health(&["no up-to-date witness"], 0).await;
+    assert!(cluster.node(before.witness.expect("placed").node.get()).host().shard(before.shard).is_some());
+    cluster.fill_log(150).await.expect("no log waits for a copy");
+    cluster.start_node(lost).await;
+    cluster.expect_health(&[WITNESSED], 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_and_a_drop_end_without_one_copy_or_without_the_witness() {
+    for absent in [2, 3] {
+        let cluster = with_witness_node().await;
+        cluster.kill(absent);
+        cluster.begin_split(false).await;
+        sleep(SETTLING).await;
+        cluster.expect_serving(3).await;
+        let has_founders = cluster.placed().all_members().all(|placed| placed.founder);
+        assert_eq!(has_founders, absent == 2, "tables need two disks");
+        let (first, cx) = (cluster.node(1), OperationContext::default());
+        let dropped =
+            tokio::time::timeout(SETTLING, first.router().drop_collection(&cx, named("other"))).await;
+        dropped.expect("does not wait for the node").expect("drops");
+        cluster.start_node(absent).await;
+        cluster.expect_health(&[WITNESSED], 1).await;
+        assert_eq!(cluster.things_record().retired, []);
+        assert_eq!(cluster.node(3).host().witnesses().len(), first.host().shards().len());
+        cluster.kill(1);
+        assert_eq!(cluster.found(2, ReadMode::Primary).await, 11);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reshard_gives_way_when_the_log_fills() {
+    let cluster = with_witness_node().await;
+    cluster.kill(2);
+    cluster.begin_split(true).await;
+    cluster.pause_split(true).await;
+    sleep(SETTLING).await;
+    assert!(cluster.things_record().reshard.is_some());
+    cluster.fill_log(40).await.expect("fits");
+    sleep(SETTLING).await;
+    cluster.expect_serving(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_copy_is_kept_until_the_other_copy_leads() {
+    let cluster = with_witness_node().await;
+    cluster.kill(2);
+    cluster.insert(1, 10..20).await;
+    cluster.damage(1);
+    sleep(PATIENCE).await;
+    cluster.expect_health(&["unavailable", "on n1 is damaged"], 0).await;
+    assert_eq!(Vec::from_iter(cluster.node(1).host().damaged().iter().map(|one| one.is_set_aside)), [false]);
+    cluster.start_node(2).await;
+    cluster.expect_health(&[WITNESSED], 1).await;
+    assert_eq!(cluster.found(1, ReadMode::Nearest).await, 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_witness_is_replaced() {
+    let cluster = with_witness_node().await;
+    let old = cluster.damage(3);
+    cluster.expect_health(&[WITNESSED], 1).await;
+    assert!(cluster.placed().witness.is_some_and(|new| new.replica > old));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrub_reports_two_different_copies_and_sets_neither_aside() {
+    let cluster = with_witness_node().await;
+    assert_eq!(cluster.scrub().await.get_bool("clean").ok(), Some(true));
+    cluster.spoil(2, lose_documents).await;
+    assert_eq!(cluster.scrub().await.get_bool("clean").ok(), Some(false));
+    cluster.assert_problem("no third copy").await;
+    assert!([1, 2].iter().all(|node| cluster.node(*node).host().damaged().is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_and_then_the_witness_return_without_their_data() {
+    let cluster = with_witness_node().await;
+    cluster.kill(2);
+    cluster.insert(1, 10..11).await;
+    sleep(SETTLING).await;
+    let refusal = cluster.node(1).router().join_node("early".to_owned(), cluster.witness_facts()).await;
+    assert!(refusal.is_err_and(|error| error.message.contains("no working majority")));
+    cluster.node(1).router().join_node("empty".to_owned(), cluster.facts(2)).await.expect("joins");
+    cluster.start_node(4).await;
+    cluster.expect_health(&[WITNESSED], 1).await;
+    cluster.kill(3);
+    cluster.expect_health(&["no up-to-date witness", "A witness has no copies"], 0).await;
+    cluster.add_witness("second").await;
+    cluster.expect_health(&[WITNESSED], 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_witness_hands_the_catalog_over_and_can_be_drained() {
+    let cluster = with_witness_node().await;
+    let catalog = |node| cluster.node(node).host().catalog().expect("it serves");
+    let term = catalog(1).term();
+    catalog(1).transfer_to(catalog(3).replica()).await;
+    sleep(Duration::from_secs(2)).await;
+    assert!(catalog(1).term() > term && catalog(1).leader_node().is_some_and(|node| node != NodeId(3)));
+    let first = cluster.node(1);
+    first.router().drain_node(NodeId(3)).await.expect("drains");
+    cluster.expect_health(&["n3 is empty and can be removed"], 0).await;
+    first.router().remove_node(&OperationContext::default(), NodeId(3)).await.expect("removes");
+    cluster.kill(3);
+    cluster.insert(1, 10..11).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_placement_is_pending_until_the_witness_has_left_for_the_area() {
+    let cluster = with_witness_node().await;
+    let first = cluster.node(1);
+    cluster.replicate(2).await;
+    cluster.add_node(4).await;
+    for node in [1, 2, 4] {
+        let facts =
+            NodeFacts { labels: [("region".to_owned(), "eu".to_owned())].into(), ..cluster.facts(node) };
+        cluster.propose(catalog::Command::RenewNode { node: NodeId(node), facts }).await;
+    }
+    let mut policy = Some(Policy { only: Some("eu".to_owned()), ..Policy::default() });
+    for _ in 0..1_000 {
+        let request = PlacementRequest { database: None, policy: policy.take(), is_dry_run: false };
+        if first.router().placement(request).await.expect("accepted").get_i64("pending").ok() == Some(0) {
+            return assert_eq!([3, 4].map(|node| cluster.node(node).host().witnesses().len()), [0, 2]);
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    panic!("the placement stays pending");
+}
