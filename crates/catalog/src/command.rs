@@ -204,7 +204,7 @@ pub enum Command {
         changes_seen: u32,
     },
     /// Moves a replica to another node. The old replica leaves its group once the new one can replace it. Has no effect
-    /// if this was already done. Errors:
+    /// if this was already done. Beside a witness, a copy that is leaving `to` can stay in place of one on a dead node. Errors:
     ///
     /// - `ShardNotFound` (70) or `NodeNotFound`: the shard or a node does not exist.
     /// - `IllegalOperation`: there is no replica on `from` or already one on `to`, or `to` accepts no replicas.

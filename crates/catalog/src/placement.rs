@@ -377,7 +377,6 @@ mod tests {
     fn step_with(
         shard: ShardId,
         wanted: &[u64],
-        witness: None,
         unfit: &[u32],
         voters: &[u64],
         learners: &[u64],

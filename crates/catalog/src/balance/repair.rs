@@ -42,7 +42,7 @@ fn rebuild(model: &mut Model<'_>) -> Vec<Proposal> {
     for shard in short {
         let held = &model.shards[shard].replicas;
         let rebuilt = match held.iter().copied().find(|node| model.nodes[*node].record.dead) {
-            Some(dead) => replace_dead(model, shard, dead).or_else(|| keep_predecessor(model, shard, dead)),
+            Some(dead) => replace_dead(model, shard, dead),
             None => {
                 let node = model.best_node(shard, None, false).filter(|node| !model.is_full(*node));
                 node.map(|node| place_missing(model, shard, node))
@@ -54,34 +54,15 @@ fn rebuild(model: &mut Model<'_>) -> Vec<Proposal> {
 }
 
 fn replace_dead(model: &mut Model<'_>, shard: usize, dead: usize) -> Option<Proposal> {
-    let to = model.best_node(shard, Some(dead), false).filter(|node| !model.is_full(*node))?;
+    let (held, best) = (&model.shards[shard], model.best_node(shard, Some(dead), false));
+    let may_stay = |node: &usize| model.nodes[*node].accepts_replicas && model.allows(shard, *node);
+    // A new witness does not vote beside a dead copy. So a move may be waiting for this repair, while it keeps nodes busy.
+    let to = match held.placement.witness.is_some() && !held.leaving.is_empty() {
+        true => best.or_else(|| held.leaving.iter().copied().find(may_stay))?,
+        false => best.filter(|node| !model.is_full(*node))?,
+    };
     let why = format!("{} is dead, and its replicas are rebuilt on other nodes", model.name(dead));
     Some(model.move_replica(shard, dead, to, &why))
-}
-
-/// Cancels the move of one of two copies to a dead node, if no other node can take that copy. The witness, which may have given way
-/// to it, is then placed anew.
-fn keep_predecessor(model: &mut Model<'_>, shard: usize, dead: usize) -> Option<Proposal> {
-    let (held, placement) = (&model.shards[shard], model.shards[shard].placement);
-    if placement.witness.is_none()
-        || placement.leaving.is_empty()
-        || model.best_node(shard, Some(dead), true).is_some()
-    {
-        return None;
-    }
-    let successor = placement.replicas.iter().find(|placed| placed.node == model.nodes[dead].record.id)?;
-    let able = held
-        .leaving
-        .iter()
-        .filter(|node| model.nodes[**node].accepts_replicas && model.allows(shard, **node));
-    let able = Vec::from_iter(able.map(|node| model.nodes[*node].record.id));
-    let kept = placement.leaving.iter().find(|leaving| {
-        able.contains(&leaving.node) && placement.replacement_of(leaving) == Some(successor.replica)
-    })?;
-    let reason =
-        format!("{} is dead: the move of {} to it is cancelled", model.name(dead), model.title(shard));
-    model.shards[shard].is_changed = true;
-    Some(Proposal { action: Action::CancelMove { shard: placement.shard, replica: kept.replica }, reason })
 }
 
 /// Gives a shard that has too few replicas for its quorum another one, although no node is free: it takes back a leaving replica, or

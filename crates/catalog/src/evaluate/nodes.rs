@@ -308,11 +308,7 @@ impl Catalog {
         let mut counters = self.counters;
         let placed = match (placement.leaving.iter().position(|leaving| leaving.node == node), fills_quorum) {
             (Some(_), false) => return Ok(()),
-            (Some(at), true) => {
-                // As after a cancelled move, a report that the replica has left must not count.
-                placement.cancels += 1;
-                ReplicaPlacement { successor: None, ..placement.leaving.remove(at) }
-            }
+            (Some(at), true) => take_back(placement, at),
             (None, true) => new_replica(&mut counters, node),
             (None, false) => self.check_takes(node, shard).map(|()| new_replica(&mut counters, node))?,
         };
@@ -348,7 +344,9 @@ impl Catalog {
         };
         self.check_cancels(shard, cancels_seen)?;
         self.check_takes(to, shard)?;
-        if placement.members().any(|placed| placed.node == to) {
+        let may_take_back = placement.witness.is_some() && self.node(from).is_some_and(|node| node.dead);
+        let kept = placement.leaving.iter().position(|leaving| may_take_back && leaving.node == to);
+        if kept.is_none() && placement.members().any(|placed| placed.node == to) {
             return Err(illegal(format!(
                 "shard {shard} already has a replica on {to}",
                 to = self.name_of(to)
@@ -356,7 +354,8 @@ impl Catalog {
         }
         self.check_settled(placement, from)?;
         let mut counters = self.counters;
-        unplace(placement, at, Some(new_replica(&mut counters, to)));
+        let taker = kept.map_or_else(|| new_replica(&mut counters, to), |kept| take_back(placement, kept));
+        unplace(placement, at, Some(taker));
         self.put_changed_copies(batch, counters, record, position);
         Ok(())
     }
@@ -533,6 +532,13 @@ pub(super) fn new_replica(counters: &mut Counters, node: NodeId) -> ReplicaPlace
     let replica = counters.replica;
     counters.replica = replica.next();
     ReplicaPlacement { replica, node, founder: false, successor: None }
+}
+
+/// Returns the leaving replica at `at`, for the caller to place again.
+fn take_back(shard: &mut ShardPlacement, at: usize) -> ReplicaPlacement {
+    // As after a cancelled move, a report that the replica has left must not count.
+    shard.cancels += 1;
+    ReplicaPlacement { successor: None, ..shard.leaving.remove(at) }
 }
 
 /// Marks the replica at `at` as leaving, and puts its successor in its place.

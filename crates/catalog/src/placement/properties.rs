@@ -124,6 +124,7 @@ impl Group {
                 self.replace(&promote, &demote, &remove);
             }
             Step::Remove(replica) => self.replace(&[], &[], &[replica]),
+            Step::AddWitness(..) | Step::ForceWitness { .. } => panic!("no witness is placed: {self:?}"),
             Step::HandOver(replica) => {
                 assert!(self.voters.contains(&replica), "{replica} does not vote: {self:?}");
                 self.leader = replica;

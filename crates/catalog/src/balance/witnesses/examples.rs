@@ -256,3 +256,13 @@ fn a_split_without_one_copy_goes_through_the_log_and_a_witness_ends_with_the_las
         }
     }
 }
+
+#[test]
+fn the_witnesses_of_many_shards_begin_even_and_move_in_small_batches() {
+    let mut cluster = layout(2, &[""; 30], 10_000);
+    assert!(spread(&cluster.catalog.witness_counts()) <= 2);
+    assert_eq!(repairs(&cluster.catalog), []);
+    cluster.run(&join(&cluster, "!"));
+    let moves = cluster.reasons().into_iter().filter(|reason| reason.starts_with("n31 is only a witness"));
+    assert_eq!(moves.count(), super::MOVES_MAX);
+}
