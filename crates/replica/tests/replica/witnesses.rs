@@ -119,7 +119,7 @@ fn assert_has_no_data(cluster: &Cluster, node: NodeId) {
     let host = &cluster.node(node).host;
     assert!(host.shard(SHARD).is_none() && host.replicas().is_empty());
     let [name] = host.store().keyspaces().expect("listed")[..] else { panic!("one keyspace") };
-    let pairs = host.store().view(name).expect("a view").scan(KeyRange::all(), Direction::Forward);
+    let pairs = host.store().view(name).expect("a view").scan(KeyRange::prefix(""), Direction::Forward);
     assert_eq!(Vec::from_iter(pairs.map(|pair| pair.expect("read").0)), ["\x01membership"]);
 }
 
