@@ -112,6 +112,22 @@ fn kept_entries_are_not_copied_and_their_files_go_when_they_are_compacted() {
 }
 
 #[test]
+fn a_trim_frees_the_files_only_when_their_entries_are_compacted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let log = EngineRaftLog::open(folder.path(), &small_log()).expect("opens");
+    (0..20).for_each(|round| log.write(batch(round * 200 + 1, 200)).expect("writes"));
+    log.trim().expect("trims");
+    assert!(appended_files(folder.path()) > 3);
+    for replica in [5, 6, 9] {
+        let (state, compact_to) = (Some(state(4_000, 4_000)), Some(LogIndex(4_000)));
+        log.write(writes(replica, ReplicaWrites { state, compact_to, ..Default::default() }))
+            .expect("compacts");
+    }
+    log.trim().expect("trims");
+    assert_eq!((appended_files(folder.path()), log.verify(u64::MAX)), (1, Ok(true)));
+}
+
+#[test]
 fn a_write_that_finds_the_disk_full_frees_ballast_or_waits_until_the_node_stops() {
     let ((disk, options), folder) = (on_disk(), tempfile::tempdir().expect("a folder"));
     let files = Arc::new(FaultyFiles::default());
