@@ -46,6 +46,28 @@ fn the_index_lists_every_page() {
     assert!(pages.is_empty(), "{INDEX} lacks these pages: {pages:#?}");
 }
 
+#[test]
+fn every_connection_string_of_a_cluster_has_the_options_for_drivers() {
+    let mut pages = files();
+    pages.retain(|file| file.starts_with("docs/") || file == "README.md" || file.ends_with("NOTES.txt"));
+    let mut count = 0;
+    for page in pages {
+        // PSDB's own client needs none.
+        for line in read(&root().join(&page))
+            .lines()
+            .filter(|line| !line.contains("--uri") && !line.contains("PSDB_URI"))
+        {
+            let hosts =
+                line.split_once("mongodb://").and_then(|(_, rest)| rest.split(['/', '`', ' ']).next());
+            if hosts.is_some_and(|hosts| hosts.contains(',') || line.contains("psdb.hosts")) {
+                assert!(line.contains(client::DRIVER_OPTIONS), "{page}: {line}");
+                count += 1;
+            }
+        }
+    }
+    assert!(count > 0, "no connection string was recognised");
+}
+
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
 }

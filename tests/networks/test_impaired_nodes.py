@@ -1,0 +1,86 @@
+"""A node sends its clients away if, and only if, other nodes can serve them."""
+
+import math
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import pymongo
+import pytest
+from bson import Int64
+from pymongo.errors import PyMongoError
+
+from tests.harness import TIMEOUT_S, Cluster, LinkedCluster, Processes, until
+
+ADD = {"$inc": {"n": 1}}
+
+
+def is_impaired(node):
+    with node.connect() as client:
+        return client.admin.command("hello").get("psdbImpaired", False)
+
+
+def test_a_node_that_is_cut_off_keeps_only_clients_without_another_node(tmp_path):
+    with Processes(tmp_path) as processes, LinkedCluster(processes, os.environ["PSDB_PROGRAM"], [""] * 3) as cluster:
+        first, *others = cluster.nodes
+        only, unretried = first.connect(), first.connect()
+        only.shop.get_collection("items", write_concern=pymongo.WriteConcern(3)).insert_one({"_id": 1, "n": 0})
+        stale = only.shop.get_collection("items", read_preference=pymongo.ReadPreference.SECONDARY_PREFERRED)
+        hosts = [node.address for node in cluster.nodes]
+        # It takes the first node whenever the driver offers that.
+        moving = pymongo.MongoClient(hosts, server_selector=lambda found: [each for each in found if each.address[1] == first.port] or found)
+        until(lambda: len(moving.nodes) == 3, "the discovery of all nodes")
+        for client in (moving, unretried):
+            client.shop.items.find_one()
+        cluster.await_health()
+
+        with ThreadPoolExecutor() as threads, unretried.start_session() as session:
+            cluster.set_round_trip([first], others, math.inf)
+            moved, kept = (threads.submit(client.shop.items.update_one, {"_id": 1}, ADD) for client in (moving, only))
+            # `command` is never retried.
+            with pytest.raises(PyMongoError, match="cut off") as refusal:
+                unretried.shop.command({"insert": "items", "documents": [{"_id": 2}], "txnNumber": Int64(1)}, session=session)
+            assert refusal.value.has_error_label("RetryableWriteError")
+            assert moved.result(TIMEOUT_S).modified_count == 1
+            assert [is_impaired(node) for node in cluster.nodes] == [True, False, False]
+            assert stale.find_one({"_id": 1}) == {"_id": 1, "n": 0}
+            assert not first.admin({"psdbHealth": 1})["hasMajority"]
+            assert not kept.done()
+            cluster.set_round_trip([first], others, 0)
+            assert kept.result(TIMEOUT_S).modified_count == 1
+        assert only.shop.items.find_one({"_id": 1})["n"] == 2
+        until(lambda: not is_impaired(first), "the return of the node")
+
+
+def await_fsyncs(node, count):
+    with node.connect() as client:
+        def fsyncs():
+            return client.admin.command("serverStatus")["psdb"]["raftLog"]["fsyncs"]
+        wanted = fsyncs() + count
+        until(lambda: fsyncs() >= wanted, "further fsyncs")
+
+
+def test_a_disk_hangs_only_beside_a_majority_of_good_disks_and_a_survivor_is_not_cut_off(tmp_path):
+    def slow_down(node):
+        node.kill()
+        node.log.unlink()
+        node.options += ["--fsync-delay-us", 2_000_000]
+        node.start()
+
+    with Processes(tmp_path) as processes:
+        cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=3)
+        cluster.await_replicas()
+        first, second, third = cluster
+        slow_down(third)
+        # The other nodes must have something to write.
+        with first.connect() as client:
+            until(lambda: client.shop.items.insert_one({}) and is_impaired(third), "the verdict on the disk")
+        assert "disk of this node hangs" in processes.log(third.name)
+
+        slow_down(second)
+        await_fsyncs(second, 2)
+        assert "disk of this node hangs" not in processes.log(second.name)
+
+        second.kill()
+        third.kill()
+        await_fsyncs(first, 2)
+        assert not is_impaired(first)
