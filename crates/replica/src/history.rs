@@ -194,6 +194,14 @@ impl LogWriter for Witness {
         self.writer.fsyncs()
     }
 
+    fn stall(&self) -> std::time::Duration {
+        self.writer.stall()
+    }
+
+    fn last_write_age(&self) -> Option<std::time::Duration> {
+        self.writer.last_write_age()
+    }
+
     fn submit(&self, mut batch: LogBatch, done: WriteDone) {
         let mut submitted = self.submitted.lock();
         *submitted += 1;
