@@ -199,6 +199,7 @@ pub(crate) fn facts(machine: u32) -> NodeFacts {
         listen: format!("n{machine}:27017"),
         peer: format!("n{machine}:27117"),
         storage: true,
+        witness: false,
         labels: BTreeMap::new(),
         versions: SUPPORTED,
     }

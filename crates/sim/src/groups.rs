@@ -80,6 +80,7 @@ fn initial_catalog() -> KvBatch {
         listen: "127.0.0.1:27017".to_owned(),
         peer: "127.0.0.1:27117".to_owned(),
         storage: true,
+        witness: false,
         labels: BTreeMap::new(),
         versions: SUPPORTED,
     };
