@@ -32,6 +32,7 @@ impl<M: StateMachine> Owner<M> {
         if logging.vote {
             // The next leader hears of these times with the vote.
             self.context.options.clock.keep_catalog_promises();
+            self.context.options.clock.keep_promises();
         }
         let Some(last) = logging.runs.last().and_then(|run| run.last()) else { return };
         self.shared.appended.store(last.index.get(), Ordering::SeqCst);

@@ -7,6 +7,8 @@
 
 use std::sync::atomic::Ordering;
 
+use base::id::CATALOG_SHARD;
+use base::versions::Feature;
 use base::{Code, Error, MonoTime, NodeId, Timestamp};
 
 use super::Owner;
@@ -85,6 +87,8 @@ impl<M: StateMachine> Owner<M> {
     /// - The nodes of all voters have `promised` the time, and the lease still holds. So each next leader is elected after its
     ///   node's promise, and keeps it. A later voter hears of the time with the entry that promotes it. While the membership is
     ///   changing, all members must have promised. Witnesses need not, because they write no entry with a time.
+    ///   One voter of the catalog need not either, such as a distant witness node. It needs a vote that is given after the lease, and
+    ///   the other voters keep their promises before they vote.
     /// - A majority hears of the time in a round of heartbeats. Each next leader needs a vote of that majority.
     pub(super) fn close(&mut self, time: Timestamp, promised: &[NodeId], answer: Answer<Closed>) {
         self.update_role();
@@ -94,10 +98,14 @@ impl<M: StateMachine> Owner<M> {
         let clock = &self.context.options.clock;
         let membership = self.memberships.current();
         let is_changing = self.group.has_pending_change() || !membership.voters_outgoing.is_empty();
-        let mut candidates =
+        let candidates =
             membership.nodes.iter().filter(|(replica, _)| is_changing || membership.voters.contains(replica));
-        let is_promised =
-            candidates.all(|(replica, node)| membership.is_witness(*replica) || promised.contains(node));
+        let missing = candidates
+            .filter(|(replica, node)| !membership.is_witness(**replica) && !promised.contains(node));
+        let may_lack_one = self.shard() == CATALOG_SHARD
+            && !is_changing
+            && self.context.cluster_version.get().has(Feature::Witnesses);
+        let is_promised = missing.count() <= usize::from(may_lack_one);
         let (since, reached) = match self.group.is_sole_voter() {
             true => (None, clock.now()),
             false if is_promised && (self.holds_lease() || self.context.has_bug(Bug::CloseWithoutLease)) => {
