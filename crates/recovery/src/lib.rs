@@ -33,6 +33,7 @@ mod catalog_copy;
 mod series;
 mod shard_copy;
 mod survivor;
+mod catch_up;
 mod write;
 mod in_memory;
 

@@ -90,12 +90,12 @@ impl Plan {
         )?;
         let mut old = newest.load().map_err(|fault| fault.to_string())?;
         old.check_supports(SUPPORTED).map_err(|error| error.message)?;
-        let witnesses =
-            if bug.is(Bug::RecoveryIgnoresWitness) { Witnesses::default() } else { Witnesses::new(&reports) };
+        let witnesses = match purpose {
+            Purpose::Recover if !bug.is(Bug::RecoveryIgnoresWitness) => Witnesses::new(&reports),
+            _ => Witnesses::default(),
+        };
         let mut copies = witnesses.copies(&reports, &old);
-        if purpose == Purpose::Recover {
-            copies.extend(witnesses.rebuilt(&reports, &old, &copies));
-        }
+        copies.extend(witnesses.rebuilt(&reports, &old, &copies));
         let copies = best_copies(&copies, bug);
         let notes = reports.iter().flat_map(|report| {
             report.notes.iter().map(|note| Loss::Note(old.name_of(report.node), note.clone()))

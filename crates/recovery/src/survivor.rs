@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId};
+use query::layered::EmptyView;
 use replica::damage::replicas_set_aside;
-use replica::offline::{self, StoredReplica};
+use replica::offline;
 use storage::{Fault, KeyspaceName, KvBatch, LostRange, RaftLog, Store, View};
 
 use crate::outline::Outline;
@@ -63,7 +64,9 @@ impl Survivor {
         for keyspace in self.keyspaces()?.into_values() {
             let name = keyspace.name;
             if offline::is_witness(self.store.as_ref(), self.log.as_ref(), name) {
-                witnesses.extend(WitnessLog::read(self.node, &self.log, name.replica));
+                if purpose == Purpose::Recover {
+                    witnesses.extend(WitnessLog::read(self.node, &self.log, name.replica));
+                }
                 continue;
             }
             // Nothing is left of it.
@@ -108,18 +111,14 @@ impl Survivor {
         Ok(names.into_iter().map(keyspace).collect())
     }
 
-    fn read(&self, keyspace: &Keyspace, until: LogIndex) -> storage::Result<StoredReplica> {
-        offline::read(
-            self.store.as_ref(),
-            self.log.as_ref(),
-            keyspace.name,
-            !keyspace.lost_ranges.is_empty(),
-            until,
-        )
-    }
-
-    fn replay(&self, keyspace: &Keyspace, until: LogIndex) -> storage::Result<Replayed> {
-        Ok(Replayed::new(self.read(keyspace, until)?, &keyspace.lost_ranges))
+    fn replay(
+        &self,
+        Keyspace { name, lost_ranges }: &Keyspace,
+        until: LogIndex,
+    ) -> storage::Result<Replayed> {
+        let stored =
+            offline::read(self.store.as_ref(), self.log.as_ref(), *name, !lost_ranges.is_empty(), until)?;
+        Ok(Replayed::new(stored, lost_ranges))
     }
 
     /// The outline of the entries that a copy does not know to be committed. `whole` is the copy with them.
@@ -139,27 +138,19 @@ impl Survivor {
         Some(tail)
     }
 
-    /// The contents of a copy of a plan, whose replica has this keyspace.
+    /// The contents of a copy of a plan, before any entries of a witness. Its replica has this keyspace.
     pub(crate) fn contents(
         &self,
         copy: &ShardCopy,
         keyspace: Option<&Keyspace>,
     ) -> storage::Result<Arc<dyn View>> {
-        let keyspace = keyspace
-            .ok_or_else(|| Fault::corruption(format!("the copy of {} is no longer there", copy.shard)));
-        let Some(Continuation { after, log }) = &copy.continuation else {
-            return Ok(self.replay(keyspace?, offline::END)?.view);
+        let until = match &copy.continuation {
+            Some(Continuation { log, .. }) if log.replica == copy.replica => return Ok(Arc::new(EmptyView)),
+            Some(Continuation { after, .. }) => *after,
+            None => offline::END,
         };
-        let mut stored = match copy.replica == log.replica {
-            true => StoredReplica::at(None, *after),
-            false => self.read(keyspace?, *after)?,
-        };
-        let damaged =
-            |fault: Fault| fault.context(format!("reading the log of the witness of shard {}", copy.shard));
-        log.for_each(&mut |index, data| {
-            if index > *after { stored.append(&data).map_err(damaged) } else { Ok(()) }
-        })?;
-        Ok(Replayed::new(stored, &[]).view)
+        let gone = || Fault::corruption(format!("the copy of {} is no longer there", copy.shard));
+        Ok(self.replay(keyspace.ok_or_else(gone)?, until)?.view)
     }
 
     /// The spare of the catalog with the later entries, unless it is from before a rebuild or a recovery.

@@ -14,30 +14,39 @@ use query::state::ShardState;
 use replica::offline::{self, NewGroup};
 use storage::{Direction, KeyspaceName, KvBatch, RaftLog, Store, View};
 
+use crate::catch_up::{BATCH_BYTES, FLUSH_BYTES, catch_up};
 use crate::replayed::everything;
 use crate::shard_copy::{salvage, salvaged_view};
 use crate::{Plan, ShardPlan, Survivor, series};
-
-/// Bytes of keys and values that are written at a time.
-const BATCH_BYTES: usize = 1 << 20;
-/// Bytes after which the store is flushed, so that they do not pile up in memory.
-const FLUSH_BYTES: usize = 64 << 20;
 
 impl Plan {
     /// About how many bytes the survivor's part takes on disk.
     pub fn size_bytes(&self, survivor: &Survivor) -> storage::Result<u64> {
         let names = survivor.keyspaces()?;
-        let kept = self.shards_on(survivor.node).filter_map(|shard| names.get(&shard.copy.as_ref()?.replica));
-        let logged = self
-            .shards_on(survivor.node)
-            .filter_map(|shard| Some(shard.copy.as_ref()?.continuation.as_ref()?.log.bytes));
-        Ok(kept.filter_map(|keyspace| survivor.store.size_bytes(keyspace.name).ok()).chain(logged).sum())
+        let (mut kept, mut temporary) = (0, 0);
+        for copy in self.shards_on(survivor.node).filter_map(|shard| shard.copy.as_ref()) {
+            let stored =
+                names.get(&copy.replica).and_then(|keyspace| survivor.store.size_bytes(keyspace.name).ok());
+            let logged = copy.continuation.as_ref().map(|continuation| continuation.log.bytes);
+            let bytes = stored.unwrap_or(0) + logged.unwrap_or(0);
+            kept += bytes;
+            if logged.is_some() {
+                temporary = bytes.max(temporary);
+            }
+        }
+        Ok(kept + temporary)
     }
 
     /// Writes the survivor's part.
     pub fn write(&self, survivor: &Survivor, store: &dyn Store, log: &dyn RaftLog) -> storage::Result<()> {
         let mut unflushed_bytes = 0;
-        self.write_with(survivor, store, log, |shard, state, name, view| {
+        self.write_with(survivor, store, log, |shard, state, name, mut view| {
+            let temporary = KeyspaceName { generation: name.generation.next(), ..name };
+            if let Some(copy) = &shard.copy
+                && let Some(continuation) = &copy.continuation
+            {
+                view = catch_up(store, temporary, view.as_ref(), copy.damage.is_some(), continuation)?;
+            }
             let mut filler = Filler {
                 store,
                 name,
@@ -52,6 +61,7 @@ impl Plan {
                 None => filler.copy(with_committed(view, &state.staged).as_ref(), state)?,
             }
             filler.batch.put(COUNT_KEY, filler.count.encode());
+            store.drop_keyspace(temporary)?;
             Ok(filler.batch)
         })
     }

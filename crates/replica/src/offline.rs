@@ -130,8 +130,7 @@ pub fn read_after(
 }
 
 impl StoredReplica {
-    /// A replica with this keyspace, or an empty one.
-    pub fn at(view: Option<Arc<dyn View>>, index: LogIndex) -> StoredReplica {
+    fn at(view: Option<Arc<dyn View>>, index: LogIndex) -> StoredReplica {
         StoredReplica {
             view,
             changes: BTreeMap::new(),
@@ -141,13 +140,6 @@ impl StoredReplica {
             lacks_entries: false,
             outdated: BTreeSet::new(),
         }
-    }
-
-    /// Adds the next entry from the log of another replica ([`Logged::data`]). Faults if it is damaged.
-    pub fn append(&mut self, data: &Bytes) -> storage::Result<()> {
-        self.add_entry(decode(data)?);
-        self.index = self.index.next();
-        Ok(())
     }
 
     fn add(&mut self, batch: KvBatch) {
@@ -236,10 +228,6 @@ pub struct Logged {
     pub data: Bytes,
 }
 
-fn decode(data: &Bytes) -> storage::Result<Entry> {
-    if data.is_empty() { Ok(Entry::default()) } else { entry::decode(data) }
-}
-
 /// The entries from an index on, without those that cannot be read.
 pub fn readable(log: &dyn RaftLog, replica: ReplicaId, from: LogIndex) -> impl Iterator<Item = Logged> {
     let (mut next, end) = log
@@ -255,7 +243,8 @@ pub fn readable(log: &dyn RaftLog, replica: ReplicaId, from: LogIndex) -> impl I
     chunks.flatten().filter_map(|LogEntry { index, term, kind, data }| {
         // The other kinds change the membership, which ends with the group.
         let data = if kind == 0 { data } else { Bytes::new() };
-        Some(Logged { index, term, entry: decode(&data).ok()?, data })
+        let entry = if data.is_empty() { Entry::default() } else { entry::decode(&data).ok()? };
+        Some(Logged { index, term, entry, data })
     })
 }
 

@@ -174,7 +174,7 @@ impl Delta {
     }
 
     /// The value. Faults if the stored values are not those that the leader had.
-    pub(crate) fn rebuild(&self, stored: StoredValues<'_>) -> storage::Result<Bytes> {
+    pub fn rebuild(&self, stored: StoredValues<'_>) -> storage::Result<Bytes> {
         let mismatch =
             || Fault::corruption("a stored value differs from the one that the primary has changed");
         let (mut bases, mut bytes_left) = (Vec::with_capacity(self.bases.len()), BASES_BYTES_MAX);
