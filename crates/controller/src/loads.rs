@@ -38,6 +38,8 @@ pub(crate) struct ReportedNode {
     pub(crate) copy_time_left: Option<Duration>,
     /// See [`witness_log::is_filling`].
     pub(crate) has_filling_log: bool,
+    /// See [`witness_log::awaits_erasure`].
+    pub(crate) is_erasing: bool,
 }
 
 pub(crate) struct ReportedShard {
@@ -71,7 +73,7 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
 /// collections, each as `[id, scattered, targeted, slices]`, and from version 17 on its `vitals`, and after a shard's fields the node of a learner.
 /// From version 23 on, work ends with `same keys, same filters`, and there may be its `cpu` and `copySecondsLeft`.
-/// A node with witnesses adds their `witnessLog`.
+/// A node with witnesses adds their `witnessLog`, and may be `erasing` some.
 pub async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog_copy();
     let mut shards = Vec::new();
@@ -128,6 +130,9 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
         );
     }
     loads.extend(witness_log::report(cluster));
+    if witness_log::awaits_erasure(cluster, &catalog) {
+        loads.insert("erasing", true);
+    }
     loads
 }
 
@@ -198,6 +203,7 @@ fn loads_of(answer: &Document) -> ReportedNode {
         vitals: answer.get_document("vitals").ok().and_then(Counts::read),
         cpu: answer.get("cpu").and_then(|cpu| bson::deserialize_from_bson(cpu.clone()).ok()),
         has_filling_log: witness_log::read(answer).is_some_and(|log| witness_log::is_filling(&log)),
+        is_erasing: answer.get_bool("erasing").unwrap_or(false),
         copy_time_left: answer
             .get_i64("copySecondsLeft")
             .ok()

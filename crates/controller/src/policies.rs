@@ -95,6 +95,12 @@ pub async fn placement(
     if catalog.wants_witness(&policy) {
         reply.insert("witness", true);
     }
+    let outside = catalog.nodes().filter(|node| !policy.allows(&node.facts));
+    let erasing = outside.filter(|node| loads.get(&node.id).is_some_and(|load| load.is_erasing));
+    let erasing = Vec::from_iter(erasing.map(|node| node.facts.name.clone()));
+    if !erasing.is_empty() {
+        reply.insert("erasing", erasing);
+    }
     if database.is_none() {
         let own = catalog.policies().filter_map(|(name, policy)| {
             Some(doc! { "database": name?, "placement": policy.describe(), "copies": copies(&policy), "region": policy.region })

@@ -4,6 +4,8 @@
 //! balancer's remedies begin at the same mark, so the command that the warning gives is accepted.
 
 use bson::{Document, doc};
+use catalog::Catalog;
+use catalog::policy::Policy;
 use cluster::Cluster;
 use replica::WitnessLog;
 
@@ -38,6 +40,23 @@ pub(crate) fn read(report: &Document) -> Option<WitnessLog> {
         entries: field("entries")?,
         entries_max: field("entriesMax")?,
     })
+}
+
+/// Whether this node's files may have the entries of a witness that must not be here. Logs share files, so any removal that is not erased counts.
+pub(crate) fn awaits_erasure(cluster: &Cluster, catalog: &Catalog) -> bool {
+    let Some(own) = catalog.node(cluster.node).filter(|_| catalog.wants_witness(&Policy::default())) else {
+        return false;
+    };
+    if catalog.policies().all(|(_, policy)| policy.allows(&own.facts)) {
+        return false;
+    }
+    let is_outside = |shard| {
+        catalog
+            .placement(shard)
+            .is_none_or(|(record, _)| !catalog.policy_of(&record.namespace).allows(&own.facts))
+    };
+    cluster.host.witnesses().iter().any(|witness| is_outside(witness.shard))
+        || !matches!(cluster.host.unerased_removal(), Ok(None))
 }
 
 /// The used part of the budget that ends first. A full disk can leave a budget of zero.

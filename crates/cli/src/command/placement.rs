@@ -16,6 +16,8 @@ use crate::output;
 
 /// Interval for checking the progress.
 const POLL: Duration = Duration::from_millis(500);
+/// How long to wait until nodes outside of the area have erased the logs of their witnesses. After that, these nodes warn.
+const ERASURE_WAIT: Duration = Duration::from_secs(120);
 const TEMPLATE: &str = "{bar:30} {pos} of {len} shards are in place";
 
 /// Keep the data of a database near its application, or in one region.
@@ -114,6 +116,17 @@ pub(super) async fn apply(client: &Client, database: Option<&str>, change: &Docu
         }
     }
     bar.finish_and_clear();
+    let deadline = tokio::time::Instant::now() + ERASURE_WAIT;
+    while let Ok(nodes) = progress.get_array("erasing") {
+        if tokio::time::Instant::now() >= deadline {
+            let names = Vec::from_iter(nodes.iter().filter_map(bson::Bson::as_str)).join(", ");
+            return output::say(format!(
+                "All shards are in place, but the logs on {names} are not erased yet: see `psdb doctor`"
+            ));
+        }
+        tokio::time::sleep(POLL).await;
+        progress = ask(client, database, &Document::new(), false).await?;
+    }
     output::say("All shards are in place")
 }
 

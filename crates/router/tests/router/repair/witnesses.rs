@@ -213,7 +213,9 @@ async fn a_placement_is_pending_until_the_witness_has_left_for_the_area() {
     let mut policy = Some(Policy { only: Some("eu".to_owned()), ..Policy::default() });
     for _ in 0..1_000 {
         let request = PlacementRequest { database: None, policy: policy.take(), is_dry_run: false };
-        if first.router().placement(request).await.expect("accepted").get_i64("pending").ok() == Some(0) {
+        let reply = first.router().placement(request).await.expect("accepted");
+        if reply.get_i64("pending").ok() == Some(0) {
+            assert_eq!(reply.get("erasing"), Some(&Bson::from(vec!["n3"])), "only a server erases files");
             return assert_eq!([3, 4].map(|node| cluster.node(node).host().witnesses().len()), [0, 2]);
         }
         sleep(Duration::from_millis(20)).await;
