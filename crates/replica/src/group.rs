@@ -316,17 +316,18 @@ impl Group {
         !self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term)
     }
 
-    /// Campaigns as soon as this replica's promise to its leader has ended.
-    pub(crate) fn campaign_soon(&mut self, entropy: &dyn Entropy) {
+    /// Begins or repeats a pre-vote, unless this replica's promise to its leader still holds.
+    pub(crate) fn campaign_if_free(&mut self, entropy: &dyn Entropy) {
         let raft = &self.raw.raft;
-        if self.leads() || self.is_candidate() || !raft.promotable() {
-            return;
+        // A replica that has just voted leaves its candidate the time to win.
+        let is_free = match raft.state {
+            StateRole::Follower => raft.election_elapsed >= ELECTION_TICKS,
+            state => state == StateRole::PreCandidate,
+        };
+        if is_free && raft.promotable() && self.silent_ticks == 0 {
+            // If the library refuses, the timer starts the next campaign.
+            let _ = self.campaign(entropy);
         }
-        if self.silent_ticks > 0 || self.other_leader().is_some() && raft.election_elapsed < ELECTION_TICKS {
-            return self.expect_election(0);
-        }
-        // If the library refuses, the timer starts the next campaign.
-        let _ = self.campaign(entropy);
     }
 
     /// Appends an entry and returns its index, or `None` if the library refuses it. Only a leader may call this.

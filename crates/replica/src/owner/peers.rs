@@ -87,6 +87,9 @@ impl<M: StateMachine> Owner<M> {
         }
         self.trace(|| Event::received(&message));
         self.note_need(&message);
+        if M::IS_WITNESS {
+            self.note_lagging_copy(&message);
+        }
         if self.accept_quiesce(&message) {
             return;
         }
@@ -96,11 +99,7 @@ impl<M: StateMachine> Owner<M> {
         }
         let commit = LogIndex(message.commit);
         self.send_receipt(from, &message);
-        let is_needed = self.is_of_lagging_candidate(&message);
         self.step_within_leases(message);
-        if is_needed {
-            self.group.campaign_soon(self.context.options.entropy.as_ref());
-        }
         // A leader announces no more than it has sent, and it may send nothing to a full node.
         let may_be_paused = !self.context.disk.allows(Purpose::Replication) && self.shard() != CATALOG_SHARD;
         if self.other_primary() == Some(sender) && !may_be_paused {

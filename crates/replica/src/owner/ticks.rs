@@ -90,6 +90,9 @@ impl<M: StateMachine> Owner<M> {
         self.ticks.skips_next = sends_heartbeats && !number.is_multiple_of(HEARTBEAT_TICKS);
         self.ticks.now += 1;
         self.ticks.stopping += u64::from(self.shared.stopping.load(Ordering::SeqCst));
+        if M::IS_WITNESS {
+            self.campaign_if_ahead();
+        }
         self.update_role();
         let has_primary = self.other_primary().is_some();
         if let Some(follower) = self.role.follower_mut() {

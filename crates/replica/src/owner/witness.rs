@@ -18,6 +18,8 @@ use crate::witness::WitnessTotals;
 
 /// A compaction removes at least one of this many parts of the log, because the engine copies its index of the remaining entries.
 const COMPACTED_PARTS: u64 = 4;
+/// The ticks between two pre-votes of a witness that is ahead of a copy.
+const CAMPAIGN_TICKS: u64 = 2;
 
 /// What a witness keeps for the copies. It counts in the node's totals until it is dropped.
 pub(super) struct Retained {
@@ -25,11 +27,13 @@ pub(super) struct Retained {
     /// Every voting copy has the entries up to this index on disk.
     floor: LogIndex,
     counted: LogAmount,
+    /// Whether a voting copy has lately lacked some of these entries.
+    is_ahead: bool,
 }
 
 impl Retained {
     pub(super) fn new(totals: Arc<WitnessTotals>, floor: LogIndex) -> Retained {
-        Retained { totals, floor, counted: LogAmount::default() }
+        Retained { totals, floor, counted: LogAmount::default(), is_ahead: false }
     }
 
     pub(super) fn raise_floor(&mut self, floor: LogIndex) {
@@ -82,12 +86,30 @@ impl<M: StateMachine> Owner<M> {
         }
     }
 
-    /// Whether this is a witness, and the message is the pre-vote of a copy that cannot get its vote.
-    pub(super) fn is_of_lagging_candidate(&self, message: &Message) -> bool {
-        M::IS_WITNESS
-            && message.get_msg_type() == MessageType::MsgRequestPreVote
-            && self.memberships.current().voting_copies().any(|copy| copy.get() == message.from)
-            && self.group.is_ahead_of(message)
+    /// Takes from a message whether a copy lacks entries of this witness.
+    pub(super) fn note_lagging_copy(&mut self, message: &Message) {
+        match message.get_msg_type() {
+            MessageType::MsgHeartbeat if message.term >= self.group.term().get() => {
+                self.retained.is_ahead = message.index < message.commit;
+            }
+            MessageType::MsgRequestPreVote
+                if self.memberships.current().voting_copies().any(|copy| copy.get() == message.from) =>
+            {
+                self.retained.is_ahead = self.group.is_ahead_of(message);
+                if self.retained.is_ahead {
+                    self.group.campaign_if_free(self.context.options.entropy.as_ref());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Lets a witness campaign early and often while a copy cannot get its vote. Such a copy has often just returned, and misses or
+    /// ignores the first requests. Called in each tick.
+    pub(super) fn campaign_if_ahead(&mut self) {
+        if self.retained.is_ahead && self.ticks.now().is_multiple_of(CAMPAIGN_TICKS) {
+            self.group.campaign_if_free(self.context.options.entropy.as_ref());
+        }
     }
 
     /// Lets a witness that leads transfer its leadership to the first copy that has all entries.

@@ -177,6 +177,21 @@ async fn the_witness_catches_a_lagging_copy_up_and_hands_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lagging_copy_that_returns_need_not_wait_for_its_election_timeout() {
+    for away_ms in [1_000, 1_200, 1_400, 1_600] {
+        let mut cluster = group().await;
+        cluster.cut(FIRST, SECOND);
+        cluster.cut(THIRD, SECOND);
+        repeat(&cluster, "incr n", 200).await;
+        cluster.crash(FIRST);
+        pass(away_ms).await;
+        cluster.heal();
+        pass(250).await;
+        assert_eq!(cluster.handle(SECOND).leader(), Some(SECOND_COPY), "{away_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_log_outlasts_a_release_and_a_restart_also_for_a_copy_that_has_missed_the_founding() {
     for founders in [&[FIRST, SECOND, THIRD][..], &[FIRST, THIRD]] {
         let mut cluster = founded_by(founders).await;
