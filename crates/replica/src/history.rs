@@ -7,7 +7,7 @@
 //! directory whose history lacks a remembered mark is not the one that this node last ran on
 //! (`docs/decisions/037-old-and-copied-directories.md`).
 //!
-//! The server and the simulator put a [`Witness`] in front of the log writer. Always holds: a count is told to others only
+//! The server and the simulator put a [`HistoryKeeper`] in front of the log writer. Always holds: a count is told to others only
 //! after it is fsynced, so a crash never looks like an old directory.
 
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ impl History {
 }
 
 /// A log writer that keeps this node's history, and the marks of other nodes.
-pub struct Witness {
+pub struct HistoryKeeper {
     writer: Arc<dyn LogWriter>,
     at_start: History,
     /// The count of the last submitted write. Locked while one is submitted, so that counts ascend in the log.
@@ -100,9 +100,13 @@ struct Peers {
     is_stored: bool,
 }
 
-impl Witness {
-    /// Adds this process to the history in `log`, durably. All later writes must go through the witness to `writer`.
-    pub fn open(log: &dyn RaftLog, writer: Arc<dyn LogWriter>, boot: BootId) -> storage::Result<Witness> {
+impl HistoryKeeper {
+    /// Adds this process to the history in `log`, durably. All later writes must go through the keeper to `writer`.
+    pub fn open(
+        log: &dyn RaftLog,
+        writer: Arc<dyn LogWriter>,
+        boot: BootId,
+    ) -> storage::Result<HistoryKeeper> {
         let at_start = match stored::<History>(log, HISTORY_KEY)? {
             Some(mut history) => {
                 history.newest.writes = history.newest.writes.max(stored(log, COUNT_KEY)?.unwrap_or(0));
@@ -113,7 +117,7 @@ impl Witness {
         let marks = stored(log, PEERS_KEY)?.unwrap_or_default();
         log.write(LogBatch { replicas: Vec::new(), node: vec![value(HISTORY_KEY, &at_start)] })?;
         let writes = at_start.newest.writes;
-        Ok(Witness {
+        Ok(HistoryKeeper {
             writer,
             at_start,
             submitted: Mutex::new(writes),
@@ -123,10 +127,10 @@ impl Witness {
         })
     }
 
-    /// The same witness with the bug that a simulation injects.
+    /// The same keeper with the bug that a simulation injects.
     #[must_use]
-    pub fn with_bug(self, bug: InjectedBug) -> Witness {
-        Witness { bug, ..self }
+    pub fn with_bug(self, bug: InjectedBug) -> HistoryKeeper {
+        HistoryKeeper { bug, ..self }
     }
 
     /// The number of fsynced writes. Read it after the message that it accompanies is complete.
@@ -189,7 +193,7 @@ impl Witness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superseded;
 
-impl LogWriter for Witness {
+impl LogWriter for HistoryKeeper {
     fn fsyncs(&self) -> base::DurationReading {
         self.writer.fsyncs()
     }
@@ -266,54 +270,54 @@ mod tests {
         copy
     }
 
-    fn start(log: &MemoryRaftLog, boot: u64) -> Witness {
-        Witness::open(log, Arc::new(Writer(Some(log.clone()))), BootId(boot)).expect("opens")
+    fn start(log: &MemoryRaftLog, boot: u64) -> HistoryKeeper {
+        HistoryKeeper::open(log, Arc::new(Writer(Some(log.clone()))), BootId(boot)).expect("opens")
     }
 
-    fn write(witness: &Witness) {
-        witness.submit(LogBatch::default(), Box::new(drop));
+    fn write(keeper: &HistoryKeeper) {
+        keeper.submit(LogBatch::default(), Box::new(drop));
     }
 
     #[test]
-    fn of_two_copies_only_the_first_to_connect_is_admitted_even_after_a_restart_of_the_witness() {
+    fn of_two_copies_only_the_first_to_connect_is_admitted_even_after_a_restart_of_the_keeper() {
         let (own, original) = (new_log(), new_log());
-        let witness = start(&own, 1);
-        assert_eq!(witness.admit(PEER, &start(&original, 2).history()), Ok(()));
+        let keeper = start(&own, 1);
+        assert_eq!(keeper.admit(PEER, &start(&original, 2).history()), Ok(()));
         let first = start(&copy(&original), 3).history();
-        assert_eq!(witness.admit(PEER, &first), Ok(()));
+        assert_eq!(keeper.admit(PEER, &first), Ok(()));
         let second = start(&original, 4);
         // More writes do not make up for the missing process.
         (0..10).for_each(|_| write(&second));
         assert_eq!(start(&own, 5).admit(PEER, &second.history()), Err(first.newest));
-        assert_eq!(witness.hear(PEER, Mark { boot: BootId(2), writes: 9 }), Err(Superseded));
+        assert_eq!(keeper.hear(PEER, Mark { boot: BootId(2), writes: 9 }), Err(Superseded));
     }
 
     #[test]
     fn a_write_is_not_counted_before_it_is_durable() {
-        let witness = Witness::open(&new_log(), Arc::new(Writer(None)), BootId(1)).expect("opens");
-        let before = witness.history();
-        write(&witness);
-        assert_eq!(witness.history(), before);
+        let keeper = HistoryKeeper::open(&new_log(), Arc::new(Writer(None)), BootId(1)).expect("opens");
+        let before = keeper.history();
+        write(&keeper);
+        assert_eq!(keeper.history(), before);
     }
 
     #[test]
     fn a_node_that_has_restarted_very_often_is_admitted_by_one_that_was_away() {
-        let (witness, log) = (start(&new_log(), 0), new_log());
-        assert_eq!(witness.admit(PEER, &start(&log, 1).history()), Ok(()));
+        let (keeper, log) = (start(&new_log(), 0), new_log());
+        assert_eq!(keeper.admit(PEER, &start(&log, 1).history()), Ok(()));
         (2..300).for_each(|boot| drop(start(&log, boot)));
         let history = start(&log, 300).history();
         assert_eq!(history.earlier.len(), PROCESSES_MAX);
-        assert_eq!(witness.admit(PEER, &history), Ok(()));
+        assert_eq!(keeper.admit(PEER, &history), Ok(()));
     }
 
     proptest! {
-        /// Each step is a restart or a write, which the witness sees or misses.
+        /// Each step is a restart or a write, which the keeper sees or misses.
         #[test]
-        fn a_snapshot_is_refused_exactly_if_the_witness_has_seen_something_later(
+        fn a_snapshot_is_refused_exactly_if_the_keeper_has_seen_something_later(
             steps in prop::collection::vec((any::<bool>(), any::<bool>()), 1..20),
             taken in any::<prop::sample::Index>(),
         ) {
-            let (witness, log) = (start(&new_log(), 0), new_log());
+            let (keeper, log) = (start(&new_log(), 0), new_log());
             let mut process = start(&log, 1);
             let (mut snapshot, mut is_old) = (None, false);
             for (at, (restarts, is_seen)) in steps.iter().enumerate() {
@@ -325,12 +329,12 @@ mod tests {
                     false => write(&process),
                 }
                 if *is_seen {
-                    prop_assert_eq!(witness.admit(PEER, &process.history()), Ok(()));
+                    prop_assert_eq!(keeper.admit(PEER, &process.history()), Ok(()));
                     is_old |= snapshot.is_some();
                 }
             }
             let restored = start(&snapshot.expect("taken"), 100);
-            prop_assert_eq!(witness.admit(PEER, &restored.history()).is_err(), is_old);
+            prop_assert_eq!(keeper.admit(PEER, &restored.history()).is_err(), is_old);
         }
     }
 }

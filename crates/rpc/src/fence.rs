@@ -14,7 +14,7 @@ use base::{BootId, NodeId};
 use catalog::Catalog;
 use minicbor::{Decode, Encode};
 use parking_lot::{Mutex, RwLock};
-use replica::history::{Mark, Witness};
+use replica::history::{HistoryKeeper, Mark};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -39,7 +39,7 @@ pub struct Fence {
 }
 
 struct Started {
-    witness: Arc<Witness>,
+    keeper: Arc<HistoryKeeper>,
     local: Arc<dyn Local>,
     is_fenced: AtomicBool,
     /// The process of each node that has last opened a stream, while one is open.
@@ -78,8 +78,8 @@ impl std::fmt::Debug for Fence {
 
 impl Fence {
     /// Starts to check hellos. Call it before the node connects to others or accepts them.
-    pub fn start(&self, witness: Arc<Witness>, local: Arc<dyn Local>) {
-        let started = Started { witness, local, is_fenced: false.into(), callers: Mutex::default() };
+    pub fn start(&self, keeper: Arc<HistoryKeeper>, local: Arc<dyn Local>) {
+        let started = Started { keeper, local, is_fenced: false.into(), callers: Mutex::default() };
         *self.started.write() = Some(Arc::new(started));
     }
 
@@ -100,13 +100,13 @@ impl Fence {
     /// Adds what the receiver checks to a hello of this node.
     pub(crate) fn complete(&self, hello: Hello) -> Hello {
         let Some(started) = self.started() else { return hello };
-        let (history, seen) = (Some(started.witness.history()), started.witness.mark_of(hello.to));
+        let (history, seen) = (Some(started.keeper.history()), started.keeper.mark_of(hello.to));
         Hello { history, seen, recoveries: started.recoveries(), ..hello }
     }
 
     /// The count that accompanies a frame or a ping of this node.
     pub(crate) fn writes(&self) -> Option<u64> {
-        self.started.read().as_ref().map(|started| started.witness.writes())
+        self.started.read().as_ref().map(|started| started.keeper.writes())
     }
 
     /// Checks the hello of another node of the cluster.
@@ -136,11 +136,11 @@ impl Fence {
         let is_running = |other: &Process| other.heard.lock().elapsed() < RUNNING_SILENCE_MAX;
         // A fresh copy of a running node's directory lacks nothing yet. It soon will, and must not take over before.
         if open.as_ref().is_some_and(|open| open.boot != history.boot() && is_running(open))
-            && started.witness.mark_of(from).is_some_and(|mark| history.contains(mark))
+            && started.keeper.mark_of(from).is_some_and(|mark| history.contains(mark))
         {
             return Err(Status::unavailable(format!("another process is connected to {own} as {name}")));
         }
-        started.witness.admit(from, history).map_err(|mark| {
+        started.keeper.admit(from, history).map_err(|mark| {
             let message =
                 format!("{name} runs on an old or copied directory: {own} has seen a later state of it");
             refusal(Code::FailedPrecondition, message, &Refusal::Lacks(mark))
@@ -189,7 +189,7 @@ impl Started {
         };
         let from = self.name_of(from);
         let reason = match said {
-            Refusal::Lacks(mark) if !self.witness.history().contains(*mark) => format!(
+            Refusal::Lacks(mark) if !self.keeper.history().contains(*mark) => format!(
                 "{from} has seen a later state of this node than its data directory has: the directory is an old one, \
                  or a copy of it has run"
             ),
@@ -237,7 +237,7 @@ impl Admitted {
                 started.name_of(*node)
             ))
         };
-        started.witness.hear(*node, mark).map_err(superseded)
+        started.keeper.hear(*node, mark).map_err(superseded)
     }
 }
 
@@ -270,7 +270,7 @@ pub(crate) mod tests {
     struct Node {
         identity: Identity,
         fence: Fence,
-        witness: Arc<Witness>,
+        keeper: Arc<HistoryKeeper>,
         reasons: Arc<Reasons>,
     }
 
@@ -278,11 +278,11 @@ pub(crate) mod tests {
         fn start(node: u32, boot: u64, disk: &MemoryDisk) -> Node {
             let log = Arc::new(disk.open().expect("intact").1);
             let writer = Arc::new(MemoryLogWriter::new(log.clone()));
-            let witness = Arc::new(Witness::open(log.as_ref(), writer, BootId(boot)).expect("opens"));
+            let keeper = Arc::new(HistoryKeeper::open(log.as_ref(), writer, BootId(boot)).expect("opens"));
             let (fence, reasons) = (Fence::default(), Arc::new(Reasons::default()));
-            fence.start(witness.clone(), reasons.clone());
+            fence.start(keeper.clone(), reasons.clone());
             let identity = Identity { cluster_id: "blue".to_owned(), node: NodeId(node), boot: BootId(boot) };
-            Node { identity, fence, witness, reasons }
+            Node { identity, fence, keeper, reasons }
         }
 
         fn hello(&self, to: u32) -> Hello {
@@ -306,7 +306,7 @@ pub(crate) mod tests {
     fn only_an_authenticated_node_can_fence_this_one() {
         let node = Node::start(2, 1, &MemoryDisk::new());
         assert!(node.fence.check(&hello_after_restart(), false).is_ok() && !node.is_fenced());
-        assert_eq!(node.witness.mark_of(NodeId(1)), None);
+        assert_eq!(node.keeper.mark_of(NodeId(1)), None);
         assert!(node.fence.check(&hello_after_restart(), true).is_err() && node.is_fenced());
     }
 
@@ -322,7 +322,7 @@ pub(crate) mod tests {
         };
         call();
         assert!(!copy.is_fenced(), "the original may have just crashed");
-        original.witness.submit(LogBatch::default(), Box::new(drop));
+        original.keeper.submit(LogBatch::default(), Box::new(drop));
         stream.hear(original.fence.writes()).expect("it is still the node");
         call();
         assert!(copy.is_fenced() && !original.is_fenced());

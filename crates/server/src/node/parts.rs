@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use catalog::{Command, NodeFacts};
-use replica::history::Witness;
+use replica::history::HistoryKeeper;
 use replica::pace::Compactions;
 use replica::spawn::Spawner;
 use replica::{CompactionPolicy, HostOptions};
@@ -111,7 +111,8 @@ impl Foundation {
         network: &Network,
         spawner: Arc<dyn Spawner>,
     ) -> Result<Host, Failure> {
-        let witness = Arc::new(Witness::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
+        let keeper =
+            Arc::new(HistoryKeeper::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
         let mut compaction = CompactionPolicy::default();
         compaction.unflushed_bytes_max *= memory::flush_factor(memory::machine_memory_bytes());
         compaction.kept_entries_max = memory::kept_entries_max(memory::machine_memory_bytes());
@@ -123,7 +124,7 @@ impl Foundation {
             node: place.identity.node_id,
             store: engines.segments.watch(engines.store.clone()),
             raft_log: engines.raft_log.clone(),
-            log_writer: witness.clone(),
+            log_writer: keeper.clone(),
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
             spawner,
@@ -139,7 +140,7 @@ impl Foundation {
         host.load_meter().measure_with(Arc::new(SystemCpu::for_balancer()));
         engines.store.pace_with(Box::new(Compactions(host.scheduler().clone())));
         let (identity, directory) = (place.identity.clone(), self.directory.clone());
-        self.security.fence().start(witness, Arc::new(LocalNode { identity, directory, host: host.clone() }));
+        self.security.fence().start(keeper, Arc::new(LocalNode { identity, directory, host: host.clone() }));
         Ok(host)
     }
 

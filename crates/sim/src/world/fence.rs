@@ -6,7 +6,7 @@
 
 use base::NodeId;
 use replica::bugs::Bug;
-use replica::history::Witness;
+use replica::history::HistoryKeeper;
 use storage::Fault;
 
 use super::World;
@@ -28,15 +28,15 @@ impl World {
 }
 
 fn admits(judge: &Process, judged: &Process) -> bool {
-    let (Some(witness), Some(own)) = (&judge.witness, &judged.witness) else { return true };
-    let is_admitted = is_admitted(witness, judged.node(), own);
+    let (Some(keeper), Some(own)) = (&judge.keeper, &judged.keeper) else { return true };
+    let is_admitted = is_admitted(keeper, judged.node(), own);
     if !is_admitted {
         judged.host.fault_latch().set(Fault::corruption(format!("{} has fenced it", judge.node())));
     }
     is_admitted
 }
 
-/// Whether a witness accepts the process with the witness `own` as a node.
-pub(crate) fn is_admitted(witness: &Witness, node: NodeId, own: &Witness) -> bool {
-    witness.admit(node, &own.history()).is_ok()
+/// Whether a keeper accepts the process with the keeper `own` as a node.
+pub(crate) fn is_admitted(keeper: &HistoryKeeper, node: NodeId, own: &HistoryKeeper) -> bool {
+    keeper.admit(node, &own.history()).is_ok()
 }

@@ -16,7 +16,7 @@ use base::{BootId, HybridClock, NodeId, ReplicaId, ShardId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
-use replica::history::Witness;
+use replica::history::HistoryKeeper;
 use replica::snapshot::SnapshotOffer;
 use replica::spawn::{Spawner, Work};
 use replica::trace::{Event, TraceSink};
@@ -48,7 +48,7 @@ pub(crate) struct Process {
     /// Identifies the process within the run.
     pub(crate) boot: u64,
     /// The history of its disk, in a whole cluster.
-    pub(crate) witness: Option<Arc<Witness>>,
+    pub(crate) keeper: Option<Arc<HistoryKeeper>>,
     /// The router for clients of a whole cluster. It is set when the process has a copy of the catalog.
     router: OnceLock<Arc<Router>>,
     environment: Arc<Environment>,
@@ -163,15 +163,16 @@ impl Process {
             }
             Kind::Large(_) | Kind::Calls(_) => CompactionPolicy::default(),
         };
-        let witness = match world.options.kind() {
+        let keeper = match world.options.kind() {
             Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario | Kind::Month => {
-                let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
+                let opened =
+                    HistoryKeeper::open(&log, environment.clone(), BootId(world.history.lock().now()));
                 Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
             }
             Kind::Groups | Kind::Large(_) | Kind::Calls(_) => None,
         };
-        let log_writer: Arc<dyn LogWriter> = match &witness {
-            Some(witness) => witness.clone(),
+        let log_writer: Arc<dyn LogWriter> = match &keeper {
+            Some(keeper) => keeper.clone(),
             None => environment.clone(),
         };
         // The cache holds nothing or everything, because what it would evict does not depend on the seed.
@@ -201,7 +202,7 @@ impl Process {
                 host,
                 segments,
                 boot: world.history.lock().now(),
-                witness,
+                keeper,
                 router: OnceLock::new(),
                 environment,
             }),

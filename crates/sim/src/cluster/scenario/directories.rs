@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{BootId, Code, NodeId};
 use catalog::NodeFacts;
-use replica::history::Witness;
+use replica::history::HistoryKeeper;
 use storage::memory::{MemoryDisk, MemoryLogWriter};
 use storage::{LogBatch, LogWriter};
 
@@ -54,11 +54,12 @@ pub(super) async fn a_copy_runs_before_the_original(fixture: &Fixture) -> Outcom
 
     connect(fixture, node);
     let (_, log) = original.open().map_err(|fault| fault.message)?;
-    let twin = Witness::open(&log, Arc::new(MemoryLogWriter::new(Arc::new(log.clone()))), BootId(u64::MAX));
+    let twin =
+        HistoryKeeper::open(&log, Arc::new(MemoryLogWriter::new(Arc::new(log.clone()))), BootId(u64::MAX));
     let twin = twin.map_err(|fault| fault.message)?;
     expect(
         "whether a second process is admitted",
-        is_admitted(&*witness(fixture, OTHER_ROUTER)?, node, &twin),
+        is_admitted(&*keeper(fixture, OTHER_ROUTER)?, node, &twin),
         false,
     )?;
     let is_refused = matches!(
@@ -69,9 +70,9 @@ pub(super) async fn a_copy_runs_before_the_original(fixture: &Fixture) -> Outcom
 
     let cut = isolation(world, node);
     world.network.block(&cut);
-    let writes_of_copy = witness(fixture, node)?.writes();
+    let writes_of_copy = keeper(fixture, node)?.writes();
     start_on(fixture, node, original).await?;
-    let own = witness(fixture, node)?;
+    let own = keeper(fixture, node)?;
     (own.writes()..=writes_of_copy).for_each(|_| own.submit(LogBatch::default(), Box::new(drop)));
     increment_both(fixture).await?;
     world.network.unblock(&cut);
@@ -84,7 +85,7 @@ pub(super) async fn a_copy_runs_before_the_original(fixture: &Fixture) -> Outcom
 async fn lose_power_during_an_fsync(fixture: &Fixture, node: NodeId) -> Outcome {
     let world = &fixture.world;
     world.node(node).process().ok_or("the node is down")?.stall_fsync(DOWN_MS);
-    let own = witness(fixture, node)?;
+    let own = keeper(fixture, node)?;
     (0..10).for_each(|_| own.submit(LogBatch::default(), Box::new(drop)));
     world.shake_hands(node, OTHER_ROUTER);
     faults::restart_after(world, node, Ending::PowerOff, DOWN_MS).await;
@@ -96,9 +97,9 @@ async fn increment_both(fixture: &Fixture) -> Outcome {
     fixture.write(ANCHOR, increment()).await.map(drop)
 }
 
-fn witness(fixture: &Fixture, node: NodeId) -> Outcome<Arc<Witness>> {
-    let witness = fixture.world.node(node).process().and_then(|process| process.witness.clone());
-    witness.ok_or_else(|| format!("{node} is down"))
+fn keeper(fixture: &Fixture, node: NodeId) -> Outcome<Arc<HistoryKeeper>> {
+    let keeper = fixture.world.node(node).process().and_then(|process| process.keeper.clone());
+    keeper.ok_or_else(|| format!("{node} is down"))
 }
 
 /// Ends the node's process, and starts one on another disk.
