@@ -39,12 +39,14 @@ fn two_nodes_fail_over_after_the_remedy_of_doctor() {
     let witness = NodeProcess::start(&Vec::from_iter(
         invitation.split_whitespace().skip_while(|word| *word != "--join"),
     ));
+    assert_has(&first.run(&["node", "drain", "n3"], "").stderr, "shards lose their witness");
+    first.ok(&["node", "drain", "n3", "--cancel"]);
     assert_has(&first.ok(&["node", "replication", "2"]), "every shard has 2 copies and a witness");
     assert_has(&first.ok(&["status"]), ", witness)");
     assert_has(&first.ok(&["node", "list"]), "1, witness only");
     assert_has(&first.ok(&["shard", "list"]), "n1 n2 (witness n3)");
     let script = "const {config} = db.adminCommand({replSetGetConfig: 1}), {members} = db.adminCommand({replSetGetStatus: 1}); \
-                  print(db.hello().hosts.length, config.members[2].arbiterOnly, members[2].stateStr, db.adminCommand({replSetReconfig: config}).ok)";
+                  print(db.hello().hosts.length, config.members[2].arbiterOnly, members[2].stateStr, db.adminCommand({replSetInitiate: config}).ok)";
     assert_has(&first.shell(&["--eval", script], "").stdout, "2 true ARBITER 1");
 
     first.kill();

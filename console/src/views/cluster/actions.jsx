@@ -38,9 +38,11 @@ function ChangeDialog({ title, namespace, changes, onClose }) {
   );
 }
 
-const drain = (name) => ({
+const ONE_DISK = " Shards need three nodes for their copies and witnesses. With fewer, one disk acknowledges a write.";
+
+const drain = (name, warning) => ({
   verb: "Drain",
-  about: `All replicas of ${name} move to other nodes, while clients continue to work. Then the node can be removed.`,
+  about: `All replicas of ${name} move to other nodes, while clients continue to work. Then the node can be removed.${warning}`,
   words: ["node", "drain", name],
   needs: "removeShard",
   perform: () => admin({ psdbNode: 1, drain: name }),
@@ -54,9 +56,9 @@ const cancelDrain = (name) => ({
   perform: () => admin({ psdbNode: 1, cancelDrain: name }),
 });
 
-const remove = (name) => ({
+const remove = (name, warning) => ({
   verb: "Remove",
-  about: `${name} leaves the cluster. It can only join again with an empty data directory.`,
+  about: `${name} leaves the cluster. It can only join again with an empty data directory.${warning}`,
   words: ["node", "remove", name],
   needs: "removeShard",
   perform: () => admin({ psdbNode: 1, remove: name }),
@@ -64,7 +66,10 @@ const remove = (name) => ({
 
 function nodeChanges({ name, dead, draining, replicas, witnesses }) {
   const removable = dead || (draining && !replicas && !witnesses);
-  return [...(removable ? [remove(name)] : []), draining ? cancelDrain(name) : drain(name)];
+  return [
+    ...(removable ? [remove(name, dead ? ONE_DISK : "")] : []),
+    draining ? cancelDrain(name) : drain(name, witnesses ? ONE_DISK : ""),
+  ];
 }
 
 /** The label of the button that opens a `NodeDialog`. */

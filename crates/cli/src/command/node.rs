@@ -165,11 +165,19 @@ fn distinct(mut names: Vec<String>) -> Vec<String> {
 }
 
 async fn drain(client: &Client, names: &[String]) -> Result<(), Failure> {
+    let witnessed = super::placement::count_witnessed(client).await.unwrap_or(0);
     match names {
         // Earlier releases take no array.
         [name] => ask(client, "drain", name).await?,
         _ => client.run_command("admin", doc! { "psdbNode": 1, "drain": names }).await?,
     };
+    if witnessed > 0 && super::placement::count_witnessed(client).await.is_some_and(|left| left < witnessed) {
+        output::warn(format!(
+            "warning: shards lose their witness, so 1 disk acknowledges their writes, and they do not fail over. Add a witness with \
+             'psdb node invite --witness', or run 'psdb node drain {} --cancel'",
+            names.join(" ")
+        ));
+    }
     let bar = output::progress(Some(0), TEMPLATE).with_message(names.join(", "));
     let mut stall = Stall::default();
     let mut empty_since: Option<Instant> = None;

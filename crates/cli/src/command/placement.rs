@@ -219,6 +219,12 @@ fn allows(reply: &Document, node: &Document) -> bool {
     (area == region || area == zone) && reply.get_str("region").ok().is_none_or(|pinned| pinned == region)
 }
 
+/// How many placements give their shards a witness. `None` if the user may not read them.
+pub(super) async fn count_witnessed(client: &Client) -> Option<i64> {
+    let reply = ask(client, None, &Document::new(), false).await.ok()?;
+    Some(documents(&reply, "databases").chain([&reply]).map(witnesses).sum())
+}
+
 /// The number of witnesses that the placement in a reply gives each shard.
 fn witnesses(reply: &Document) -> i64 {
     reply.get_bool("witness").map_or(0, i64::from)

@@ -85,7 +85,10 @@ pub(crate) fn examine(evidence: &Evidence) -> Document {
 
 /// What is wrong right now: the problems of `psdbHealth`, and the warnings of the nodes.
 fn health(evidence: &Evidence) -> Vec<Finding> {
-    let problem = |problem| Finding::problem(text(problem, "what"), text(problem, "advice"));
+    let problem = |problem: &Document| {
+        let command = problem.get_str("command").map(|command| format!(" `{command}`")).unwrap_or_default();
+        Finding::problem(text(problem, "what"), &format!("{}{command}", text(problem, "advice")))
+    };
     let mut findings = Vec::from_iter(documents(&evidence.health, "problems").map(problem));
     for node in documents(&evidence.health, "nodes") {
         for warning in node.get_array("warnings").into_iter().flatten().filter_map(Bson::as_str) {

@@ -28,7 +28,11 @@ pub(super) fn copies(evidence: &Evidence) -> Vec<Finding> {
     let has_witness_node = members.iter().any(|member| member.is_witness);
     let why = format!("It takes {COPIES_MIN} copies, or 2 and a witness, to keep serving without one.");
     vec![if nodes < 2 || nodes == 2 && !has_witness_node {
-        let remedy = if nodes == 2 { ADD_WITNESS } else { ADD_NODES };
+        let remedy = match nodes {
+            2 => ADD_WITNESS,
+            _ if has_witness_node => "Start the node of the second copy, or add one with `psdb node invite`.",
+            _ => ADD_NODES,
+        };
         Finding::problem(format!("The data is on {}. {why}", counted(nodes, "node")), remedy)
     } else if factor < 2 {
         Finding::problem(

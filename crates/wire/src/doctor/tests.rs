@@ -284,3 +284,12 @@ fn an_upgraded_cluster_with_two_copies_is_offered_witnesses_once() {
     assert!(complaints(&evidence).starts_with("problem: The replication factor is 2, and was set before"));
     assert_eq!(examine(&evidence).to_string().matches("psdb node replication 2").count(), 1);
 }
+
+#[test]
+fn a_problem_of_the_health_keeps_its_command() {
+    let mut evidence = ready();
+    evidence
+        .health
+        .insert("problems", vec![doc! { "advice": "Give n2 up.", "command": "psdb node remove n2" }]);
+    assert!(examine(&evidence).to_string().contains("Give n2 up. `psdb node remove n2`"));
+}
