@@ -206,7 +206,8 @@ async fn the_log_outlasts_a_release_and_a_restart_also_for_a_copy_that_has_misse
         restart(&mut cluster, THIRD).await;
         settle().await;
         let after = cluster.node(THIRD).host.witness_log();
-        assert!(after.entries == before.entries && after.bytes >= 990_000, "{before:?} {after:?}");
+        // Sizes are estimates within a segment of 256 KiB.
+        assert!(after == before && after.bytes >= 1_000_000 - (256 << 10), "{before:?} {after:?}");
         cluster.start(SECOND).await;
         found(&cluster, SECOND).await;
         assert_eq!(fail_over(&mut cluster, SECOND).await.0, 100);
