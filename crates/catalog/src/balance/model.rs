@@ -529,6 +529,13 @@ fn nodes<'a>(catalog: &'a Catalog, observed: &Observed) -> Vec<NodeLoad<'a>> {
     Locality::of_all(catalog).into_iter().filter_map(node).collect()
 }
 
+impl Shard<'_> {
+    /// Whether a copy is leaving, also from a removed node, which the model does not have.
+    pub(super) fn has_leaving(&self) -> bool {
+        !self.leaving.is_empty() || !self.placement.leaving.is_empty()
+    }
+}
+
 impl NodeLoad<'_> {
     pub(super) fn replica_level(&self) -> usize {
         self.replicas + self.offsets.replicas

@@ -57,7 +57,7 @@ fn replace_dead(model: &mut Model<'_>, shard: usize, dead: usize) -> Option<Prop
     let (held, best) = (&model.shards[shard], model.best_node(shard, Some(dead), false));
     let may_stay = |node: &usize| model.nodes[*node].accepts_replicas && model.allows(shard, *node);
     // A new witness does not vote beside a dead copy. So a move may be waiting for this repair, while it keeps nodes busy.
-    let to = match held.placement.witness.is_some() && !held.leaving.is_empty() {
+    let to = match held.placement.witness.is_some() && held.has_leaving() {
         true => best.or_else(|| held.leaving.iter().copied().find(may_stay))?,
         false => best.filter(|node| !model.is_full(*node))?,
     };
@@ -120,7 +120,7 @@ fn drain(model: &mut Model<'_>, proposals: &mut Vec<Proposal>) {
     }
     for node in draining {
         for shard in model.nodes[node].hosted.clone() {
-            let is_settled = model.shards[shard].leaving.is_empty();
+            let is_settled = !model.shards[shard].has_leaving();
             if is_settled && !model.is_full(node) && !receivers.iter().any(|to| model.can_take(shard, *to)) {
                 proposals.extend(retire(model, shard, node));
             }
@@ -133,7 +133,7 @@ fn drain(model: &mut Model<'_>, proposals: &mut Vec<Proposal>) {
 fn next_move(model: &Model<'_>, from: usize, mean: usize) -> Option<(usize, usize)> {
     // Only one replica of each shard moves at a time. Its other nodes need not be reachable.
     let hosted = model.nodes[from].hosted.iter().copied();
-    let settled = hosted.filter(|shard| model.shards[*shard].leaving.is_empty());
+    let settled = hosted.filter(|shard| !model.shards[*shard].has_leaving());
     let choices = settled.filter_map(|shard| {
         let to = model.best_node(shard, Some(from), false).filter(|to| !model.is_full(*to))?;
         // The best node is waited for if it is busy, unless this one must get more replicas anyway.

@@ -11,7 +11,7 @@ pub(super) fn plan(model: &mut Model<'_>) -> Vec<Proposal> {
 
 fn retire(model: &mut Model<'_>, shard: usize) -> Option<Proposal> {
     let (held, factor) = (&model.shards[shard], model.factor());
-    let primary = held.primary.filter(|_| held.replicas.len() > factor && held.leaving.is_empty())?;
+    let primary = held.primary.filter(|_| held.replicas.len() > factor && !held.has_leaving())?;
     let rank = |node: &usize| {
         let load = &model.nodes[*node];
         let misfit = model.misfit(shard, *node, Some(*node));

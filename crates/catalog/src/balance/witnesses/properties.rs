@@ -59,9 +59,10 @@ impl Group {
         voters
     }
 
-    fn copies(&self) -> usize {
+    /// The copies that have the data, or had it as far as the leader of these `voters` knew.
+    fn copies(&self, voters: &[ReplicaId]) -> usize {
         let copies = self.nodes.keys().filter(|member| !self.witnesses.contains(member));
-        copies.filter(|copy| self.built.contains(copy) || self.voters.contains(copy)).count()
+        copies.filter(|copy| self.built.contains(copy) || voters.contains(copy)).count()
     }
 
     fn take(&mut self, step: Step) {
@@ -99,7 +100,7 @@ impl Group {
         self.take(step.clone());
         let check = |holds: bool, what: &str| assert!(holds, "{what}: {step:?} of {now:?} for {wanted:?}");
         check(self.voters.len() >= voters.len().min(quorum.voters_min), "fewer voters");
-        check(self.copies() >= before.copies().min(placed.replicas.len()), "fewer copies");
+        check(self.copies(voters) >= before.copies(voters).min(placed.replicas.len()), "fewer copies");
         let voting_nodes = BTreeSet::from_iter(self.voters.iter().map(|voter| self.nodes[voter]));
         check(voting_nodes.len() == self.voters.len(), "two votes on a node");
         check(self.electable(catalog).contains(&self.leader), "no leader");
@@ -241,7 +242,7 @@ fn a_move_ends_with_two_live_copies_whichever_node_dies() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(25), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(25), cases: 500, ..ProptestConfig::default() })]
 
     #[test]
     fn a_shard_ends_as_intended_without_losing_votes_or_copies(
