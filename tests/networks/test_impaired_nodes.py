@@ -60,23 +60,24 @@ def await_fsyncs(node, count):
 
 
 def test_a_disk_hangs_only_beside_a_majority_of_good_disks_and_a_survivor_is_not_cut_off(tmp_path):
-    def slow_down(node):
+    def slow_down(node, seconds):
         node.kill()
         node.log.unlink()
-        node.options += ["--fsync-delay-us", 2_000_000]
+        node.options += ["--fsync-delay-us", seconds * 1_000_000]
         node.start()
 
     with Processes(tmp_path) as processes:
         cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=3)
         cluster.await_replicas()
         first, second, third = cluster
-        slow_down(third)
+        slow_down(third, 6)
         # The other nodes must have something to write.
         with first.connect() as client:
             until(lambda: client.shop.items.insert_one({}) and is_impaired(third), "the verdict on the disk")
         assert "disk of this node hangs" in processes.log(third.name)
+        until(lambda: "its disk hangs" in processes.log(first.name), "the end of the link")
 
-        slow_down(second)
+        slow_down(second, 2)
         await_fsyncs(second, 2)
         assert "disk of this node hangs" not in processes.log(second.name)
 

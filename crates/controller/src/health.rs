@@ -182,6 +182,8 @@ pub struct HealthMonitor {
     expiry_failures: Arc<ExpiryFailures>,
     memory: Mutex<HealthMemory>,
     started: MonoTime,
+    /// Until when the disk counts as hung (`impairment`).
+    hangs_until: Mutex<MonoTime>,
 }
 
 impl HealthMonitor {
@@ -202,6 +204,7 @@ impl HealthMonitor {
             expiry_failures: Arc::clone(expiry_failures),
             memory: Mutex::default(),
             started: cluster.clock.monotonic(),
+            hangs_until: Mutex::default(),
         }
     }
 

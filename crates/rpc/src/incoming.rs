@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::limits::{PEER_ANSWER_BYTES_MAX, PEER_FRAME_BYTES};
 use base::{Code, Error, HybridClock, Interrupt, InterruptReason, NodeId};
@@ -28,6 +29,9 @@ use crate::messages::hello::Hello;
 use crate::messages::raft_message::RaftMessage;
 use crate::presence::Presence;
 use crate::service::Service;
+
+/// How often a frame that waits for the bound of the clock asks whether the disk hangs.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The reading side of a stream.
 pub(crate) struct Incoming {
@@ -106,12 +110,25 @@ impl Incoming {
                 return Some(status);
             }
             self.presence.note(self.from);
-            if let Err(status) =
-                hear(&self.clock, self.own, self.from, frame.clock, |node| self.admitted.name_of(node)).await
-            {
+            let heard = tokio::select! {
+                biased;
+                heard = hear(&self.clock, self.own, self.from, frame.clock, |node| self.admitted.name_of(node)) => heard,
+                // The clock cannot follow without the disk. Pings are still answered, so the peer would wait for its requests for ever.
+                () = self.disk_hangs() => Err(Status::unavailable("its disk hangs")),
+            };
+            if let Err(status) = heard {
                 return Some(status);
             }
             self.take(frame);
+        }
+    }
+
+    async fn disk_hangs(&self) {
+        loop {
+            tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+            if self.service.has_hung_disk() {
+                return;
+            }
         }
     }
 

@@ -39,6 +39,11 @@ pub trait Service: Send + Sync + 'static {
     /// Reports that this node's store failed while a snapshot was read. The node must stop.
     fn fault(&self, fault: Fault);
 
+    /// Whether this node's disk hangs, while those of a majority work.
+    fn has_hung_disk(&self) -> bool {
+        false
+    }
+
     /// Adds a node to the cluster, if it may join.
     fn join(&self, request: JoinRequest, applicant: Applicant) -> BoxFuture<'_, base::Result<JoinReply>>;
 

@@ -128,6 +128,10 @@ impl Service for PeerService {
         }
     }
 
+    fn has_hung_disk(&self) -> bool {
+        self.router.get().is_some_and(|router| router.has_hung_disk())
+    }
+
     fn handle(
         &self,
         from: NodeId,

@@ -10,7 +10,7 @@ use base::NodeId;
 use base::versions::Feature;
 use cluster::peer::{PeerReply, PeerRequest, Quorum};
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::HealthMonitor;
 
@@ -30,16 +30,14 @@ impl HealthMonitor {
     pub async fn watch_impairment(&self, report: &(dyn Fn(Option<&'static str>) + Sync)) {
         // The nodes that have completed a write while this node has waited for one.
         let mut writers = BTreeSet::new();
-        let mut hangs_until = Instant::now();
         loop {
             let stall = self.cluster.host.log_stall();
             if stall < STALL_SUSPECTED {
                 writers.clear();
             } else if stall >= STALL_MAX && self.has_any_majority(&writers) {
-                hangs_until = Instant::now() + PROBATION;
+                *self.hangs_until.lock() = self.cluster.clock.monotonic() + PROBATION;
             }
-            let hangs = Instant::now() < hangs_until;
-            report(match hangs {
+            report(match self.has_hung_disk() {
                 true => Some("the disk of this node hangs"),
                 false => self.is_cut_off().then_some("this node is cut off from the other nodes"),
             });
@@ -52,6 +50,11 @@ impl HealthMonitor {
             }
             pause.await;
         }
+    }
+
+    /// The last verdict on the disk.
+    pub fn has_hung_disk(&self) -> bool {
+        self.cluster.clock.monotonic() < *self.hangs_until.lock()
     }
 
     fn is_cut_off(&self) -> bool {

@@ -74,6 +74,11 @@ impl Router {
         Box::pin(self.controller.monitor.watch_impairment(report))
     }
 
+    /// Whether this node's disk hangs, while those of a majority work.
+    pub fn has_hung_disk(&self) -> bool {
+        self.controller.monitor.has_hung_disk()
+    }
+
     /// The name of a node, as this node's copy of the catalog has it.
     pub fn node_name(&self, node: NodeId) -> Option<String> {
         self.cluster.node_name(node)
