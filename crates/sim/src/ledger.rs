@@ -272,8 +272,10 @@ impl Ledger {
         }
         let data = KeyRange { start: Bytes::from_static(&[2]), end: None };
         let Ok(first) = view.scan(data, Direction::Forward).next().transpose() else { return Ok(()) };
-        self.witnesses.note_store(shard, replica, first.is_some())?;
-        if first.is_none() {
+        // The catalog has no witnesses, and begins empty.
+        let is_copy = first.is_some() || shard == CATALOG_SHARD;
+        self.witnesses.note_store(shard, replica, is_copy)?;
+        if !is_copy {
             return Ok(());
         }
         let Ok(hash) = hash_of(view.as_ref()) else { return Ok(()) };
