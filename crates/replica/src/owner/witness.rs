@@ -29,15 +29,22 @@ pub(super) struct Retained {
     counted: LogAmount,
     /// Whether a voting copy has lately lacked some of these entries.
     is_ahead: bool,
+    /// A copy that must have the entries up to an index on disk, although it has not said so.
+    inferred: Option<(ReplicaId, LogIndex)>,
 }
 
 impl Retained {
     pub(super) fn new(totals: Arc<WitnessTotals>, floor: LogIndex) -> Retained {
-        Retained { totals, floor, counted: LogAmount::default(), is_ahead: false }
+        Retained { totals, floor, counted: LogAmount::default(), is_ahead: false, inferred: None }
     }
 
     pub(super) fn raise_floor(&mut self, floor: LogIndex) {
         self.floor = self.floor.max(floor);
+    }
+
+    /// The last entry that a copy must have.
+    pub(super) fn inferred(&self, copy: ReplicaId) -> LogIndex {
+        self.inferred.filter(|(known, _)| *known == copy).map_or(LogIndex(0), |(_, index)| index)
     }
 
     fn count(&mut self, amount: LogAmount) {
@@ -100,7 +107,29 @@ impl<M: StateMachine> Owner<M> {
                     self.group.campaign_if_free(self.context.options.entropy.as_ref());
                 }
             }
+            MessageType::MsgAppendResponse if message.reject => self.infer_from_rejection(message),
             _ => {}
+        }
+    }
+
+    /// If one of two copies lacks an entry that an earlier leader has committed, the other copy has it. Without this, the whole log
+    /// would be kept for the failed leader that has written it.
+    fn infer_from_rejection(&mut self, rejection: &Message) {
+        let (membership, commit) = (self.memberships.current(), self.group.commit());
+        // Until this leader commits, the commit index is older than the rejection, and the membership is that at this index.
+        let is_inherited = self
+            .role
+            .leader()
+            .is_some_and(|leader| leader.term.get() == rejection.term && commit < leader.evaluates_from)
+            && self.group.leads()
+            && self.shared.commit.index() == commit;
+        // A replica that does not exist names no entry. It may have lost some.
+        let lacks_commit = (1..commit.get()).contains(&rejection.reject_hint);
+        let copies = Vec::from_iter(membership.voting_copies());
+        let is_of_three = !membership.is_joint() && membership.voters.len() == 3 && copies.len() == 2;
+        if is_inherited && lacks_commit && is_of_three && copies.contains(&ReplicaId(rejection.from)) {
+            let other = copies.into_iter().find(|copy| copy.get() != rejection.from);
+            self.retained.inferred = other.map(|copy| (copy, commit));
         }
     }
 

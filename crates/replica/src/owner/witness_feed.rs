@@ -83,10 +83,15 @@ impl<M: StateMachine> Owner<M> {
         let copies = membership.voting_copies().chain(membership.learners.iter().copied().filter(is_close));
         let floor = match self.context.has_bug(Bug::WitnessCompactsEarly) {
             true => commit,
-            false => copies.map(|copy| self.matched(copy)).fold(commit, LogIndex::min),
+            false => copies
+                .map(|copy| self.matched(copy).max(self.retained.inferred(copy)))
+                .fold(commit, LogIndex::min),
         };
         let Some(leader) = self.role.leader_mut() else { return LogIndex(0) };
-        if !self.group.has_pending_change() {
+        // The library takes every entry for a change until a new leader has applied it. A witness hands over before that.
+        if !self.group.has_pending_change()
+            || M::IS_WITNESS && self.shared.commit.index() == self.group.last_index()
+        {
             leader.feed.floor = leader.feed.floor.max(floor);
             leader.feed.note_dropped(floor);
         }

@@ -211,6 +211,8 @@ async fn the_log_outlasts_a_release_and_a_restart_also_for_a_copy_that_has_misse
         cluster.start(SECOND).await;
         found(&cluster, SECOND).await;
         assert_eq!(fail_over(&mut cluster, SECOND).await.0, 100);
+        settle().await;
+        assert!(cluster.node(THIRD).host.witness_log().entries < 5, "the failed leader has what it wrote");
         cluster.start(FIRST).await;
         settle().await;
         assert_eq!(cluster.node(THIRD).log_length(WITNESS), 0);
