@@ -46,6 +46,7 @@ fn assert_has_all_writes(files: &NodeFiles) {
 #[tokio::test]
 async fn a_copy_that_is_behind_and_a_witness_give_every_acknowledged_write() {
     let [behind, witness] = survivors().await;
+    assert!(recover(&behind, &[]).stdout.contains("n3 is given up, and has witnesses"));
     let alone = recover(&witness, &["--yes"]);
     assert!(alone.code == 1 && alone.stderr.contains("a witness keeps only the log"), "{}", alone.stderr);
     let read = NodeProcess::start_in(&witness, &["--read-only"]).run(&["count", "shop.orders"], "");

@@ -13,6 +13,8 @@ pub enum Loss {
     NoCopy(Namespace, ShardId),
     /// Its witness on the node with this name has later entries, but no copy reaches the first of them.
     WitnessUnused(Namespace, ShardId, String),
+    /// The node with this name is given up. It has the witnesses of this many shards that lose a copy too.
+    WitnessGivenUp(String, usize),
     /// Its only copies are damaged. This many documents can be read, and this is the damage.
     Damaged(Namespace, ShardId, u64, String),
     /// Its damage concerns these documents.
@@ -62,6 +64,11 @@ impl fmt::Display for Loss {
                 f,
                 "The witness of shard {shard} of {namespace} on {node} knows of later changes, which are lost. It keeps only a \
                  log, and no surviving copy reaches the beginning of that log."
+            ),
+            Loss::WitnessGivenUp(node, shards) => write!(
+                f,
+                "{node} is given up, and has witnesses of shards ({shards}). Their logs may have acknowledged writes that \
+                 the surviving copies lack. If the directory of {node} still exists, recover it too, with --data or --report."
             ),
             Loss::Damaged(namespace, shard, documents, damage) => write!(
                 f,

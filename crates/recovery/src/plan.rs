@@ -114,6 +114,9 @@ impl Plan {
             return Err("no survivor stores data: a witness keeps only the log of recent changes. Recover it together with \
                  a node that has copies, or restore a backup".to_owned());
         }
+        if purpose == Purpose::Recover {
+            losses.extend(witnesses_given_up(&old, &survivors));
+        }
         let mut planner = Planner {
             purpose,
             copies: &copies,
@@ -215,6 +218,18 @@ fn survivors<'a>(reports: &[&Report], catalog: &'a Catalog) -> Result<Vec<&'a No
         }
     };
     reports.iter().map(record).collect()
+}
+
+/// The missing nodes whose witnesses may have committed writes together with a missing copy.
+fn witnesses_given_up(catalog: &Catalog, survivors: &[&NodeRecord]) -> Vec<Loss> {
+    let is_lost = |placed: &ReplicaPlacement| survivors.iter().all(|node| node.id != placed.node);
+    let mut counts = BTreeMap::<NodeId, usize>::new();
+    for shard in catalog.active().flat_map(|record| &record.shard_map.shards) {
+        for witness in shard.witnesses().filter(|witness| is_lost(witness) && shard.members().any(is_lost)) {
+            *counts.entry(witness.node).or_default() += 1;
+        }
+    }
+    counts.into_iter().map(|(node, shards)| Loss::WitnessGivenUp(catalog.name_of(node), shards)).collect()
 }
 
 /// The newest copy of each shard. A damaged copy counts only if there is no other.
