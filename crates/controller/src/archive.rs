@@ -32,10 +32,13 @@ use storage::View;
 
 use crate::transactions::{Resolver, can_have_primary};
 use crate::transfers::Transfers;
+use crate::witness_log;
 
 /// After this time without an answer of the archive, a log is discarded. Its shard's documents take space until then.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(5 * 60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A larger log stays in its shard while a copy of the archive is away, because the archive's witness would have to keep it.
+const WITNESSED_BYTES_MAX: u64 = 256 << 10;
 
 /// Archives the logs of the ended shards that this node leads.
 pub(crate) struct Archiver {
@@ -130,11 +133,11 @@ impl Archiver {
         let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
         let mut area = self.cluster.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
         if head.bytes > 0 {
-            match self.copy_log(replica, view, (collection, shard), None).await {
-                Err(error)
-                    if error.code == Code::OUT_OF_DISK_SPACE && self.needs_space_of(shard)
-                        || error.code == Code::EXCEEDED_TIME_LIMIT =>
-                {
+            let copied = self.copy_log(replica, view, (collection, shard), None).await;
+            let needs_space = copied.as_ref().is_err_and(|error| error.code == Code::OUT_OF_DISK_SPACE)
+                && (self.needs_space_of(shard) || self.fills_witness_log(replica).await);
+            match copied {
+                Err(error) if needs_space || error.code == Code::EXCEEDED_TIME_LIMIT => {
                     tracing::warn!(%error, %shard, "the change log of an ended shard is discarded; streams that need it fail");
                 }
                 copied => area = copied?,
@@ -151,6 +154,25 @@ impl Archiver {
         !catalog.has(Feature::FullNodes)
             || !self.cluster.host.disk().allows(storage::Purpose::Background)
             || members.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space))
+    }
+
+    /// Whether writes are refused for a full log, of which the witness of this ended shard has a large part.
+    async fn fills_witness_log(&self, replica: &ShardHandle) -> bool {
+        let catalog = self.cluster.catalog_copy();
+        let Some((_, placement)) = catalog.placement(replica.shard()) else { return false };
+        !replica.membership().witnesses.is_empty()
+            && replica.check_space(|| storage::Purpose::Write).is_err()
+            && witness_log::is_filled_by(&self.cluster, placement).await
+    }
+
+    /// Whether the witness of an archive would have to keep what is written to it.
+    fn lacks_copy(&self, archive: CollectionId) -> bool {
+        let catalog = self.cluster.catalog_copy();
+        let shards = catalog.collection(archive).into_iter().flat_map(|record| &record.shard_map.shards);
+        let mut copies = shards.filter(|shard| shard.witness.is_some()).flat_map(ShardPlacement::members);
+        copies.any(|placed| {
+            placed.node != self.cluster.node && self.cluster.peers.outage(placed.node).is_some()
+        })
     }
 
     /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.
@@ -196,7 +218,14 @@ impl Archiver {
             (self.archive_of(collection, last_database).await?, replica.shard(), None);
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         let task = self.cluster.host.scheduler().begin(Kind::Archive, Some(shard));
+        let bytes = self.cluster.step(holder, LogHead::read(&view, log).map_err(Failure::from))?.bytes;
         loop {
+            if bytes > WITNESSED_BYTES_MAX && self.lacks_copy(archive.id) {
+                return Err(Error::new(
+                    Code::OUT_OF_DISK_SPACE,
+                    "the log would fill the witness of the archive",
+                ));
+            }
             let (cluster, view, reading) = (Arc::clone(&self.cluster), Arc::clone(&view), task.clone());
             let bytes_wanted = self.transfers.archive_bytes(self.ended_logs(collection));
             let read = |offload: offload::Offload| async move {

@@ -8,10 +8,12 @@ use catalog::{Catalog, CollectionRecord, Command, NodeState};
 use cluster::Cluster;
 use storage::Purpose;
 
+use crate::witness_log::is_filled_here_by;
+
 /// Releases the collections that were dropped up to a time, and those that cannot stay.
 pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timestamp) {
     let is_draining = catalog.node(cluster.node).is_some_and(|node| node.state != NodeState::InUse);
-    // A witness would hold up a drain, but frees no space.
+    // A witness would hold up a drain, but frees space only in a full log.
     let is_here = |record: &CollectionRecord| {
         record
             .shard_map
@@ -20,8 +22,11 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             .flat_map(|shard| shard.members().chain(shard.witnesses().filter(|_| is_draining)))
             .any(|placed| placed.node == cluster.node)
     };
+    let fills_log = |record: &CollectionRecord| {
+        record.shard_map.shards.iter().any(|shard| is_filled_here_by(cluster, shard.shard))
+    };
     let kept = catalog.collections().filter_map(|record| Some((record.kept_drop.as_ref()?.time, record)));
-    let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record)));
+    let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record) || fills_log(record)));
     kept.sort_by_key(|(dropped, _)| *dropped);
     for (position, (dropped, record)) in kept.into_iter().enumerate() {
         let reason = match () {
@@ -33,6 +38,7 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             () if position == 0 && !cluster.host.disk().allows(Purpose::Background) => {
                 "the disk is nearly full"
             }
+            () if fills_log(record) => "the log of its witness is full",
             () => continue,
         };
         // The next round tries again.

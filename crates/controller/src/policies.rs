@@ -94,6 +94,8 @@ pub async fn placement(
     };
     if catalog.wants_witness(&policy) {
         reply.insert("witness", true);
+    } else if catalog.wants_witness(&former) {
+        reply.insert("losesWitness", true);
     }
     let outside = catalog.nodes().filter(|node| !policy.allows(&node.facts));
     let erasing = outside.filter(|node| loads.get(&node.id).is_some_and(|load| load.is_erasing));

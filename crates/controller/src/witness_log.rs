@@ -3,10 +3,13 @@
 //! A witness keeps each entry until both copies have it, so its log grows while a copy is away. Always holds: the warning and the
 //! balancer's remedies begin at the same mark, so the command that the warning gives is accepted.
 
-use bson::{Document, doc};
-use catalog::Catalog;
+use base::ShardId;
+use bson::{Bson, Document, doc};
 use catalog::policy::Policy;
+use catalog::{Catalog, ShardPlacement};
 use cluster::Cluster;
+use cluster::peer::{PeerReply, PeerRequest};
+use cluster::survey::ANSWER_TIMEOUT;
 use replica::WitnessLog;
 
 use crate::number::number;
@@ -14,6 +17,9 @@ use crate::number::number;
 const FIELD: &str = "witnessLog";
 /// From this mark on, the cluster stops waiting for an absent copy. The remainder must take the writes until a new copy is built.
 const FILLING_PERCENT: u64 = 25;
+/// A witness with fewer bytes and entries frees too little to give up its shard's events or undo.
+const LARGE_BYTES: u64 = 64 << 10;
+const LARGE_ENTRIES: u64 = 64;
 
 /// The field for the status, the health report and the load of this node. Empty if the node has no witness.
 pub(crate) fn report(cluster: &Cluster) -> Document {
@@ -57,6 +63,47 @@ pub(crate) fn awaits_erasure(cluster: &Cluster, catalog: &Catalog) -> bool {
     };
     cluster.host.witnesses().iter().any(|witness| is_outside(witness.shard))
         || !matches!(cluster.host.unerased_removal(), Ok(None))
+}
+
+/// Whether the log of this node is full, and the removal of a shard would make room in it.
+pub(crate) fn is_filled_here_by(cluster: &Cluster, shard: ShardId) -> bool {
+    cluster.host.witness(shard).is_some_and(|own| {
+        cluster.host.witness_log().is_full()
+            && is_large(own.log_bytes, own.first_index.get(), own.last_index.get())
+    })
+}
+
+/// The same for the nodes of a shard's witnesses, as far as they answer.
+pub(crate) async fn is_filled_by(cluster: &Cluster, placement: &ShardPlacement) -> bool {
+    let is_its_large_witness = |own: &Document| {
+        let field = |name: &str| own.get_i64(name).unwrap_or_default().unsigned_abs();
+        field("shard") == placement.shard.get()
+            && is_large(field("logBytes"), field("firstIndex"), field("lastIndex"))
+    };
+    let nodes =
+        Vec::from_iter(placement.witnesses().map(|placed| placed.node).filter(|node| *node != cluster.node));
+    for node in nodes {
+        let Ok(PeerReply::Status(status)) =
+            cluster.peers.call(node, PeerRequest::Status, ANSWER_TIMEOUT).await
+        else {
+            continue;
+        };
+        if read(&status).is_some_and(|log| log.is_full())
+            && status
+                .get_array("witnesses")
+                .into_iter()
+                .flatten()
+                .filter_map(Bson::as_document)
+                .any(is_its_large_witness)
+        {
+            return true;
+        }
+    }
+    is_filled_here_by(cluster, placement.shard)
+}
+
+fn is_large(bytes: u64, first_index: u64, last_index: u64) -> bool {
+    bytes >= LARGE_BYTES || last_index.saturating_sub(first_index) >= LARGE_ENTRIES
 }
 
 /// The used part of the budget that ends first. A full disk can leave a budget of zero.

@@ -84,6 +84,9 @@ enum Action {
         /// Cancel the drain and keep using the nodes.
         #[arg(long)]
         cancel: bool,
+        /// Do not ask before a copy or a witness that is down is given up. Only a terminal is asked.
+        #[arg(long, conflicts_with = "cancel")]
+        yes: bool,
     },
     /// Show or change the replication factor: the number of nodes that have a copy of each shard.
     #[command(after_help = "Examples:\n  psdb node replication\n  psdb node replication 5\n\n\
@@ -117,15 +120,26 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Action::Ca { target, replace, force } => {
             invite::authorities(&target.connect()?, replace, force).await
         }
-        Action::Drain { target, names, cancel: true } => {
+        Action::Drain { target, names, cancel: true, .. } => {
             let client = target.connect()?;
             for name in distinct(names) {
                 ask(&client, "cancelDrain", &name).await?;
                 output::say(format!("{name} is no longer being drained"))?;
             }
+            let (_, health) = availability::read(&client).await.unwrap_or_default();
+            if health
+                .get_document("counts")
+                .is_ok_and(|counts| execute::number(counts, "groupsLackingVoters") > 0)
+            {
+                output::warn(
+                    "warning: fewer disks acknowledge writes until the nodes run and have caught up; see 'psdb status'",
+                );
+            }
             Ok(())
         }
-        Action::Drain { target, names, cancel: false } => drain(&target.connect()?, &distinct(names)).await,
+        Action::Drain { target, names, cancel: false, yes } => {
+            drain(&target.connect()?, &distinct(names), yes).await
+        }
         Action::Replication { target, factor } => replication(&target.connect()?, factor).await,
         Action::Remove { target, names, yes } => {
             let client = target.connect()?;
@@ -164,17 +178,26 @@ fn distinct(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
-async fn drain(client: &Client, names: &[String]) -> Result<(), Failure> {
+async fn drain(client: &Client, names: &[String], yes: bool) -> Result<(), Failure> {
     let witnessed = super::placement::count_witnessed(client).await.unwrap_or(0);
+    if witnessed > 0 {
+        for name in names {
+            confirm_smaller_quorum(client, name, yes).await?;
+        }
+    }
     match names {
         // Earlier releases take no array.
         [name] => ask(client, "drain", name).await?,
         _ => client.run_command("admin", doc! { "psdbNode": 1, "drain": names }).await?,
     };
     if witnessed > 0 && super::placement::count_witnessed(client).await.is_some_and(|left| left < witnessed) {
+        let reply = super::placement::ask(client, None, &Document::new(), false).await.unwrap_or_default();
+        let (loss, remedy) = match execute::number(&reply, "copies") {
+            1 => ("have one copy left", "Add a node"),
+            _ => ("lose their witness", "Add a witness with 'psdb node invite --witness'"),
+        };
         output::warn(format!(
-            "warning: shards lose their witness, so 1 disk acknowledges their writes, and they do not fail over. Add a witness with \
-             'psdb node invite --witness', or run 'psdb node drain {} --cancel'",
+            "warning: shards {loss}, so 1 disk acknowledges their writes, and they do not fail over. {remedy}, or run 'psdb node drain {} --cancel'",
             names.join(" ")
         ));
     }
@@ -304,7 +327,8 @@ impl Stall {
     }
 }
 
-async fn remove(client: &Client, name: &str, yes: bool) -> Result<(), Failure> {
+/// Asks a terminal if fewer disks would acknowledge writes without a node that is down.
+async fn confirm_smaller_quorum(client: &Client, name: &str, yes: bool) -> Result<(), Failure> {
     let asks = !yes && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     if asks && let Some(warning) = super::placement::smaller_quorum_without(client, name).await {
         output::warn(warning);
@@ -312,6 +336,11 @@ async fn remove(client: &Client, name: &str, yes: bool) -> Result<(), Failure> {
             return Err(Failure::refused("nothing was changed"));
         }
     }
+    Ok(())
+}
+
+async fn remove(client: &Client, name: &str, yes: bool) -> Result<(), Failure> {
+    confirm_smaller_quorum(client, name, yes).await?;
     let began = Instant::now();
     loop {
         let command = doc! { "psdbNode": 1, "remove": name };

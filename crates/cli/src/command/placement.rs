@@ -171,7 +171,7 @@ pub(super) async fn warn_of_small_quorum(client: &Client) {
     }
 }
 
-/// A warning if fewer disks would acknowledge some writes after the removal of this dead node.
+/// A warning if fewer disks would acknowledge some writes after the removal of this node, which is down.
 pub(super) async fn smaller_quorum_without(client: &Client, name: &str) -> Option<String> {
     let reply = ask(client, None, &Document::new(), false).await.ok()?;
     let status = client.run_command("admin", doc! { "psdbStatus": 1 }).await.ok()?;
@@ -180,7 +180,9 @@ pub(super) async fn smaller_quorum_without(client: &Client, name: &str) -> Optio
         .filter(|node| (is(node, "storage") || is(node, "witness")) && !is(node, "draining"));
     let (removed, staying): (Vec<_>, Vec<_>) =
         in_use.partition(|node| text(node, "name") == name || text(node, "listen") == name);
-    let removed = removed.into_iter().find(|node| is(node, "dead"))?;
+    let removed = removed
+        .into_iter()
+        .find(|node| is(node, "dead") || witnesses(&reply) > 0 && text(node, "health") == "down")?;
     let mut placements = [&reply].into_iter().chain(documents(&reply, "databases"));
     placements.find_map(|own| {
         let count = |role| staying.iter().filter(|node| allows(own, node) && is(node, role)).count();
@@ -276,6 +278,10 @@ fn warnings(database: Option<&str>, reply: &Document) -> Vec<String> {
     let (name, mut warnings) = (database.unwrap_or("the cluster"), Vec::new());
     if reply.get_bool("exists").is_ok_and(|exists| !exists) {
         warnings.push(format!("no database {name} exists. Its placement applies once it is created"));
+    }
+    if reply.get_bool("losesWitness").unwrap_or(false) {
+        warnings.push(format!("the area has no node for a witness, so 1 disk acknowledges the writes of {name}, and nothing fails over. Writes that an \
+             absent copy lacks are then on 1 disk too. Add a witness in the area first"));
     }
     if let Ok(area) = reply.get_str("leavesArea") {
         warnings.push(format!(

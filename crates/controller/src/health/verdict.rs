@@ -113,6 +113,11 @@ fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
     match (worst, picture.copies_wanted) {
         (Some(worst), _) if worst.is_critical || is_in_doubt() => worst.what.clone(),
         (Some(worst), _) => format!("{}; all data is available", worst.what),
+        (None, 0 | 1) if picture.nodes.iter().any(|seen| seen.record.facts.witness) => {
+            format!(
+                "{nodes}, every shard has 1 copy; with the witness, it takes 2 copies to survive the loss of a node"
+            )
+        }
         (None, 0 | 1) => {
             format!("{nodes}, every shard has 1 copy; it takes 3 copies to survive the loss of a node")
         }
@@ -132,7 +137,7 @@ fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
         (None, 2) => {
             format!(
                 "{nodes}, every shard has 2 up-to-date copies, of which one votes: one disk acknowledges a write, and there is no \
-                 failover; it takes 3 copies to keep serving without a node"
+                 failover; it takes 3 copies to keep serving without a node, or a witness"
             )
         }
         (None, copies) => format!("{nodes}, every shard has {copies} up-to-date copies"),
@@ -417,7 +422,10 @@ fn full_disks(picture: &Picture<'_>) -> Option<Problem> {
         is_critical: refuses_writes,
         what: format!("The disk is nearly full on {}{consequence}", names(&full)),
         duration,
-        advice: SPACE_ADVICE.to_owned(),
+advice: match full.iter().all(|seen| seen.record.facts.witness) {
+true => "A witness has only its log, which shrinks when both copies run. Free some space there, or enlarge the disk.".to_owned(),
+false => SPACE_ADVICE.to_owned(),
+},
         command: None,
     })
 }

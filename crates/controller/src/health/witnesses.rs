@@ -42,7 +42,7 @@ pub(super) fn filling_log(picture: &Picture<'_>, sightings: &mut Sightings) -> O
         ),
         duration: sightings.see("witness log", 0).0,
         advice: format!(
-            "A witness keeps each write until both copies have it, and a full log stops writes. {remedy}"
+            "A witness keeps each write until both copies have it, and a full log stops writes. More disk space and memory on the witness give it more time. {remedy}"
         ),
         command,
     })

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::versions::Feature;
 use base::{Code, Error, NodeId, Result, ShardId};
+use catalog::policy::Policy;
 use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
 use cluster::OperationContext;
 use cluster::peer::{PeerRequest, Quorum};
@@ -39,6 +40,7 @@ impl Nodes {
     /// Starts to move the replicas of nodes to others, and returns before they have moved. Fails with `NodeNotFound`
     /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
     pub async fn drain_nodes(&self, nodes: Vec<NodeId>) -> Result<()> {
+        self.check_copy_stays(&nodes)?;
         if nodes.len() > 1 {
             let (catalog, all) =
                 (self.cluster.catalog_now().await?, Command::DrainNodes { nodes: nodes.clone() });
@@ -50,6 +52,20 @@ impl Nodes {
         }
         for node in nodes {
             self.administer(Command::DrainNode { node }).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if only witnesses and silent nodes would be left.
+    fn check_copy_stays(&self, drained: &[NodeId]) -> Result<()> {
+        let catalog = self.cluster.catalog_copy();
+        let answers = |node: NodeId| node == self.cluster.node || self.cluster.peers.outage(node).is_none();
+        let running = Vec::from_iter(
+            catalog.nodes().filter(|node| node.is_in_use() && answers(node.id)).map(|node| node.id),
+        );
+        if catalog.wants_witness(&Policy::default()) && running.iter().all(|node| drained.contains(node)) {
+            let message = "no running node would be left for the documents: start the nodes that are down, or add a node first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
         Ok(())
     }

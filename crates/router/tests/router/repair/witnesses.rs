@@ -122,6 +122,28 @@ async fn a_split_and_a_drop_end_without_one_copy_or_without_the_witness() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_running_copy_is_not_drained() {
+    let cluster = with_witness_node().await;
+    cluster.kill(2);
+    let refusal = cluster.node(1).router().drain_node(NodeId(1)).await.expect_err("n2 is down");
+    assert!(refusal.message.contains("no running node"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_makes_room_in_a_full_log() {
+    let cluster = with_witness_node().await;
+    let large = insertion(&doc! { "_id": 10, "text": "x".repeat(1 << 20) });
+    cluster.try_write(1, "things", large).await.expect("fits");
+    cluster.kill(2);
+    cluster.fill_log(200).await.expect_err("the log is full");
+    cluster.node(1).router().drop_collection(&OperationContext::default(), things()).await.expect("drops");
+    sleep(2 * SETTLING).await;
+    let log = cluster.node(3).host().witness_log();
+    assert!(!log.is_full() && log.bytes < 1 << 20, "{log:?}");
+    cluster.try_write(1, "other", insertion(&doc! { "_id": 1 })).await.expect("there is room");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reshard_gives_way_when_the_log_fills() {
     let cluster = with_witness_node().await;
     cluster.kill(2);
