@@ -9,7 +9,7 @@ import secrets
 import string
 import subprocess
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -206,7 +206,11 @@ def test_a_rewrite_waits_for_the_log_of_a_witness(processes, key):
     with cluster[0].connect() as client:
         client.shop[NAME].insert_many({FIELD: VALUE, "pad": secrets.token_bytes(50_000)} for _ in range(120))
     assert marked(witness) == set()
-    refused = psdb("encryption", "rewrite", "--uri", cluster[0].address)
+    with ThreadPoolExecutor(1) as threads, cluster[0].connect() as client:
+        command = threads.submit(psdb, "encryption", "rewrite", "--uri", cluster[0].address)
+        while not wait([command], timeout=0.5).done:
+            client.shop[NAME].insert_one({})
+    refused = command.result()
     assert refused.returncode == 1 and "keeps its log until the absent copy" in refused.stdout
     assert states(witness)[2]["isRewriting"]
     cluster[1].start()

@@ -116,7 +116,10 @@ async fn wait(client: &Client, kind: &str, request: i64, nodes: &mut Vec<Documen
     let (progress, mut changed) = (output::progress(None, "{msg}"), Instant::now());
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if std::mem::replace(nodes, read_nodes(client).await?) != *nodes {
+        let earlier = std::mem::replace(nodes, read_nodes(client).await?);
+        // The log of a node that cannot follow keeps growing, which is no progress.
+        let goes_on = |node: &&Document| !state(node).is_some_and(has_failed);
+        if earlier.iter().filter(goes_on).ne(nodes.iter().filter(goes_on)) {
             changed = Instant::now();
         }
         progress.set_message(format!(

@@ -66,11 +66,18 @@ fn current_copies(evidence: &Evidence) -> Finding {
             "Every shard has at least {COPIES_MIN} up-to-date copies, or 2 and a witness."
         )),
         0 => Finding::ok(format!("Every shard has at least {COPIES_MIN} up-to-date copies.")),
+        lacking if wants_witnesses && missing == 0 && !evidence.shards().filter(lacks).any(is_witnessed) => {
+            Finding::problem(
+                format!(
+                    "There is no witness for {}, so one disk acknowledges a write.",
+                    counted(lacking, "shard")
+                ),
+                "Witnesses need this release on all nodes, and a third node that `psdb placement` allows. `psdb node invite --witness` adds one.",
+            )
+        }
         lacking if wants_witnesses || missing > 0 => Finding::problem(
             format!("A copy or the witness of {} is missing or behind.", counted(lacking, "shard")),
-            &format!(
-                "{remedy} Witnesses need this release on all nodes, and a third node that the placement allows."
-            ),
+            remedy,
         ),
         lacking => Finding::problem(
             format!("There are fewer than {COPIES_MIN} up-to-date copies of {}.", counted(lacking, "shard")),

@@ -264,6 +264,10 @@ fn a_witness_needs_its_own_machine_and_site_and_two_copies() {
     for (evidence, expected) in [
         (witnessed("abb", "xyz"), "problem: All copies and witnesses are on two machines"),
         (witnessed("abc", "xyy"), "warning: The witness n3 shares its zone"),
+        (
+            with_shard(witnessed("abc", "xyz"), doc! { "copies": 2 }),
+            "problem: There is no witness for 1 shard",
+        ),
         (behind, "problem: A copy or the witness of 1 shard"),
         (
             with_shard(witnessed("abcd", "xyzx"), three()),
