@@ -53,9 +53,12 @@ fn is_within(value: &Value<'_>, depth: usize) -> bool {
         {
             true
         }
-        Value::Array(array) => depth > 0 && array.iter().all(|element| is_within(&element, depth - 1)),
-        Value::Document(document) => {
-            depth > 0 && document.iter().all(|(_, element)| is_within(&element, depth - 1))
+        Value::Array(ArrayRef::Raw(raw)) | Value::Document(DocRef::Raw(raw)) => {
+            let mut fields = raw.iter();
+            depth > 0
+                && std::iter::from_fn(|| fields.next_element())
+                    .filter(|field| field.is_array() || field.is_document())
+                    .all(|field| field.decode().is_none_or(|inner| is_within(&inner, depth - 1)))
         }
         _ => true,
     }

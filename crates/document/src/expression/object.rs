@@ -6,9 +6,10 @@ use bson::{Bson, Document, doc};
 use super::limit::Budget;
 use super::operators::{Arguments, required};
 use super::parse::Parser;
-use super::{Call, Expression, Operand, Outcome, is_nullish, kind_name, null, value};
+use super::{Call, Expression, ExpressionNode, Operand, Outcome, Scope, is_nullish, kind_name, null, value};
+use crate::context::EvalContext;
 use crate::display::show_value;
-use crate::value::{DocBuf, DocRef, Value, is_canonical};
+use crate::value::{DocBuf, DocRef, DocWriter, Value, is_canonical};
 
 pub(crate) fn merge<'a>(call: &Call<'a>) -> Outcome<'a> {
     let mut merged = Document::new();
@@ -255,6 +256,49 @@ pub(crate) fn set_field<'a>(call: &Call<'a>) -> Outcome<'a> {
         }
     }
     value(document)
+}
+
+impl Expression {
+    /// The result of a `$setField` or `$unsetField` whose input is a part of an encoded document, without decoding the other fields.
+    /// `None` if the expression must be evaluated as usual.
+    pub(crate) fn spliced(&self, root: DocRef<'_>, cx: &EvalContext) -> Result<Option<DocBuf>> {
+        let ExpressionNode::Call { operator, arguments } = &self.node else { return Ok(None) };
+        let ("$setField" | "$unsetField", [Some(field), Some(input), _]) = (operator.name, &arguments[..])
+        else {
+            return Ok(None);
+        };
+        let name = field.as_constant().and_then(Bson::as_str);
+        let Some(name) = name.filter(|_| input.only_reads()) else { return Ok(None) };
+        let held = cx.memory.used();
+        let call = Call { operator, arguments, given: &[], scope: Scope { root, cx, frame: None } };
+        let result = splice(&call, name)?;
+        cx.release_to(held, result.as_ref().map_or(0, |result| result.bytes().len()))?;
+        Ok(result)
+    }
+}
+
+fn splice(call: &Call<'_>, name: &str) -> Result<Option<DocBuf>> {
+    let Some(Operand::Borrowed(input @ Value::Document(DocRef::Raw(raw)))) = call.get(1)? else {
+        return Ok(None);
+    };
+    if !is_canonical(&input, limits::NESTING_MAX) {
+        return Ok(None);
+    }
+    let new = call.get(2)?.map(Operand::into_bson);
+    let mut fields = raw.iter();
+    let all = fields.rest();
+    let mut from_named = all;
+    while fields.next_element().is_some_and(|field| field.name != name.as_bytes()) {
+        from_named = fields.rest();
+    }
+    let mut writer = DocWriter::with_capacity(raw.bytes().len() + 64);
+    writer.elements(&all[..all.len() - from_named.len()]);
+    if let Some(new) = &new {
+        Budget::new(call).charge(new)?;
+        writer.field(name, &Value::from(new));
+    }
+    writer.elements(fields.rest().strip_suffix(&[0]).unwrap_or_default());
+    Ok(writer.finish())
 }
 
 pub(crate) fn bson_size<'a>(call: &Call<'a>) -> Outcome<'a> {

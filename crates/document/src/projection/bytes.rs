@@ -9,12 +9,18 @@ use super::{FieldAction, Fields, Mode};
 use crate::batch::Column;
 use crate::context::EvalContext;
 use crate::expression::Operand;
-use crate::value::{DocBuf, DocRef, DocWriter, ElementNames, RawDoc, RawElement};
+use crate::value::{DocBuf, DocRef, DocWriter, ElementNames, RawDoc, RawElement, Value};
 
 /// Up to this many names are compared one by one.
 const LINEAR_NAMES_MAX: usize = 12;
 /// An exclusion usually drops the large fields, and its result would keep the memory that was reserved for them.
 const RESERVED_BYTES_MAX: usize = 1024;
+
+/// The value of a computed field.
+enum Computed<'a> {
+    Value(Operand<'a>),
+    Encoded(DocBuf),
+}
 
 /// Whether [`write`] handles these fields.
 pub(super) fn handles(fields: &Fields, is_top: bool) -> bool {
@@ -37,14 +43,17 @@ pub(super) fn write(
     let root = DocRef::Raw(raw);
     cx.read_document(root)?;
     // For each entry that is computed and not written yet: its value, which may be missing.
-    let mut computed: SmallVec<[Option<Option<Operand<'_>>>; 6]> = SmallVec::new();
+    let mut computed: SmallVec<[Option<Option<Computed<'_>>>; 6]> = SmallVec::new();
     let mut evaluated = evaluated.iter();
     for (_, action) in fields.entries.iter().filter(|_| fields.computes) {
         computed.push(match action {
             FieldAction::Computed(expression) => {
                 match evaluated.next().and_then(|values| values.get(row).known()) {
-                    None => Some(expression.borrow(root, cx)?),
-                    Some(known) => Some(known.map(Operand::Borrowed)),
+                    None => Some(match expression.spliced(root, cx)? {
+                        Some(document) => Some(Computed::Encoded(document)),
+                        None => expression.borrow(root, cx)?.map(Computed::Value),
+                    }),
+                    Some(known) => Some(known.map(Operand::Borrowed).map(Computed::Value)),
                 }
             }
             _ => None,
@@ -56,12 +65,16 @@ pub(super) fn write(
         Mode::Inclusion => 64,
     };
     let mut writer = DocWriter::with_capacity(64 + expected_bytes);
-    let add = |writer: &mut DocWriter, name: &str, value: Option<Operand<'_>>| {
-        let Some(value) = value else { return Ok(()) };
-        value.check_depth()?;
-        cx.read(&value.value())?;
+    let add = |writer: &mut DocWriter, name: &str, value: Option<Computed<'_>>| {
+        let value = match &value {
+            None => return Ok(()),
+            Some(Computed::Value(value)) => value.value(),
+            Some(Computed::Encoded(document)) => Value::Document(document.as_doc()),
+        };
+        Operand::Borrowed(value).check_depth()?;
+        cx.read(&value)?;
         let before = writer.size_bytes();
-        writer.field(name, &value.value());
+        writer.field(name, &value);
         cx.hold(writer.size_bytes() - before)
     };
     let mut elements = raw.iter();

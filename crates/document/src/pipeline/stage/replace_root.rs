@@ -8,7 +8,7 @@ use super::{RowStep, Stage};
 use crate::batch::{Batch, Column, Row};
 use crate::context::{EvalContext, Variables};
 use crate::display::{show_bson, show_document};
-use crate::expression::Expression;
+use crate::expression::{Expression, Operand};
 use crate::value::Value;
 
 /// A parsed `$replaceRoot` or `$replaceWith`.
@@ -81,6 +81,10 @@ impl RowStep for ReplaceRootStep {
     }
 
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
+        if let Some(document) = self.root.expression.spliced(row.as_doc(), cx)? {
+            Operand::Borrowed(Value::Document(document.as_doc())).check_depth()?;
+            return Ok(Some(Row::Raw(document).with_metadata(row.metadata())));
+        }
         let document = self.root.apply(&row, cx)?;
         Ok(Some(Row::Tree(document).with_metadata(row.metadata())))
     }
