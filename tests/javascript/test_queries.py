@@ -64,6 +64,14 @@ def evaluate(db, expression):
         ("return a[0] + new Date(0)", "😀", "\ufffdThu Jan 01 1970 00:00:00 GMT+0000 (UTC)"),
         ("return a.sort((x, y) => x > y).join('')", list("qwertzuiopasdfghjkl"), "adefghijklopqrstuwz"),
         ("return a.sort((x, y) => x % 2 > y % 2 ? 1 : -1).join('')", list("3125498721106"), "2482063159711"),
+        ("return a.sort((x, y) => x - y)", [10, 0.0, -0.0, 2.5, -1], [-1.0, 0.0, -0.0, 2.5, 10.0]),
+        ("return a.sort(function (x, y) { return y - x; })", [2, 0.0, 10, -0.0], [10.0, 2.0, 0.0, -0.0]),
+        ("return a.sort((x, y) => y - x)", [2, None, "10"], ["10", 2.0, None]),
+        ("return a.sort((x, y) => y - y).join()", [2, 1, 3], "2,1,3"),
+        ("return a.sort((x, y) => String(x - y)).join()", [2, 10, 1], "1,2,10"),
+        ("return new Proxy(a, {}).sort((x, y) => x < y).join()", [2, 10, 1], "10,2,1"),
+        ("try { a.sort((x, y) => y == 1 ? b.c : x > y) } catch (e) { return a.join() }", [3, 2, 1], "3,2,1"),
+        ("return [arguments.length, Object.keys(this)]", [1, 2], [1.0, []]),
         ("/(l+)o/.test(a); return RegExp.$1 + a.replace(/([eo])/g, () => RegExp.$1 + RegExp.lastMatch)", "hello", "llheelloo"),
         ("", 1, None),
     ],
@@ -75,7 +83,8 @@ def test_values_have_the_types_of_mongodb(db, body, given, expected):
 @pytest.mark.parametrize(
     ("body", "code"),
     [("(", 139), ("throw 1", 8), ("a = {}; a.a = a; return a", 17279), ("return 1n", 2), ("return {'\\0': 1}", 16985), ("(function f() { f() })()", 139),
-     ("return Array(20).fill('x'.repeat(1e6))", 10334), ("throw Object.assign(Error(), {code: 11000})", 139)],
+     ("return Array(20).fill('x'.repeat(1e6))", 10334), ("throw Object.assign(Error(), {code: 11000})", 139),
+     ("(function f() { [1, 2].sort(f) })()", 139)],
 )  # fmt: skip
 def test_errors_have_the_codes_of_mongodb(db, body, code):
     with pytest.raises(OperationFailure) as failure:

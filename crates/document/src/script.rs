@@ -31,7 +31,7 @@ pub trait ScriptHost: Debug + Send + Sync {
         caller: Caller,
         interrupt: &Interrupt,
         program: &DocBuf,
-        calls: &[DocBuf],
+        calls: &Calls,
     ) -> Result<Vec<Result<DocBuf>>>;
 }
 
@@ -75,12 +75,13 @@ impl Scripts {
         Err(Error::new(code, format!("{name} runs JavaScript, {reason}")))
     }
 
-    /// Runs calls in batches. `take` gets each outcome in order, until it returns false.
+    /// Runs calls in batches. `add` adds at most one call, and returns whether more may follow. `take` gets each outcome in order,
+    /// until it returns false.
     pub(crate) fn run(
         &self,
         program: &Document,
         steps: &StepCounter,
-        calls: &mut dyn Iterator<Item = Result<DocBuf>>,
+        add: &mut dyn FnMut(&mut Calls) -> Result<bool>,
         take: &mut dyn FnMut(Result<Value<'_>>) -> Result<bool>,
     ) -> Result<()> {
         let interrupt = steps.for_blocking()?;
@@ -88,21 +89,16 @@ impl Scripts {
             let refusing = if matches!(self, Scripts::Disabled) { *self } else { Scripts::Forbidden };
             return refusing.check("The operation", Code::COMMAND_NOT_SUPPORTED);
         };
-        let (program, mut calls) = (DocBuf::encode(program)?, calls.fuse());
-        let mut batch: Vec<DocBuf> = Vec::new();
+        let (program, mut batch, mut has_more) = (DocBuf::encode(program)?, Calls::default(), true);
         loop {
-            let mut bytes: usize = batch.iter().map(|call| call.bytes().len()).sum();
-            while bytes < BATCH_BYTES
-                && let Some(call) = calls.next().transpose()?
-            {
-                bytes += call.bytes().len();
-                batch.push(call);
+            while has_more && batch.bytes.len() < BATCH_BYTES {
+                has_more = add(&mut batch)?;
             }
-            if batch.is_empty() {
+            if batch.lengths.is_empty() {
                 return Ok(());
             }
             let outcomes = host.run(caller, interrupt, &program, &batch)?;
-            batch.drain(..outcomes.len());
+            batch.remove_first(outcomes.len());
             for outcome in &outcomes {
                 let value =
                     outcome.as_ref().map(|result| result.as_raw().get(VALUE_FIELD).unwrap_or(Value::Null));
@@ -119,13 +115,40 @@ pub(crate) fn program(role: &str, sources: Vec<String>, scope: Option<Value<'_>>
     doc! { "role": role, "sources": sources, "scope": scope.map_or(Bson::Null, |scope| scope.to_bson()) }
 }
 
-/// A call with these arguments.
-pub(crate) fn encode_call(arguments: &[Value<'_>]) -> Result<DocBuf> {
-    let mut writer = DocWriter::with_capacity(256);
-    writer.array(VALUE_FIELD.as_bytes(), arguments.iter().copied());
-    match writer.finish() {
-        Some(call) => Ok(call),
-        None => DocBuf::encode(&doc! { VALUE_FIELD: Vec::from_iter(arguments.iter().map(Value::to_bson)) }),
+/// A batch of calls. They share a buffer, because most are tiny.
+#[derive(Debug, Default)]
+pub struct Calls {
+    bytes: Vec<u8>,
+    lengths: Vec<usize>,
+}
+
+impl Calls {
+    /// The documents of all calls, one after the other.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The bytes of each call.
+    pub fn lengths(&self) -> &[usize] {
+        &self.lengths
+    }
+
+    /// Adds a call with these arguments. Adds nothing if it fails.
+    pub(crate) fn push(&mut self, arguments: &[Value<'_>]) -> Result<()> {
+        let start = self.bytes.len();
+        let write = |call: &mut DocWriter| call.array(VALUE_FIELD.as_bytes(), arguments.iter().copied());
+        if !DocWriter::append(&mut self.bytes, write) {
+            let call = doc! { VALUE_FIELD: Vec::from_iter(arguments.iter().map(Value::to_bson)) };
+            self.bytes.extend_from_slice(DocBuf::encode(&call)?.bytes());
+        }
+        self.lengths.push(self.bytes.len() - start);
+        Ok(())
+    }
+
+    /// Also frees their memory.
+    fn remove_first(&mut self, count: usize) {
+        let bytes: usize = self.lengths.drain(..count).sum();
+        self.bytes = self.bytes.split_off(bytes);
     }
 }
 

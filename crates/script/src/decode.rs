@@ -9,8 +9,9 @@ use std::cell::Cell;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bson::oid::ObjectId;
 use bytes::Bytes;
+use document::script::VALUE_FIELD;
 use document::{DocRef, RawDoc, Value as Stored};
-use rquickjs::function::IntoArgs;
+use rquickjs::function::{Args, IntoArgs};
 use rquickjs::{Array, Error, FromJs, Function, IntoJs, Object, Result, Value};
 
 thread_local! {
@@ -30,6 +31,17 @@ pub(crate) fn call<'js, T: FromJs<'js>>(
 /// The value of a document's field, or `undefined`.
 pub(crate) fn field<'js>(bridge: &Object<'js>, document: &Bytes, name: &str) -> Result<Value<'js>> {
     decode(bridge, document, RawDoc::new(document).get(name).unwrap_or(Stored::Undefined))
+}
+
+/// The elements of a call's array as arguments, with a new object as `this`.
+pub(crate) fn spread<'js>(bridge: &Object<'js>, call: &Bytes) -> Result<Args<'js>> {
+    let Some(Stored::Array(values)) = RawDoc::new(call).get(VALUE_FIELD) else { return Err(Error::Unknown) };
+    let mut arguments = Args::new(bridge.ctx().clone(), values.len());
+    arguments.this(Object::new(bridge.ctx().clone())?)?;
+    for value in values.iter() {
+        arguments.push_arg(decode(bridge, call, value)?)?;
+    }
+    Ok(arguments)
 }
 
 /// The proxy for a document.
@@ -76,7 +88,7 @@ fn decode<'js>(bridge: &Object<'js>, owner: &Bytes, value: Stored<'_>) -> Result
         Stored::Undefined => Ok(Value::new_undefined(ctx.clone())),
         Stored::Null => Ok(Value::new_null(ctx.clone())),
         Stored::Boolean(truth) => truth.into_js(ctx),
-        Stored::Int32(number) => number.into_js(ctx),
+        Stored::Int32(number) => Ok(Value::new_int(ctx.clone(), number)),
         Stored::Double(number) => Ok(Value::new_float(ctx.clone(), number)),
         Stored::String(text) | Stored::Symbol(text) => text.into_js(ctx),
         Stored::Array(values) => array(bridge, owner, &mut values.iter()),

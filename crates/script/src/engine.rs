@@ -11,9 +11,10 @@ use document::{DocRef, RawDoc, Value as Stored, order};
 use md5::{Digest, Md5};
 use rquickjs::{Array, Context, Ctx, Function, Module, Object, Persistent, Result, Runtime, Value};
 
-use crate::decode::{call, field, proxy};
+use crate::decode::{call, field, proxy, spread};
 use crate::encode::encode;
 use crate::messages::{Message, REPLY_BYTES};
+use crate::sort;
 
 /// The stack that scripts may use.
 pub(crate) const STACK_BYTES: usize = 2 * 1024 * 1024;
@@ -60,15 +61,18 @@ impl Engine {
         self.context.clone().with(|ctx| {
             let bridge = self.bridge.clone().restore(&ctx).expect("it belongs to this runtime");
             let function = self.compiled(&bridge, program);
-            function.and_then(|function| run_calls(&bridge, &function, calls, reply)).map_err(|error| {
-                describe(&bridge, &error).unwrap_or_else(|| {
-                    let message = format!(
-                        "The script ran out of memory. Its limit is {} MiB",
-                        (self.heap_bytes + (1 << 19)) >> 20
-                    );
-                    Error::new(Code::JS_INTERPRETER_FAILURE, message)
-                })
-            })
+            let spreads = matches!(RawDoc::new(program).get("role"), Some(Stored::String("function")));
+            function.and_then(|function| run_calls(&bridge, &function, spreads, calls, reply)).map_err(
+                |error| {
+                    describe(&bridge, &error).unwrap_or_else(|| {
+                        let message = format!(
+                            "The script ran out of memory. Its limit is {} MiB",
+                            (self.heap_bytes + (1 << 19)) >> 20
+                        );
+                        Error::new(Code::JS_INTERPRETER_FAILURE, message)
+                    })
+                },
+            )
         })
     }
 
@@ -85,12 +89,16 @@ impl Engine {
 fn run_calls<'js>(
     bridge: &Object<'js>,
     function: &Function<'js>,
+    spreads: bool,
     calls: &[Bytes],
     reply: &mut Message,
 ) -> Result<()> {
     let (began, mut bytes) = (Instant::now(), 0);
     for arguments in calls {
-        let value: Value<'js> = function.call((field(bridge, arguments, VALUE_FIELD)?,))?;
+        let value: Value<'js> = match spreads {
+            true => function.call_arg(spread(bridge, arguments)?)?,
+            false => function.call((field(bridge, arguments, VALUE_FIELD)?,))?,
+        };
         let result = encode(bridge, &value)?;
         bytes += result.len();
         reply.documents.push(result);
@@ -139,6 +147,8 @@ fn install<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
     bridge.set("copy", Function::new(ctx.clone(), copy)?)?;
     bridge.set("size", Function::new(ctx.clone(), size)?)?;
     bridge.set("compare", Function::new(ctx.clone(), compare)?)?;
+    bridge.set("sortNumbers", Function::new(ctx.clone(), sort::numbers)?)?;
+    bridge.set("sortRange", Function::new(ctx.clone(), sort::range)?)?;
     bridge.set("sleep", Function::new(ctx.clone(), sleep)?)?;
     bridge.set("decimal", Function::new(ctx.clone(), decimal)?)?;
     bridge.set("md5", Function::new(ctx.clone(), |text: String| format!("{:x}", Md5::digest(text)))?)?;

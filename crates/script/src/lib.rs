@@ -13,6 +13,7 @@ mod messages;
 mod confine;
 mod decode;
 mod encode;
+mod sort;
 mod engine;
 mod worker;
 

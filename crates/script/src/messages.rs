@@ -31,13 +31,7 @@ pub(crate) struct Message {
 
 impl Message {
     pub(crate) fn write(&self, pipe: &mut impl Write) -> io::Result<()> {
-        let length: usize = self.documents.iter().map(Bytes::len).sum();
-        let mut bytes = Vec::with_capacity(5 + length);
-        bytes.extend(u32::try_from(length).map_err(io::Error::other)?.to_le_bytes());
-        bytes.push(self.flag.into());
-        self.documents.iter().for_each(|document| bytes.extend_from_slice(document));
-        pipe.write_all(&bytes)?;
-        pipe.flush()
+        write_message(pipe, self.flag, &self.documents)
     }
 
     /// Reads a message within these limits. Its documents are not validated.
@@ -72,6 +66,17 @@ impl Message {
         let error = if self.flag { Some(read_error(&results.next_back()?)?) } else { None };
         Some(results.map(Ok).chain(error.map(Err)).collect())
     }
+}
+
+/// Each part has any number of whole documents.
+pub(crate) fn write_message(pipe: &mut impl Write, flag: bool, parts: &[impl AsRef<[u8]>]) -> io::Result<()> {
+    let length: usize = parts.iter().map(|part| part.as_ref().len()).sum();
+    let mut bytes = Vec::with_capacity(5 + length);
+    bytes.extend(u32::try_from(length).map_err(io::Error::other)?.to_le_bytes());
+    bytes.push(flag.into());
+    parts.iter().for_each(|part| bytes.extend_from_slice(part.as_ref()));
+    pipe.write_all(&bytes)?;
+    pipe.flush()
 }
 
 fn length_at(bytes: &[u8], max: usize) -> io::Result<usize> {

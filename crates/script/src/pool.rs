@@ -17,7 +17,7 @@ use std::{fmt, io, thread};
 
 use base::{Code, Error, Interrupt, MemoryAccount, MemoryBudget, Reservation, Result};
 use document::DocBuf;
-use document::script::{Caller, ScriptHost};
+use document::script::{Caller, Calls, ScriptHost};
 use parking_lot::{Condvar, Mutex};
 
 use crate::engine::TURN;
@@ -281,15 +281,18 @@ impl ScriptHost for Pool {
         caller: Caller,
         interrupt: &Interrupt,
         program: &DocBuf,
-        calls: &[DocBuf],
+        calls: &Calls,
     ) -> Result<Vec<Result<DocBuf>>> {
         let (id, mut pipes, resets) = self.acquire(caller, interrupt)?;
         let outcomes = pipes.exchange(resets, program, calls);
         // Freed memory still counts towards the kernel's limit. So a large value, or a script that has failed for lack of memory, could
         // make a later batch fail.
-        let is_large = |document: &DocBuf| document.bytes().len() > self.worker_bytes / 10;
-        let retires = calls.iter().any(is_large)
-            || outcomes.iter().flatten().any(|outcome| outcome.as_ref().ok().is_none_or(is_large));
+        let is_large = |bytes: usize| bytes > self.worker_bytes / 10;
+        let retires = calls.lengths().iter().copied().any(is_large)
+            || outcomes
+                .iter()
+                .flatten()
+                .any(|outcome| outcome.as_ref().ok().is_none_or(|result| is_large(result.bytes().len())));
         self.release(id, outcomes.is_some().then_some(pipes), retires)?;
         Ok(outcomes.expect("a release without pipes fails"))
     }

@@ -8,8 +8,9 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use base::Result;
 use document::DocBuf;
+use document::script::Calls;
 
-use crate::messages::{Message, REPLY_BYTES_MAX};
+use crate::messages::{Message, REPLY_BYTES_MAX, write_message};
 use crate::worker::WORKER_ARGUMENT;
 
 pub(crate) struct Process(Child);
@@ -65,10 +66,9 @@ impl Pipes {
         &mut self,
         resets: bool,
         program: &DocBuf,
-        calls: &[DocBuf],
+        calls: &Calls,
     ) -> Option<Vec<Result<DocBuf>>> {
-        let documents = [program].into_iter().chain(calls).map(|document| document.bytes().clone()).collect();
-        Message { flag: resets, documents }.write(&mut self.requests).ok()?;
-        Message::read(&mut self.replies, REPLY_BYTES_MAX, calls.len()).ok()?.into_outcomes()
+        write_message(&mut self.requests, resets, &[&program.bytes()[..], calls.bytes()]).ok()?;
+        Message::read(&mut self.replies, REPLY_BYTES_MAX, calls.lengths().len()).ok()?.into_outcomes()
     }
 }

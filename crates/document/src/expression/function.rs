@@ -12,8 +12,8 @@ use super::{Call, Expression, ExpressionNode, Operand, Outcome, operators, value
 use crate::batch::{Cell, Column, ColumnBuilder};
 use crate::context::{EvalContext, Variables};
 use crate::memory::decoded_bytes;
-use crate::script::{encode_call, program, source_of};
-use crate::value::{ArrayRef, DocBuf, DocRef, Value};
+use crate::script::{Calls, program, source_of};
+use crate::value::{ArrayRef, DocRef, Value};
 
 pub(super) const NAME: &str = "$function";
 
@@ -93,13 +93,13 @@ fn inputs(array: &Expression) -> &[Expression] {
     }
 }
 
-/// The call for these values of the array's [`inputs`].
-fn encode(array: &Expression, values: &[Value<'_>], cx: &EvalContext) -> Result<DocBuf> {
+/// Adds the call for these values of the array's [`inputs`].
+fn encode(array: &Expression, values: &[Value<'_>], cx: &EvalContext, calls: &mut Calls) -> Result<()> {
     // Many elements may name the same large field.
     values.iter().try_for_each(|value| cx.hold(encoded_bytes(value)))?;
     match (&array.node, values) {
-        (ExpressionNode::Array(_), _) => encode_call(values),
-        (_, [Value::Array(elements)]) => encode_call(&Vec::from_iter(elements.iter())),
+        (ExpressionNode::Array(_), _) => calls.push(values),
+        (_, [Value::Array(elements)]) => calls.push(&Vec::from_iter(elements.iter())),
         _ => Err(Error::new(Code(31266), "The args field must be of type array")),
     }
 }
@@ -117,8 +117,9 @@ pub(crate) fn function<'a>(call: &Call<'a>) -> Outcome<'a> {
         inputs(array).iter().map(|input| input.eval(&call.scope)).collect::<Result<_>>()?;
     let values =
         Vec::from_iter(operands.iter().map(|operand| operand.as_ref().map_or(Value::Null, Operand::value)));
-    let (mut calls, mut result) = (std::iter::once(encode(array, &values, cx)), Bson::Null);
-    cx.variables.scripts.run(program, &cx.steps, &mut calls, &mut |outcome| {
+    let mut add = |calls: &mut Calls| encode(array, &values, cx, calls).map(|()| false);
+    let mut result = Bson::Null;
+    cx.variables.scripts.run(program, &cx.steps, &mut add, &mut |outcome| {
         let returned = outcome?;
         cx.hold(decoded_bytes(&returned))?;
         result = returned.to_bson();
@@ -138,17 +139,20 @@ pub(super) fn column<'a>(
     let columns: Vec<Column<'a>> = inputs(array).iter().map(evaluate).collect::<Result<_>>()?;
     let (mut buffers, held) = (vec![Vec::<u8>::new(); columns.len()], cx.memory.used());
     let (mut rows, mut results) = (Vec::new(), ColumnBuilder::default());
-    let mut calls = (0..wanted.len()).filter(|row| wanted[*row]).filter_map(|row| {
+    let mut waiting = (0..wanted.len()).filter(|row| wanted[*row]);
+    let mut add = |calls: &mut Calls| -> Result<bool> {
+        let Some(row) = waiting.next() else { return Ok(false) };
         let mut values: SmallVec<[Value<'_>; 4]> = SmallVec::new();
         for (column, buffer) in columns.iter().zip(&mut buffers) {
-            values.push(column.read(row, buffer).known()?.unwrap_or(Value::Null));
+            let Some(known) = column.read(row, buffer).known() else { return Ok(true) };
+            values.push(known.unwrap_or(Value::Null));
         }
-        let call = encode(array, &values, cx);
-        let call = cx.memory.set(held).and(call).ok()?;
-        rows.push(row as u32);
-        Some(Ok(call))
-    });
-    cx.variables.scripts.run(program, &cx.steps, &mut calls, &mut |outcome| {
+        if encode(array, &values, cx, calls).is_ok() {
+            rows.push(row as u32);
+        }
+        cx.memory.set(held).map(|()| true)
+    };
+    cx.variables.scripts.run(program, &cx.steps, &mut add, &mut |outcome| {
         let Ok(returned) = outcome else { return Ok(false) };
         results.push(Cell::Value(returned));
         Ok(!results.is_full())

@@ -31,6 +31,20 @@ impl DocWriter {
         writer.finish()
     }
 
+    /// Appends the document whose fields `write` adds. Returns false, and appends nothing, where [`DocWriter::finish`] has no result.
+    pub(crate) fn append(bytes: &mut Vec<u8>, write: impl FnOnce(&mut DocWriter)) -> bool {
+        let start = bytes.len();
+        let mut writer = DocWriter { bytes: std::mem::take(bytes), is_spoiled: false };
+        writer.bytes.extend_from_slice(&[0; 4]);
+        write(&mut writer);
+        writer.end(start);
+        *bytes = writer.bytes;
+        if writer.is_spoiled {
+            bytes.truncate(start);
+        }
+        !writer.is_spoiled
+    }
+
     /// The bytes that were written.
     #[inline]
     pub fn size_bytes(&self) -> usize {

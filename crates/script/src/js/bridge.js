@@ -31,5 +31,5 @@ function lower(value, isResult) {
   return ["object", state?.read, entries];
 }
 
-Object.assign(bridge, { describe, fail, lower, prepare, raise, wellFormed: (text) => text.toWellFormed(), wrap });
+Object.assign(bridge, { describe, fail, isPositive: (value) => value > 0, lower, prepare, raise, wellFormed: (text) => text.toWellFormed(), wrap });
 export { bridge };

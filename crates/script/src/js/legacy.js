@@ -1,22 +1,18 @@
 // Behaviour of MongoDB's engine that the standard leaves open, and on which scripts rely.
 
-import { define } from "./host.js";
+import { bridge, define } from "./host.js";
 
 /** Shorter ranges are sorted by insertion. */
 const MERGED_MIN = 10;
 const { sort } = Array.prototype;
 const { isArray } = Array;
+const { toString: sourceOf } = Function.prototype;
 const { exec, [Symbol.replace]: replace } = RegExp.prototype;
 
 /** It only asks whether an earlier value is greater, so `(a, b) => a > b` sorts, and `a > b ? 1 : -1` is stable. */
 function mergeSort(values, start, end, compare) {
   if (end - start < MERGED_MIN) {
-    for (let next = start + 1; next < end; next++) {
-      const value = values[next];
-      let place = next;
-      for (; place > start && compare(values[place - 1], value) > 0; place--) values[place] = values[place - 1];
-      values[place] = value;
-    }
+    bridge.sortRange(bridge, values, start, end, compare);
     return values;
   }
   let right = (start + end) >>> 1;
@@ -28,20 +24,26 @@ function mergeSort(values, start, end, compare) {
   return values;
 }
 
+/** A comparison like `(a, b) => a.n - b.n`. That follows the standard, so the engine's faster sort has the same result. */
 const DIFFERENCE = /^[\w\s]*\([^()]*\)[\s=>{]*(return\s+)?[\w.]+\s*-\s*[\w.]+[\s;}]*$/;
-let lastSource;
-let wasDifference;
+const PLAIN_DIFFERENCE = /^(?:function[\w\s]*)?\(\s*(\w+)\s*,\s*(\w+)\s*\)\s*(?:=>\s*|(?:=>\s*)?\{\s*return +)(\w+)\s*-\s*(\w+)[\s;}]*$/;
+let last = {};
 
-/** Whether a comparison is like `(a, b) => a.n - b.n`. That follows the standard, so the engine's faster sort has the same result. */
-function isDifference(compare) {
-  const source = compare.toString();
-  if (source !== lastSource) [lastSource, wasDifference] = [source, exec.call(DIFFERENCE, source) !== null];
-  return wasDifference;
+/** The `sign` is 1 for `(a, b) => a - b`, -1 for `(a, b) => b - a`, and otherwise 0. */
+function analyse(source) {
+  const [, first, second, left, right] = exec.call(PLAIN_DIFFERENCE, source) ?? [];
+  const sign = (left === first && right === second) - (left === second && right === first);
+  return { source, sign, isDifference: exec.call(DIFFERENCE, source) !== null };
 }
 
 define(Array.prototype, {
   sort(compare) {
-    if (typeof compare !== "function" || isDifference(compare) || !isArray(this) || this.includes(undefined)) return sort.call(this, compare);
+    if (typeof compare !== "function" || !isArray(this)) return sort.call(this, compare);
+    const source = sourceOf.call(compare);
+    const { sign, isDifference } = source === last.source ? last : (last = analyse(source));
+    if (sign && bridge.sortNumbers(this, this.length, sign)) return this;
+    if (isDifference || this.includes(undefined)) return sort.call(this, compare);
+    if (this.length < MERGED_MIN && bridge.sortRange(bridge, this, 0, this.length, compare)) return this;
     // A comparison may read the array, or throw.
     const sorted = mergeSort(this.slice(), 0, this.length, compare);
     for (let index = 0; index < sorted.length; index++) this[index] = sorted[index];

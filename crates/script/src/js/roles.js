@@ -40,7 +40,8 @@ export function compile(source) {
 const stored = (value) => (typeof value === "number" ? value : bridge.copy(bridge, value));
 
 const roles = {
-  function: (body) => (values) => body.apply({}, values),
+  // `engine.rs` passes the elements of the array as arguments, and a new object as `this`.
+  function: (body) => body,
 
   where(condition) {
     globalThis.fullObject = true;

@@ -16,8 +16,8 @@ use crate::context::{EvalContext, Variables};
 use crate::display::show_bson;
 use crate::expression::Expression;
 use crate::memory::{decoded_bytes, memory_bytes};
-use crate::script::{encode_call, program};
-use crate::value::{DocBuf, DocRef, Value};
+use crate::script::{Calls, program};
+use crate::value::{DocRef, Value};
 
 /// The arguments of `init`, or the key for a reduce function.
 const START: Bson = Bson::Int32(0);
@@ -167,13 +167,13 @@ impl Entries {
     }
 
     /// Takes out the entries, as a call. A reduce function needs its key again.
-    fn take_call(&mut self, settle: Settle) -> Result<DocBuf> {
+    fn take_call(&mut self, settle: Settle, calls: &mut Calls) -> Result<()> {
         let is_final = Value::Boolean(settle == Settle::Finally);
-        let call =
-            encode_call(&Vec::from_iter([is_final].into_iter().chain(self.items.iter().map(Value::from))));
+        let added =
+            calls.push(&Vec::from_iter([is_final].into_iter().chain(self.items.iter().map(Value::from))));
         self.items.truncate(if self.is_reduced() { 2 } else { 0 });
         self.items.shrink_to(4);
-        call
+        added
     }
 }
 
@@ -215,8 +215,11 @@ pub(super) fn settle_groups<'s>(
     let mut groups: Vec<&mut Entries> = scripted.filter(|entries| entries.is_selected(settle)).collect();
     let Some(script) = groups.first().map(|first| Arc::clone(&first.script)) else { return Ok(()) };
     let (mut results, reserved) = (Vec::new(), cx.memory.clone());
-    let mut calls = groups.iter_mut().map(|entries| entries.take_call(settle));
-    cx.variables.scripts.run(&script.program, &cx.steps, &mut calls, &mut |outcome| {
+    let mut waiting = groups.iter_mut();
+    let mut add = |calls: &mut Calls| {
+        waiting.next().map_or(Ok(false), |entries| entries.take_call(settle, calls).map(|()| true))
+    };
+    cx.variables.scripts.run(&script.program, &cx.steps, &mut add, &mut |outcome| {
         let state = outcome?;
         reserved.grow(decoded_bytes(&state))?;
         results.push(state.to_bson());
