@@ -56,6 +56,8 @@ impl Pair<'_> {
 #[derive(Default)]
 pub struct Chunk {
     owners: Vec<Bytes>,
+    /// Where `owners` may have a block, by a hash of its address. A merge takes its pairs from several blocks in turn.
+    recent: [u16; 32],
     /// Each key and each value: the position of its owner, and where that has it.
     pairs: Vec<[(usize, Range<usize>); 2]>,
     value_bytes: usize,
@@ -118,18 +120,23 @@ impl Chunk {
     /// Adds a pair from the block of the last one.
     #[inline]
     pub(crate) fn push_neighbour(&mut self, key: Range<usize>, value: Range<usize>) {
-        let owner = self.owners.len() - 1;
+        let [_, (owner, _)] = self.pairs[self.pairs.len() - 1];
         self.value_bytes += value.len();
         self.pairs.push([(owner, key), (owner, value)]);
     }
 
     #[inline]
     fn place(&mut self, owner: &Bytes, part: &[u8]) -> (usize, Range<usize>) {
-        if !self.owners.last().is_some_and(|last| std::ptr::eq(&last[..], &owner[..])) {
+        let hash = (owner.as_ptr().addr() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let recent = &mut self.recent[(hash >> 59) as usize];
+        let mut position = usize::from(*recent);
+        if !self.owners.get(position).is_some_and(|known| std::ptr::eq(&known[..], &owner[..])) {
+            position = self.owners.len();
+            *recent = position as u16;
             self.owners.push(owner.clone());
         }
         let start = if part.is_empty() { 0 } else { part.as_ptr().addr() - owner.as_ptr().addr() };
-        (self.owners.len() - 1, start..start + part.len())
+        (position, start..start + part.len())
     }
 }
 

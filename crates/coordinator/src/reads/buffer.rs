@@ -73,6 +73,17 @@ impl Buffer {
         self.refill().map(|()| Some(document))
     }
 
+    /// Takes all documents, if none is in a file, and returns their size.
+    pub(super) fn take_all(&mut self, out: &mut Vec<DocBuf>) -> Option<usize> {
+        if self.file.is_some() {
+            return None;
+        }
+        let bytes = self.documents.iter().map(|(_, document)| document.bytes().len()).sum();
+        out.extend(self.documents.drain(..).map(|(_, document)| document));
+        self.bytes = 0;
+        Some(bytes)
+    }
+
     #[inline]
     fn refill(&mut self) -> Result<()> {
         let Some(file) = &mut self.file else { return Ok(()) };

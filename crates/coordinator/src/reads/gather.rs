@@ -311,7 +311,17 @@ impl Gather {
                 self.ask_parts(cx, if self.is_ranked() { wanted } else { wanted - documents }).await?;
                 continue;
             };
+            let passes_all = !self.is_ranked() && self.skip == 0 && self.limit.is_none();
             let part = self.parts.get_mut(position).expect("the position was found among the parts");
+            let count = part.buffer.len();
+            if passes_all
+                && count <= wanted - documents
+                && bytes + part.buffer.memory_bytes() + array_overhead(out.len() + count) <= bytes_max
+                && let Some(taken) = part.buffer.take_all(out)
+            {
+                (documents, bytes) = (documents + count, bytes + taken);
+                continue;
+            }
             let length = part.buffer.front().map_or(0, |(_, document)| document.bytes().len());
             if documents > 0 && bytes + length + array_overhead(out.len()) > bytes_max {
                 return Ok(true);
