@@ -260,7 +260,7 @@ fn in_transaction(call: &Call<'_>, mut reply: Reply) -> Reply {
     // The end of a transaction must not replace the token, since clients may repeat it.
     if call.is_in_transaction() && call.spec.transactional {
         let token = call.state.backend.recovery_token(&call.context);
-        reply.value("recoveryToken", &bson::Bson::Document(token));
+        reply.document("recoveryToken", &token);
     }
     reply
 }

@@ -413,6 +413,11 @@ impl WriteBuffer {
         self.state.lock().shards.values().map(|writes| writes.address).collect()
     }
 
+    /// The last of these shards, which decides the transaction.
+    pub fn anchor(&self) -> Option<ShardAddress> {
+        self.state.lock().shards.last_key_value().map(|(_, writes)| writes.address)
+    }
+
     /// The changes of a shard that are not staged. `None` if nothing was written to it.
     pub fn changes_of(&self, shard: ShardId) -> Option<Arc<Changes>> {
         self.state.lock().shards.get(&shard).map(|writes| Arc::clone(&writes.content.changes))

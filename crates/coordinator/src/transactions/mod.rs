@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
-use bson::{Document, doc};
+use bson::Document;
 use cluster::command::{CursorId, ReadPreference};
 use cluster::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
 use cluster::context::transaction::{Claims, WriteBuffer};
@@ -29,7 +29,8 @@ use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use cluster::retry::{Retries, aborts_transaction, ends_command, is_refusal, is_stale};
 use cluster::{Cluster, OperationContext};
-use document::HashRange;
+use document::value::DocWriter;
+use document::{DocBuf, HashRange, Value};
 use futures::FutureExt;
 use futures::future::join_all;
 use query::staged::Owner;
@@ -332,7 +333,7 @@ impl Transactions {
                 };
             }
             Ok(Phase::Committing(at)) => {
-                let anchor = at.writes.as_ref().and_then(|writes| writes.shards().pop());
+                let anchor = at.writes.as_ref().and_then(|writes| writes.anchor());
                 let anchor = anchor.ok_or_else(|| aborted(number))?;
                 return self.ask(cx, TransactionId { session, number }, &anchor).await;
             }
@@ -359,7 +360,7 @@ impl Transactions {
             }
             Ok((Phase::Committed, _)) => return Err(committed(number)),
             Ok((Phase::Aborted, _)) => return Err(aborted(number)),
-            Ok((Phase::Committing(at), _)) => at.writes.as_ref().and_then(|writes| writes.shards().pop()),
+            Ok((Phase::Committing(at), _)) => at.writes.as_ref().and_then(|writes| writes.anchor()),
             Err(unknown) => Some(token.and_then(read_token).ok_or(unknown)?),
         };
         let Some(anchor) = anchor else { return Ok(()) };
@@ -559,25 +560,23 @@ impl Transactions {
     }
 
     /// See `router::TransactionBackend::recovery_token`.
-    pub fn recovery_token(&self, cx: &OperationContext) -> Document {
+    pub fn recovery_token(&self, cx: &OperationContext) -> DocBuf {
         let anchor = session_of(cx).and_then(|session| {
             let phase =
                 self.registry.find(session, cx.user, number_of(cx)?, self.cluster.clock.monotonic())?.0;
             Ok(match phase {
                 Phase::Open(at) | Phase::Committing(at) => {
-                    at.writes.as_ref().and_then(|writes| writes.shards().pop())
+                    at.writes.as_ref().and_then(|writes| writes.anchor())
                 }
                 Phase::Starting | Phase::Committed | Phase::Aborted => None,
             })
         });
-        match anchor {
-            Ok(Some(ShardAddress { collection, hashes, shard })) => doc! {
-                "collection": collection.get().cast_signed(),
-                "hash": hashes.first.cast_signed(),
-                "shard": shard.get().cast_signed(),
-            },
-            _ => Document::new(),
-        }
+        let fields =
+            anchor.ok().flatten().into_iter().flat_map(|ShardAddress { collection, hashes, shard }| {
+                [("collection", collection.get()), ("hash", hashes.first), ("shard", shard.get())]
+            });
+        DocWriter::of(fields.map(|(name, number)| (name, Value::Int64(number.cast_signed()))))
+            .expect("it has only numbers")
     }
 }
 

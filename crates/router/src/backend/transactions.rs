@@ -3,6 +3,7 @@
 use base::{Namespace, Result};
 use bson::Document;
 use cluster::command::OperationContext;
+use document::DocBuf;
 use futures::future::BoxFuture;
 
 use crate::Router;
@@ -27,7 +28,7 @@ pub trait TransactionBackend: Send + Sync + 'static {
     /// Aborts the transaction of the context because a statement has failed, unless its commit was sent.
     fn fail_transaction(&self, cx: &OperationContext);
     /// What the client needs to commit the transaction of the context through another node.
-    fn recovery_token(&self, cx: &OperationContext) -> Document;
+    fn recovery_token(&self, cx: &OperationContext) -> DocBuf;
     /// The collections that the committed transaction of the context has written to. Fails with `WriteConcernFailed` (64) if
     /// another node has executed it.
     fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>>;
@@ -54,7 +55,7 @@ impl TransactionBackend for Router {
         self.coordinator.transactions.fail(cx);
     }
 
-    fn recovery_token(&self, cx: &OperationContext) -> Document {
+    fn recovery_token(&self, cx: &OperationContext) -> DocBuf {
         self.coordinator.transactions.recovery_token(cx)
     }
 

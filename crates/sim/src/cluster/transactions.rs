@@ -199,7 +199,7 @@ impl Client {
     async fn recovery_token(&mut self, number: i64) -> Option<Document> {
         let cx = self.transaction(number, false);
         let ask = |router: Arc<Router>| -> BoxFuture<'static, _> {
-            Box::pin(async move { Ok(router.recovery_token(&cx)) })
+            Box::pin(async move { Ok(router.recovery_token(&cx).to_document()) })
         };
         let token = call_router(&self.world, self.node, self.timeout_ms, ask).await.ok()?;
         // The node was restarted, and has forgotten the transaction.

@@ -464,8 +464,8 @@ impl TransactionBackend for Recorder {
 
     fn fail_transaction(&self, _: &OperationContext) {}
 
-    fn recovery_token(&self, _: &OperationContext) -> Document {
-        bson::doc! { "collection": 7_i64 }
+    fn recovery_token(&self, _: &OperationContext) -> DocBuf {
+        DocBuf::encode(&bson::doc! { "collection": 7_i64 }).expect("it is small")
     }
 
     fn committed_namespaces(&self, _: &OperationContext) -> Result<Vec<Namespace>> {

@@ -258,8 +258,11 @@ impl Transaction<'_> {
     pub(super) async fn write(&mut self, collection: &str, statement: WriteStatement) -> Outcome {
         let cx = self.context();
         let reply = self.fixture.write_with(ROUTER, cx.clone(), collection, statement).await?;
-        self.token =
-            Some(self.fixture.call(ROUTER, |router| async move { Ok(router.recovery_token(&cx)) }).await?);
+        self.token = Some(
+            self.fixture
+                .call(ROUTER, |router| async move { Ok(router.recovery_token(&cx).to_document()) })
+                .await?,
+        );
         expect("the errors of a statement", reply.write_errors, Vec::new())
     }
 
