@@ -72,6 +72,9 @@ def main() -> None:
         apps = []
         for start in [deployments.psdb, deployments.mongodb] if options.mongod else [deployments.psdb]:
             servers = stack.enter_context(start(options, stack.enter_context(tempfile.TemporaryDirectory()), options.nodes, CACHE_BYTES))
+            if servers.has_shards:
+                # Otherwise the weekly scrub begins three seconds after the start, and counts as a cost of the first pattern.
+                servers.client.admin.command("psdbScrub")
             apps.append(Application(servers, stack.enter_context(Client(servers.uri, w="majority", journal=True)), options.shards))
         print("| pattern | PSDB: s of CPU / s / MB written | MongoDB | ratio of CPU | of time |\n|---|--:|--:|--:|--:|")
         ratios = []
