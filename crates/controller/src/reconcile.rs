@@ -279,7 +279,7 @@ impl Reconciler {
         if self.cluster.host.shard(placement.shard).is_some() || self.cluster.host.is_damaged(mine.replica) {
             return Ok(());
         }
-        let Some(record) = self.founded_collection(placement.shard, mine.replica).await? else {
+        let Some(record) = self.founded_collection(placement.shard, mine).await? else {
             return Ok(());
         };
         let (state, membership) = (ShardState::first(&record, placement), first_membership(placement));
@@ -298,17 +298,18 @@ impl Reconciler {
         Ok(())
     }
 
-    /// The collection of a shard, if the current catalog still lets this founder begin. After a restart, this node's copy may be older
+    /// The collection of a shard, if the current catalog still lets this replica begin. After a restart, this node's copy may be older
     /// than the node's own state: the replica may have been dropped or moved away, and its id is never reused.
     async fn founded_collection(
         &self,
         shard: ShardId,
-        founder: ReplicaId,
+        mine: &ReplicaPlacement,
     ) -> Result<Option<Arc<CollectionRecord>>> {
         let now = self.cluster.catalog_now().await?;
         let placed = now.placement(shard).filter(|(record, now)| {
             let is_kept = record.kept_shards().any(|kept| kept.shard == shard);
-            let may_begin = |placed: &ReplicaPlacement| placed.replica == founder && placed.founder;
+            let may_begin =
+                |placed: &ReplicaPlacement| placed.replica == mine.replica && placed.founder == mine.founder;
             // Only its group can say that a dropped shard has no events.
             let is_needed = record.state == CollectionState::Active || record.must_archive(shard);
             is_needed && is_kept && now.all_members().any(may_begin)

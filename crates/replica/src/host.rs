@@ -70,6 +70,8 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     /// Replicas that were dropped since the node started, or are being dropped. They are never created again, although
     /// a leader that does not know of the removal may send them a snapshot.
     pub(crate) dropped: Mutex<BTreeSet<ReplicaId>>,
+    /// See [`HostOf::expect_witness`].
+    expected_witnesses: Mutex<BTreeSet<ReplicaId>>,
     early_messages: Mutex<EarlyMessages>,
     kept_snapshots: KeptSnapshots,
     stop_flushing: Mutex<Option<oneshot::Sender<()>>>,
@@ -130,6 +132,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                     changing: tokio::sync::Mutex::new(()),
                     generations: Mutex::default(),
                     dropped: Mutex::default(),
+                    expected_witnesses: Mutex::default(),
                     early_messages: Mutex::default(),
                     kept_snapshots: KeptSnapshots::default(),
                     stop_flushing: Mutex::new(None),

@@ -20,6 +20,9 @@ use crate::machine::{EvaluateContext, StateMachine};
 use crate::membership::MEMBERSHIP_KEY;
 use crate::overlay::OverlayReader;
 
+/// The context of a refused pre-vote by which a node asks for the first snapshot of its witness. Part of the protocol between nodes.
+pub(crate) const UNBORN_CONTEXT: &[u8] = b"unborn";
+
 /// The entries that the witnesses of a node keep because a copy lacks them, and the node's budget for these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WitnessLog {

@@ -10,19 +10,23 @@ use super::{Reconciler, first_membership};
 use crate::transactions::can_have_primary;
 
 impl Reconciler {
-    /// Creates this node's witness of a new shard. A witness that joins later is created by its leader.
+    /// Creates this node's witness of a new shard. A witness that joins later is created by its leader, or by a candidate.
     pub(super) async fn start_witness(&self, placement: &ShardPlacement) -> Result<()> {
         let (host, shard) = (&self.cluster.host, placement.shard);
-        let Some(mine) =
-            placement.witnesses().find(|placed| placed.founder && placed.node == self.cluster.node)
-        else {
+        let Some(mine) = placement.witnesses().find(|placed| placed.node == self.cluster.node) else {
             return Ok(());
         };
-        if host.witness(shard).is_some() || host.is_damaged(mine.replica) {
+        if host.witness(shard).is_some()
+            || host.is_damaged(mine.replica)
+            || host.expects_witness(mine.replica)
+        {
             return Ok(());
         }
-        if self.founded_collection(shard, mine.replica).await?.is_some() {
-            host.create_witness(shard, mine.replica, &first_membership(placement)).await?;
+        if self.founded_collection(shard, mine).await?.is_some() {
+            match mine.founder {
+                true => host.create_witness(shard, mine.replica, &first_membership(placement)).await?,
+                false => host.expect_witness(shard, mine.replica),
+            }
         }
         Ok(())
     }

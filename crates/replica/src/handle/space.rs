@@ -39,9 +39,14 @@ impl<M: StateMachine> ReplicaHandle<M> {
     fn refuse_for(&self, copy: ReplicaId) -> base::Result<()> {
         let Some(node) = self.membership().nodes.get(&copy).copied() else { return Ok(()) };
         let name = self.context.options.transport.name_of(node);
+        let advice = match self.node_without_space() == Some(node) {
+            true => "The disk of that node is full: give it more space, or drop a collection".to_owned(),
+            false => {
+                format!("Start that node and let it catch up, or give it up with `psdb node remove {name}`")
+            }
+        };
         let message = format!(
-            "writes are refused: the log of the witness of shard {} is full of writes that the copy on node '{name}' lacks. Start that \
-             node and let it catch up, or give it up with `psdb node remove {name}`",
+            "writes are refused: the log of the witness of shard {} is full of writes that the copy on node '{name}' lacks. {advice}",
             self.shard()
         );
         Err(Error::new(Code::OUT_OF_DISK_SPACE, message))

@@ -102,7 +102,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             return self.deliver_early_messages(shard);
         }
         let room_bytes = self.disk().room(Purpose::Background);
-        if let Some(answer) = response_of_missing_replica(&message, room_bytes) {
+        let answer = response_of_missing_replica(&message, room_bytes);
+        if let Some(answer) = answer.or_else(|| self.response_of_expected_witness(&message)) {
             self.inner.context.transport_to(from).send(from, shard, vec![answer], Urgency::Now);
         }
     }
@@ -277,7 +278,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         match header.shard {
             CATALOG_SHARD => self.list_catalog(open::open(context, replica, state, true)?),
             shard if header.is_for_witness() => {
-                list(&self.inner.witnesses, shard, open::open(context, replica, state, true)?)
+                list(&self.inner.witnesses, shard, open::open(context, replica, state, true)?);
+                self.inner.expected_witnesses.lock().remove(&replica);
             }
             shard => self.list_shard(shard, open::open(context, replica, state, true)?),
         }

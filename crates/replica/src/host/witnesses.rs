@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::{LogIndex, NodeId, ReplicaId, ShardId, Term};
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use storage::KvBatch;
 
 use super::{HostOf, Running, list};
 use crate::handle::ReplicaHandle;
 use crate::machine::StateMachine;
 use crate::membership::{MEMBERSHIP_KEY, Membership};
-use crate::witness::{WitnessLog, WitnessMachine};
+use crate::witness::{UNBORN_CONTEXT, WitnessLog, WitnessMachine};
 
 /// Witnesses take no entries while so many bytes wait for their disk. No leader waits for a witness while the copies commit, so nothing
 /// else would bound that memory.
@@ -68,6 +68,35 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         list(&self.inner.witnesses, shard, opened.map_err(|fault| self.fail(fault))?);
         self.deliver_early_messages(shard);
         Ok(())
+    }
+
+    /// Lets a candidate create a witness that has got its vote while this node was away. Its group may have no leader without it.
+    ///
+    /// The caller has proved that this node has never dropped the witness. Otherwise an outdated copy could get a forgotten vote.
+    pub fn expect_witness(&self, shard: ShardId, replica: ReplicaId) {
+        let mut expected = self.inner.expected_witnesses.lock();
+        if self.witness_handle(shard).is_none() {
+            expected.insert(replica);
+        }
+    }
+
+    /// Whether a witness is expected, and does not exist yet.
+    pub fn expects_witness(&self, replica: ReplicaId) -> bool {
+        self.inner.expected_witnesses.lock().contains(&replica)
+    }
+
+    /// The request for a snapshot, if the message is a pre-vote for an expected witness.
+    pub(super) fn response_of_expected_witness(&self, message: &Message) -> Option<Message> {
+        let is_pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVote;
+        (is_pre_vote && self.expects_witness(ReplicaId(message.to))).then(|| Message {
+            msg_type: MessageType::MsgRequestPreVoteResponse,
+            from: message.to,
+            to: message.from,
+            term: message.term,
+            reject: true,
+            context: UNBORN_CONTEXT.into(),
+            ..Message::default()
+        })
     }
 
     /// The witnesses of this node, by shard.

@@ -16,6 +16,7 @@ use crate::group;
 use crate::machine::StateMachine;
 use crate::trace::Event;
 use crate::transport::{Urgency, repeats_commit};
+use crate::witness::UNBORN_CONTEXT;
 
 /// Senders remembered that are not in this replica's membership, at most.
 const UNKNOWN_SENDERS_MAX: usize = 64;
@@ -37,6 +38,8 @@ pub(super) struct Peers {
     acknowledged: (Term, LogIndex),
     /// The tick in which the refusal of a message was last logged.
     pub(super) refusal_logged: Option<u64>,
+    /// The witness whose node has asked for its first snapshot in this turn.
+    pub(super) unborn_witness: Option<ReplicaId>,
 }
 
 impl Peers {
@@ -47,6 +50,7 @@ impl Peers {
             leader_commit: LogIndex(0),
             acknowledged: (Term(0), LogIndex(0)),
             refusal_logged: None,
+            unborn_witness: None,
         }
     }
 
@@ -73,6 +77,15 @@ impl<M: StateMachine> Owner<M> {
             return self.note_receipt(&message);
         }
         let sender = ReplicaId(message.from);
+        if message.get_msg_type() == MessageType::MsgRequestPreVoteResponse
+            && message.context == UNBORN_CONTEXT
+        {
+            if !M::IS_WITNESS && self.memberships.current().is_witness(sender) {
+                self.peers.unborn_witness = Some(sender);
+                self.group.log_mut().add_behind(sender);
+            }
+            return;
+        }
         if self.memberships.current().nodes.contains_key(&sender) {
             self.peers.last_heard.insert(sender, self.ticks.now());
             self.note_space(&message);

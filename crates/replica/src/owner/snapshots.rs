@@ -2,7 +2,7 @@
 //!
 //! Always holds: an attempt is forgotten only after its answer was handled. Otherwise the replica would still seem to be
 //! behind: the log would be compacted past the snapshot that it has just installed, and it would get another one.
-//! A witness offers none, and its own snapshot has only the membership.
+//! A witness offers none, and its own snapshot has only the membership. A copy that does not lead offers that one on request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,7 +134,8 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn send_snapshots(&mut self, output: &GroupOutput) -> storage::Result<()> {
         for &to in &output.behind {
             let Some(&node) = self.memberships.current().nodes.get(&to) else { continue };
-            if !self.group.leads() || self.sending.index(to).is_some() {
+            let is_requested = self.peers.unborn_witness.take_if(|witness| *witness == to).is_some();
+            if !(self.group.leads() || is_requested) || self.sending.index(to).is_some() {
                 continue;
             }
             if M::IS_WITNESS && !self.context.has_bug(Bug::WitnessOffersSnapshot) {
@@ -155,9 +156,12 @@ impl<M: StateMachine> Owner<M> {
             membership.last_timestamp = self.entry_times.newest();
             if is_witness {
                 // The receiver learns its role from this membership, so the change that adds it must be applied.
-                let is_ready = membership.is_witness(to) && self.may_skip_to(index);
-                let Some(leader) = self.role.leader_mut().filter(|_| is_ready) else { continue };
-                leader.feed.note_dropped(index);
+                if !(membership.is_witness(to) && self.may_skip_to(index)) {
+                    continue;
+                }
+                if let Some(leader) = self.role.leader_mut() {
+                    leader.feed.note_dropped(index);
+                }
                 view = Arc::new(WitnessView { index, membership: membership.encode() });
             }
             let header = SnapshotHeader {

@@ -326,6 +326,23 @@ async fn nobody_gets_a_vote_that_would_leave_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_candidate_creates_an_absent_witness_only_where_it_is_expected() {
+    let mut cluster = group().await;
+    cluster.crash(SPARE);
+    assert_eq!(change(&cluster, &[AddWitness(NEW, SPARE)]).await, Ok(()));
+    assert_eq!(change(&cluster, &[ForcePromote(NEW), Remove(WITNESS)]).await, Ok(()));
+    repeat(&cluster, "incr n", 10).await;
+    cluster.crash(FIRST);
+    cluster.start(SPARE).await;
+    settle().await;
+    assert!(cluster.node(SPARE).host.witnesses().is_empty());
+    cluster.node(SPARE).host.expect_witness(SHARD, NEW);
+    pass(3_000).await;
+    assert_eq!(write(&cluster, SECOND, "incr n").await.expect("written").as_deref(), Some("11"));
+    assert_has_no_data(&cluster, SPARE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_is_built_beside_the_witness_that_keeps_the_majority() {
     let mut cluster = group().await;
     cluster.crash(SECOND);
