@@ -14,14 +14,19 @@ use crate::loads::Loads;
 /// One of the [`overdue_nodes`] counts as dead after this silence. A restart takes less.
 pub(crate) const OVERDUE_SILENCE: Duration = Duration::from_secs(10);
 
-/// The silent nodes for whose copies a filling log waits.
+/// The silent nodes for whose copies a filling log waits. With them go the other silent nodes with data, which could take no new copy.
 pub(crate) fn overdue_nodes(catalog: &Catalog, loads: &Loads) -> BTreeSet<NodeId> {
     if !loads.values().any(|load| load.has_filling_log) {
         return BTreeSet::new();
     }
     let shards = catalog.active().chain(catalog.archives()).flat_map(|record| record.kept_shards());
     let copies = shards.filter(|shard| has_filling_log(shard, loads)).flat_map(ShardPlacement::members);
-    copies.map(|placed| placed.node).filter(|node| !loads.contains_key(node)).collect()
+    let is_silent = |node: &NodeId| !loads.contains_key(node);
+    let mut overdue = BTreeSet::from_iter(copies.map(|placed| placed.node).filter(is_silent));
+    if !overdue.is_empty() {
+        overdue.extend(catalog.nodes().filter(|node| node.is_in_use()).map(|node| node.id).filter(is_silent));
+    }
+    overdue
 }
 
 /// Aborts the reshards whose targets fill a log. Their sources have every write.

@@ -93,12 +93,13 @@ impl Group<'_> {
         Some(nodes)
     }
 
-    /// The nodes of the copies for which its witness keeps entries.
-    pub(super) fn lagging_copies(&self) -> impl Iterator<Item = NodeId> {
+    /// The nodes of the copies for which its witness keeps entries. A copy on a full disk may lack few entries, but large ones.
+    pub(super) fn lagging_copies(&self, picture: &Picture<'_>) -> Vec<NodeId> {
         let lags = |node: &NodeId| {
-            self.witness.is_some_and(|witness| witness != *node) && !self.current.contains(node)
+            self.witness.is_some_and(|witness| witness != *node)
+                && (!self.current.contains(node) || picture.is_full(*node))
         };
-        self.quorum.voters.iter().copied().filter(lags)
+        self.quorum.voters.iter().copied().filter(lags).collect()
     }
 
     /// Whether clients wait for it.

@@ -75,7 +75,7 @@ impl Nodes {
         self.administer(Command::CancelDrain { node }).await
     }
 
-    /// Removes an empty or dead node from the cluster. On return, it belongs to no group and may be switched off.
+    /// Removes an empty or dead node from the cluster. On return, no group needs it, and it may be switched off.
     /// Fails with `NodeNotFound`; with `IllegalOperation` if it holds replicas that others need, or if it is this
     /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
     /// catalog.
@@ -92,6 +92,15 @@ impl Nodes {
             }
         }
         self.administer(Command::RemoveNode { node }).await?;
+        // Of a lost site, a node keeps its vote until the other nodes are removed too, so their removals must not wait for this one.
+        let is_lost =
+            |other: NodeId| other != self.cluster.node && self.cluster.peers.outage(other).is_some();
+        if catalog.wants_witness(&Policy::default())
+            && catalog.node(node).is_some_and(|record| record.dead)
+            && catalog.nodes().any(|other| other.id != node && other.is_in_use() && is_lost(other.id))
+        {
+            return Ok(());
+        }
         let has_left = |catalog: &Catalog| {
             let leaving = catalog.cluster().leaving.iter();
             leaving.into_iter().all(|placed| placed.node != node).then_some(())

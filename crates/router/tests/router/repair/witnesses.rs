@@ -144,6 +144,24 @@ async fn a_drop_makes_room_in_a_full_log() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn all_nodes_of_a_lost_site_are_given_up_with_one_command() {
+    let cluster = with_witness_node().await;
+    cluster.replicate(2).await;
+    cluster.add_node(4).await;
+    cluster.kill(4);
+    cluster.kill(2);
+    cluster.fill_log(200).await.expect_err("the log is full");
+    cluster.expect_health(&["psdb node remove n2 n4"], 0).await;
+    let (first, cx) = (cluster.node(1), OperationContext::default());
+    for (node, words) in [(2, "psdb node remove n4"), (4, "every shard has 1 copy")] {
+        let removed = tokio::time::timeout(SETTLING, first.router().remove_node(&cx, NodeId(node))).await;
+        removed.expect("does not wait for the other node").expect("removes");
+        cluster.expect_health(&[words], 0).await;
+    }
+    cluster.insert(1, -1..0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reshard_gives_way_when_the_log_fills() {
     let cluster = with_witness_node().await;
     cluster.kill(2);
