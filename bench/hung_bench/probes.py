@@ -14,8 +14,8 @@ from tests.harness import Client, Processes, Word
 from tests.replica_set.workers import COPY, DRIVERS
 
 HERE = Path(__file__).parent
-KINDS = ("read", "write", "write", "write", "transaction")
-PAUSE_MS = 200
+KINDS = 2 * ["read"] + 9 * ["write"] + 2 * ["transaction"]
+PAUSE_MS = 500
 SHELL = "psdb"
 
 
