@@ -18,7 +18,8 @@ pub(super) async fn change_replicas(world: &Arc<World>) {
         return;
     }
     let Some(membership) = repair::settled_membership(world, SHARD).await else { return };
-    let old = world.pick(&membership.voters);
+    let witness = membership.witnesses.first().copied().filter(|_| world.chance(40));
+    let old = witness.unwrap_or_else(|| world.pick(&membership.voters));
     let is_free = |node: &NodeId| !membership.nodes.values().any(|taken| taken == node);
     let (own, was_witness) = (membership.nodes[&old], membership.is_witness(old));
     let free = world.members().into_iter().find(is_free).unwrap_or(own);
@@ -37,13 +38,15 @@ pub(super) async fn fail_over_to_a_lagging_copy(world: &Arc<World>) {
     drop(leader);
     let other = membership.voting_copies().find(|copy| *copy != leading);
     let (Some(other), Some(&primary)) = (other, membership.nodes.get(&leading)) else { return };
+    let changes = world.chance(50);
+    let away_ms = random_span_ms(world) + if changes { 3_000 } else { 500 };
     let failover = async {
-        block_for(world, isolation(world, membership.nodes[&other]), 500 + random_span_ms(world)).await;
+        block_for(world, isolation(world, membership.nodes[&other]), away_ms).await;
         restart_after(world, primary, Ending::PowerOff, 1_000 + random_span_ms(world)).await;
     };
     futures::join!(failover, async {
         client::write_burst(world, primary).await;
-        match world.chance(50) {
+        match changes {
             true => change_replicas(world).await,
             false => world
                 .processes()

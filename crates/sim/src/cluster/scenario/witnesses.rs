@@ -2,6 +2,7 @@
 //!
 //! Invariants: either copy and the witness together have every acknowledged write, and serve again. The witness never counts as a copy.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
@@ -127,10 +128,23 @@ async fn fail_over(fixture: &Fixture, group: Group, counter: i32) -> Outcome {
     fixture.expect(PARTICIPANT, &[counter]).await
 }
 
+/// The primary must refuse the witness's node, also once the witness has all entries.
+async fn ask_for_read_leases(fixture: &Fixture, group: Group) -> Outcome {
+    let process = fixture.world.node(group.primary).process().ok_or("the primary is down")?;
+    let primary = process.host.shard(group.shard).ok_or("the copy is missing")?;
+    for _ in 0..5 {
+        sleep_ms(100).await;
+        let lease = primary.grant_read_lease(group.witness, u64::MAX).await;
+        expect("whether the witness gets a read lease", lease.is_some(), false)?;
+    }
+    Ok(())
+}
+
 pub(super) async fn the_primary_dies_while_the_other_copy_lags(fixture: &Fixture) -> Outcome {
     let group = form(fixture, ThirdNode::Either).await?;
     let mut stream = Follower::new(&fixture.world, Some(PARTICIPANT), Some(OTHER_ROUTER));
     stream.open().await?;
+    ask_for_read_leases(fixture, group).await?;
     leave_behind(fixture, group).await?;
     if fixture.world.chance(50) {
         fixture.crash(group.witness).await;
@@ -263,8 +277,13 @@ pub(super) async fn a_confined_database_has_its_witnesses_at_home(fixture: &Fixt
     nodes::set_factor(&fixture.world, 2).await;
     let [home, ..] = regions::label(fixture, Domain::Region, &[&[1, 2, NEW_MACHINE], &[3, 4], &[5]]).await?;
     regions::place(fixture, Policy { only: Some("a".to_owned()), ..Policy::default() }).await?;
+    expect_witnesses_on(fixture, &home).await?;
     fixture.split(PARTICIPANT).await?;
     fixture.write("new", insertion(&doc! { "_id": 0 })).await?;
+    expect_witnesses_on(fixture, &home).await
+}
+
+async fn expect_witnesses_on(fixture: &Fixture, home: &BTreeSet<NodeId>) -> Outcome {
     sleep_ms(5_000).await;
     let processes = fixture.world.processes();
     let abroad =
