@@ -33,9 +33,13 @@ def test_a_node_that_is_cut_off_keeps_only_clients_without_another_node(tmp_path
             client.shop.items.find_one()
         cluster.await_health()
 
-        with ThreadPoolExecutor() as threads, unretried.start_session() as session:
+        with ThreadPoolExecutor() as threads, unretried.start_session() as session, only.start_session() as transaction:
+            transaction.start_transaction()
+            only.shop.items.insert_one({"_id": 3}, session=transaction)
+            event = threads.submit(only.shop.items.watch(max_await_time_ms=5000).next)
             cluster.set_round_trip([first], others, math.inf)
             moved, kept = (threads.submit(client.shop.items.update_one, {"_id": 1}, ADD) for client in (moving, only))
+            commit = threads.submit(transaction.commit_transaction)
             # `command` is never retried.
             with pytest.raises(PyMongoError, match="cut off") as refusal:
                 unretried.shop.command({"insert": "items", "documents": [{"_id": 2}], "txnNumber": Int64(1)}, session=session)
@@ -47,6 +51,9 @@ def test_a_node_that_is_cut_off_keeps_only_clients_without_another_node(tmp_path
             assert not kept.done()
             cluster.set_round_trip([first], others, 0)
             assert kept.result(TIMEOUT_S).modified_count == 1
+            assert event.result(TIMEOUT_S)["documentKey"] == {"_id": 1}
+            # The commit has waited for its outcome, which is an abort if the shard's primary has changed.
+            assert not (error := commit.exception(TIMEOUT_S)) or error.has_error_label("TransientTransactionError")
         assert only.shop.items.find_one({"_id": 1})["n"] == 2
         until(lambda: not is_impaired(first), "the return of the node")
 

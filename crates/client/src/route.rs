@@ -60,7 +60,10 @@ impl Route {
             let mut connection = self.servers.connect_to(self.server).await?;
             let reply =
                 self.servers.send_command(self.server, &mut connection.socket, command, session).await;
-            connection.release();
+            // A node that sends its client away also closes the connection.
+            if !reply.as_ref().is_err_and(|error| error.code() == Some(base::Code::SHUTDOWN_IN_PROGRESS)) {
+                connection.release();
+            }
             return reply;
         };
         let mut slot = pinned.socket.lock().await;

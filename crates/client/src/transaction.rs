@@ -126,16 +126,22 @@ impl ClientTransaction {
 
     async fn send_end(&self, route: Route, mut fields: Document) -> Result<(), ClientError> {
         fields.insert("autocommit", false);
-        let token = self.recovery_token.clone().filter(|_| self.has_other_nodes());
+        let token = self.recovery_token.clone();
         let body = message::encode(&fields)?;
         let mut command = Command::new("admin", body.as_raw(), &[]);
         command.can_move = token.is_some();
         let ended = route.send(&command, Some(&self.session)).await.map(drop);
         route.set_has_transaction(ended.as_ref().is_err_and(|error| !error.is_transient_in_transaction()));
-        let Some(token) = token.filter(|_| ended.as_ref().is_err_and(is_loss)) else { return ended };
+        // The only node is asked again if it has sent the client away.
+        let is_retried = ended
+            .as_ref()
+            .is_err_and(|error| is_loss(error) && (self.has_other_nodes() || error.code().is_some()));
+        let Some(token) = token.filter(|_| is_retried) else { return ended };
         let servers = &self.client.servers;
         let Ok(connection) = servers.connect().await else { return ended };
         fields.insert("recoveryToken", token);
+        // A node recognises the retry by its `wtimeout`.
+        fields.insert("writeConcern", doc! { "w": "majority", "j": true, "wtimeout": 0 });
         let body = message::encode(&fields)?;
         let command = Command::new("admin", body.as_raw(), &[]);
         Route::of(servers, connection).send(&command, Some(&self.session)).await.map(drop)

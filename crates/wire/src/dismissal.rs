@@ -44,6 +44,7 @@ impl Repeatable {
         let has = |field: &str| body.get(field).is_some();
         Some(match command::find(name)?.name {
             "hello" if has("maxAwaitTimeMS") => Repeatable::Monitor,
+            "commitTransaction" if is_retried_commit(body) => Repeatable::Write,
             "commitTransaction" | "abortTransaction" => Repeatable::TransactionEnd,
             _ if has("startTransaction") => Repeatable::FirstStatement,
             _ if has("autocommit") => Repeatable::Statement,
@@ -72,6 +73,11 @@ impl Repeatable {
             Repeatable::Stream => Some("ResumableChangeStreamError"),
         }
     }
+}
+
+/// Drivers select a node anew for the retry of a commit, and add a `wtimeout`. With `timeoutMS` they add none, but retry again and again.
+fn is_retried_commit(commit: RawDoc<'_>) -> bool {
+    matches!(commit.get("writeConcern"), Some(Value::Document(concern)) if concern.get("wtimeout").is_some())
 }
 
 /// Resolves when the client should repeat this running request elsewhere. The connection must then be closed, after the reply if there is one.
@@ -119,6 +125,7 @@ mod tests {
             ),
             (doc! { "update": "c", "txnNumber": 1, "autocommit": false }, Some(Repeatable::Statement)),
             (doc! { "commitTransaction": 1, "autocommit": false }, Some(Repeatable::TransactionEnd)),
+            (doc! { "commitTransaction": 1, "writeConcern": { "wtimeout": 1 } }, Some(Repeatable::Write)),
             (doc! { "aggregate": "c", "pipeline": [] }, Some(Repeatable::Read)),
             (doc! { "aggregate": "c", "pipeline": [{ "$out": "d" }] }, None),
             (doc! { "getMore": 1_i64 }, Some(Repeatable::Stream)),

@@ -41,6 +41,9 @@ const PARSED_FACTOR: usize = 8;
 /// parsed.
 const SERVED_COMMAND_BYTES_MAX: usize = 16 * 1024;
 
+/// How often a change stream that waits on an impaired node looks whether it can go on.
+const IMPAIRMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The result of a request.
 #[expect(
     clippy::large_enum_variant,
@@ -299,6 +302,14 @@ async fn check_and_run<'c, 'r>(
             OpCounter::ByStatement => Ok(refused_write(call, error)),
             _ => Err(error),
         };
+    }
+    // A stream that was sent away and has come back has no other node. It pauses, because its driver resumes only once.
+    while stream_labels::resumes_stream(call)
+        && call.state.impairment().is_some()
+        && !call.state.is_stopping()
+    {
+        call.context.check(call.state.clock.monotonic())?;
+        tokio::time::sleep(IMPAIRMENT_CHECK_INTERVAL).await;
     }
     let _parsed = reserve_parsed(call)?;
     match call.spec.run {

@@ -34,7 +34,7 @@ impl HealthMonitor {
             let stall = self.cluster.host.log_stall();
             if stall < STALL_SUSPECTED {
                 writers.clear();
-            } else if stall >= STALL_MAX && self.has_any_majority(&writers) {
+            } else if stall >= STALL_MAX && self.has_any_majority(&writers) && self.is_dispensable() {
                 *self.hangs_until.lock() = self.cluster.clock.monotonic() + PROBATION;
             }
             report(match self.has_hung_disk() {
@@ -72,6 +72,14 @@ impl HealthMonitor {
             && !self.cluster.peers.is_removed()
             && !self.has_any_majority(&connected)
             && self.has_any_majority(&silent)
+    }
+
+    /// Whether the catalog and each shard can have a majority without this node. Otherwise clients would only wait for it elsewhere.
+    fn is_dispensable(&self) -> bool {
+        let is_met = |quorum: Quorum| quorum.is_met(|node| node != self.cluster.node);
+        let catalog = self.cluster.catalog_copy();
+        is_met(Quorum::of(&self.cluster.catalog_replica().membership()))
+            && self.shard_quorums(&catalog).all(is_met)
     }
 
     /// Whether these nodes are a majority of the catalog or of a shard.

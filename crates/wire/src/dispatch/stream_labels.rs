@@ -23,7 +23,7 @@ pub(super) fn continues_stream(call: &Call<'_>) -> bool {
 
 /// The labels of an error. `None` unless it is one of a change stream, which the call opens or `continues`.
 pub(super) fn of(call: &Call<'_>, continues: bool, error: &Error) -> Option<Vec<String>> {
-    if !continues && !opens_stream(call) {
+    if !continues && stream_options(call).is_none() {
         return None;
     }
     let label = match error.code {
@@ -38,8 +38,16 @@ pub(super) fn of(call: &Call<'_>, continues: bool, error: &Error) -> Option<Vec<
     Some(vec![label.to_owned()])
 }
 
-fn opens_stream(call: &Call<'_>) -> bool {
-    let first =
-        || call.fields.value("pipeline")?.as_array()?.iter().next()?.as_document()?.get("$changeStream");
-    call.spec.name == "aggregate" && first().is_some()
+/// Whether the call opens a change stream at a position, as a driver does when it resumes one.
+pub(super) fn resumes_stream(call: &Call<'_>) -> bool {
+    let Some(Value::Document(options)) = stream_options(call) else { return false };
+    ["resumeAfter", "startAfter", "startAtOperationTime"].into_iter().any(|name| options.get(name).is_some())
+}
+
+/// The argument of `$changeStream`, if the call opens a change stream.
+fn stream_options<'c>(call: &'c Call<'_>) -> Option<Value<'c>> {
+    if call.spec.name != "aggregate" {
+        return None;
+    }
+    call.fields.value("pipeline")?.as_array()?.iter().next()?.as_document()?.get("$changeStream")
 }
