@@ -240,8 +240,12 @@ pub(super) async fn a_copy_is_built_beside_the_witness_before_its_log_is_full(fi
         counter += 1;
         sleep_ms(300).await;
     }
+    sleep_ms(3_000).await;
     faults::start(world, group.secondary).await;
-    fixture.await_replicas().await?;
+    // Otherwise the new copy needs the vote of a witness that no primary has created.
+    if world.chance(50) {
+        fixture.await_replicas().await?;
+    }
     switch_off(fixture, group.primary);
     fixture.expect(PARTICIPANT, &[counter]).await
 }
