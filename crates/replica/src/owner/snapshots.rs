@@ -87,7 +87,8 @@ impl<M: StateMachine> Owner<M> {
             if !self.memberships.current().nodes.contains_key(to) {
                 sent.attempt.is_cancelled.send_replace(true);
             }
-            if !self.group.leads() || self.group.log().term_of(sent.index).is_none() {
+            let may_offer = self.group.leads() || self.memberships.current().is_witness(*to);
+            if !may_offer || self.group.log().term_of(sent.index).is_none() {
                 sent.attempt.is_outdated.store(true, Ordering::SeqCst);
             }
             // A follower does not hear from the other voters.

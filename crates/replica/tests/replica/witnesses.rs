@@ -336,7 +336,12 @@ async fn a_candidate_creates_an_absent_witness_only_where_it_is_expected() {
     cluster.start(SPARE).await;
     settle().await;
     assert!(cluster.node(SPARE).host.witnesses().is_empty());
+    cluster.keep_snapshots();
     cluster.node(SPARE).host.expect_witness(SHARD, NEW);
+    pass(2_000).await;
+    let offer = cluster.keep_snapshots().pop().expect("is offered");
+    assert!(!offer.is_outdated(), "it may wait for its turn");
+    cluster.install(SECOND, SPARE, &offer).await;
     pass(3_000).await;
     assert_eq!(write(&cluster, SECOND, "incr n").await.expect("written").as_deref(), Some("11"));
     assert_has_no_data(&cluster, SPARE);
