@@ -156,13 +156,14 @@ impl Archiver {
             || members.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space))
     }
 
-    /// Whether writes are refused for a full log, of which the witness of this ended shard has a large part.
+    /// Whether writes are refused for a full log, of which the dropped collection of this shard has a large part.
     async fn fills_witness_log(&self, replica: &ShardHandle) -> bool {
         let catalog = self.cluster.catalog_copy();
-        let Some((_, placement)) = catalog.placement(replica.shard()) else { return false };
-        !replica.membership().witnesses.is_empty()
+        let Some((record, placement)) = catalog.placement(replica.shard()) else { return false };
+        record.state == catalog::CollectionState::Dropping
+            && !replica.membership().witnesses.is_empty()
             && replica.check_space(|| storage::Purpose::Write).is_err()
-            && witness_log::is_filled_by(&self.cluster, placement).await
+            && witness_log::is_filled_by(&self.cluster, record, placement).await
     }
 
     /// Whether the witness of an archive would have to keep what is written to it.

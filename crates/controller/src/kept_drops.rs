@@ -22,9 +22,7 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             .flat_map(|shard| shard.members().chain(shard.witnesses().filter(|_| is_draining)))
             .any(|placed| placed.node == cluster.node)
     };
-    let fills_log = |record: &CollectionRecord| {
-        record.shard_map.shards.iter().any(|shard| is_filled_here_by(cluster, shard.shard))
-    };
+    let fills_log = |record: &CollectionRecord| is_filled_here_by(cluster, record);
     let kept = catalog.collections().filter_map(|record| Some((record.kept_drop.as_ref()?.time, record)));
     let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record) || fills_log(record)));
     kept.sort_by_key(|(dropped, _)| *dropped);

@@ -3,10 +3,11 @@
 //! A witness keeps each entry until both copies have it, so its log grows while a copy is away. Always holds: the warning and the
 //! balancer's remedies begin at the same mark, so the command that the warning gives is accepted.
 
-use base::ShardId;
+use std::collections::BTreeSet;
+
 use bson::{Bson, Document, doc};
 use catalog::policy::Policy;
-use catalog::{Catalog, ShardPlacement};
+use catalog::{Catalog, CollectionRecord, ShardPlacement};
 use cluster::Cluster;
 use cluster::peer::{PeerReply, PeerRequest};
 use cluster::survey::ANSWER_TIMEOUT;
@@ -17,9 +18,8 @@ use crate::number::number;
 const FIELD: &str = "witnessLog";
 /// From this mark on, the cluster stops waiting for an absent copy. The remainder must take the writes until a new copy is built.
 const FILLING_PERCENT: u64 = 25;
-/// A witness with fewer bytes and entries frees too little to give up its shard's events or undo.
-const LARGE_BYTES: u64 = 64 << 10;
-const LARGE_ENTRIES: u64 = 64;
+/// A dropped collection with less than one of this many parts of a full log frees too little to give up its events or its undo.
+const LARGE_PARTS: u64 = 20;
 
 /// The field for the status, the health report and the load of this node. Empty if the node has no witness.
 pub(crate) fn report(cluster: &Cluster) -> Document {
@@ -65,21 +65,21 @@ pub(crate) fn awaits_erasure(cluster: &Cluster, catalog: &Catalog) -> bool {
         || !matches!(cluster.host.unerased_removal(), Ok(None))
 }
 
-/// Whether the log of this node is full, and the removal of a shard would make room in it.
-pub(crate) fn is_filled_here_by(cluster: &Cluster, shard: ShardId) -> bool {
-    cluster.host.witness(shard).is_some_and(|own| {
-        cluster.host.witness_log().is_full()
-            && is_large(own.log_bytes, own.first_index.get(), own.last_index.get())
-    })
+/// Whether the log of this node is full, and the removal of a collection would make room in it.
+pub(crate) fn is_filled_here_by(cluster: &Cluster, record: &CollectionRecord) -> bool {
+    let witnesses = record.all_shards().filter_map(|placement| cluster.host.witness(placement.shard));
+    let sizes =
+        witnesses.map(|own| (own.log_bytes, own.last_index.get().saturating_sub(own.first_index.get())));
+    is_filled(&cluster.host.witness_log(), sizes)
 }
 
-/// The same for the nodes of a shard's witnesses, as far as they answer.
-pub(crate) async fn is_filled_by(cluster: &Cluster, placement: &ShardPlacement) -> bool {
-    let is_its_large_witness = |own: &Document| {
-        let field = |name: &str| own.get_i64(name).unwrap_or_default().unsigned_abs();
-        field("shard") == placement.shard.get()
-            && is_large(field("logBytes"), field("firstIndex"), field("lastIndex"))
-    };
+/// The same for the nodes of the witnesses of one of its shards, as far as they answer.
+pub(crate) async fn is_filled_by(
+    cluster: &Cluster,
+    record: &CollectionRecord,
+    placement: &ShardPlacement,
+) -> bool {
+    let shards = BTreeSet::from_iter(record.all_shards().map(|placement| placement.shard.get()));
     let nodes =
         Vec::from_iter(placement.witnesses().map(|placed| placed.node).filter(|node| *node != cluster.node));
     for node in nodes {
@@ -88,22 +88,28 @@ pub(crate) async fn is_filled_by(cluster: &Cluster, placement: &ShardPlacement) 
         else {
             continue;
         };
-        if read(&status).is_some_and(|log| log.is_full())
-            && status
-                .get_array("witnesses")
-                .into_iter()
-                .flatten()
-                .filter_map(Bson::as_document)
-                .any(is_its_large_witness)
-        {
+        let witnesses = status.get_array("witnesses").into_iter().flatten().filter_map(Bson::as_document);
+        let sizes = witnesses.filter_map(|own| {
+            let field = |name: &str| own.get_i64(name).unwrap_or_default().unsigned_abs();
+            let entries = field("lastIndex").saturating_sub(field("firstIndex"));
+            shards.contains(&field("shard")).then_some((field("logBytes"), entries))
+        });
+        if read(&status).is_some_and(|log| is_filled(&log, sizes)) {
             return true;
         }
     }
-    is_filled_here_by(cluster, placement.shard)
+    is_filled_here_by(cluster, record)
 }
 
-fn is_large(bytes: u64, first_index: u64, last_index: u64) -> bool {
-    bytes >= LARGE_BYTES || last_index.saturating_sub(first_index) >= LARGE_ENTRIES
+/// Whether witnesses with these bytes and entries have a large part of what a log has run out of.
+fn is_filled(log: &WitnessLog, sizes: impl Iterator<Item = (u64, u64)>) -> bool {
+    if !log.is_full() {
+        return false;
+    }
+    let (bytes, entries) =
+        sizes.fold((0u64, 0u64), |sum, own| (sum.0.saturating_add(own.0), sum.1.saturating_add(own.1)));
+    let is_large = |own: u64, used: u64, budget: u64| used >= budget && own > used / LARGE_PARTS;
+    is_large(bytes, log.bytes, log.bytes_max) || is_large(entries, log.entries, log.entries_max)
 }
 
 /// The used part of the budget that ends first. A full disk can leave a budget of zero.
@@ -114,4 +120,19 @@ pub(crate) fn used_percent(log: &WitnessLog) -> u64 {
 
 pub(crate) fn is_filling(log: &WitnessLog) -> bool {
     log.is_full() || used_percent(log) >= FILLING_PERCENT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_part_of_what_has_run_out_is_worth_a_loss() {
+        let log =
+            WitnessLog { bytes: 1_001 << 20, bytes_max: 1_000 << 20, entries: 2_000, entries_max: 9_000 };
+        let shards = |count| std::iter::repeat_n((10 << 20, 200), count);
+        assert!(!is_filled(&log, shards(5)));
+        assert!(is_filled(&log, shards(6)));
+        assert!(!is_filled(&WitnessLog { bytes_max: 2_000 << 20, ..log }, shards(6)));
+    }
 }
