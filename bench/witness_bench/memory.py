@@ -1,4 +1,5 @@
-"""A witness of many shards, whose memory is limited, page cache included. One copy stays away until small entries have filled the log.
+"""A witness of many shards, whose memory is limited, page cache included. One copy stays away until inserts have filled the log.
+Their values are zeros, so that the files stay small. The balancer is stopped, so that it merges no shards.
 
 Then the witness restarts, and the other copy is lost as the first returns. Invariant: the measurement fails unless that copy gets all
 acknowledged writes from the witness."""
@@ -17,53 +18,54 @@ from tests.harness import Cluster, Node, Processes, until
 from .layout import Figures, ask, await_survival, fill
 
 OUT_OF_DISK_SPACE = 14031
-DOCUMENTS_IN_A_SHARD = 2
+BATCH = 32
 
 
-def write_until_refused(node: Node) -> int:
-    """Returns the last version that all documents have got."""
-    versions = itertools.count(1)
+def write_until_refused(node: Node, value_bytes: int) -> int:
+    """Returns the `_id` below which all documents were acknowledged."""
+    firsts, pad = itertools.count(1, BATCH), bytes(value_bytes)
     with node.connect() as client:
         while True:
+            first = next(firsts)
             try:
-                client.shop.c.update_many({}, {"$set": {"version": (version := next(versions))}})
+                client.shop.c.insert_many([{"_id": key, "pad": pad} for key in range(first, first + BATCH)], ordered=False)
             except OperationFailure as error:
-                if error.code != OUT_OF_DISK_SPACE:
+                if OUT_OF_DISK_SPACE not in [error.code, *(each["code"] for each in (error.details or {}).get("writeErrors", []))]:
                     raise
-                return version - 1
+                return first
 
 
-def count_from(node: Node, version: int) -> list[int]:
-    """The number of documents with this version or a later one. Empty while a shard has no primary."""
+def count_below(node: Node, end: int) -> list[int]:
+    """Empty while a shard has no primary."""
     with node.connect() as client:
         try:
-            return [client.shop.c.count_documents({"version": {"$gte": version}})]
+            return [client.shop.c.count_documents({"_id": {"$lt": end}})]
         except PyMongoError:
             return []
 
 
 def measure(options: argparse.Namespace, outer: Processes) -> Figures:
-    documents = options.shards * DOCUMENTS_IN_A_SHARD
     with memory_limit(options.control_group, options.memory_mib * usage.MIB) as group, Processes(outer.directory) as processes:
-        present, absent = cluster = Cluster(processes, options.psdb, count=2)
+        present, absent = cluster = Cluster(processes, options.psdb, count=2, options=["--cache-bytes", "256MiB"])
         cluster.program = deployments.launcher(processes.directory, options.psdb, 'echo $$ >"$CONTROL_GROUP/cgroup.procs"')
         witness = cluster.add(["--witness"], {"CONTROL_GROUP": str(group)})
-        fill(present, options.shards, documents)
+        fill(present, options.shards, documents=1)
+        ask(present, {"balancerStop": 1})
         await_survival(present)
         figures = {f"a witness of {options.shards:,} shards: peak memory, MiB": usage.peak_memory_mib(witness.process.pid)}
         progress("the absence")
         absent.kill()
-        until(lambda: count_from(present, 0), "the failover")
-        version = write_until_refused(present)
+        until(lambda: count_below(present, 1), "the failover")
+        documents = write_until_refused(present, options.value_bytes)
         (log,) = (node["witnessLog"] for node in ask(present, {"psdbHealth": 1})["nodes"] if node["name"] == witness.name)
-        figures[f"the same with a full log of {log['entries']:,} entries"] = usage.peak_memory_mib(witness.process.pid)
-        progress("the return")
+        figures[f"the same with a full log of {log['bytes'] / 2**30:.1f} GiB in {log['entries']:,} entries"] = usage.peak_memory_mib(witness.process.pid)
+        progress(f"the return, after {figures}")
         present.kill()
         witness.kill()
         began = time.monotonic()
         witness.start()
         absent.start()
-        if until(lambda: count_from(absent, version), "the return") != [documents]:
+        if until(lambda: count_below(absent, documents), "the return") != [documents]:
             raise RuntimeError("An acknowledged write is missing.")
         figures["the same while it restarts, and alone brings a copy up to date"] = usage.peak_memory_mib(witness.process.pid)
         return figures | {"s for that": time.monotonic() - began}
