@@ -36,7 +36,7 @@ def test_a_node_that_is_cut_off_keeps_only_clients_without_another_node(tmp_path
         with ThreadPoolExecutor() as threads, unretried.start_session() as session, only.start_session() as transaction:
             transaction.start_transaction()
             only.shop.items.insert_one({"_id": 3}, session=transaction)
-            event = threads.submit(only.shop.items.watch(max_await_time_ms=5000).next)
+            event = threads.submit(until, first.connect(socketTimeoutMS=TIMEOUT_S * 1000).shop.items.watch().try_next, "an event")
             cluster.set_round_trip([first], others, math.inf)
             moved, kept = (threads.submit(client.shop.items.update_one, {"_id": 1}, ADD) for client in (moving, only))
             commit = threads.submit(transaction.commit_transaction)
