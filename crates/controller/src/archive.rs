@@ -160,7 +160,7 @@ impl Archiver {
     async fn fills_witness_log(&self, replica: &ShardHandle) -> bool {
         let catalog = self.cluster.catalog_copy();
         let Some((record, placement)) = catalog.placement(replica.shard()) else { return false };
-        record.state == catalog::CollectionState::Dropping
+        record.state == CollectionState::Dropping
             && !replica.membership().witnesses.is_empty()
             && replica.check_space(|| storage::Purpose::Write).is_err()
             && witness_log::is_filled_by(&self.cluster, record, placement).await

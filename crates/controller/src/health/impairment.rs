@@ -17,6 +17,8 @@ use super::HealthMonitor;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node without a connection must have been silent.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
+/// A node that has just started needs time for its first connections.
+const FIRST_CONNECTIONS_MAX: Duration = Duration::from_secs(5);
 /// After a write has waited this long, the other nodes are asked about their disks. That cannot wait: an idle node writes only every two
 /// seconds, and after three this node may hear no answers, because it cannot raise the bound of its clock.
 const STALL_SUSPECTED: Duration = Duration::from_millis(400);
@@ -30,6 +32,7 @@ impl HealthMonitor {
     pub async fn watch_impairment(&self, report: &(dyn Fn(Option<&'static str>) + Sync)) {
         // The nodes that have completed a write while this node has waited for one.
         let mut writers = BTreeSet::new();
+        let connected_by = self.cluster.clock.monotonic() + FIRST_CONNECTIONS_MAX;
         loop {
             let stall = self.cluster.host.log_stall();
             if stall < STALL_SUSPECTED {
@@ -39,6 +42,7 @@ impl HealthMonitor {
             }
             report(match self.has_hung_disk() {
                 true => Some("the disk of this node hangs"),
+                false if self.cluster.clock.monotonic() < connected_by => None,
                 false => self.is_cut_off().then_some("this node is cut off from the other nodes"),
             });
             let pause = sleep(CHECK_INTERVAL);
