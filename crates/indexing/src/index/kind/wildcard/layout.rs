@@ -5,7 +5,7 @@
 //! holds: as for other indexes, the bounds contain an entry of every matching document. Which path a scan uses follows
 //! from the filter, the `Choice` and the arrays in the index, so that another shard can continue the scan.
 
-use bson::Bson;
+use bson::{Bson, Document};
 use document::path::Path;
 
 use super::{ARRAYS_ANYWHERE, DOTTED_NAME, WildcardScope, array_mark, wildcard};
@@ -90,12 +90,17 @@ fn expand(
 /// Whether every value within the bounds has an entry of its own. Absent values have none, and documents with fields and
 /// arrays have entries for their parts.
 fn are_indexed(bounds: &Bounds) -> bool {
-    bounds.0.iter().all(|interval| match &interval.low {
-        Bson::Null | Bson::MinKey => false,
-        Bson::Document(document) => interval.is_point() && document.is_empty(),
-        Bson::Array(array) => interval.is_point() && array.is_empty(),
-        _ => true,
-    })
+    // Neighbouring types share an interval, which may begin at strings and go on through the documents.
+    let (low, high) = (Bson::Document(Document::new()), Bson::Array(Vec::new()));
+    let with_fields =
+        Bounds::from_intervals(vec![Interval { low, low_inclusive: false, high, high_inclusive: false }]);
+    bounds.intersect(&with_fields).0.is_empty()
+        && bounds.0.iter().all(|interval| match &interval.low {
+            Bson::Null | Bson::MinKey => false,
+            Bson::Document(document) => interval.is_point() && document.is_empty(),
+            Bson::Array(array) => interval.is_point() && array.is_empty(),
+            _ => true,
+        })
 }
 
 /// The bounds of the paths of all entries that a value at `path` can have. `None` if the index does not have all of
