@@ -93,7 +93,13 @@ proptest! {
         let expected = ids(&expected);
         let name = shard.state().indexes[0].spec.name.clone();
         let hinted = Options { hint: Some(Bson::String(name)), ..Options::default() };
-        let misses_none = |plan: Plan| !matches!(plan.access, Access::Index(access) if access.gap.is_some());
+        // A hint restricts a read to the documents of a partial index. If none of those can match, the plan shows no gap.
+        let is_partial = shard.state().indexes[0].spec.options.partial_filter.is_some();
+        let misses_none = |plan: Plan| match plan.access {
+            Access::Index(access) => access.gap.is_none(),
+            Access::Nothing => !is_partial,
+            _ => true,
+        };
         let hint = hinted.hint.clone().filter(|_| shard.plan(&parsed, &hinted).is_ok_and(misses_none));
         for hint in [None, hint] {
             let options = Options { sort: sort.clone(), hint, ..Options::default() };
