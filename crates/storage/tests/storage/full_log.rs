@@ -119,7 +119,7 @@ fn a_trim_frees_the_files_only_when_their_entries_are_compacted() {
     log.trim().expect("trims");
     assert!(appended_files(folder.path()) > 3);
     for replica in [5, 6, 9] {
-        let (state, compact_to) = (Some(state(4_000, 4_000)), Some(LogIndex(4_000)));
+        let (state, compact_to) = (Some(state(16_000, 16_000)), Some(LogIndex(16_000)));
         log.write(writes(replica, ReplicaWrites { state, compact_to, ..Default::default() }))
             .expect("compacts");
     }
