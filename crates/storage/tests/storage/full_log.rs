@@ -115,7 +115,7 @@ fn kept_entries_are_not_copied_and_their_files_go_when_they_are_compacted() {
 fn a_trim_frees_the_files_only_when_their_entries_are_compacted() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = EngineRaftLog::open(folder.path(), &small_log()).expect("opens");
-    (0..20).for_each(|round| log.write(batch(round * 200 + 1, 200)).expect("writes"));
+    (0..80).for_each(|round| log.write(batch(round * 200 + 1, 200)).expect("writes"));
     log.trim().expect("trims");
     assert!(appended_files(folder.path()) > 3);
     for replica in [5, 6, 9] {
