@@ -172,6 +172,9 @@ pub(super) async fn add(
             if !changes.is_empty() {
                 groups::change(world, shard, changes).await;
             }
+        } else if !is_witness && old.is_some_and(|old| membership.nodes[&old] == node) {
+            // A copy gets its state only from a leader on another node.
+            transfer_away(world, shard, &membership, old).await;
         }
     }
     world.violation(format!("{shard} never got {new} on {node}"));
