@@ -116,6 +116,11 @@ fn a_trim_frees_the_files_only_when_their_entries_are_compacted() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = EngineRaftLog::open(folder.path(), &small_log()).expect("opens");
     (0..80).for_each(|round| log.write(batch(round * 200 + 1, 200)).expect("writes"));
+    // The log lists only replicas that have a state.
+    for replica in [5, 6, 9] {
+        let state = Some(state(16_000, 0));
+        log.write(writes(replica, ReplicaWrites { state, ..Default::default() })).expect("writes");
+    }
     log.trim().expect("trims");
     assert!(appended_files(folder.path()) > 3);
     for replica in [5, 6, 9] {
