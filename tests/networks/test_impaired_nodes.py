@@ -9,7 +9,7 @@ import pytest
 from bson import Int64
 from pymongo.errors import PyMongoError
 
-from tests.harness import TIMEOUT_S, Cluster, LinkedCluster, Processes, until
+from tests.harness import TIMEOUT_S, Cluster, LinkedCluster, LoadBalancer, Processes, until
 
 ADD = {"$inc": {"n": 1}}
 
@@ -56,6 +56,35 @@ def test_a_node_that_is_cut_off_keeps_only_clients_without_another_node(tmp_path
             assert not (error := commit.exception(TIMEOUT_S)) or error.has_error_label("TransientTransactionError")
         assert only.shop.items.find_one({"_id": 1})["n"] == 2
         until(lambda: not is_impaired(first), "the return of the node")
+
+
+def test_a_stream_that_is_resumed_on_an_impaired_node_leaves_as_soon_as_it_can(tmp_path):
+    with Processes(tmp_path) as processes, LinkedCluster(processes, os.environ["PSDB_PROGRAM"], [""] * 3) as cluster:
+        first, *others = cluster.nodes
+        items = others[0].connect().shop.get_collection("items", write_concern=pymongo.WriteConcern(3))
+        items.insert_one({"_id": 0})
+        with items.watch() as original:
+            items.insert_many([{"_id": 1}, {"_id": 2}])
+            before, missed = original.next(), original.next()
+        cluster.await_health()
+        cluster.set_round_trip([first], others, math.inf)
+        until(lambda: is_impaired(first), "the verdict on the network")
+
+        with LoadBalancer([first]) as balancer:
+            def offered(found):
+                return [each for each in found if each.address[1] in [node.port for node in balancer.servers]]
+
+            direct = pymongo.MongoClient([node.address for node in cluster.nodes], server_selector=offered, socketTimeoutMS=TIMEOUT_S * 1000)
+            balanced = pymongo.MongoClient(balancer.uri, socketTimeoutMS=TIMEOUT_S * 1000)
+            streams = [
+                direct.shop.items.watch(start_at_operation_time=before["clusterTime"], pipeline=[{"$match": {"documentKey": missed["documentKey"]}}]),
+                balanced.shop.items.watch(resume_after=before["_id"]),
+            ]
+            # Each call ends with another resume on the same node.
+            assert [stream.try_next() for stream in 2 * streams] == 4 * [None]
+            balancer.servers = others
+            assert [until(stream.try_next, "the missed event") for stream in streams] == [missed, missed]
+            assert is_impaired(first)
 
 
 def await_fsyncs(node, count):

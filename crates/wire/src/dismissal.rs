@@ -26,6 +26,9 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The same behind a load balancer, whose health check must fail first. Otherwise the retry might come back here.
 const LOAD_BALANCED_GRACE: Duration = Duration::from_secs(1);
 
+/// The cursor of every change stream that is resumed on an impaired node (`dispatch::deferred_stream`). It is never open.
+pub(crate) const DEFERRED_CURSOR: CursorId = CursorId(i64::MAX);
+
 /// A command that drivers repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repeatable {
@@ -84,8 +87,10 @@ fn is_retried_commit(commit: RawDoc<'_>) -> bool {
 pub(crate) async fn dismissal(state: &WireState, client: &Client, request: &Request) -> Option<Box<Reply>> {
     loop {
         client.impaired.notified().await;
-        let kind =
-            Repeatable::of(request.body.as_raw(), |cursor| state.backend.cursor_watch(cursor).is_some());
+        let kind = Repeatable::of(request.body.as_raw(), |cursor| {
+            state.backend.cursor_watch(cursor).is_some()
+                || (cursor == DEFERRED_CURSOR && client.is_load_balanced())
+        });
         let Some(kind) = kind.filter(|kind| {
             !request.more_to_come && (kind.is_tied_to_node() || state.predates_impairment(client))
         }) else {

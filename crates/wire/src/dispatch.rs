@@ -3,6 +3,7 @@
 //! The connection task calls [`start`] for each request. Every request results in a reply, unless the connection
 //! is closed. Commands that may take long to parse run on the query threads.
 
+mod deferred_stream;
 mod stream_labels;
 
 use std::sync::Arc;
@@ -40,9 +41,6 @@ const PARSED_FACTOR: usize = 8;
 /// Largest command that is parsed on the serving threads, in bytes. Does not apply to inserts, whose documents are not
 /// parsed.
 const SERVED_COMMAND_BYTES_MAX: usize = 16 * 1024;
-
-/// How often a change stream that waits on an impaired node looks whether it can go on.
-const IMPAIRMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a request.
 #[expect(
@@ -303,15 +301,13 @@ async fn check_and_run<'c, 'r>(
             _ => Err(error),
         };
     }
-    // A stream that was sent away and has come back has no other node. It pauses, because its driver resumes only once.
-    while stream_labels::resumes_stream(call)
-        && call.state.impairment().is_some()
-        && !call.state.is_stopping()
-    {
-        call.context.check(call.state.clock.monotonic())?;
-        tokio::time::sleep(IMPAIRMENT_CHECK_INTERVAL).await;
-    }
     let _parsed = reserve_parsed(call)?;
+    if let Some(reply) = deferred_stream::open(call)? {
+        return Ok(reply);
+    }
+    if deferred_stream::is_continued(call) {
+        Box::pin(deferred_stream::pause(call)).await?;
+    }
     match call.spec.run {
         Run::Sync(run) => run(call),
         Run::Async(run) => run(call).await,

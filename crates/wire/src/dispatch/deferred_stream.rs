@@ -1,0 +1,52 @@
+//! Sends a change stream away again that its driver has resumed on an impaired node (`crate::dismissal`).
+//!
+//! A driver gives a stream up if the resuming `aggregate` fails, but it resumes after any number of failed `getMore`. So the `aggregate`
+//! succeeds, with a cursor that does not exist. The driver then selects a node anew, until it finds one that is well.
+//!
+//! Always holds: the reply has neither events nor a resume token, so the driver keeps its position.
+
+use std::time::Duration;
+
+use base::Result;
+use protocol::reply::Reply;
+
+use super::stream_labels;
+use crate::call::Call;
+use crate::command::reads::aggregate;
+use crate::dismissal::DEFERRED_CURSOR;
+
+/// How long the `getMore` waits, so that a driver without another node does not spin.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The reply, if the call resumes a change stream and this node is impaired.
+pub(super) fn open(call: &Call<'_>) -> Result<Option<Reply>> {
+    if !stream_labels::resumes_stream(call)
+        || call.state.impairment().is_none()
+        || call.is_in_transaction()
+        || call.fields.bool("explain") == Some(true)
+    {
+        return Ok(None);
+    }
+    let namespace = aggregate::parse(call)?.namespace.to_string();
+    let mut reply = Reply::new();
+    reply.cursor(DEFERRED_CURSOR.0, &namespace, "firstBatch", &[], None, None);
+    Ok(Some(reply.ok()))
+}
+
+/// Whether the call is the `getMore` after such a reply.
+pub(super) fn is_continued(call: &Call<'_>) -> bool {
+    stream_labels::cursor(call) == Some(DEFERRED_CURSOR)
+}
+
+/// Delays that `getMore`, which then fails with `CursorNotFound` (43). That error leaves the driver's other connections alone.
+/// Behind a load balancer only a new connection reaches another node, so there the `getMore` waits for its dismissal.
+pub(super) async fn pause(call: &Call<'_>) -> Result<()> {
+    while call.state.impairment().is_some() && !call.state.is_stopping() {
+        tokio::time::sleep(PAUSE).await;
+        call.context.interrupt.check()?;
+        if !call.client.is_load_balanced() {
+            break;
+        }
+    }
+    Ok(())
+}
