@@ -70,15 +70,42 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
+/// Why there is no connection.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct ConnectionFailure {
+    pub(crate) reason: String,
+    /// Whether nothing listens at the address.
+    pub(crate) is_refused: bool,
+}
+
+impl ConnectionFailure {
+    fn of(error: &(dyn std::error::Error + 'static)) -> ConnectionFailure {
+        let is_refused = std::iter::successors(Some(error), |&cause| cause.source())
+            .filter_map(|cause| cause.downcast_ref::<io::Error>())
+            .any(|cause| cause.kind() == io::ErrorKind::ConnectionRefused);
+        ConnectionFailure { reason: innermost(error), is_refused }
+    }
+}
+
+impl From<String> for ConnectionFailure {
+    fn from(reason: String) -> ConnectionFailure {
+        ConnectionFailure { reason, is_refused: false }
+    }
+}
+
 impl Destination {
     /// Connects, and fails with the reason. The handshakes of TCP and of TLS may each take `patience`.
-    pub(crate) async fn connect(&self, endpoint: &Endpoint, patience: Duration) -> Result<Channel, String> {
+    pub(crate) async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        patience: Duration,
+    ) -> Result<Channel, ConnectionFailure> {
         let open = async |expected: Option<Expected>| {
             let endpoint = endpoint.clone().executor(TaskGroup::start());
             let opened = endpoint
                 .connect_with_connector(Dialer { to: Destination { expected, ..self.clone() }, patience })
                 .await;
-            opened.map_err(|error| innermost(&error))
+            opened.map_err(|error| ConnectionFailure::of(&error))
         };
         match open(self.expected.clone()).await {
             Err(reason) if self.expected.is_some() && self.is_plain_allowed => {
@@ -91,7 +118,9 @@ impl Destination {
 
 /// Opens a connection that ends if the other end is silent for too long. Fails with the reason.
 pub(crate) async fn connect(to: Destination, patience: Duration) -> Result<Channel, String> {
-    to.connect(&kept_alive(endpoint(&to.address)?, patience), patience).await
+    to.connect(&kept_alive(endpoint(&to.address)?, patience), patience)
+        .await
+        .map_err(|failure| failure.reason)
 }
 
 /// Ends a connection after its other end has been silent for `patience` to one and a half times that.

@@ -26,7 +26,7 @@ use tonic::{Status, Streaming};
 
 use self::detour::Detour;
 use crate::clock::{greet, hear};
-use crate::connection::{BULK_PATIENCE, endpoint, kept_alive, reason_of};
+use crate::connection::{BULK_PATIENCE, ConnectionFailure, endpoint, kept_alive, reason_of};
 use crate::context::{Context, NetworkOptions};
 use crate::grpc::PeerClient;
 use crate::lane::{CloseOnDrop, Lane};
@@ -87,7 +87,7 @@ pub(crate) struct Link {
 #[derive(Clone)]
 enum State {
     /// There is none, for this reason.
-    Down(String),
+    Down(ConnectionFailure),
     Up(Lanes),
 }
 
@@ -168,7 +168,7 @@ impl Link {
             peer,
             address,
             context,
-            state: watch::Sender::new(State::Down("not connected yet".to_owned())),
+            state: watch::Sender::new(State::Down("not connected yet".to_owned().into())),
             room: Semaphore::new(PEER_REQUEST_BYTES_MAX / ROOM_UNIT_BYTES),
             facts: Mutex::default(),
             round_trip: RoundTrip::default(),
@@ -186,7 +186,7 @@ impl Link {
         if let Some(task) = self.facts.lock().task.take() {
             task.abort();
         }
-        if let State::Up(lanes) = self.state.send_replace(State::Down(reason.to_owned())) {
+        if let State::Up(lanes) = self.state.send_replace(State::Down(reason.to_owned().into())) {
             lanes.close(reason);
         }
     }
@@ -236,7 +236,7 @@ impl Link {
         drop(up);
         match &*self.state.borrow() {
             State::Up(lanes) => Ok(lanes.data.clone()),
-            State::Down(reason) => Err(self.unreachable(reason)),
+            State::Down(failure) => Err(self.unreachable(&failure.reason)),
         }
     }
 
@@ -252,7 +252,7 @@ impl Link {
     pub(crate) fn health(&self) -> PeerHealth {
         let (connected, relay, reason) = match &*self.state.borrow() {
             State::Up(lanes) => (true, lanes.relay, None),
-            State::Down(reason) => (false, None, Some(reason.clone())),
+            State::Down(failure) => (false, None, Some(failure.reason.clone())),
         };
         let facts = self.facts.lock();
         PeerHealth {
@@ -269,21 +269,25 @@ impl Link {
 
     /// `None` while there is a connection.
     pub(crate) fn outage(&self) -> Option<Outage> {
-        let PeerHealth { reason, heard_ago, .. } = self.health();
-        Some(Outage { reason: reason?, duration: heard_ago.unwrap_or_else(|| self.started.elapsed()) })
+        let ConnectionFailure { reason, is_refused } = match &*self.state.borrow() {
+            State::Up(_) => return None,
+            State::Down(failure) => failure.clone(),
+        };
+        let since = self.facts.lock().heard.unwrap_or(self.started);
+        Some(Outage { reason, is_refused, duration: since.elapsed() })
     }
 
     async fn run(self: Arc<Link>) {
         let (mut backoff, mut detour) = (BACKOFF_MIN, Detour::default());
         loop {
-            let reason = match self.open_any(&mut detour).await {
+            let failure = match self.open_any(&mut detour).await {
                 Ok(session) => {
                     (backoff, detour) = (BACKOFF_MIN, Detour::default());
-                    self.keep_shortest(session).await
+                    ConnectionFailure::from(self.keep_shortest(session).await)
                 }
-                Err(reason) => reason,
+                Err(failure) => failure,
             };
-            self.down(reason);
+            self.down(failure);
             self.look_for_relay(&mut detour);
             sleep(self.jittered(backoff)).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -296,17 +300,18 @@ impl Link {
     }
 
     /// Stores why there is no connection, and logs the reason if it has changed.
-    fn down(&self, reason: String) {
+    fn down(&self, failure: ConnectionFailure) {
         self.round_trip.forget_peak();
-        let last = self.state.send_replace(State::Down(reason.clone()));
+        let last = self.state.send_replace(State::Down(failure.clone()));
         self.context.news.notify_one();
-        if !matches!(last, State::Down(last) if last == reason) {
+        if !matches!(last, State::Down(last) if last == failure) {
+            let reason = failure.reason;
             tracing::warn!(peer = %self.peer, address = self.address, reason, "cannot connect to another node");
         }
     }
 
     /// Connects, exchanges hellos, and checks the identity of the other node.
-    async fn open(&self, relay: Option<NodeId>) -> Result<Session, String> {
+    async fn open(&self, relay: Option<NodeId>) -> Result<Session, ConnectionFailure> {
         let destination = self.context.destination_through(relay, self.peer, &self.address);
         let relay = relay.filter(|_| destination.tunnel.is_some());
         let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane(), relay };

@@ -41,7 +41,8 @@ impl connection::Tunnel for Relay {
         Box::pin(async move {
             let opening = async {
                 let endpoint = kept_alive(endpoint(&self.destination.address)?, BULK_PATIENCE);
-                let mut client = PeerClient::new(self.destination.connect(&endpoint, patience).await?);
+                let channel = self.destination.connect(&endpoint, patience).await;
+                let mut client = PeerClient::new(channel.map_err(|failure| failure.reason)?);
                 let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
                 let (pieces, pass_on) = join(far);
                 let first =

@@ -657,6 +657,8 @@ pub trait Peers: Send + Sync + 'static {
 pub struct Outage {
     /// Why there is none.
     pub reason: String,
+    /// Whether its machine has refused the last connection: the network works, and nothing listens there.
+    pub is_refused: bool,
     /// How long ago the node was last heard, or this node began to connect to it.
     pub duration: Duration,
 }

@@ -67,7 +67,7 @@ impl HealthMonitor {
             match self.cluster.peers.outage(node) {
                 None => connected.insert(node),
                 // The network works, and no node runs there to which clients could go.
-                Some(outage) if outage.reason.contains("Connection refused") => continue,
+                Some(outage) if outage.is_refused => continue,
                 Some(outage) if outage.duration < SILENCE_MIN => continue,
                 Some(_) => silent.insert(node),
             };

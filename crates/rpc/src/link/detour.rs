@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::{Link, Session};
-use crate::connection::Tunnel;
+use crate::connection::{ConnectionFailure, Tunnel};
 use crate::relay::OPENING_ROUND_TRIPS;
 
 /// How often other nodes are asked whether they reach the peer, and how many of them each time.
@@ -38,7 +38,7 @@ pub(super) struct Detour {
 
 impl Link {
     /// Connects directly, or else through the relay that was found.
-    pub(super) async fn open_any(&self, detour: &mut Detour) -> Result<Session, String> {
+    pub(super) async fn open_any(&self, detour: &mut Detour) -> Result<Session, ConnectionFailure> {
         let found = detour
             .search
             .take_if(|search| search.is_finished())

@@ -73,6 +73,20 @@ async fn a_slow_request_delays_nothing_else() {
 }
 
 #[tokio::test]
+async fn an_outage_tells_a_stopped_node_from_other_failures() {
+    let (one, two) = pair().await;
+    assert!(one.network.outage(two.id).is_none());
+    // Something listens at this address, but not the expected node.
+    let three = NodeId(3);
+    one.knows([(three, two.address.as_str())]);
+    let outage = || one.network.outage(three).expect("there is no connection");
+    eventually(|| outage().reason != "not connected yet").await;
+    assert!(!outage().is_refused, "{:?}", outage());
+    two.stop().await;
+    eventually(|| outage().is_refused).await;
+}
+
+#[tokio::test]
 async fn refusals_arrive_unchanged() {
     let (one, two) = pair().await;
     let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");

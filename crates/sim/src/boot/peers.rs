@@ -49,7 +49,7 @@ impl Peers for PeerConnections {
 
     fn outage(&self, to: NodeId) -> Option<Outage> {
         let duration = self.world.outage(self.from, to)?;
-        Some(Outage { reason: format!("there is no connection to {to}"), duration })
+        Some(Outage { reason: format!("there is no connection to {to}"), is_refused: false, duration })
     }
 
     fn relay(&self, to: NodeId) -> Option<NodeId> {

@@ -310,7 +310,8 @@ impl Peers for Process {
 
     fn outage(&self, node: NodeId) -> Option<Outage> {
         let since = *self.cluster.killed.lock().get(&node)?;
-        let outage = Outage { reason: "it was killed".to_owned(), duration: since.elapsed() };
+        let outage =
+            Outage { reason: "it was killed".to_owned(), is_refused: false, duration: since.elapsed() };
         (!self.cluster.running.lock().contains_key(&node)).then_some(outage)
     }
 
