@@ -68,8 +68,7 @@ impl ChangeStream {
                     cursor
                 }
                 None => {
-                    let mut cursor = self.client.open_cursor(&self.database, self.command()).await?;
-                    cursor.await_ms = self.limits.map(|(_, await_ms)| await_ms);
+                    let cursor = self.open().await?;
                     self.cursor.insert(cursor)
                 }
             };
@@ -90,6 +89,22 @@ impl ChangeStream {
     pub async fn close(self) {
         if let Some(cursor) = self.cursor {
             cursor.close().await;
+        }
+    }
+
+    /// An impaired node answers a resume without a position, and fails the next `getMore` after a pause. That is no progress to report.
+    async fn open(&mut self) -> Result<DocumentCursor, ClientError> {
+        loop {
+            let mut cursor = self.client.open_cursor(&self.database, self.command()).await?;
+            cursor.await_ms = self.limits.map(|(_, await_ms)| await_ms);
+            if !cursor.lacks_position() {
+                return Ok(cursor);
+            }
+            match cursor.fetch().await {
+                Ok(()) => return Ok(cursor),
+                Err(error) if error.is_resumable() => {}
+                Err(error) => return Err(error),
+            }
         }
     }
 

@@ -129,6 +129,11 @@ impl DocumentCursor {
         self.kill()
     }
 
+    /// Of a change stream: whether it is open, but its batch has neither an event nor a resume token.
+    pub(crate) fn lacks_position(&self) -> bool {
+        self.id != 0 && self.batch.as_slice().is_empty() && self.resume_token.is_none()
+    }
+
     /// The rest of the batch that was fetched last, and the resume token after it.
     pub(crate) fn drain_batch(&mut self) -> (Vec<Document>, Option<Document>) {
         (self.batch.by_ref().map(|document| document.to_document()).collect(), self.resume_token.take())
@@ -139,7 +144,8 @@ impl DocumentCursor {
         self.get_more(self.id)
     }
 
-    fn fetch(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+    /// Fetches a batch. If that fails or is cancelled, the cursor has ended.
+    pub(crate) fn fetch(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
         // A getMore without a reply must not be repeated: the next one would skip the batch that was lost.
         let id = std::mem::take(&mut self.id);
         self.get_more(id)

@@ -37,6 +37,22 @@ async fn a_lost_stream_continues_on_another_server_after_its_last_batch() {
 }
 
 #[tokio::test]
+async fn a_stream_is_not_open_before_a_server_has_told_its_position() {
+    let deferred = doc! { "ok": 1, "cursor": { "id": i64::MAX, "ns": "shop.orders", "firstBatch": [] } };
+    let server = ScriptedServer::start([
+        Action::Reply(deferred),
+        Action::Reply(doc! { "ok": 0, "code": 43 }),
+        batch("firstBatch", 7, Vec::new(), "02"),
+    ])
+    .await;
+    let options = ConnectionString::parse(&format!("mongodb://{}", server.address)).expect("valid");
+    let start = doc! { "resumeAfter": { "_data": "01" } };
+    let mut stream = ChangeStream::new(Client::new(options), ("shop", Some("orders")), start, Vec::new());
+    assert_eq!(stream.next_batch().await.expect("opens"), Some(Vec::new()));
+    assert_eq!(stream.token(), Some(&doc! { "_data": "02" }));
+}
+
+#[tokio::test]
 async fn only_some_errors_are_resumable() {
     for (code, labels, expected) in [
         (43, vec![], true),
