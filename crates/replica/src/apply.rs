@@ -116,11 +116,11 @@ impl<M: StateMachine> Applier<M> {
         }
         self.queued.fetch_add(1, Ordering::SeqCst);
         let bytes = entries.iter().map(|entry| entry.change.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
-        self.context.backlog_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.context.backlog.committed.fetch_add(bytes, Ordering::Relaxed);
         let applier = self.clone();
         let work = Box::new(move || {
             applier.run(&entries, |store, name, batch, index| store.apply(name, batch, index));
-            applier.context.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            applier.context.backlog.committed.fetch_sub(bytes, Ordering::Relaxed);
             applier.queued.fetch_sub(1, Ordering::SeqCst);
         });
         self.context.options.spawner.apply(self.shared.name.replica, work);

@@ -229,9 +229,14 @@ impl Group {
             progress.state == ProgressState::Replicate && progress.next_idx > self.last_index().get()
         });
         if is_sent_all {
-            self.raw.raft.adjust_max_inflight_msgs(to.get(), 0);
+            self.close_window(to);
         }
         is_sent_all
+    }
+
+    /// As [`Group::hold_entries`], whatever the follower has been sent. It still gets probes for the end of its log.
+    pub(crate) fn close_window(&mut self, to: ReplicaId) {
+        self.raw.raft.adjust_max_inflight_msgs(to.get(), 0);
     }
 
     /// Sends the entries that were held.

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::activity::Activity;
+use crate::backlog::Backlog;
 use crate::bugs::{Bug, InjectedBug};
 use crate::damage::Damages;
 use crate::fault::FaultLatch;
@@ -30,6 +31,8 @@ use crate::witness::{WitnessLog, WitnessTotals};
 const KEPT_DISK_PARTS: u64 = 4;
 /// So many large loads keep a disk busy. More would evict each other's blocks before their commands are evaluated.
 const LARGE_LOADS_MAX: usize = 3;
+/// To read one entry, the engine reads and copies all that shared its fsync: up to 32 MiB. The node of a witness may be small.
+const WITNESS_READS_MAX: usize = 2;
 
 /// What a host is made of.
 pub struct HostOptions {
@@ -74,6 +77,8 @@ pub struct CompactionPolicy {
     pub witness_bytes_max: u64,
     /// Replicas that catch up get no more entries while this many bytes wait to be applied on their node.
     pub backlog_bytes_max: u64,
+    /// The node's budget for the unapplied entries of all shards. Beyond it, clients wait.
+    pub unapplied_bytes_max: u64,
     /// How often the store is flushed if entries were applied, in milliseconds.
     pub flush_interval_ms: u64,
     /// The store is flushed earlier after this many applied bytes.
@@ -100,6 +105,7 @@ impl Default for CompactionPolicy {
             witness_entries_max: 1 << 20,
             witness_bytes_max: 8 << 30,
             backlog_bytes_max: 32 << 20,
+            unapplied_bytes_max: 128 << 20,
             flush_interval_ms: 5_000,
             unflushed_bytes_max: base::limits::STORE_UNFLUSHED_BYTES_MAX,
             upkeep_interval_ms: 60_000,
@@ -128,10 +134,13 @@ pub(crate) struct HostContext {
     pub(crate) discounted_bytes: AtomicU64,
     /// Notified when the others exceed the limit.
     pub(crate) flush_wanted: Notify,
-    /// The memory of committed entries that wait to be applied.
-    pub(crate) backlog_bytes: AtomicU64,
+    pub(crate) backlog: Arc<Backlog>,
+    /// Has a clone for each follower that gets old entries from this node.
+    pub(crate) catching_up: Arc<()>,
     /// Limits the old entries that are on their way to each node (`owner::catch_up`).
     pub(crate) catch_up_windows: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    /// The turns of witnesses that read old entries.
+    pub(crate) witness_reads: Semaphore,
     /// Snapshots that this node is receiving, with the bytes received so far.
     pub(crate) receiving: Mutex<BTreeMap<KeyspaceName, u64>>,
     /// See [`crate::HostOf::newly_led`].
@@ -150,6 +159,7 @@ impl HostContext {
     pub(crate) fn new(options: HostOptions) -> HostContext {
         HostContext {
             disk: options.raft_log.budget(),
+            backlog: Arc::new(Backlog::new(options.compaction.unapplied_bytes_max)),
             options,
             metrics: Arc::default(),
             scheduler: Arc::default(),
@@ -162,8 +172,9 @@ impl HostContext {
             unflushed_bytes: AtomicU64::new(0),
             discounted_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
-            backlog_bytes: AtomicU64::new(0),
+            catching_up: Arc::default(),
             catch_up_windows: Mutex::default(),
+            witness_reads: Semaphore::new(WITNESS_READS_MAX),
             receiving: Mutex::default(),
             newly_led: Mutex::default(),
             leading_began: Notify::new(),

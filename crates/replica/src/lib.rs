@@ -15,7 +15,8 @@
 //! 5. The entry is committed when a majority has it durably. The owner loop then publishes the commit index and answers
 //!    the clients.
 //! 6. [`apply`]: the changes and the applied index go to the store in one atomic batch, without an fsync. After a
-//!    restart, the Raft log is replayed from the applied index that the store has durably ([`open`]).
+//!    restart, the Raft log is replayed from the applied index that the store has durably ([`open`]). Commands wait while the
+//!    node's [`backlog`] of unapplied entries is too large.
 //! 7. [`host::flush`]: from time to time the store is flushed. Then the owner loop compacts the Raft log up to that point.
 //!    Within a budget, it keeps the entries that an absent replica lacks ([`retention`]).
 //!
@@ -67,6 +68,7 @@ mod position;
 mod read_times;
 pub mod activity;
 mod retention;
+mod backlog;
 mod host_context;
 
 // One replica: its state, its Raft group, its owner loop, and the handle for its users.

@@ -9,8 +9,9 @@
 //! What only a leader or only a follower needs is in its [`Role`], which is replaced whenever the role changes. Always
 //! holds: no command is answered before its entry is committed in the term that evaluated it, except as `receipts` allows. A leader
 //! evaluates only after it has applied the first entry of its own term. The proposed and unapplied bytes stay below a limit, plus one
-//! turn.
+//! turn, for the shard and for the node ([`admission`]).
 
+mod admission;
 mod catch_up;
 mod changes;
 mod check;
@@ -276,11 +277,7 @@ impl<M: StateMachine> Owner<M> {
         if self.refuses_commands() {
             self.refuse_commands(&Error::new(Code::NOT_WRITABLE_PRIMARY, "this replica is not the primary"));
         }
-        if !self.inbox.commands.waiting.is_empty() && self.may_evaluate() {
-            self.evaluate_commands()?;
-            self.context.activity.withdraw_after(&self.slot, self.group.last_index());
-            self.drive()?;
-        }
+        self.evaluate_if_admitted()?;
         self.quiesce_if_idle();
         self.compact();
         // Applying an entry may have met damage, and no other turn may follow.
@@ -291,7 +288,7 @@ impl<M: StateMachine> Owner<M> {
     /// turn, one tick from now at the latest.
     fn watch_applied(&self, ticking: bool) {
         let is_awaited = !ticking
-            || (self.role.leader().is_some() && !self.may_evaluate())
+            || self.role.leader().is_some_and(|leader| !self.may_evaluate() || leader.share.is_wanted())
             || !self.memberships.is_applied(self.applied)
             || self.shared.stopping.load(Ordering::SeqCst);
         let was_awaited = self.shared.awaits_applied.swap(is_awaited, Ordering::SeqCst);

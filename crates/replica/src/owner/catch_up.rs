@@ -5,20 +5,17 @@
 //!
 //! Always holds: the owner loop never waits for the disk here, and memory is bounded on both sides. From its read to its acknowledgement,
 //! a batch takes a part of a window that all groups share for the follower's node. No batch is read for a follower that reports a backlog
-//! of entries to apply. The report is in a field that Raft does not use in responses, and older programs leave it zero.
+//! of entries to apply (`admission`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId};
 use raft::ProgressState;
-use raft::eraftpb::{Entry, Message};
+use raft::eraftpb::Entry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Owner;
-use super::space::has_report;
 use crate::group::log_store::read_entries;
 use crate::group::{HEARTBEAT_TICKS, INITIAL_INDEX};
 use crate::machine::StateMachine;
@@ -34,8 +31,8 @@ const PROBE_BYTES: usize = 64 << 10;
 const WINDOW_BATCHES: u32 = 16;
 /// Applied entries stay in memory for a follower that is this close. Otherwise it would always be one read behind.
 const CLOSE_BYTES_MAX: u64 = 4 << 20;
-/// A replica without a backlog of its own accepts batches up to this many times the node's limit, so that others do not starve it.
-const IDLE_BACKLOG_FACTOR: u64 = 4;
+/// The same for all followers of the node's leaders together.
+const ALL_CLOSE_BYTES_MAX: u64 = 32 << 20;
 /// For so many ticks, a returning node may learn from the catalog that it is a founder of a group.
 const FOUNDER_TICKS: u64 = 100;
 
@@ -43,8 +40,18 @@ const FOUNDER_TICKS: u64 = 100;
 #[derive(Default)]
 pub(super) struct CatchUps(BTreeMap<ReplicaId, CatchUp>);
 
+impl CatchUps {
+    pub(super) fn note_backlog(&mut self, follower: ReplicaId, has_backlog: bool) {
+        if let Some(catch_up) = self.0.get_mut(&follower) {
+            catch_up.has_backlog = has_backlog;
+        }
+    }
+}
+
 #[derive(Default)]
 struct CatchUp {
+    /// Counts the catch-ups of the node.
+    all: Arc<()>,
     reading: Option<oneshot::Receiver<Batch>>,
     /// The last entry of each batch that is not acknowledged, with its part of the window.
     in_flight: Vec<(LogIndex, OwnedSemaphorePermit)>,
@@ -60,23 +67,6 @@ struct Batch {
 }
 
 impl<M: StateMachine> Owner<M> {
-    /// Adds to a response whether this replica must apply entries before it gets more old ones.
-    pub(super) fn report_backlog(&self, message: &mut Message) {
-        if !M::IS_WITNESS && has_report(message) && self.shard() != CATALOG_SHARD {
-            let factor = if self.applied < self.group.commit() { 1 } else { IDLE_BACKLOG_FACTOR };
-            let bytes_max = self.context.options.compaction.backlog_bytes_max * factor;
-            message.commit_term = (self.context.backlog_bytes.load(Ordering::Relaxed) > bytes_max).into();
-        }
-    }
-
-    pub(super) fn note_backlog(&mut self, message: &Message) {
-        if let Some(catch_up) =
-            self.catch_ups.0.get_mut(&ReplicaId(message.from)).filter(|_| has_report(message))
-        {
-            catch_up.has_backlog = message.commit_term != 0;
-        }
-    }
-
     /// Whether a snapshot waits, because its receiver may have been absent since the group began. It then creates its replica itself, and
     /// the whole log was kept for it. A small group is not worth the wait.
     pub(super) fn awaits_founder(&mut self, to: ReplicaId) -> bool {
@@ -101,7 +91,11 @@ impl<M: StateMachine> Owner<M> {
         }
         let mut earlier = std::mem::take(&mut self.catch_ups.0);
         for follower in Vec::from_iter(self.responding()) {
-            let new = || CatchUp { sent_at: self.ticks.now(), ..CatchUp::default() };
+            let new = || CatchUp {
+                all: self.context.catching_up.clone(),
+                sent_at: self.ticks.now(),
+                ..CatchUp::default()
+            };
             let mut catch_up = earlier.remove(&follower).unwrap_or_else(new);
             self.send_batch(follower, &mut catch_up)?;
             if self.continue_catch_up(follower, &mut catch_up) {
@@ -114,9 +108,12 @@ impl<M: StateMachine> Owner<M> {
 
     /// Frees the memory of applied entries. The library returns an entry as committed only if it is durable here, so it can be read again.
     pub(super) fn evict_applied(&mut self, applied: LogIndex) {
-        let followers = self.catch_ups.0.keys().filter_map(|follower| self.group.progress(*follower));
-        let sent = followers.map(|progress| LogIndex(progress.next_idx - 1));
-        let close = sent.filter(|sent| self.log_sizes.between(*sent, applied).bytes <= CLOSE_BYTES_MAX);
+        let close = self.catch_ups.0.iter().filter_map(|(follower, catch_up)| {
+            let sent = LogIndex(self.group.progress(*follower)?.next_idx - 1);
+            let bytes_max =
+                CLOSE_BYTES_MAX.min(ALL_CLOSE_BYTES_MAX / Arc::strong_count(&catch_up.all) as u64);
+            (self.log_sizes.between(sent, applied).bytes <= bytes_max).then_some(sent)
+        });
         let end = close.chain(self.held_witness().map(|(_, sent)| sent)).fold(applied, LogIndex::min);
         self.group.log_mut().evict(end);
     }
@@ -128,8 +125,8 @@ impl<M: StateMachine> Owner<M> {
             return Ok(());
         };
         catch_up.reading = None;
-        // A read fails without any damage if a compaction overtakes it.
-        if self.next_on_disk(to) == Some(first) {
+        // A read fails without any damage if a compaction overtakes it. A batch that is held back would never return its permit.
+        if self.next_on_disk(to) == Some(first) && !self.peers.backlogged.contains(&to) {
             let entries = entries?;
             let last = entries.last().map_or(first, |entry| LogIndex(entry.index));
             self.trace(|| Event::ReadFor { to, first, last });
@@ -188,6 +185,7 @@ impl<M: StateMachine> Owner<M> {
         let (tell, told) = oneshot::channel();
         self.context.options.spawner.spawn(Box::pin(async move {
             let permit = window.acquire_many_owned(batches).await.expect("a window is never closed");
+            let _turn = if M::IS_WITNESS { context.witness_reads.acquire().await.ok() } else { None };
             if tell.is_closed() {
                 return;
             }

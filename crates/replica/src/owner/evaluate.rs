@@ -131,6 +131,9 @@ impl<M: StateMachine> Owner<M> {
             if draft.entry.len_bytes() >= ENTRY_BYTES_WANTED || self.ends_entry() {
                 self.propose(draft, has_lease)?;
                 draft = self.begin_draft();
+                if !self.has_backlog_room() {
+                    break;
+                }
             }
         }
         self.inbox.commands.waiting.extend(requests);

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
 use base::{Error, LogIndex, MonoTime, ReplicaId, Term, Timestamp};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::receipts::Receipts;
 use super::send;
 use super::witness_feed::Feed;
+use crate::backlog::BacklogShare;
 use crate::inbox::{Answer, Answers, Closed};
 use crate::machine::StateMachine;
 use crate::overlay::Overlay;
@@ -27,7 +29,13 @@ pub(super) struct Leader<M: StateMachine> {
     pub(super) overlay: Overlay,
     /// The times and sizes of these entries.
     unapplied: VecDeque<(LogIndex, Timestamp, usize)>,
-    pub(super) unapplied_bytes: usize,
+    pub(super) share: BacklogShare,
+    /// The last entry at the previous look for overdue commits.
+    due: LogIndex,
+    /// Its place in the node's queue of leaders.
+    pub(super) admission: Option<oneshot::Receiver<OwnedSemaphorePermit>>,
+    /// Whether commands have waited for the node's budget since the last evaluation.
+    pub(super) lacked_room: bool,
     /// Answers that wait until an entry is committed, in log order.
     pub(super) awaiting_commit: VecDeque<AwaitingCommit<M::Reply>>,
     pub(super) receipts: Receipts,
@@ -107,14 +115,17 @@ impl LogStall {
 
 impl<M: StateMachine> Leader<M> {
     /// The leader of a new term, whose first entry is `first`.
-    pub(super) fn new(term: Term, first: LogIndex, overlay: Overlay) -> Leader<M> {
+    pub(super) fn new(term: Term, first: LogIndex, overlay: Overlay, share: BacklogShare) -> Leader<M> {
         Leader {
             term,
             evaluates_from: first,
             machine: None,
             overlay,
             unapplied: VecDeque::new(),
-            unapplied_bytes: 0,
+            share,
+            due: first,
+            admission: None,
+            lacked_room: false,
             awaiting_commit: VecDeque::new(),
             receipts: Receipts::default(),
             awaiting_proof: Vec::new(),
@@ -131,7 +142,7 @@ impl<M: StateMachine> Leader<M> {
     /// Counts a proposed entry until it is applied.
     pub(super) fn note_proposed(&mut self, index: LogIndex, time: Timestamp, bytes: usize) {
         self.unapplied.push_back((index, time, bytes));
-        self.unapplied_bytes += bytes;
+        self.share.add(bytes as u64);
     }
 
     /// The index before the first unapplied entry that is later than this time. `None` if there is no such entry.
@@ -144,13 +155,21 @@ impl<M: StateMachine> Leader<M> {
     pub(super) fn note_applied(&mut self, applied: LogIndex) {
         self.overlay.remove_applied(applied);
         while let Some((.., bytes)) = self.unapplied.pop_front_if(|(index, ..)| *index <= applied) {
-            self.unapplied_bytes -= bytes;
+            self.share.remove(bytes as u64);
         }
+    }
+
+    /// Counts as stalled what was proposed before the previous call and is not committed yet.
+    pub(super) fn note_overdue(&mut self, commit: LogIndex, last: LogIndex) {
+        let due = std::mem::replace(&mut self.due, last);
+        let uncommitted = self.unapplied.iter().rev().take_while(|(index, ..)| *index > commit);
+        let overdue = uncommitted.filter(|(index, ..)| *index <= due);
+        self.share.set_stalled(overdue.map(|(.., bytes)| *bytes as u64).sum());
     }
 
     /// Whether so many bytes are proposed and unapplied that commands have to wait.
     pub(super) fn is_throttled(&self) -> bool {
-        self.unapplied_bytes >= SHARD_IN_FLIGHT_BYTES_MAX
+        self.share.bytes() >= SHARD_IN_FLIGHT_BYTES_MAX as u64
     }
 
     /// The group refused a proposal: evaluation begins again from the store once everything up to `last` is applied.

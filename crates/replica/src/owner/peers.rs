@@ -3,7 +3,7 @@
 //! Messages that somebody waits for are sent at once. The others leave with the node's next tick, so that all groups of
 //! a node share frames and wake it up less often.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId, Term};
@@ -40,6 +40,8 @@ pub(super) struct Peers {
     pub(super) refusal_logged: Option<u64>,
     /// The witness whose node has asked for its first snapshot in this turn.
     pub(super) unborn_witness: Option<ReplicaId>,
+    /// The members whose entries are held back, because their nodes have too many unapplied ones.
+    pub(super) backlogged: BTreeSet<ReplicaId>,
 }
 
 impl Peers {
@@ -51,12 +53,14 @@ impl Peers {
             acknowledged: (Term(0), LogIndex(0)),
             refusal_logged: None,
             unborn_witness: None,
+            backlogged: BTreeSet::new(),
         }
     }
 
     /// Forgets replicas that have left the group.
     pub(super) fn retain_members(&mut self, nodes: &BTreeMap<ReplicaId, NodeId>) {
         self.last_heard.retain(|replica, _| nodes.contains_key(replica));
+        self.backlogged.retain(|replica| nodes.contains_key(replica));
     }
 
     /// Whether an acknowledgement tells the leader something new.
@@ -72,6 +76,9 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn receive(&mut self, from: NodeId, message: Message) {
         if let Err(reason) = self.check_message(from, &message) {
             return self.note_refused(from, &message, reason);
+        }
+        if self.drops_entries(&message) {
+            return;
         }
         if is_receipt(&message) {
             return self.note_receipt(&message);
@@ -115,7 +122,7 @@ impl<M: StateMachine> Owner<M> {
         self.step_within_leases(message);
         // A leader announces no more than it has sent, and it may send nothing to a full node.
         let may_be_paused = !self.context.disk.allows(Purpose::Replication) && self.shard() != CATALOG_SHARD;
-        if self.other_primary() == Some(sender) && !may_be_paused {
+        if self.other_primary() == Some(sender) && !may_be_paused && !self.refuses_entries() {
             self.note_leader_commit(commit);
         }
     }

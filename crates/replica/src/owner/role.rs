@@ -10,6 +10,7 @@ use base::{Code, Error, ReplicaId};
 use super::Owner;
 use super::follower::Follower;
 use super::leader::Leader;
+use crate::backlog::BacklogShare;
 use crate::bugs::Bug;
 use crate::machine::StateMachine;
 use crate::trace::Event;
@@ -93,7 +94,8 @@ impl<M: StateMachine> Owner<M> {
         self.context.metrics.elections_won.fetch_add(1, Ordering::Relaxed);
         let (term, first) = (self.group.term(), self.group.last_index());
         let overlay = std::mem::take(&mut self.fault_injection.lost_overlay);
-        self.role = Role::Leader(Box::new(Leader::new(term, first, overlay)));
+        let share = BacklogShare::new(self.context.backlog.clone());
+        self.role = Role::Leader(Box::new(Leader::new(term, first, overlay, share)));
         self.trace(|| Event::Leads { term, first });
     }
 

@@ -108,6 +108,7 @@ impl<M: StateMachine> Owner<M> {
         }
         self.watch_read_leases();
         self.watch_log();
+        self.watch_commits();
         self.watch_space();
         self.watch_witnesses(sends_heartbeats);
     }

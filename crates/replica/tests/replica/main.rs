@@ -2,6 +2,7 @@
 //! them.
 
 mod absence;
+mod backlog;
 mod crash;
 mod deferred;
 mod deltas;

@@ -114,7 +114,10 @@ impl Foundation {
         let keeper =
             Arc::new(HistoryKeeper::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
         let mut compaction = CompactionPolicy::default();
-        compaction.unflushed_bytes_max *= memory::flush_factor(memory::machine_memory_bytes());
+        let factor = memory::flush_factor(memory::machine_memory_bytes());
+        compaction.unflushed_bytes_max *= factor;
+        compaction.backlog_bytes_max *= factor;
+        compaction.unapplied_bytes_max *= factor;
         compaction.kept_entries_max = memory::kept_entries_max(memory::machine_memory_bytes());
         compaction.kept_bytes_max = compaction.kept_bytes_max.min(self.files.kept_log_bytes());
         compaction.witness_entries_max =

@@ -8,7 +8,7 @@ use base::{NodeId, ReplicaId, ShardId, Timestamp};
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use replica::snapshot::{CHUNK_BYTES, NotInstalled, SnapshotOffer};
-use replica::{HostOf, Membership, ReplicaHandle, Transport, Urgency};
+use replica::{CompactionPolicy, HostOf, Membership, ReplicaHandle, Transport, Urgency};
 use storage::KvBatch;
 use storage::memory::MemoryDisk;
 
@@ -23,7 +23,7 @@ pub(crate) struct Cluster {
     nodes: BTreeMap<NodeId, TestNode>,
     disks: BTreeMap<NodeId, MemoryDisk>,
     options: NodeOptions,
-    kept_entries_max: u64,
+    policy: CompactionPolicy,
 }
 
 /// The network between the nodes.
@@ -63,15 +63,21 @@ impl Cluster {
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             options,
-            kept_entries_max,
+            policy: CompactionPolicy { kept_entries_max, ..CompactionPolicy::default() },
         }
+    }
+
+    /// Sets the budget of each node for unapplied entries.
+    pub(crate) fn with_budget(mut self, unapplied_bytes_max: u64) -> Cluster {
+        self.policy.unapplied_bytes_max = unapplied_bytes_max;
+        self
     }
 
     /// Starts the process of a node.
     pub(crate) async fn start(&mut self, node: NodeId) {
         let disk = self.disks.entry(node).or_default().clone();
         let link = Arc::new(Link { from: node, network: Arc::downgrade(&self.network) });
-        let started = TestNode::start_with(&disk, self.options, self.kept_entries_max, node, link)
+        let started = TestNode::start_with(&disk, self.options, self.policy, node, link)
             .await
             .expect("nothing is damaged");
         self.network.hosts.lock().insert(node, started.host.clone());

@@ -64,7 +64,14 @@ struct World {
 impl TestNode {
     /// Starts a node without peers.
     pub(crate) async fn start(disk: &MemoryDisk, options: NodeOptions) -> storage::Result<TestNode> {
-        TestNode::start_with(disk, options, 0, NODE, Arc::new(NoPeers)).await
+        TestNode::start_with(
+            disk,
+            options,
+            CompactionPolicy { kept_entries_max: 0, ..CompactionPolicy::default() },
+            NODE,
+            Arc::new(NoPeers),
+        )
+        .await
     }
 
     /// Creates the shard, and fsyncs the log writes that this needs.
@@ -88,7 +95,7 @@ impl TestNode {
     pub(crate) async fn start_with(
         disk: &MemoryDisk,
         options: NodeOptions,
-        kept_entries_max: u64,
+        policy: CompactionPolicy,
         node: NodeId,
         transport: Arc<dyn Transport>,
     ) -> storage::Result<TestNode> {
@@ -122,11 +129,10 @@ impl TestNode {
             compaction: CompactionPolicy {
                 entries_max: options.log_entries_max,
                 bytes_max: 4 << 20,
-                kept_entries_max,
                 witness_entries_max: 500,
                 witness_bytes_max: 16 << 20,
                 backlog_bytes_max: 64 << 10,
-                ..CompactionPolicy::default()
+                ..policy
             },
             bug: Default::default(),
         })
