@@ -18,7 +18,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=positive, default=10, help=f"failover: kills of each kind {default}")
     parser.add_argument("--megabytes", type=positive, default=5000, help=f"cost: of orders {default}")
     parser.add_argument("--shards", type=positive, default=1000, help=f"memory: of the collection {default}")
-    parser.add_argument("--value-bytes", type=positive, default=200_000, help=f"memory: of an insert; with few, the limit of entries ends the log {default}")
+    parser.add_argument("--value-bytes", type=positive, default=2_000_000, help=f"memory: of an insert; with few, the limit of entries ends the log {default}")
     parser.add_argument("--memory-mib", type=positive, default=512, help=f"memory: the witness's limit {default}")
     parser.add_argument("--control-group", type=Path, help="memory: the parent of the witness's group (default: the group of this process)")
     parser.add_argument("--logs", type=Path, help="a directory that keeps the nodes' logs")
