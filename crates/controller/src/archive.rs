@@ -147,10 +147,14 @@ impl Archiver {
         self.cluster.change_catalog(Command::LogArchived { shard, newest, area }).await.map(drop)
     }
 
-    /// Whether a node with a replica of an ended shard lacks space. Otherwise its log can wait until the archive has room.
+    /// Whether a running node with a replica of an ended shard lacks space. Otherwise its log can wait until the archive has room.
     fn needs_space_of(&self, shard: ShardId) -> bool {
         let catalog = self.cluster.catalog_copy();
-        let mut members = catalog.placement(shard).into_iter().flat_map(|(_, placement)| placement.members());
+        let mut members = catalog
+            .placement(shard)
+            .into_iter()
+            .flat_map(|(_, placement)| placement.members())
+            .filter(|placed| !self.cluster.is_disconnected(placed.node));
         !catalog.has(Feature::FullNodes)
             || !self.cluster.host.disk().allows(storage::Purpose::Background)
             || members.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space))
@@ -171,9 +175,7 @@ impl Archiver {
         let catalog = self.cluster.catalog_copy();
         let shards = catalog.collection(archive).into_iter().flat_map(|record| &record.shard_map.shards);
         let mut copies = shards.filter(|shard| shard.witness.is_some()).flat_map(ShardPlacement::members);
-        copies.any(|placed| {
-            placed.node != self.cluster.node && self.cluster.peers.outage(placed.node).is_some()
-        })
+        copies.any(|placed| self.cluster.is_disconnected(placed.node))
     }
 
     /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.

@@ -4,7 +4,7 @@
 //! while its shards can still archive their logs. Streams, backups and commits need those logs, and nobody repairs a kept shard.
 
 use base::Timestamp;
-use catalog::{Catalog, CollectionRecord, Command, NodeState};
+use catalog::{Catalog, CollectionRecord, CollectionState, Command, NodeState};
 use cluster::Cluster;
 use storage::Purpose;
 
@@ -22,7 +22,13 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             .flat_map(|shard| shard.members().chain(shard.witnesses().filter(|_| is_draining)))
             .any(|placed| placed.node == cluster.node)
     };
-    let fills_log = |record: &CollectionRecord| is_filled_here_by(cluster, record);
+    // One collection makes enough room in a full log: one that is being deleted anyway, or else the oldest.
+    let filling = catalog
+        .collections()
+        .filter(|record| record.state == CollectionState::Dropping && is_filled_here_by(cluster, record))
+        .min_by_key(|record| record.kept_drop.as_ref().map(|kept| kept.time))
+        .map(|record| record.id);
+    let fills_log = |record: &CollectionRecord| filling == Some(record.id);
     let kept = catalog.collections().filter_map(|record| Some((record.kept_drop.as_ref()?.time, record)));
     let mut kept = Vec::from_iter(kept.filter(|(_, record)| is_here(record) || fills_log(record)));
     kept.sort_by_key(|(dropped, _)| *dropped);

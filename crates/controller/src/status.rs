@@ -267,6 +267,8 @@ fn witness_status(catalog: &Catalog, witness: &WitnessStatus) -> Document {
         "firstIndex": number(witness.first_index.get()),
         "lastIndex": number(witness.last_index.get()),
         "logBytes": number(witness.log_bytes),
+        "keptEntries": number(witness.kept_entries),
+        "keptBytes": number(witness.kept_bytes),
     }
 }
 

@@ -20,6 +20,8 @@ const FIELD: &str = "witnessLog";
 const FILLING_PERCENT: u64 = 25;
 /// A dropped collection with less than one of this many parts of a full log frees too little to give up its events or its undo.
 const LARGE_PARTS: u64 = 20;
+/// A log with more than this many times its budget is on a disk that other files have filled. No drop makes room there.
+const OVERRUN_MAX: u64 = 3;
 
 /// The field for the status, the health report and the load of this node. Empty if the node has no witness.
 pub(crate) fn report(cluster: &Cluster) -> Document {
@@ -68,8 +70,7 @@ pub(crate) fn awaits_erasure(cluster: &Cluster, catalog: &Catalog) -> bool {
 /// Whether the log of this node is full, and the removal of a collection would make room in it.
 pub(crate) fn is_filled_here_by(cluster: &Cluster, record: &CollectionRecord) -> bool {
     let witnesses = record.all_shards().filter_map(|placement| cluster.host.witness(placement.shard));
-    let sizes =
-        witnesses.map(|own| (own.log_bytes, own.last_index.get().saturating_sub(own.first_index.get())));
+    let sizes = witnesses.map(|own| (own.kept_bytes, own.kept_entries));
     is_filled(&cluster.host.witness_log(), sizes)
 }
 
@@ -91,8 +92,7 @@ pub(crate) async fn is_filled_by(
         let witnesses = status.get_array("witnesses").into_iter().flatten().filter_map(Bson::as_document);
         let sizes = witnesses.filter_map(|own| {
             let field = |name: &str| own.get_i64(name).unwrap_or_default().unsigned_abs();
-            let entries = field("lastIndex").saturating_sub(field("firstIndex"));
-            shards.contains(&field("shard")).then_some((field("logBytes"), entries))
+            shards.contains(&field("shard")).then_some((field("keptBytes"), field("keptEntries")))
         });
         if read(&status).is_some_and(|log| is_filled(&log, sizes)) {
             return true;
@@ -101,15 +101,21 @@ pub(crate) async fn is_filled_by(
     is_filled_here_by(cluster, record)
 }
 
-/// Whether witnesses with these bytes and entries have a large part of what a log has run out of.
+/// Whether witnesses with these bytes and entries have a large part of what a log has run out of, and writes go on without them.
 fn is_filled(log: &WitnessLog, sizes: impl Iterator<Item = (u64, u64)>) -> bool {
-    if !log.is_full() {
+    if !log.is_full() || log.bytes > log.bytes_max.saturating_mul(OVERRUN_MAX) {
         return false;
     }
     let (bytes, entries) =
         sizes.fold((0u64, 0u64), |sum, own| (sum.0.saturating_add(own.0), sum.1.saturating_add(own.1)));
     let is_large = |own: u64, used: u64, budget: u64| used >= budget && own > used / LARGE_PARTS;
-    is_large(bytes, log.bytes, log.bytes_max) || is_large(entries, log.entries, log.entries_max)
+    let rest = WitnessLog {
+        bytes: log.bytes.saturating_sub(bytes),
+        entries: log.entries.saturating_sub(entries),
+        ..*log
+    };
+    !rest.is_full()
+        && (is_large(bytes, log.bytes, log.bytes_max) || is_large(entries, log.entries, log.entries_max))
 }
 
 /// The used part of the budget that ends first. A full disk can leave a budget of zero.
@@ -134,5 +140,16 @@ mod tests {
         assert!(!is_filled(&log, shards(5)));
         assert!(is_filled(&log, shards(6)));
         assert!(!is_filled(&WitnessLog { bytes_max: 2_000 << 20, ..log }, shards(6)));
+    }
+
+    #[test]
+    fn nothing_is_given_up_if_writes_stay_refused() {
+        let frees = |bytes, bytes_max| {
+            let log = WitnessLog { bytes: 4_000, bytes_max, entries: 20, entries_max: 9_000 };
+            is_filled(&log, std::iter::once((bytes, 10)))
+        };
+        assert!(frees(1_500, 3_000));
+        assert!(!frees(500, 3_000), "the log stays full");
+        assert!(!frees(4_000, 1_000), "the disk has no room");
     }
 }

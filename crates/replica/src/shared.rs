@@ -120,8 +120,8 @@ pub(crate) struct Shared<S> {
     pub(crate) compaction_wanted: AtomicBool,
     /// What the Raft log keeps for other replicas, within the node's budget.
     pub(crate) kept: Mutex<Option<KeptLog>>,
-    /// On a witness: the index before its log, and the size of the log.
-    pub(crate) witnessed: Mutex<(LogIndex, LogAmount)>,
+    /// On a witness: the index before its log, the size of the log, and the part of it that a copy lacks.
+    pub(crate) witnessed: Mutex<(LogIndex, LogAmount, LogAmount)>,
     /// The lagging copy for which this leader refuses writes, because a witness's log is full. 0 for none.
     pub(crate) awaited_copy: AtomicU64,
     /// Nothing is kept for an absent replica that lacks the entry at this index.
@@ -190,7 +190,7 @@ impl<S> Shared<S> {
             awaits_applied: AtomicBool::new(true),
             compaction_wanted: AtomicBool::new(false),
             kept: Mutex::new(None),
-            witnessed: Mutex::new((applied, LogAmount::default())),
+            witnessed: Mutex::new((applied, LogAmount::default(), LogAmount::default())),
             awaited_copy: AtomicU64::new(0),
             released: Mark::default(),
             refused_purpose: AtomicU8::new(0),

@@ -110,6 +110,11 @@ impl Cluster {
         join_all(asked).await
     }
 
+    /// Whether a node is another one, to which this node has no connection.
+    pub fn is_disconnected(&self, node: NodeId) -> bool {
+        node != self.node && self.peers.outage(node).is_some()
+    }
+
     /// The reply of another node. Does not wait for one without a connection.
     pub async fn ask_node_within(&self, node: NodeId, request: PeerRequest, timeout: Duration) -> NodeReply {
         if let Some(outage) = self.peers.outage(node) {

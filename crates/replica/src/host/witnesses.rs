@@ -45,6 +45,10 @@ pub struct WitnessStatus {
     pub last_index: LogIndex,
     /// About the size of these entries.
     pub log_bytes: u64,
+    /// The entries that a copy lacks. Only these count in the node's budget.
+    pub kept_entries: u64,
+    /// Their size.
+    pub kept_bytes: u64,
 }
 
 impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
@@ -136,7 +140,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 }
 
 fn status(witness: &ReplicaHandle<WitnessMachine>) -> WitnessStatus {
-    let (after, amount) = *witness.shared.witnessed.lock();
+    let (after, amount, kept) = *witness.shared.witnessed.lock();
     WitnessStatus {
         shard: witness.shard(),
         replica: witness.replica(),
@@ -149,5 +153,7 @@ fn status(witness: &ReplicaHandle<WitnessMachine>) -> WitnessStatus {
         first_index: after.next(),
         last_index: LogIndex(after.get() + amount.entries),
         log_bytes: amount.bytes,
+        kept_entries: kept.entries,
+        kept_bytes: kept.bytes,
     }
 }

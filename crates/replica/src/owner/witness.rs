@@ -83,7 +83,8 @@ impl<M: StateMachine> Owner<M> {
         let after = self.group.log().truncated().0;
         let amount = self.log_sizes.between(after, durable.max(self.keeping.opened));
         *self.shared.kept.lock() = Some(KeptLog { replica: self.shared.name.replica, after, amount });
-        *self.shared.witnessed.lock() = (after, self.log_sizes.between(after, self.group.last_index()));
+        *self.shared.witnessed.lock() =
+            (after, self.log_sizes.between(after, self.group.last_index()), self.retained.counted);
     }
 
     /// Adds to a witness's response whether the logs of its node's witnesses are full.

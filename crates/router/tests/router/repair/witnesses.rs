@@ -10,6 +10,8 @@ use super::*;
 
 const WITNESSED: &str = "3 nodes, every shard has 2 up-to-date copies and a witness";
 const SETTLING: Duration = Duration::from_secs(15);
+/// Free space that is just within the reserve of a disk.
+const FULL_MIB: u64 = 900;
 
 impl Cluster {
     /// The facts of the witness n3.
@@ -265,4 +267,32 @@ async fn a_placement_is_pending_until_the_witness_has_left_for_the_area() {
         sleep(Duration::from_millis(20)).await;
     }
     panic!("the placement stays pending");
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_are_not_discarded_for_a_full_disk_that_this_would_not_free() {
+    for full in [2, 3] {
+        let cluster = with_witness_node().await;
+        let (first, shard) = (cluster.node(1), cluster.shard(1));
+        let large = insertion(&doc! { "_id": 10, "text": "x".repeat(1 << 20) });
+        cluster.try_write(1, "things", large).await.expect("fits");
+        cluster
+            .try_write(
+                1,
+                "things",
+                updating(set(doc! { "_id": 10 }, doc! { "$set": { "text": "y".repeat(1 << 20) } })),
+            )
+            .await
+            .expect("fits");
+        if full == 2 {
+            cluster.set_free_mib(full, FULL_MIB);
+        }
+        sleep(SETTLING).await;
+        cluster.kill(2);
+        cluster.fill_log(5).await.expect("fits");
+        first.router().drop_collection(&OperationContext::default(), things()).await.expect("drops");
+        cluster.set_free_mib(full, FULL_MIB);
+        sleep(2 * SETTLING).await;
+        assert!(first.host().shard(shard).is_some(), "n{full} is full");
+    }
 }
