@@ -440,6 +440,9 @@ impl Reconciler {
         let mut pending = self.step_group(&wanted, leaving, &replica).await? || is_witness;
         self.change_logs.switch_logs(catalog, due);
         for Proposal { action, reason } in balance::repairs(catalog) {
+            if self.has_better_node(catalog, &action) {
+                continue;
+            }
             let Some(command) = action.command(catalog) else { continue };
             tracing::info!(%reason, "the catalog's leader repairs a placement");
             pending = true;

@@ -5,6 +5,7 @@
 //! adds what the leader knows about its followers.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use base::{Code, LogIndex, NodeId, ReplicaId, Result, ShardId};
 use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
@@ -18,6 +19,8 @@ use super::Reconciler;
 
 /// A learner that lacks at most this many entries has caught up. It receives the rest before its first vote matters.
 const LAG_ENTRIES_MAX: u64 = 64;
+/// A group with too few voters waits so long for the node of its new witness. A restart takes less.
+const WITNESS_SILENCE: Duration = Duration::from_secs(10);
 
 /// The replicas that are leaving a group, according to the catalog.
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +132,22 @@ impl Reconciler {
                 .map(|placed| placed.node)
                 .filter(|node| *node != self.cluster.node);
             quorum.absent.extend(others.filter(|node| self.cluster.peers.outage(*node).is_some()));
+        }
+        // Nor must a second copy, which gets its vote only together with the witness.
+        if let Some(witness) = catalog.placement(shard).and_then(|(_, placement)| placement.witness)
+            && self
+                .cluster
+                .host
+                .shard(shard)
+                .is_some_and(|own| own.membership().voters.len() < quorum.voters_min)
+            && witness.node != self.cluster.node
+            && self
+                .cluster
+                .peers
+                .outage(witness.node)
+                .is_some_and(|outage| outage.duration >= WITNESS_SILENCE)
+        {
+            quorum.absent.insert(witness.node);
         }
         quorum
     }

@@ -1,15 +1,32 @@
-//! Creates and removes the witnesses of this node.
+//! Creates and removes the witnesses of this node, and keeps their shards from waiting for a silent node.
 //!
 //! Always holds: the witness of an ended shard stays for as long as the shard may need a primary. With one copy away, the other copy
 //! can neither close the shard nor archive its log without the witness's vote.
 
 use base::Result;
-use catalog::{CollectionRecord, Command, ShardPlacement};
+use catalog::balance::Action;
+use catalog::{Catalog, CollectionRecord, Command, ShardPlacement};
 
 use super::{Reconciler, first_membership};
 use crate::transactions::can_have_primary;
 
 impl Reconciler {
+    /// Whether a repair would place the second of two copies on a silent node, although another node could take it. The shard would keep
+    /// its single voter. The balancer places such a copy, because it knows which nodes answer.
+    pub(super) fn has_better_node(&self, catalog: &Catalog, action: &Action) -> bool {
+        let Action::PlaceReplica { shard, node } = *action else { return false };
+        let Some((record, placement)) = catalog.placement(shard) else { return false };
+        let policy = catalog.policy_of(&record.namespace);
+        self.cluster.is_disconnected(node)
+            && catalog.wants_witness(&policy)
+            && catalog.nodes().any(|other| {
+                other.takes_replicas()
+                    && policy.allows(&other.facts)
+                    && !self.cluster.is_disconnected(other.id)
+                    && placement.members().all(|placed| placed.node != other.id)
+            })
+    }
+
     /// Creates this node's witness of a new shard. A witness that joins later is created by its leader, or by a candidate.
     pub(super) async fn start_witness(&self, placement: &ShardPlacement) -> Result<()> {
         let (host, shard) = (&self.cluster.host, placement.shard);

@@ -296,3 +296,27 @@ async fn events_are_not_discarded_for_a_full_disk_that_this_would_not_free() {
         assert!(first.host().shard(shard).is_some(), "n{full} is full");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_copy_gets_its_vote_while_the_third_node_is_down() {
+    for down in [2, 3] {
+        let cluster = filled(3, SUPPORTED).await;
+        let first = cluster.node(1);
+        first.router().set_balancer(false).await.expect("stops");
+        cluster.balance();
+        cluster.kill(down);
+        sleep(SETTLING).await;
+        for (factor, voters) in [(1, 1), (2, 3)] {
+            first.router().set_replication_factor(factor).await.expect("valid");
+            sleep(2 * SETTLING).await;
+            let placed = cluster.placed();
+            for copy in &placed.replicas {
+                let replica = cluster.node(copy.node.get()).host().shard(placed.shard).expect("built");
+                assert_eq!(replica.membership().voters.len(), voters, "{placed:?}");
+            }
+        }
+        cluster.insert(1, 10..11).await;
+        cluster.start_node(down).await;
+        cluster.expect_health(&[WITNESSED], 1).await;
+    }
+}
