@@ -117,8 +117,14 @@ impl Cluster {
     }
 
     async fn client_operations_of_all(&self, request: &ClientRequest) -> Vec<Document> {
-        let nodes: Vec<NodeId> =
-            self.catalog_copy().nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
+        // A call waits for a lost connection to return. That is not worth it for a witness, which seldom has clients.
+        let nodes: Vec<NodeId> = self
+            .catalog_copy()
+            .nodes()
+            .filter(|node| node.is_member())
+            .filter(|node| !(node.facts.witness && self.is_disconnected(node.id)))
+            .map(|node| node.id)
+            .collect();
         let answers = join_all(nodes.into_iter().map(|node| self.client_operations_on(node, request))).await;
         answers.into_iter().flatten().collect()
     }

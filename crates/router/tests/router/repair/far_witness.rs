@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use base::{Code, NodeId, SessionId};
 use catalog::NodeFacts;
 use router::read_time::{Cutoff, ReadAt, TransactionStatement};
-use router::{ClusterBackend, Router, TransactionBackend};
+use router::{ClientRequest, ClusterBackend, Router, TransactionBackend};
 use tokio::time::Instant;
 
 use super::cluster::FAR_ROUND_TRIP;
@@ -127,4 +127,18 @@ async fn the_witness_confirms_a_snapshot_for_an_absent_copy_but_is_no_second_cop
     assert_eq!(two_copies().await, Ok(()));
     // The first snapshot finds that the copy answers again.
     assert_eq!([asks_witness(3).await, asks_witness(4).await], [true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_of_operations_asks_the_witness_only_while_it_runs() {
+    let cluster = two_sites().await;
+    let node = cluster.node(1);
+    let waits = async || {
+        let began = Instant::now();
+        node.router().client_operations(None, ClientRequest::List { idle: false }).await.expect("lists");
+        began.elapsed() >= FAR_ROUND_TRIP / 2
+    };
+    assert!(waits().await, "it may have clients");
+    cluster.kill(WITNESS);
+    assert!(!waits().await);
 }
