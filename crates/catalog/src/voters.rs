@@ -9,6 +9,7 @@ use base::NodeId;
 use base::versions::Feature;
 
 use crate::locality::{Domain, Locality};
+use crate::policy::Policy;
 use crate::survival::Survival;
 use crate::{Catalog, NodeRecord, NodeState};
 
@@ -49,6 +50,10 @@ pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
     let home = home_site(catalog);
     let chosen = spread(catalog, able.clone(), (count(catalog) - 1) | 1, voters, home.as_ref());
     let localities = Locality::of_all(catalog);
+    // A witness would take the vote from its stand-in again, so it has one only while a voter is lost.
+    let is_voter_lost = voters.iter().any(|voter| able.iter().all(|node| node.id != *voter));
+    let may_have_stand_in =
+        |new: &&NodeId| is_voter_lost || catalog.node(**new).is_some_and(|node| !node.facts.witness);
     // A node may stand in for a chosen one if it fits as well, because that one may be down.
     let fits = |node: &NodeRecord| {
         let replaces = |new: &NodeId| {
@@ -62,7 +67,7 @@ pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
         };
         let mut new = chosen.iter().filter(|node| !voters.contains(node));
         let only_new = new.next().filter(|_| new.next().is_none());
-        chosen.contains(&node.id) || only_new.is_some_and(replaces)
+        chosen.contains(&node.id) || only_new.filter(may_have_stand_in).is_some_and(replaces)
     };
     let is_fit = |node: &NodeRecord| node.may_vote() && (!catalog.has(Feature::Regions) || fits(node));
     catalog.nodes().filter(|node| !is_fit(node)).map(|node| node.id).collect()
@@ -86,7 +91,8 @@ fn home_site(catalog: &Catalog) -> Option<BTreeSet<NodeId>> {
 
 /// Takes one node after the other from where the fewest were taken, but first a majority from `home`.
 /// Among equals it prefers nodes with data, then witnesses, and then `voters`. A second witness comes last, so that the
-/// other voters are a majority and wait for no witness.
+/// other voters are a majority and wait for no witness. But while shards have witnesses, a witness is preferred for the last vote:
+/// it is at a third place, even if no label says so.
 fn spread(
     catalog: &Catalog,
     mut nodes: Vec<&NodeRecord>,
@@ -95,13 +101,15 @@ fn spread(
     home: Option<&BTreeSet<NodeId>>,
 ) -> Vec<NodeId> {
     let (localities, mut chosen): (BTreeMap<_, _>, Vec<NodeId>) = (Locality::of_all(catalog), Vec::new());
+    let wants_witness = count >= FEW && catalog.wants_witness(&Policy::default());
     while chosen.len() < count {
+        let is_for_witness = wants_witness && chosen.len() + 1 == count;
         let has_witness = chosen.iter().filter_map(|node| catalog.node(*node)).any(|node| node.facts.witness);
         let rank = |node: &NodeRecord| {
             let others = chosen.iter().filter_map(|other| localities.get(other).copied());
             let crowding = localities.get(&node.id).map(|own| own.crowding(others));
             let is_away = home.is_some_and(|site| 2 * chosen.len() < count && !site.contains(&node.id));
-            let role = (!node.facts.storage, !node.facts.witness);
+            let role = (is_for_witness && !node.facts.witness, !node.facts.storage, !node.facts.witness);
             (has_witness && node.facts.witness, is_away, crowding, role, !voters.contains(&node.id), node.id)
         };
         let Some((at, _)) = nodes.iter().enumerate().min_by_key(|(_, node)| rank(node)) else { break };

@@ -140,6 +140,16 @@ fn the_catalog_has_one_witness_and_survives_either_site() {
 }
 
 #[test]
+fn a_witness_in_use_votes_in_the_catalog_without_labels() {
+    for (factor, before, after) in
+        [(2, [1, 2, 3], [1, 2, 3]), (2, [1, 2, 4], [1, 2, 3]), (3, [1, 2, 3], [1, 2, 5])]
+    {
+        let cluster = layout(factor, &["", "", "!", "", ""], 1);
+        assert_eq!(settled_voters(&cluster, &before.map(NodeId)), after.map(NodeId));
+    }
+}
+
+#[test]
 fn a_node_that_is_given_up_leaves_one_copy_until_another_joins() {
     let (mut cluster, node) = (layout(3, &["", "", "!"], 4), NodeId(2));
     assert_eq!(repaired(&mut cluster, |_| Command::MarkDead { node }), "12+3");

@@ -149,11 +149,8 @@ async fn a_drop_makes_room_in_a_full_log() {
 async fn all_nodes_of_a_lost_site_are_given_up_with_one_command() {
     let cluster = with_witness_node().await;
     cluster.replicate(2).await;
-    let in_zone =
-        |node| NodeFacts { labels: [("zone".to_owned(), "b".to_owned())].into(), ..cluster.facts(node) };
-    cluster.propose(catalog::Command::RenewNode { node: NodeId(2), facts: in_zone(2) }).await;
-    cluster.node(1).router().join_node("4".to_owned(), in_zone(4)).await.expect("joins");
-    cluster.start_node(4).await;
+    cluster.add_node(4).await;
+    sleep(SETTLING).await;
     cluster.kill(4);
     cluster.kill(2);
     cluster.fill_log(200).await.expect_err("the log is full");
