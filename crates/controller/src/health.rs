@@ -274,6 +274,8 @@ impl HealthMonitor {
             let others = [
                 witnesses::filling_log(&picture, sightings),
                 witnesses::missing(&picture, sightings),
+                witnesses::waiting_drain(&picture, sightings),
+                witnesses::crowded(&picture, sightings),
                 network::cut_links(&picture, sightings),
                 network::broken_links(&picture, sightings),
                 placement::abroad(&picture, sightings),

@@ -1,11 +1,14 @@
-//! The problems of witnesses: a log that fills while a copy is away, and two copies without their third vote.
+//! The problems of witnesses: a log that fills while a copy is away, a drain that waits for that copy, two copies without their third
+//! vote, and two votes in one site.
 //!
 //! Always holds: the advice offers to give a node up only if its shards have primaries without it, and no new copy is being built.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::NodeId;
-use catalog::NodeRecord;
+use catalog::locality::Locality;
+use catalog::policy::Policy;
+use catalog::{NodeRecord, NodeState};
 
 use super::availability::{Group, GroupRole, GroupState};
 use super::verdict::{Problem, affected_among, is_shell_word, listed};
@@ -110,5 +113,67 @@ pub(super) fn missing(picture: &Picture<'_>, sightings: &mut Sightings) -> Optio
         duration: affected.silences(picture).max().unwrap_or_default().max(sightings.see("no witness", 0).0),
         advice: "Without its witness, a shard needs both copies. Do not stop another node until the witness is back.".to_owned(),
         command: None,
+    })
+}
+
+/// A witness that cannot be replaced yet. Its successor would lack the entries that it keeps for a copy.
+pub(super) fn waiting_drain(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let (witness, copy) = picture.groups.values().find_map(|group| {
+        let witness =
+            picture.catalog.node(group.witness?).filter(|node| node.state == NodeState::Draining)?;
+        let is_away = |node: &NodeId| picture.report(*node).is_none() || picture.is_full(*node);
+        let copy = group.lagging_copies(picture).into_iter().find(is_away)?;
+        Some((picture.name(witness.id), picture.name(copy)))
+    })?;
+    Some(Problem {
+        is_critical: false,
+        what: format!(
+            "The drain of {witness} waits for {copy}, because a new witness would not have the writes that {copy} lacks"
+        ),
+        duration: sightings.see("drain of a witness", 0).0,
+        advice: format!(
+            "Keep all witnesses running until {copy} has caught up, or its copies are rebuilt on another node."
+        ),
+        command: None,
+    })
+}
+
+/// Shards with two votes in one site, which only the stopped balancer would separate. Repairs during the outage of a site leave them so.
+pub(super) fn crowded(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let catalog = picture.catalog;
+    if catalog.cluster().balancer.enabled {
+        return None;
+    }
+    let localities = Locality::of_all(catalog);
+    let crowding = |node: NodeId, others: &[NodeId]| {
+        let others = others.iter().filter_map(|other| localities.get(other).copied());
+        localities.get(&node).map(|own| own.crowding(others))
+    };
+    let could_move = |from: NodeId, others: &[NodeId], suits: fn(&NodeRecord) -> bool| {
+        let mut running = picture.nodes.iter().filter(|seen| seen.report.is_ok()).map(|seen| seen.record);
+        running.any(|to| {
+            suits(to) && !others.contains(&to.id) && crowding(to.id, others) < crowding(from, others)
+        })
+    };
+    let mut judged = BTreeMap::new();
+    let is_meant = |group: &&Group<'_>| {
+        let ([one, other], Some((record, shard))) = (group.placed, catalog.placement(group.shard)) else {
+            return false;
+        };
+        let Some(witness) = shard.witness else { return false };
+        group.role == GroupRole::Data
+            && *judged.entry([one.node, other.node, witness.node]).or_insert_with(|| {
+                could_move(one.node, &[other.node], NodeRecord::takes_replicas)
+                    || could_move(witness.node, &[one.node, other.node], NodeRecord::may_witness)
+            })
+            && catalog.policy_of(&record.namespace) == Policy::default()
+    };
+    let affected = affected_among(picture, picture.groups.values().filter(is_meant))?;
+    Some(Problem {
+        is_critical: false,
+        what: format!("{} two votes in one zone or region, and the balancer is stopped", affected.subject("has", "have")),
+        duration: sightings.see("crowded votes", 0).0,
+        advice: "Such a shard does not survive the loss of that site. The balancer moves its copies and its witness apart.".to_owned(),
+        command: Some("psdb balancer start".to_owned()),
     })
 }

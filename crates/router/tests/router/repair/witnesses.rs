@@ -317,3 +317,35 @@ async fn a_second_copy_gets_its_vote_while_the_third_node_is_down() {
         cluster.expect_health(&[WITNESSED], 1).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_drain_of_a_witness_says_that_it_waits_for_an_absent_copy() {
+    let cluster = with_witness_node().await;
+    let (first, facts) = (cluster.node(1), NodeFacts { storage: false, witness: true, ..cluster.facts(4) });
+    cluster.kill(2);
+    cluster.insert(1, 10..11).await;
+    first.router().join_node("second".to_owned(), facts).await.expect("joins");
+    cluster.start_node(4).await;
+    first.router().drain_node(NodeId(3)).await.expect("drains");
+    cluster.expect_health(&["The drain of n3 waits for n2"], 0).await;
+    cluster.start_node(2).await;
+    cluster.expect_health(&["n3 is empty and can be removed"], 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_copies_in_one_site_are_a_warning_while_the_balancer_is_stopped() {
+    let cluster = with_witness_node().await;
+    cluster.replicate(2).await;
+    for node in [1, 2] {
+        let facts = NodeFacts { labels: [("zone".to_owned(), "a".to_owned())].into(), ..cluster.facts(node) };
+        cluster.propose(catalog::Command::RenewNode { node: NodeId(node), facts }).await;
+    }
+    cluster.expect_health(&[WITNESSED], 1).await;
+    cluster.add_node(4).await;
+    cluster.expect_health(&["two votes in one zone or region", "psdb balancer start"], 1).await;
+    for is_enabled in [true, false] {
+        cluster.node(1).router().set_balancer(is_enabled).await.expect("switches");
+        sleep(SETTLING).await;
+    }
+    cluster.expect_health(&["every shard has 2 up-to-date copies and a witness"], 1).await;
+}
