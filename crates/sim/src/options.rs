@@ -161,6 +161,12 @@ impl Options {
         }
     }
 
+    /// In some seeds, a few entries fill a node's budget for unapplied ones.
+    pub(crate) fn unapplied_bytes_max(&self) -> Option<u64> {
+        (matches!(self.kind(), Kind::Groups | Kind::Cluster) && self.seed % 23 < 4)
+            .then_some(256 << (self.seed % 23))
+    }
+
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
         let is_staged = self.seed.is_multiple_of(3) && self.bug.0.is_none();

@@ -152,6 +152,10 @@ impl Process {
                     // Half of the processes keep nothing for absent replicas, so that snapshots stay frequent.
                     kept_entries_max: entries_max * [0, 3, 0, 30][entries_max as usize % 4],
                     backlog_bytes_max: 64 * entries_max,
+                    unapplied_bytes_max: world
+                        .options
+                        .unapplied_bytes_max()
+                        .unwrap_or(usual.unapplied_bytes_max),
                     flush_interval_ms: 5 + world.choose(400),
                     upkeep_interval_ms: 20 + world.choose(400),
                     witness_entries_max: world
