@@ -1,3 +1,5 @@
+import com.mongodb.ConnectionString;
+import com.mongodb.MongoClientSettings;
 import com.mongodb.MongoException;
 import com.mongodb.client.MongoClient;
 import com.mongodb.client.MongoClients;
@@ -32,7 +34,8 @@ public final class Probe {
     }
 
     public static void main(String[] arguments) {
-        var client = MongoClients.create(arguments[0]);
+        var settings = System.getenv("WORKAROUND") == null ? MongoClientSettings.builder() : HungNodes.settings();
+        var client = MongoClients.create(settings.applyConnectionString(new ConnectionString(arguments[0])).build());
         var names = List.of(arguments).subList(2, arguments.length);
         var threads = Executors.newScheduledThreadPool(names.size());
         for (var name : names) {

@@ -81,9 +81,12 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=512, help="how many clients saturate the nodes")
     printed = from_manual("HUNG_NODES.md", r"heartbeatFrequencyMS=[\w=&]+")
     parser.add_argument("--settings", default=printed, help="the drivers' options for direct connections (default: %(default)s)")
+    parser.add_argument("--workarounds", action="store_true", help="only Node.js and Java, with the code that the manual gives for them")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as work:
         commands = build(Path(work), options.program)
+        if options.workarounds:
+            commands = {driver: ["env", "WORKAROUND=1", *commands[driver]] for driver in ("Node.js", "Java")}
         for fault in options.only:
             with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
                 measure(Machines(stack, Path(directory), options.program), commands, fault, options)

@@ -3,6 +3,7 @@
 A probe takes a connection string, a pause in milliseconds, and the names of its clients, which share one pool. The start of a name says
 what that client repeats on its own document: a read, a retryable write, or a transaction. After each operation, the client prints its
 name, the milliseconds, and the error if there was one. Only the driver retries.
+With the variable WORKAROUND, the probes of Node.js and Java have the code that the manual gives for their drivers.
 """
 
 import subprocess
@@ -28,8 +29,8 @@ class Operation(NamedTuple):
 def build(work: Path, program: str) -> dict[str, list[Word]]:
     """The command of each driver's probe."""
     subprocess.run(["go", "build", "-mod=readonly", "-o", work / "probe", "./probe"], cwd=DRIVERS / "tools", check=True)
-    subprocess.run(["mvn", "--batch-mode", "--quiet", COPY, f"-DoutputDirectory={work}"], cwd=DRIVERS.parent / "replica_set/java", check=True)
-    subprocess.run(["javac", "-Xlint:all", "-Werror", "-cp", f"{work}/*", "-d", work, HERE / "Probe.java"], check=True)
+    subprocess.run(["mvn", "--batch-mode", "--quiet", COPY, f"-DoutputDirectory={work}"], cwd=HERE, check=True)
+    subprocess.run(["javac", "-Xlint:all", "-Werror", "-cp", f"{work}/*", "-d", work, *HERE.glob("*.java")], check=True)
     return {
         "Python": [sys.executable, HERE / "probe.py"],
         "Node.js": ["node", DRIVERS / "node/probe.js"],
