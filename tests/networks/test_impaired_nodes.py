@@ -9,7 +9,14 @@ import pytest
 from bson import Int64
 from pymongo.errors import PyMongoError
 
-from tests.harness import TIMEOUT_S, Cluster, LinkedCluster, LoadBalancer, Processes, until
+from tests.harness import (
+    TIMEOUT_S,
+    Cluster,
+    LinkedCluster,
+    LoadBalancer,
+    Processes,
+    until,
+)
 
 ADD = {"$inc": {"n": 1}}
 
