@@ -1,10 +1,12 @@
 """Three nodes get the same orders with a factor of 3 and of 2. Disk and CPU are the sums of all nodes, with the work that writes leave behind.
 
-The two clusters take updates in turns, so that both meet the same noise. The balancer is stopped, so that both keep the same shards."""
+The two clusters load together, and take updates in turns, so that both meet the same noise.
+The balancer is stopped, so that both keep the same shards."""
 
 import argparse
 import contextlib
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from bench import usage
 from bench.disk_bench.orders import INDEXES, Orders
@@ -23,9 +25,8 @@ TURNS, UPDATES_IN_A_TURN = 4, 40_000
 REST_S = 30
 
 
-class Loaded:
+class Contender:
     def __init__(self, options: argparse.Namespace, processes: Processes, resources: contextlib.ExitStack, factor: int) -> None:
-        progress(f"the load with {factor} copies")
         self.nodes = Cluster(processes, options.psdb, f"f{factor}n", 3, ["--cache-bytes", "256MiB"])
         first = self.nodes[0]
         ask(first, {"psdbReplication": 1, "factor": factor})
@@ -34,14 +35,16 @@ class Loaded:
         ask(first, {"balancerStop": 1})
         self.orders = Orders(resources.enter_context(first.connect())[DATABASE][COLLECTION], options.megabytes)
         self.orders.collection.create_indexes(INDEXES)
+
+    def cpu_s_of_load(self) -> float:
         self.orders.load()
-        self.load_s = self.cpu_s_at_rest()
+        return self.cpu_s_at_rest()
 
     def cpu_s_at_rest(self) -> float:
         return usage.cpu_seconds_at_rest([node.process.pid for node in self.nodes])
 
-    def disk_bytes(self) -> int:
-        return sum(usage.space_bytes(node.data) for node in self.nodes)
+    def disk_bytes(self, folder: str = ".") -> int:
+        return sum(usage.space_bytes(node.data / folder) for node in self.nodes)
 
     def cpu_s_of_updates(self) -> float:
         before = sum(usage.cpu_seconds(node.process.pid) for node in self.nodes)
@@ -54,12 +57,17 @@ class Loaded:
 
 def measure(options: argparse.Namespace, processes: Processes) -> Figures:
     with contextlib.ExitStack() as resources:
-        three, two = (Loaded(options, processes, resources, factor) for factor in (3, 2))
+        three, two = (Contender(options, processes, resources, factor) for factor in (3, 2))
+        progress("the load")
+        with ThreadPoolExecutor(2) as threads:
+            of_three, of_two = threads.map(Contender.cpu_s_of_load, (three, two))
         time.sleep(REST_S)
         figures = {
             f"disk at rest against three copies ({three.disk_bytes() / 1e9:.1f} GB)": two.disk_bytes() / three.disk_bytes(),
-            f"CPU of the load against three copies ({three.load_s:.0f} s)": two.load_s / three.load_s,
+            "the same without the Raft logs": two.disk_bytes("store") / three.disk_bytes("store"),
+            f"CPU of the load against three copies ({of_three:.0f} s)": of_two / of_three,
         }
+        progress(f"the updates, after {figures}")
         turns = [(three.cpu_s_of_updates(), two.cpu_s_of_updates()) for _ in range(TURNS)]
         of_three, of_two = map(sum, zip(*turns, strict=True))
         three.orders.check_totals()

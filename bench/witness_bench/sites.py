@@ -75,7 +75,9 @@ def latency(options: argparse.Namespace, processes: Processes) -> Figures:
         time.sleep(SETTLED_S)
         kinds = [stack.enter_context(all_kinds(stack.enter_context(each.nodes[0].connect()))) for each in clusters]
         for name in kinds[0]:
-            times = [[timed(each[name]) for each in kinds] for _ in range(SAMPLES)]
+            # Each cluster is first, second and last equally often.
+            orders = itertools.islice(itertools.cycle(itertools.permutations(range(len(kinds)))), SAMPLES)
+            times = [[seconds for _, seconds in sorted((at, timed(kinds[at][name])) for at in order)] for order in orders]
             # The mean, because a median would hide that some operations wait for the witness.
             with_witness, *alone = map(statistics.fmean, zip(*times[SAMPLES // 10 :], strict=True))
             without = min(alone)
