@@ -263,7 +263,7 @@ impl<M: StateMachine> Owner<M> {
         self.end_snapshots()?;
         self.catch_up_followers()?;
         self.prove_if_wanted();
-        self.feed_full_batch();
+        self.feed_if_due();
         self.drive()?;
         if self.role.has_pending_timeout_now() {
             self.campaign_if_requested();

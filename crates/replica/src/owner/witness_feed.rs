@@ -23,7 +23,7 @@ use crate::membership::MemberChange;
 
 /// So many bytes of held entries are sent without waiting for the heartbeat.
 const HELD_BYTES_MAX: u64 = 256 << 10;
-/// No entries are held for so many ticks after a copy has needed more than a tick for one.
+/// No entries are held for so many ticks after the witness has committed one in place of a late copy.
 const EAGER_TICKS: u64 = 4;
 /// No entries are held if a copy's round trip exceeds twice the witness's by this much. The witness then commits them sooner.
 const FARTHER_MIN: Duration = Duration::from_millis(2);
@@ -40,8 +40,8 @@ pub(super) struct Feed {
     dropped: LogIndex,
     /// The witness whose entries are held, and the last one that it was sent.
     held: Option<(ReplicaId, LogIndex)>,
-    /// The last entry at the previous tick.
-    ticked: LogIndex,
+    /// The last entry at the last two ticks, the older one first. A copy that lacks the older one is late.
+    ticked: [LogIndex; 2],
     /// The tick from which entries may be held again.
     eager_until: u64,
     /// The commit index at the last two multiples of [`LAG_TICKS`], the older one first.
@@ -57,7 +57,7 @@ impl Feed {
             floor: LogIndex(0),
             dropped: first,
             held: None,
-            ticked: first,
+            ticked: [first; 2],
             eager_until: 0,
             committed: [LogIndex(0); 2],
             full: BTreeSet::new(),
@@ -177,10 +177,8 @@ impl<M: StateMachine> Owner<M> {
         let has_witness = !M::IS_WITNESS && !membership.witnesses.is_empty();
         let Some(leader) = self.role.leader_mut().filter(|_| has_witness) else { return };
         let (feed, now, own) = (&mut leader.feed, self.ticks.now(), self.shared.name.replica);
-        let ticked = std::mem::replace(&mut feed.ticked, self.group.last_index());
-        if membership.voting_copies().any(|copy| copy != own && self.group.matched(copy) < Some(ticked)) {
-            feed.eager_until = now + EAGER_TICKS;
-        }
+        let ticked = feed.ticked[1];
+        feed.ticked = [ticked, self.group.last_index()];
         if now.is_multiple_of(LAG_TICKS) {
             feed.committed = [feed.committed[1], self.group.commit()];
         }
@@ -192,11 +190,27 @@ impl<M: StateMachine> Owner<M> {
         };
         let awaited = membership.voting_copies().find(lags);
         self.publish_awaited(awaited);
-        if is_eager {
+        if self.note_overtaken_copy() || is_eager {
             self.feed_witness(None);
-        } else if sends_heartbeats {
+        } else if sends_heartbeats || self.other_copy_lacks(ticked) {
             self.feed_witness(self.unneeded_witness());
         }
+    }
+
+    /// Suspends the batches if the witness has overtaken a late copy, and says so. Lateness alone is no reason: in a saturated cluster
+    /// all members are late, and batches matter most.
+    fn note_overtaken_copy(&mut self) -> bool {
+        let due = self.role.leader().map(|leader| leader.feed.ticked[0].min(self.group.commit()));
+        let is_overtaken = due.is_some_and(|due| self.other_copy_lacks(due));
+        if is_overtaken && let Some(leader) = self.role.leader_mut() {
+            leader.feed.eager_until = self.ticks.now() + EAGER_TICKS;
+        }
+        is_overtaken
+    }
+
+    fn other_copy_lacks(&self, index: LogIndex) -> bool {
+        let own = self.shared.name.replica;
+        self.memberships.current().voting_copies().any(|copy| copy != own && self.matched(copy) < index)
     }
 
     /// Publishes the copy for which writes are refused.
@@ -216,12 +230,13 @@ impl<M: StateMachine> Owner<M> {
         self.role.leader()?.feed.held
     }
 
-    /// Sends the held entries if they fill a batch.
+    /// Sends the held entries if commits need them, or if they fill a batch.
     #[inline]
-    pub(super) fn feed_full_batch(&mut self) {
-        if let Some((witness, sent)) = self.held_witness()
-            && self.log_sizes.between(sent, self.group.commit()).bytes >= HELD_BYTES_MAX
-        {
+    pub(super) fn feed_if_due(&mut self) {
+        let Some((witness, sent)) = self.held_witness() else { return };
+        if self.note_overtaken_copy() {
+            self.feed_witness(None);
+        } else if self.log_sizes.between(sent, self.group.commit()).bytes >= HELD_BYTES_MAX {
             self.feed_witness(Some(witness));
         }
     }

@@ -137,6 +137,22 @@ async fn a_witness_gets_few_messages_and_keeps_nothing_at_rest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_that_is_late_together_with_the_witness_ends_no_batches() {
+    let cluster = group().await;
+    let followers = [SECOND, THIRD].map(|node| cluster.node(node));
+    followers.iter().for_each(|node| node.stall());
+    let resume = async {
+        for node in followers {
+            pass(110).await;
+            node.resume();
+        }
+    };
+    tokio::join!(repeat(&cluster, "incr n", 1), resume);
+    repeat(&cluster, "incr n", 100).await;
+    assert!(count_events(&cluster, THIRD, "logging") < 20);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_first_write_waits_when_the_other_copy_fails() {
     for idle_ms in [0, 11_000] {
         let mut cluster = group().await;
