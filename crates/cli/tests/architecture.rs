@@ -1,7 +1,9 @@
 //! Checks the structure of the workspace: the dependencies between crates, and rules for every source file.
 //!
-//! A crate may only depend on crates that are before it in `members` of the root manifest, even in its tests.
+//! A crate may only depend on crates that are before it in `members` of the root manifest, even in its tests. The crates of a
+//! layer stand together there, so layers depend one way too.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use toml::Table;
@@ -31,10 +33,24 @@ fn every_crate_depends_only_on_crates_above_it() {
 }
 
 #[test]
+fn the_architecture_lists_the_crates_layer_by_layer() {
+    let members = members();
+    let crates: Vec<_> = members.iter().filter_map(|member| member.strip_prefix("crates/")).collect();
+    let mut layers: Vec<_> = crates.iter().filter_map(|path| path.split('/').next()).collect();
+    layers.dedup();
+    assert_eq!(layers.len(), BTreeSet::from_iter(&layers).len(), "a layer is interrupted: {layers:?}");
+
+    let page = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("a readable page");
+    let rows = page.lines().filter(|line| line.starts_with("| [`"));
+    let listed: Vec<_> = rows.filter_map(|row| row.split_once("](crates/")?.1.split(')').next()).collect();
+    assert_eq!(listed, crates);
+}
+
+#[test]
 fn every_package_is_named_after_its_folder_and_embeds_only_its_own_files() {
     for member in members().iter().filter(|member| member.starts_with("crates/")) {
         let folder = root().join(member).canonicalize().expect("a crate's folder");
-        let name = member.replace("crates/", "psdb-");
+        let name = format!("psdb-{}", member.rsplit('/').next().expect("a folder"));
         assert_eq!(table(&folder.join("Cargo.toml"))["package"]["name"].as_str(), Some(&*name));
         for path in source_files(&folder.join("src")) {
             let text = std::fs::read_to_string(&path).expect("a readable source file");
@@ -101,12 +117,12 @@ fn no_source_file_has_unfinished_work_or_disables_assertions() {
     }
 }
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// The directories of the workspace's crates that have a `src`, in the order of the root manifest.
-fn members() -> Vec<String> {
+pub(crate) fn members() -> Vec<String> {
     let manifest = table(&root().join("Cargo.toml"));
     let members = manifest["workspace"]["members"].as_array().expect("members is an array");
     let paths = members.iter().map(|path| path.as_str().expect("a path").to_owned());

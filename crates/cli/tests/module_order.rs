@@ -5,13 +5,14 @@
 //! with expressions in filters, these in projections, and all of them in pipelines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+
+use crate::architecture::{members, root};
 
 #[test]
 fn every_module_uses_only_modules_above_it() {
     let mut faults = Vec::new();
-    for folder in sorted_entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
-        let name = folder.file_name().and_then(|name| name.to_str()).expect("a crate's name");
+    for name in members().iter().filter(|member| member.starts_with("crates/")) {
+        let folder = root().join(name);
         let read = |file: &str| std::fs::read_to_string(folder.join("src").join(file)).ok();
         for Backward { user, used, file, name: item } in backward_uses(&read) {
             faults.push(format!("{name}: {user} uses {used}, which is not above it ({item} in {file})"));
@@ -222,11 +223,4 @@ fn string_length(text: &str) -> usize {
         at += if text.as_bytes()[at] == b'\\' { 2 } else { 1 };
     }
     at + 1
-}
-
-fn sorted_entries(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).expect("a readable folder");
-    let mut paths: Vec<_> = entries.map(|entry| entry.expect("a readable entry").path()).collect();
-    paths.sort();
-    paths
 }
