@@ -1,4 +1,4 @@
-// The measurements of `bench/console`, on three nodes with TLS and users, 12 shards, and a load of a fixed rate.
+// The measurements of `bench/run console`, on three nodes with TLS and users, 12 shards, and a load of a fixed rate.
 //
 // First paint is the median of loads with an empty cache, by the browser's own clock.
 //

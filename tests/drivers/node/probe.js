@@ -1,4 +1,4 @@
-// The probe of bench/hung_bench/probes.py for the Node.js driver.
+// The probe of bench/benchmarks/hung/probes.py for the Node.js driver.
 import { setTimeout } from 'node:timers/promises';
 import { MongoClient, MongoNetworkError } from 'mongodb';
 

@@ -1,4 +1,4 @@
-// The probe of bench/hung_bench/probes.py for the Go driver.
+// The probe of bench/benchmarks/hung/probes.py for the Go driver.
 package main
 
 import (

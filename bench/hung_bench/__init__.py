@@ -1,1 +1,0 @@
-"""Measures the operations of drivers while one of three nodes hangs, or while all are saturated. `bench/hung` starts it."""
