@@ -1,4 +1,7 @@
-"""The benchmark of `$search` and `$vectorSearch`. docs/internals/BENCHMARKING.md describes its method.
+"""The benchmark of `$search` and `$vectorSearch`.
+
+The cost of a query is the mean CPU time with one client: of PSDB's whole process, of PostgreSQL's backend, or of the call of a library.
+A build counts until the node is idle again. Each vector search gets the least effort with which it finds 95% of the exact best ten.
 
 Invariants: the data and the queries come from fixed seeds, and a wrong answer ends the run. Each module uses only those above it.
 
