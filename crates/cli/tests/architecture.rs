@@ -117,6 +117,23 @@ fn no_source_file_has_unfinished_work_or_disables_assertions() {
     }
 }
 
+#[test]
+fn the_coordinator_reaches_shards_only_through_its_dispatcher() {
+    let folder = root().join("crates/cluster/coordinator/src");
+    let rules: [(&str, &[&str]); 2] = [
+        ("ShardClient", &["dispatch", "coordinator.rs"]),
+        // These address nodes, not shards.
+        ("PeerRequest", &["read_times.rs", "changes", "statistics/indexes.rs", "history/forget.rs"]),
+    ];
+    for path in source_files(&folder) {
+        let text = std::fs::read_to_string(&path).expect("a readable source file");
+        for (name, users) in rules {
+            let may_use = users.iter().any(|user| path.starts_with(folder.join(user)));
+            assert!(may_use || !text.contains(name), "{} uses {name}, not the dispatcher", path.display());
+        }
+    }
+}
+
 pub(crate) fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
 }

@@ -19,6 +19,7 @@ use replica::Membership;
 use replica::bugs::Bug;
 use shard::ShardService;
 use shard::client::ShardClient;
+use shard::client::settle::CommitClient;
 
 use crate::background::Running;
 
@@ -34,7 +35,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Resolver {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
-    client: Arc<ShardClient>,
+    commits: CommitClient,
     /// The shards whose transactions are being completed.
     settling: Running<ShardId>,
     /// The shards whose open areas are being checked, and those whose other areas are being copied or removed.
@@ -51,7 +52,7 @@ impl Resolver {
         Resolver {
             cluster: Arc::clone(cluster),
             shards: Arc::clone(shards),
-            client: Arc::clone(client),
+            commits: CommitClient::new(client),
             settling: Running::default(),
             watching: Running::default(),
             advancing: Running::default(),
@@ -113,7 +114,7 @@ impl Resolver {
             }
             let decision = match self.cluster.has_bug(Bug::AbortPreparedAlone) {
                 true => None,
-                false => self.client.ask_decision(&OperationContext::default(), *id, anchor).await?,
+                false => self.commits.ask_decision(&OperationContext::default(), *id, anchor).await?,
             };
             let committed = match decision {
                 Some(Decision::Committed(time)) => Some(time),
@@ -126,13 +127,13 @@ impl Resolver {
                 // This shard has resolved it meanwhile.
                 Some(Decision::Settled) => continue,
             };
-            self.client.resolve(&OperationContext::default(), *id, &own, committed).await?;
+            self.commits.resolve(&OperationContext::default(), *id, &own, committed).await?;
         }
         for Committed { id, time, others } in
             state.committed.iter().filter(|known| earlier.committed.contains(known))
         {
-            self.client.resolve_all(*id, others, Some(*time)).await?;
-            self.client.forget(*id, &own).await?;
+            self.commits.resolve_all(*id, others, Some(*time)).await?;
+            self.commits.forget(*id, &own).await?;
         }
         Ok(())
     }
@@ -156,7 +157,7 @@ impl Resolver {
             return Removal::Later;
         }
         for Committed { id, time, others } in &replica.state().committed {
-            let told = self.client.resolve_all(*id, others, Some(*time));
+            let told = self.commits.resolve_all(*id, others, Some(*time));
             if !matches!(tokio::time::timeout(CLOSE_MAX, told).await, Ok(Ok(()))) {
                 return Removal::Later;
             }

@@ -15,7 +15,8 @@ use cluster::{Cluster, OperationContext};
 use document::{DocBuf, DocRef};
 use futures::FutureExt;
 use query::plan::IndexableFields;
-use shard::client::ShardClient;
+
+use crate::dispatch::Dispatcher;
 
 /// The assumed size of an index entry without its fields, and of each field, in bytes.
 const ENTRY_BYTES: f64 = 20.0;
@@ -85,15 +86,11 @@ pub fn leading_read(pipeline: &[Bson]) -> ReadSpec {
 
 /// Summarises plans and suggests indexes.
 pub struct Advisor {
-    cluster: Arc<Cluster>,
-    client: Arc<ShardClient>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
 }
 
 impl Advisor {
-    pub(crate) fn new(cluster: &Arc<Cluster>, client: &Arc<ShardClient>) -> Advisor {
-        Advisor { cluster: Arc::clone(cluster), client: Arc::clone(client) }
-    }
-
     /// `planSummary` and `suggestedIndex` of a read as it would run now. `None` if the shard does not tell.
     pub async fn advise(
         &self,
@@ -156,7 +153,7 @@ impl Advisor {
         operation: Operation,
     ) -> Option<OperationReply> {
         for _ in 0..2 {
-            if let Ok(reply) = self.client.attempt(cx, shard_ref, operation.clone()).boxed().await {
+            if let Ok(reply) = self.dispatcher.call_shard(cx, shard_ref, operation.clone()).boxed().await {
                 return Some(reply);
             }
         }

@@ -16,23 +16,28 @@ use cluster::{Cluster, OperationContext};
 use controller::Status;
 use document::Collation;
 use query::read::Hint;
-use shard::client::ShardClient;
 use storage::Direction;
+
+use crate::dispatch::Dispatcher;
 
 /// Makes the documents of these collections.
 pub(crate) struct CatalogViews {
     cluster: Arc<Cluster>,
-    client: Arc<ShardClient>,
+    dispatcher: Arc<Dispatcher>,
     status: Arc<Status>,
 }
 
 impl CatalogViews {
     pub(crate) fn new(
         cluster: &Arc<Cluster>,
-        client: &Arc<ShardClient>,
+        dispatcher: &Arc<Dispatcher>,
         status: &Arc<Status>,
     ) -> CatalogViews {
-        CatalogViews { cluster: Arc::clone(cluster), client: Arc::clone(client), status: Arc::clone(status) }
+        CatalogViews {
+            cluster: Arc::clone(cluster),
+            dispatcher: Arc::clone(dispatcher),
+            status: Arc::clone(status),
+        }
     }
 
     /// Like [`CatalogViews::documents`], in the direction of a `$natural` hint.
@@ -108,7 +113,7 @@ impl CatalogViews {
             "uuid": uuid(record),
             "min": min,
             "max": max,
-            "shard": self.client.likely_primary(catalog, placement),
+            "shard": self.dispatcher.likely_primary(catalog, placement),
             "lastmod": Timestamp { time: major, increment: minor },
             "psdbShard": i64::try_from(placement.shard.get()).unwrap_or(i64::MAX),
             "psdbNodes": names,
@@ -126,7 +131,7 @@ impl CatalogViews {
             let Some(first) = record.shard_map.shards.first().filter(|_| !is_known) else { continue };
             databases.push(doc! {
                 "_id": name,
-                "primary": self.client.likely_primary(catalog, first),
+                "primary": self.dispatcher.likely_primary(catalog, first),
                 "version": { "uuid": uuid(record), "lastMod": 1 },
             });
         }

@@ -9,7 +9,6 @@ use cluster::cursor::Registry;
 use cluster::{Cluster, OperationContext};
 use controller::{Definitions, Status};
 use futures::FutureExt;
-use shard::ShardService;
 use shard::client::ShardClient;
 
 use crate::advice::Advisor;
@@ -28,7 +27,7 @@ use crate::writes::Writes;
 /// See the module's comment.
 pub struct Coordinator {
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) client: Arc<ShardClient>,
+    dispatcher: Arc<Dispatcher>,
     pub(crate) definitions: Arc<Definitions>,
     /// Snapshots, open transactions, and their commits.
     pub transactions: Arc<Transactions>,
@@ -54,7 +53,6 @@ impl Coordinator {
     /// A coordinator without cursors.
     pub fn new(
         cluster: Arc<Cluster>,
-        shards: Arc<ShardService>,
         client: Arc<ShardClient>,
         definitions: Arc<Definitions>,
         status: &Arc<Status>,
@@ -66,17 +64,16 @@ impl Coordinator {
         let read_times = Arc::new(ReadTimes::new(cluster.clone()));
         let dispatcher = Arc::new(Dispatcher::new(&client, &read_times));
         let transactions =
-            Arc::new(Transactions::new(cluster.clone(), client.clone(), read_times, close_cursor));
-        let writes = Arc::new(Writes::new(&cluster, &shards, &dispatcher, &definitions, &transactions));
-        let statistics = Arc::new(Statistics::new(&cluster, &client, &dispatcher));
-        let advisor = Arc::new(Advisor::new(&cluster, &client));
-        let catalog_views = Arc::new(CatalogViews::new(&cluster, &client, status));
-        let changes = Arc::new(ChangeStreams::new(cluster.clone(), shards.clone()));
+            Arc::new(Transactions::new(cluster.clone(), dispatcher.commits(), read_times, close_cursor));
+        let writes = Arc::new(Writes::new(&cluster, &dispatcher, &definitions, &transactions));
+        let statistics = Arc::new(Statistics { cluster: cluster.clone(), dispatcher: dispatcher.clone() });
+        let advisor = Arc::new(Advisor { cluster: cluster.clone(), dispatcher: dispatcher.clone() });
+        let catalog_views = Arc::new(CatalogViews::new(&cluster, &dispatcher, status));
+        let changes = Arc::new(ChangeStreams::new(cluster.clone(), client.service().clone()));
         let cursors = Arc::new(Cursors::new(&cluster, &transactions, &registry));
         let reads = Arc::new(Reads {
             cluster: cluster.clone(),
-            shards,
-            dispatcher,
+            dispatcher: dispatcher.clone(),
             definitions: definitions.clone(),
             writes: writes.clone(),
             statistics: statistics.clone(),
@@ -87,7 +84,7 @@ impl Coordinator {
         let backups = Backups::new(&cluster, &transactions, &reads);
         let history = History {
             cluster: cluster.clone(),
-            client: client.clone(),
+            dispatcher: dispatcher.clone(),
             definitions: definitions.clone(),
             transactions: transactions.clone(),
             writes: writes.clone(),
@@ -96,7 +93,7 @@ impl Coordinator {
         };
         Coordinator {
             cluster,
-            client,
+            dispatcher,
             definitions,
             transactions,
             writes,
@@ -112,7 +109,7 @@ impl Coordinator {
 
     /// Forgets idle cursors, old transactions, and the shards of dropped collections.
     pub fn expire(&self, now: MonoTime) {
-        self.client.forget_dropped();
+        self.dispatcher.forget_dropped();
         self.cursors.registry().expire(now);
         self.transactions.expire(now);
     }

@@ -78,6 +78,11 @@ pub fn graver(known: Option<Error>, other: Error) -> Error {
     }
 }
 
+/// The error of a write of which several parts have failed. An error after which something may have been executed outweighs a refusal.
+pub fn graver_for_write(known: Option<Error>, other: Error) -> Error {
+    known.filter(|known| !is_refusal(known)).unwrap_or(other)
+}
+
 /// Whether the error says that a transaction has written nothing and never will, so that the client can repeat it.
 pub fn aborts_transaction(error: &Error) -> bool {
     matches!(

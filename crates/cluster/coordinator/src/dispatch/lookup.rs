@@ -77,7 +77,7 @@ impl Dispatcher {
         intent: Intent,
     ) -> Option<Box<Located>> {
         let hashes = keys.hashes();
-        let locations = self.client.service().directory.locations(cx, record, &hashes, intent).await.ok()?;
+        let locations = self.local().directory.locations(cx, record, &hashes, intent).await.ok()?;
         let mut positions = BTreeSet::new();
         for shards in &locations.shards {
             positions.extend(shards.as_ref()?);
@@ -100,7 +100,7 @@ impl Dispatcher {
 
     /// Whether no other shard has had one of the keys since their lookup.
     pub(crate) async fn is_unchanged(&self, cx: &OperationContext, located: &Located) -> bool {
-        let directory = &self.client.service().directory;
+        let directory = &self.local().directory;
         let again = directory.locations(cx, &located.record, &located.hashes, Intent::Read).await;
         again.is_ok_and(|again| again == located.locations) || self.cluster().has_bug(Bug::MissNotConfirmed)
     }
@@ -129,13 +129,13 @@ impl Dispatcher {
     pub(crate) fn note_found(&self, located: &Located, shard: &ShardRef) {
         if located.is_hint() && located.shards.iter().all(|named| named.shard != shard.shard) {
             let mut hints = located.hashes.iter().map(|(_, hash)| (*hash, shard.clone()));
-            self.client.service().directory.add_hints(&shard.record, &mut hints);
+            self.local().directory.add_hints(&shard.record, &mut hints);
         }
     }
 
     /// Leaves hints for the documents that a command inserts, if this node's clients look for documents by `_id`.
     pub(crate) fn note_inserts(&self, record: &Arc<CollectionRecord>, statements: &[WriteStatement]) {
-        let directory = &self.client.service().directory;
+        let directory = &self.local().directory;
         if directory.uses_hints(record) {
             let key = shard_key(record);
             let hint = |statement: &WriteStatement| {

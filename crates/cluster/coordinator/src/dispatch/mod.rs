@@ -1,8 +1,11 @@
 //! Runs routes: looks keys up, sends the requests, takes detours after refusals, and repeats what must be repeated.
 //!
 //! An attempt at an operation is [`Dispatcher::route`], [`Dispatcher::send`] and [`Dispatcher::next`]. Attempts that fail as stale are
-//! repeated by `Cluster::retry`. Always holds: a result for one unique key is linearizable (`docs/decisions/070-checking-unique-keys.md`).
+//! repeated by `Cluster::retry`. Always holds:
+//! - Every operation for a shard passes through here. No other module of the coordinator has the `ShardClient`.
+//! - A result for one unique key is linearizable (`docs/decisions/070-checking-unique-keys.md`).
 
+mod calls;
 mod guesses;
 mod lookup;
 pub(crate) mod observed;
@@ -11,14 +14,14 @@ mod topology;
 use std::sync::Arc;
 
 use base::{Code, Error, Namespace, NodeId, Result};
-use catalog::CollectionRecord;
+use catalog::{Catalog, CollectionRecord, ShardPlacement};
 use cluster::command::buckets::check_not_buckets;
 use cluster::context::plan_statistics::PlanStage;
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Intent, Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use cluster::retry::{Retries, aborts_transaction, graver, unavailable};
-use cluster::{Cluster, OperationContext};
+use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::bugs::Bug;
@@ -29,11 +32,11 @@ pub(crate) use self::lookup::Located;
 use self::observed::{Moment, Observed};
 pub(crate) use self::topology::Live;
 use crate::read_times::{Purpose, ReadTimes};
-use crate::route::{Kind, Next, Request, Route, Target, plan};
+use crate::route::{Kind, Next, Request, Route, RouteTarget, plan};
 
 /// Takes operations to their shards.
 pub struct Dispatcher {
-    pub(crate) client: Arc<ShardClient>,
+    client: Arc<ShardClient>,
     read_times: Arc<ReadTimes>,
     /// The complete tables of the key directory that have answered, by their directory shards and indexes.
     tables: Observed<(base::ShardId, base::IndexId), base::RequestId>,
@@ -52,7 +55,7 @@ pub(crate) struct Routed {
 
 /// What the shards of a target have replied.
 pub(crate) struct Reply {
-    pub(crate) target: Target,
+    pub(crate) target: RouteTarget,
     pub(crate) node: NodeId,
     pub(crate) reply: OperationReply,
 }
@@ -77,6 +80,21 @@ impl Dispatcher {
     /// What this node knows now.
     pub(crate) fn topology<'a>(&'a self, cx: &'a OperationContext) -> Live<'a> {
         Live { client: &self.client, cx }
+    }
+
+    /// The node to which a call for a shard's primary would go. `here` is this node's replica of the shard.
+    pub(crate) fn primary_node(&self, shard: &ShardPlacement, here: Option<&ShardHandle>) -> Option<NodeId> {
+        self.client.primary_node(shard, here)
+    }
+
+    /// The name of the node that reports show as a shard's primary.
+    pub(crate) fn likely_primary(&self, catalog: &Catalog, shard: &ShardPlacement) -> String {
+        self.client.likely_primary(catalog, shard)
+    }
+
+    /// Forgets what is known of shards that were dropped.
+    pub(crate) fn forget_dropped(&self) {
+        self.client.forget_dropped();
     }
 
     /// The route of a request without the key directory. It counts towards the next request for leases.
@@ -139,7 +157,7 @@ impl Dispatcher {
         &'a self,
         cx: &'a OperationContext,
         kind: Kind,
-        mut targets: Vec<Target>,
+        mut targets: Vec<RouteTarget>,
         operation: MakeOperation<'a>,
     ) -> BoxFuture<'a, Result<Vec<Reply>>> {
         Box::pin(async move {
@@ -151,11 +169,11 @@ impl Dispatcher {
                     .zip(operations)
                     .map(|(target, operation)| target.call(operation))
                     .collect();
-                let (answers, mut failed) = (self.client.attempt_all(cx, calls).await, None);
+                let (answers, mut failed) = (self.call_each(cx, calls).await, None);
                 for (target, answer) in std::mem::take(&mut targets).into_iter().zip(answers) {
                     match answer {
                         Ok((node, reply)) => {
-                            replies.push(Reply { target, node, reply: Target::unwrap_reply(reply) })
+                            replies.push(Reply { target, node, reply: RouteTarget::unwrap_reply(reply) })
                         }
                         Err(error) => match self.detour(cx, &target, kind, &error) {
                             // These are all shards, also those that have replied.
@@ -178,10 +196,10 @@ impl Dispatcher {
     pub(crate) fn detour(
         &self,
         cx: &OperationContext,
-        target: &Target,
+        target: &RouteTarget,
         kind: Kind,
         error: &Error,
-    ) -> Option<Vec<Target>> {
+    ) -> Option<Vec<RouteTarget>> {
         if error.code == Code::HAS_STRAYS {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Strays));
         }
@@ -296,7 +314,7 @@ impl Dispatcher {
     ) -> Result<OperationReply> {
         self.cluster().catalog_for(cx).check_no_view(namespace)?;
         check_not_buckets(namespace)?;
-        self.client.service().execute(cx, None, None, operation).await
+        self.local().execute(cx, None, None, operation).await
     }
 }
 

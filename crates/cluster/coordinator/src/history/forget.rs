@@ -19,6 +19,7 @@ use cluster::resolve::{ShardRef, sole_shard};
 use cluster::retry::{Retries, unavailable};
 use futures::future::join_all;
 use query::change_log::{HistoryRead, Selection, TrimLimits};
+use shard::client::ShardCall;
 
 use super::History;
 use super::collections::side_name;
@@ -178,7 +179,8 @@ impl History {
             let logging = record.all_shards().filter(|placement| record.must_archive(placement.shard));
             shards.extend(logging.map(|placement| ShardRef::of_placement(record, placement)));
         }
-        self.client.ask_all(cx, shards, &Operation::TrimLogs(limits)).await.map(drop)
+        let trim = |shard| ShardCall::new(shard, Operation::TrimLogs(limits));
+        self.dispatcher.call_all(cx, shards.into_iter().map(trim).collect()).await.map(drop)
     }
 
     async fn trim_archives(&self, cx: &OperationContext, name: &Namespace, limits: TrimLimits) -> Result<()> {
@@ -188,7 +190,7 @@ impl History {
                 && let Some(archive) = catalog.archive(log.archive.as_deref()).and_then(sole_shard)
             {
                 let trim = Operation::TrimLogs(TrimLimits { only: Some(log.shard), ..limits });
-                self.client.attempt(cx, &archive, trim).await?;
+                self.dispatcher.call_shard(cx, &archive, trim).await?;
             }
         }
         Ok(())

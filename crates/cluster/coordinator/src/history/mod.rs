@@ -38,10 +38,10 @@ use cluster::command::Scope;
 use cluster::command::history::{HistoryCommand, HistoryReply};
 use cluster::{Cluster, OperationContext};
 use controller::Definitions;
-use shard::client::ShardClient;
 
 use self::sight::Sight;
 use crate::changes::ChangeStreams;
+use crate::dispatch::Dispatcher;
 use crate::reads::Reads;
 use crate::transactions::Transactions;
 use crate::writes::Writes;
@@ -49,7 +49,7 @@ use crate::writes::Writes;
 /// Executes `psdbHistory` and `psdbUndo`.
 pub struct History {
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) client: Arc<ShardClient>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) definitions: Arc<Definitions>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) writes: Arc<Writes>,

@@ -103,7 +103,7 @@ impl History {
     fn holder(&self, catalog: &Catalog, shard: ShardId) -> Option<NodeId> {
         match self.cluster.host.shard(shard) {
             Some(_) => Some(self.cluster.node),
-            None => self.client.primary_node(catalog.placement(shard)?.1, None),
+            None => self.dispatcher.primary_node(catalog.placement(shard)?.1, None),
         }
     }
 }

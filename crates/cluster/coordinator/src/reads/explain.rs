@@ -175,7 +175,7 @@ async fn explain_on_shards(
     let dispatcher = &reads.dispatcher;
     operation.use_default_collation(&record);
     if let Some(shard) = sole_shard(&record) {
-        return dispatcher.client.attempt(cx, &shard, operation).await;
+        return dispatcher.call_shard(cx, &shard, operation).await;
     }
     let Operation::Explain(command, verbosity) = operation else {
         unreachable!("{operation:?} explains nothing")

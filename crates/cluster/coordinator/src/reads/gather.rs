@@ -37,7 +37,7 @@ use shard::client::{ShardCall, unexpected};
 use super::buffer::Buffer;
 use super::context::RouterContext;
 use crate::dispatch::{Dispatcher, Routed, without_snapshot};
-use crate::route::{Kind, Next, Request, Route, Target};
+use crate::route::{Kind, Next, Request, Route, RouteTarget};
 
 /// Minimum bytes of a part's batch, however many parts there are.
 const PART_BYTES_MIN: usize = 256 * 1024;
@@ -83,7 +83,7 @@ struct Part {
     /// The ranges that contained these documents under earlier shard keys of the collection, since the read began.
     earlier: Vec<HashScope>,
     /// The shard that has the documents of the range, and further ones that are read as one with it.
-    target: Target,
+    target: RouteTarget,
     /// Whether these must be looked up again.
     is_lost: bool,
     /// Whether the shard also has documents outside of the range.
@@ -97,7 +97,7 @@ struct Part {
 }
 
 impl Part {
-    fn whole(target: Target) -> Part {
+    fn whole(target: RouteTarget) -> Part {
         Part {
             shard_key: target.first.record.shard_key.clone(),
             range: target.first.placement().hashes,
@@ -147,7 +147,7 @@ impl Part {
                 earlier: earlier.clone(),
                 is_scoped: owned != hashes,
                 position: self.position.clone(),
-                ..Part::whole(Target::of_primary(shard_ref))
+                ..Part::whole(RouteTarget::of_primary(shard_ref))
             })
         };
         mapped_shards(record).into_iter().filter_map(cut).collect()
@@ -199,7 +199,7 @@ impl Gather {
     /// The read of only the documents in a range of hashes.
     pub(super) fn of_hashes(mut self, hashes: HashRange) -> Gather {
         self.is_chunk = true;
-        let owner = Part::whole(Target::of_primary(owner_of(&self.record, hashes.first)));
+        let owner = Part::whole(RouteTarget::of_primary(owner_of(&self.record, hashes.first)));
         self.parts =
             Part { shard_key: self.record.shown_fields(), ..owner }.relocated_range(hashes, &self.record);
         self
@@ -370,7 +370,7 @@ impl Gather {
             let size = self.part_size(documents);
             let asked = self.parts_to_request();
             let calls = asked.iter().filter_map(|at| self.call(*at, size)).collect();
-            let answers = self.dispatcher.client.attempt_all(cx, calls).await;
+            let answers = self.dispatcher.call_each(cx, calls).await;
             let (mut failed, mut detours, mut all_shards) = (None, Vec::new(), None);
             for (at, answer) in asked.into_iter().zip(answers) {
                 let detour = |error| {
@@ -469,7 +469,7 @@ impl Gather {
         Ok(())
     }
 
-    fn begin_again(&mut self, targets: Vec<Target>) {
+    fn begin_again(&mut self, targets: Vec<RouteTarget>) {
         self.end();
         (self.has_begun, self.skip) = (false, self.scan.read.skip);
         self.parts.extend(targets.into_iter().map(Part::whole));
@@ -484,7 +484,8 @@ impl Gather {
         self.end();
         if let Some(record) = record {
             self.record = Arc::clone(record);
-            self.parts = mapped_shards(record).into_iter().map(Target::of_primary).map(Part::whole).collect();
+            self.parts =
+                mapped_shards(record).into_iter().map(RouteTarget::of_primary).map(Part::whole).collect();
         }
         Ok(())
     }
@@ -620,12 +621,8 @@ impl Gather {
     fn close_cursors(&mut self) {
         for part in &mut self.parts {
             if let Some((node, cursor)) = part.cursor.take() {
-                self.dispatcher.client.close_cursor(
-                    node,
-                    part.target.first.shard,
-                    self.scan.namespace.to_string(),
-                    cursor,
-                );
+                let namespace = self.scan.namespace.to_string();
+                self.dispatcher.close_cursor(node, part.target.first.shard, namespace, cursor);
             }
         }
     }

@@ -84,12 +84,10 @@ use cluster::command::{
     ScanCommand, Tailable, Verbosity,
 };
 use controller::Definitions;
-use shard::ShardService;
 
 /// Executes the reads and aggregations of this node's clients.
 pub struct Reads {
     pub cluster: Arc<Cluster>,
-    pub shards: Arc<ShardService>,
     pub dispatcher: Arc<Dispatcher>,
     pub definitions: Arc<Definitions>,
     pub writes: Arc<Writes>,

@@ -400,7 +400,7 @@ impl Opening<'_> {
             Some(Stage::VectorSearch(_)) => drop(self.parsed.remove_first()),
             None if pipeline.is_none() => {
                 let scan = Operation::Scan(ScanCommand::new(namespace.clone(), read.clone()));
-                self.cx.reads.shards.execute(&self.cx.operation, None, None, scan).await?;
+                self.cx.reads.dispatcher.local().execute(&self.cx.operation, None, None, scan).await?;
             }
             _ => {}
         }

@@ -222,7 +222,7 @@ async fn access_of(
         _ => return Ok(Access::Elsewhere),
     };
     // A pipeline waits only for the prepared transactions that it can meet.
-    let view = reads.shards.views.view_of(operation, &mut members, Footprint::Everything);
+    let view = reads.dispatcher.local().views.view_of(operation, &mut members, Footprint::Everything);
     let Ok(view) = tokio::time::timeout(DECISIONS_WAIT, view).await else { return Ok(Access::Elsewhere) };
     match view {
         Ok(Some(view)) => Ok(Access::Here(members, view)),

@@ -47,7 +47,7 @@ pub(super) async fn find(
         && (reads.cluster.leads(&shard_ref) || reads.cluster.has_snapshot_here(cx, &shard_ref))
     {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
-        let outcome = reads.shards.scan(cx, &shard_ref, scan).await;
+        let outcome = reads.dispatcher.local().scan(cx, &shard_ref, scan).await;
         if !has_moved(&outcome) {
             return outcome.map(|reply| reply.is_done.then_some(reply.documents));
         }

@@ -59,7 +59,7 @@ pub(crate) async fn find_tailable(
             return Err(not_in_pipelines());
         }
         let scan = ScanCommand::new(command.namespace, command.read);
-        reads.shards.execute(cx, None, None, Operation::Scan(scan)).await?;
+        reads.dispatcher.local().execute(cx, None, None, Operation::Scan(scan)).await?;
         return reads.cursors.reply(cx, namespace, None, Vec::new());
     };
     if record.options.time_series.is_some() {

@@ -23,7 +23,7 @@ use cluster::resolve::{ShardRef, mapped_shards};
 use query::directory::{HINTED, Keys};
 
 pub(crate) use self::request::{Kind, Request};
-pub(crate) use self::target::{Replica, Target};
+pub(crate) use self::target::{Replica, RouteTarget};
 
 /// Up to this many concurrent requests take no longer than a lookup and one request after it.
 const REQUESTS_WITHOUT_LOOKUP_MAX: usize = 3;
@@ -70,7 +70,7 @@ pub(crate) struct Route {
     pub(crate) record: Arc<CollectionRecord>,
     pub(crate) kind: Kind,
     pub(crate) guarantee: Guarantee,
-    pub(crate) targets: Vec<Target>,
+    pub(crate) targets: Vec<RouteTarget>,
     /// The unique keys that the operation is about. Their documents can change shards while it runs.
     pub(crate) keys: Option<Keys>,
     /// Whether the key directory should first narrow the shards.
@@ -218,7 +218,7 @@ fn take_leased(shards: &mut Vec<ShardRef>, topology: &impl Topology) -> (Vec<Sha
 
 /// Adds targets for shards in the order of their hashes. If they `can_group`, those with the same node share one.
 fn add_targets(
-    targets: &mut Vec<Target>,
+    targets: &mut Vec<RouteTarget>,
     shards: Vec<ShardRef>,
     can_group: bool,
     choose: impl Fn(&ShardRef) -> (Option<NodeId>, Replica),
@@ -229,7 +229,9 @@ fn add_targets(
         let at = node.filter(|_| can_group).map(|node| *of_node.entry(node).or_insert(targets.len()));
         match at.and_then(|at| targets.get_mut(at)) {
             Some(target) => target.others.push(shard),
-            None => targets.push(Target { first: shard, others: Vec::new(), node, replica, placed: None }),
+            None => {
+                targets.push(RouteTarget { first: shard, others: Vec::new(), node, replica, placed: None })
+            }
         }
     }
 }
@@ -275,7 +277,7 @@ impl Route {
 
     /// All shards of its targets.
     pub(crate) fn shards(&self) -> Vec<ShardRef> {
-        let mut shards = Vec::from_iter(self.targets.iter().flat_map(Target::shards).cloned());
+        let mut shards = Vec::from_iter(self.targets.iter().flat_map(RouteTarget::shards).cloned());
         shards.sort_by_key(ShardRef::position);
         shards
     }

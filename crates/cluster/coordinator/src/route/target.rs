@@ -12,7 +12,7 @@ use super::{Guarantee, Kind, Request};
 
 /// Shards that get one request, and are read as one.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub(crate) struct RouteTarget {
     pub(crate) first: ShardRef,
     /// In the order of their hashes.
     pub(crate) others: Vec<ShardRef>,
@@ -34,10 +34,10 @@ pub(crate) enum Replica {
     Snapshot,
 }
 
-impl Target {
+impl RouteTarget {
     /// The primary of one shard.
-    pub(crate) fn of_primary(shard: ShardRef) -> Target {
-        Target { first: shard, others: Vec::new(), node: None, replica: Replica::Primary, placed: None }
+    pub(crate) fn of_primary(shard: ShardRef) -> RouteTarget {
+        RouteTarget { first: shard, others: Vec::new(), node: None, replica: Replica::Primary, placed: None }
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = &ShardRef> {
@@ -81,7 +81,7 @@ impl Target {
         ShardCall { node, ..ShardCall::new(self.source(), operation) }
     }
 
-    /// The reply to [`Target::call`] as that of one shard, if it has such a form.
+    /// The reply to [`RouteTarget::call`] as that of one shard, if it has such a form.
     pub(crate) fn unwrap_reply(reply: OperationReply) -> OperationReply {
         let OperationReply::Joint(joint) = reply else { return reply };
         match joint.outcome {

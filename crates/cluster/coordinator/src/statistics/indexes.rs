@@ -28,7 +28,7 @@ impl Statistics {
             Some(by_node) => by_node.into_iter().collect(),
             None => {
                 let first = record.shard_map.shards.first();
-                let node = first.map(|placement| self.client.likely_primary(&catalog, placement));
+                let node = first.map(|placement| self.dispatcher.likely_primary(&catalog, placement));
                 vec![(node.unwrap_or_default(), self.collection_stats(cx, namespace.clone()).await?)]
             }
         };
@@ -66,14 +66,14 @@ impl Statistics {
         let hosts = BTreeSet::from_iter(members.map(|replica| replica.node));
         let nodes = Vec::from_iter(catalog.nodes().filter(|node| hosts.contains(&node.id)));
         let here = Box::pin(async {
-            Ok(PeerReply::IndexUses(self.client.service().executor.follower_index_uses(record.id)))
+            Ok(PeerReply::IndexUses(self.dispatcher.local().executor.follower_index_uses(record.id)))
         });
         for reply in self.cluster.ask_nodes(&nodes, PeerRequest::FollowerIndexUses(record.id), here).await {
             let Ok(PeerReply::IndexUses(uses)) = reply else { continue };
             for (shard, uses) in uses {
                 let primary = catalog
                     .placement(shard)
-                    .map(|(_, placement)| self.client.likely_primary(catalog, placement));
+                    .map(|(_, placement)| self.dispatcher.likely_primary(catalog, placement));
                 let position = by_node.iter().position(|(node, _)| Some(node) == primary.as_ref());
                 if let Some((_, stats)) = by_node.get_mut(position.unwrap_or(0))
                     && let Some(total) = stats.index_uses.iter_mut().find(|total| total.index == uses.index)

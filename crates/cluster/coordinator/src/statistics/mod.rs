@@ -15,31 +15,18 @@ use cluster::command::CollectionStats;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
-use shard::client::{ShardClient, unexpected};
+use shard::client::unexpected;
 
 use crate::dispatch::{Dispatcher, Reply};
 use crate::route::{Kind, Request};
 
 /// Asks the shards of a collection about themselves.
 pub struct Statistics {
-    cluster: Arc<Cluster>,
-    client: Arc<ShardClient>,
-    dispatcher: Arc<Dispatcher>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
 }
 
 impl Statistics {
-    pub(crate) fn new(
-        cluster: &Arc<Cluster>,
-        client: &Arc<ShardClient>,
-        dispatcher: &Arc<Dispatcher>,
-    ) -> Statistics {
-        Statistics {
-            cluster: Arc::clone(cluster),
-            client: Arc::clone(client),
-            dispatcher: Arc::clone(dispatcher),
-        }
-    }
-
     /// `collStats`. All values are zero if the collection does not exist.
     pub async fn collection_stats(
         &self,

@@ -36,8 +36,8 @@ use futures::future::join_all;
 use query::staged::Owner;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 use replica::bugs::Bug;
-use shard::client::settle::ShardFate;
-use shard::client::{ShardClient, unexpected};
+use shard::client::settle::{CommitClient, ShardFate};
+use shard::client::unexpected;
 
 use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
 use self::settled::Settled;
@@ -97,7 +97,7 @@ impl Chosen {
 /// The transactions of this node's clients, from their first statement to their outcome.
 pub struct Transactions {
     cluster: Arc<Cluster>,
-    client: Arc<ShardClient>,
+    commits: CommitClient,
     read_times: Arc<ReadTimes>,
     registry: Arc<TransactionRegistry>,
     claims: Arc<Claims>,
@@ -108,7 +108,7 @@ impl Transactions {
     /// No transactions. Those to come close their cursors with `close_cursor` when they end.
     pub fn new(
         cluster: Arc<Cluster>,
-        client: Arc<ShardClient>,
+        commits: CommitClient,
         read_times: Arc<ReadTimes>,
         close_cursor: CloseCursor,
     ) -> Transactions {
@@ -116,7 +116,7 @@ impl Transactions {
         let running = Arc::downgrade(&registry);
         assert!(cluster.large_transactions.running.set(running).is_ok(), "a node has one coordinator");
         let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
-        Transactions { cluster, client, read_times, registry, claims, settled: Arc::default() }
+        Transactions { cluster, commits, read_times, registry, claims, settled: Arc::default() }
     }
 
     /// Lets a new cursor end with the transaction of the context, if there is one.
@@ -345,7 +345,7 @@ impl Transactions {
             // It has written nothing.
             Some(None) => Err(unknown),
             // Some drivers keep no token if the cluster looks like a replica set.
-            None => self.client.is_committed_anywhere(cx, id).await?.then_some(()).ok_or(unknown),
+            None => self.commits.is_committed_anywhere(cx, id).await?.then_some(()).ok_or(unknown),
         }
     }
 
@@ -431,7 +431,7 @@ impl Transactions {
 
     /// Finds a shard that the transaction has written to. Fails with `NoSuchTransaction` (251) if it cannot take these writes any more.
     async fn find_written(&self, id: TransactionId, shard: &ShardAddress, at: &ReadTime) -> Result<ShardRef> {
-        match self.client.find_shard(shard).await? {
+        match self.commits.find_shard(shard).await? {
             ShardFate::Same(shard)
                 if !at.writes.iter().any(|writes| writes.is_outdated_by(&shard.record)) =>
             {
@@ -454,7 +454,7 @@ impl Transactions {
     ) -> Result<()> {
         let attempt = || async move {
             let shard = self.find_written(id, shard, at).await?;
-            self.client.step_transaction(cx, id, &shard, step.clone(), Some(at)).await.map(drop)
+            self.commits.step_transaction(cx, id, &shard, step.clone(), Some(at)).await.map(drop)
         };
         self.cluster.retry(cx, Retries::of_write(), attempt).await
     }
@@ -474,7 +474,7 @@ impl Transactions {
         let attempt = || async move {
             let (shard, step) =
                 (self.find_written(id, anchor, at).await?, TransactionStep::Commit(others.to_vec()));
-            match self.client.step_transaction(cx, id, &shard, step, Some(at)).await {
+            match self.commits.step_transaction(cx, id, &shard, step, Some(at)).await {
                 Err(error) if is_lost(&error) && self.cluster.has_bug(Bug::AnswerBeforeCommitRecord) => {
                     Ok(Some(Decision::Settled))
                 }
@@ -502,14 +502,14 @@ impl Transactions {
             return Err(NotCommitted::Unknown(error));
         }
         cx.check(self.cluster.clock.monotonic()).map_err(NotCommitted::Unknown)?;
-        let decision = self.client.ask_decision(cx, id, anchor).await;
+        let decision = self.commits.ask_decision(cx, id, anchor).await;
         decision.and_then(|decision| decision.ok_or_else(dropped)).map_err(NotCommitted::Unknown)
     }
 
     /// Asks the anchor for the outcome of a transaction whose commit may have been sent. Fails with `NoSuchTransaction` (251) if
     /// it is aborted.
     async fn ask(&self, cx: &OperationContext, id: TransactionId, anchor: &ShardAddress) -> Result<()> {
-        let phase = match self.client.ask_decision(cx, id, anchor).await?.ok_or_else(dropped)? {
+        let phase = match self.commits.ask_decision(cx, id, anchor).await?.ok_or_else(dropped)? {
             Decision::Committed(_) | Decision::Settled => Phase::Committed,
             Decision::Aborted => Phase::Aborted,
         };
@@ -530,14 +530,14 @@ impl Transactions {
         if others.is_empty() {
             return;
         }
-        let (client, waiting) = (Arc::clone(&self.client), Arc::clone(&self.settled));
+        let (commits, waiting) = (self.commits.clone(), Arc::clone(&self.settled));
         let shares_entry = self.cluster.has(Feature::TransactionLocks);
         self.cluster.spawner.spawn(Box::pin(async move {
             let settled = async {
-                client.resolve_all(id, &others, committed).await?;
+                commits.resolve_all(id, &others, committed).await?;
                 match anchor {
                     Some(anchor) if shares_entry && waiting.await_commit(anchor.shard, id).await => Ok(()),
-                    Some(anchor) => client.forget(id, &anchor).await,
+                    Some(anchor) => commits.forget(id, &anchor).await,
                     None => Ok(()),
                 }
             };

@@ -36,7 +36,6 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use query::series::with_sorted_source;
 use replica::bugs::Bug;
-use shard::ShardService;
 use shard::client::unexpected;
 
 use self::finished::FinishedStatements;
@@ -52,7 +51,6 @@ use crate::transactions::{Chosen, Repeats, Transactions};
 /// Executes the writes of this node's clients, and those of `$merge` and `$out`.
 pub struct Writes {
     cluster: Arc<Cluster>,
-    shards: Arc<ShardService>,
     dispatcher: Arc<Dispatcher>,
     definitions: Arc<Definitions>,
     transactions: Arc<Transactions>,
@@ -62,14 +60,12 @@ pub struct Writes {
 impl Writes {
     pub fn new(
         cluster: &Arc<Cluster>,
-        shards: &Arc<ShardService>,
         dispatcher: &Arc<Dispatcher>,
         definitions: &Arc<Definitions>,
         transactions: &Arc<Transactions>,
     ) -> Writes {
         Writes {
             cluster: Arc::clone(cluster),
-            shards: Arc::clone(shards),
             dispatcher: Arc::clone(dispatcher),
             definitions: Arc::clone(definitions),
             transactions: Arc::clone(transactions),
@@ -87,7 +83,7 @@ impl Writes {
             sort_sources(cx, &mut command, &shard_ref.record);
             let first = command.statements.first().and_then(WriteStatement::target);
             self.cluster.work.count(&shard_ref.record, first, command.statements.len());
-            let outcome = self.shards.write(cx, &shard_ref, &command).await;
+            let outcome = self.dispatcher.local().write(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
                 return outcome;
             }
@@ -122,7 +118,7 @@ impl Writes {
             let target = command.statement.target_mut();
             target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
             self.cluster.work.count(&shard_ref.record, command.statement.target(), 1);
-            let outcome = self.shards.find_and_modify(cx, &shard_ref, &command).await;
+            let outcome = self.dispatcher.local().find_and_modify(cx, &shard_ref, &command).await;
             if !has_moved(&outcome) {
                 return outcome;
             }
@@ -256,9 +252,7 @@ impl Writes {
         tried: Option<&CollectionRecord>,
     ) -> Result<OperationReply> {
         match schedule(record, &write, cx.at.writes().is_some(), &self.dispatcher.topology(cx))? {
-            WriteRoute::Whole(Destination::One(shard)) => {
-                self.dispatcher.client.attempt(cx, &shard, write).await
-            }
+            WriteRoute::Whole(Destination::One(shard)) => self.dispatcher.call_shard(cx, &shard, write).await,
             WriteRoute::Whole(Destination::Several(request)) => {
                 if let Some(reply) =
                     placed::find_and_modify(&self.dispatcher, cx, &request, &write).boxed().await?
@@ -292,7 +286,7 @@ impl Writes {
             (WriteRoute::Whole(Destination::One(shard)), Operation::Write(command)) => {
                 let positions = Vec::from_iter(positions);
                 let rest = Operation::Write(command.part(&positions));
-                finished.complete(self.dispatcher.client.attempt(cx, &shard, rest).await, &positions)
+                finished.complete(self.dispatcher.call_shard(cx, &shard, rest).await, &positions)
             }
             _ => unreachable!("a findAndModify has one statement"),
         }
@@ -379,7 +373,8 @@ impl Attempt for WriteAttempts<'_> {
         // Another node coordinates a queued attempt. It does not know what a statement for many documents needs of earlier attempts.
         let may_queue = || !in_transaction && !statements.iter().any(WriteStatement::is_multi);
         let key = || writes.queue_key(&record, &write).filter(|_| may_queue());
-        let executed = match (writes.shards.writer.contention.join(&cluster.clock, key), finished) {
+        let executed = match (writes.dispatcher.local().writer.contention.join(&cluster.clock, key), finished)
+        {
             (Some(queue), _) => writes.attempt_queued(cx, &record, write, queue).await,
             (None, Some(finished)) => writes.attempt_rest(cx, &record, write, tried, finished).boxed().await,
             (None, None) => writes.attempt(cx, &record, write, tried).await,

@@ -131,12 +131,8 @@ impl OrderedWrite<'_> {
                     match reason.map(|error| error.code) {
                         Some(Code::TRANSACTION_TOO_LARGE) => length_max = TRIAL_MAX.max((end - start) / 4),
                         Some(Code::WRITE_CONFLICT) if !inserts => {
-                            dispatcher
-                                .client
-                                .service()
-                                .writer
-                                .contention
-                                .open(&cluster.clock, QueueKey::Runs(record.id));
+                            let queue = QueueKey::Runs(record.id);
+                            dispatcher.local().writer.contention.open(&cluster.clock, queue);
                         }
                         _ => {}
                     }
@@ -227,12 +223,7 @@ impl OrderedWrite<'_> {
         let Sender { dispatcher, cx, command, .. } = self.sender;
         let (transaction, mut results) = (self.transactions.begin_inserts(cx, record), WriteReply::default());
         for Part { shard_ref, positions, .. } in batch.parts.0.values() {
-            match dispatcher
-                .client
-                .service()
-                .write(&transaction.cx, shard_ref, &command.part(positions))
-                .await
-            {
+            match dispatcher.local().write(&transaction.cx, shard_ref, &command.part(positions)).await {
                 Ok(done) if done.write_errors.is_empty() => merge(&mut results, done, positions),
                 Ok(_) => return Ok(Attempt::Refused(None)),
                 Err(error) if error.code == Code::TRANSACTION_TOO_LARGE => {
@@ -316,8 +307,7 @@ impl OrderedWrite<'_> {
                 JointWork::Run(RunCommand { command, found: found.clone(), is_conditional, bytes_max }),
             )
         };
-        let replies =
-            self.sender.dispatcher.client.ask_each(own, parts.iter().map(ask).collect()).boxed().await?;
+        let replies = self.sender.dispatcher.call_all(own, parts.iter().map(ask).collect()).boxed().await?;
         let run_reply = |reply| match joint_outcome(reply)? {
             JointOutcome::Run(reply) => Ok(reply),
             other => Err(unexpected(&other)),

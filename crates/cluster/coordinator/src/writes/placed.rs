@@ -13,8 +13,7 @@ use cluster::command::{WriteCommand, WriteReply, WriteStatement};
 use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
-use cluster::retry::is_refusal;
-use shard::client::{ShardCall, unexpected};
+use shard::client::ShardCall;
 
 use super::reply::{merge, not_as_refused};
 use crate::dispatch::Dispatcher;
@@ -46,26 +45,20 @@ pub(super) async fn send_home(
         part.statements.iter_mut().zip(hashes).for_each(|(statement, hash)| mark(statement, *hash));
         calls.push(ShardCall::new(home.clone(), Operation::Write(part)));
     }
-    let (answers, mut done, mut failed) =
-        (dispatcher.client.attempt_all(cx, calls).await, BTreeSet::new(), None);
-    for ((_, positions, _), answer) in parts.into_values().zip(answers) {
-        match answer {
-            Ok((_, OperationReply::Write(mut part))) => {
-                done.extend(positions.iter().copied());
-                let refused = part.write_errors.extract_if(.., |(_, error)| error.code == Code::HAS_STRAYS);
-                for at in refused.filter_map(|(at, _)| positions.get(at)) {
-                    done.remove(at);
-                    note_strays(cx);
-                }
-                merge(reply, part, &positions);
-            }
-            Ok((_, other)) => return Err(unexpected(&other)),
-            // An error after which something may have been executed takes precedence over a refusal.
-            Err(error) => failed = failed.filter(|known| !is_refusal(known)).or(Some(error)),
+    let (parts, mut done) = (Vec::from_iter(parts.into_values()), BTreeSet::new());
+    let mut take = |at: usize, mut part: WriteReply| {
+        let (_, positions, _) = &parts[at];
+        done.extend(positions.iter().copied());
+        let refused = part.write_errors.extract_if(.., |(_, error)| error.code == Code::HAS_STRAYS);
+        for at in refused.filter_map(|(at, _)| positions.get(at)) {
+            done.remove(at);
+            note_strays(cx);
         }
-    }
+        merge(reply, part, positions);
+    };
+    let sent = dispatcher.write_all(cx, calls, &mut take).await;
     statements.retain(|(at, _)| !done.contains(at));
-    failed.map_or(Ok(()), |error| Err(not_as_refused(error, reply)))
+    sent.map_err(|error| not_as_refused(error, reply))
 }
 
 /// The same for a `findAndModify`. `None` if other shards must be asked.
@@ -82,7 +75,7 @@ pub(super) async fn find_and_modify(
     };
     let mut command = command.clone();
     mark(&mut command.statement, hash);
-    match dispatcher.client.attempt(cx, &home, Operation::FindAndModify(command)).await {
+    match dispatcher.call_shard(cx, &home, Operation::FindAndModify(command)).await {
         Err(error) if error.code == Code::HAS_STRAYS => {
             note_strays(cx);
             Ok(None)

@@ -59,13 +59,10 @@ impl Writes {
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
             let first = owner_of(record, 0);
-            match self
-                .dispatcher
-                .client
-                .primary_node(first.placement(), self.cluster.host.shard(first.shard).as_ref())
-            {
+            let here = self.cluster.host.shard(first.shard);
+            match self.dispatcher.primary_node(first.placement(), here.as_ref()) {
                 Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteQueues) => {
-                    self.dispatcher.client.ask_queued(cx, node, &first, write).await
+                    self.dispatcher.delegate(cx, node, &first, write).await
                 }
                 _ => self.attempt_exclusively(cx, record, write, queue).await,
             }
@@ -83,7 +80,7 @@ impl Writes {
             let lock = tokio::select! {
                 biased;
                 lock = tokio::time::timeout(WAIT_MAX, queue.lock()) => lock,
-                reason = self.dispatcher.client.cancelled(cx) => return Err(reason.error()),
+                reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
             };
             let mut attempt = self.attempt(cx, record, write, None).boxed();
             if let Ok(done) = tokio::time::timeout(EXCLUSIVE_MAX, &mut attempt).await {
@@ -128,7 +125,8 @@ impl Writes {
         };
         let (writes, write) = (Arc::clone(self), request.operation);
         let serve = |offload| async move {
-            let (cx, Writes { cluster, shards, .. }) = (OperationContext { offload, ..cx }, &*writes);
+            let cx = OperationContext { offload, ..cx };
+            let (cluster, shards) = (&writes.cluster, writes.dispatcher.local());
             request.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));
             if write.has_regex() {
                 cluster.offload(&cx).await;

@@ -11,11 +11,11 @@ use base::{Result, ShardId};
 use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::{UpdateStatement, WriteCommand, WriteReply, WriteStatement};
-use cluster::peer::{Operation, OperationReply};
+use cluster::peer::Operation;
 use cluster::resolve::{ShardRef, shard_key};
-use cluster::retry::{ends_command, is_refusal};
+use cluster::retry::ends_command;
 use futures::FutureExt;
-use shard::client::{ShardCall, unexpected};
+use shard::client::ShardCall;
 use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 
 use super::duplicates::Rivals;
@@ -200,27 +200,14 @@ impl Sender<'_> {
         let is_global = |(shard_ref, _): &(ShardRef, _)| shard_ref.record.global_indexes().next().is_some();
         let is_serial = self.cx.at.writes().is_some() && runs.first().is_some_and(is_global);
         for runs in runs.chunks(if is_serial { 1 } else { usize::MAX }) {
-            self.send_concurrently(runs, reply).await?;
+            let call = |(shard_ref, run): &(ShardRef, Vec<usize>)| {
+                ShardCall::new(shard_ref.clone(), Operation::Write(self.command.part(run)))
+            };
+            let mut take = |at: usize, part| merge(reply, part, &runs[at].1);
+            let sent = self.dispatcher.write_all(self.cx, runs.iter().map(call).collect(), &mut take).await;
+            sent.map_err(|error| not_as_refused(error, reply))?;
         }
         Ok(())
-    }
-
-    async fn send_concurrently(&self, runs: &[(ShardRef, Vec<usize>)], reply: &mut WriteReply) -> Result<()> {
-        let ask = |(shard_ref, run): &(ShardRef, Vec<usize>)| {
-            ShardCall::new(shard_ref.clone(), Operation::Write(self.command.part(run)))
-        };
-        let answers = self.dispatcher.client.attempt_all(self.cx, runs.iter().map(ask).collect()).await;
-        let mut failed = None;
-        for ((_, run), answer) in runs.iter().zip(answers) {
-            match answer {
-                Ok((_, OperationReply::Write(part))) => merge(reply, part, run),
-                Ok((_, other)) => return Err(unexpected(&other)),
-                // Merge the other replies as well. An error after which something may have been executed takes
-                // precedence over a refusal.
-                Err(error) => failed = failed.filter(|known| !is_refusal(known)).or(Some(error)),
-            }
-        }
-        failed.map_or(Ok(()), |error| Err(not_as_refused(error, reply)))
     }
 
     /// Executes a statement that may affect several shards.

@@ -33,13 +33,8 @@ impl Router {
         let client = ShardClient::new(&cluster);
         let shards = Arc::clone(client.service());
         let controller = Arc::new(Controller::new(&cluster, &shards, &client, &describe));
-        let coordinator = Coordinator::new(
-            cluster.clone(),
-            shards.clone(),
-            client,
-            controller.definitions.clone(),
-            &controller.status,
-        );
+        let coordinator =
+            Coordinator::new(cluster.clone(), client, controller.definitions.clone(), &controller.status);
         Arc::new(Router { cluster, shards, controller, coordinator })
     }
 

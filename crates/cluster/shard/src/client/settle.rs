@@ -36,16 +36,25 @@ pub enum ShardFate {
     Gone,
 }
 
-impl ShardClient {
+/// A client that can send only the steps of commits.
+#[derive(Clone)]
+pub struct CommitClient(Arc<ShardClient>);
+
+impl CommitClient {
+    /// Shares what `client` knows of the primaries.
+    pub fn new(client: &Arc<ShardClient>) -> CommitClient {
+        CommitClient(Arc::clone(client))
+    }
+
     /// Finds a shard that took part in a transaction.
     pub async fn find_shard(&self, address: &ShardAddress) -> Result<ShardFate> {
-        let mut catalog = self.cluster.catalog_copy();
+        let mut catalog = self.0.cluster.catalog_copy();
         let is_known = |catalog: &catalog::Catalog| {
             let placed = catalog.placement(address.shard);
             placed.is_some_and(|(record, _)| record.state == CollectionState::Active)
         };
         if !is_known(&catalog) {
-            catalog = self.cluster.catalog_now().await?;
+            catalog = self.0.cluster.catalog_now().await?;
         }
         let Some(record) = catalog.collection(address.collection) else { return Ok(ShardFate::Gone) };
         if record.state != CollectionState::Active {
@@ -79,7 +88,7 @@ impl ShardClient {
             reads: ReadPreference::default(),
             ..cx.clone()
         };
-        match self.attempt(&cx, shard_ref, Operation::Transaction(step)).await? {
+        match self.0.attempt(&cx, shard_ref, Operation::Transaction(step)).await? {
             OperationReply::Decided(decision) => Ok(Some(decision)),
             OperationReply::Reconciled => Ok(None),
             other => Err(unexpected(&other)),
@@ -106,7 +115,7 @@ impl ShardClient {
                 }
             }
         };
-        self.cluster.retry(cx, Retries::of_write(), attempt).await
+        self.0.cluster.retry(cx, Retries::of_write(), attempt).await
     }
 
     /// Asks every shard as if it were the anchor. If none has committed the transaction, none ever will. This costs an entry in each
@@ -118,7 +127,7 @@ impl ShardClient {
     ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             // The anchor had the transaction's writes before this call, so it is in the current catalog, or its successors are.
-            let first = self.cluster.catalog_now().await?;
+            let first = self.0.cluster.catalog_now().await?;
             let mut catalog = Arc::clone(&first);
             loop {
                 // A dropped anchor answers only after it has told the others what it has committed. So those are asked after it.
@@ -129,7 +138,7 @@ impl ShardClient {
                 {
                     return Ok(true);
                 }
-                let asked = std::mem::replace(&mut catalog, self.cluster.catalog_now().await?);
+                let asked = std::mem::replace(&mut catalog, self.0.cluster.catalog_now().await?);
                 let is_active = |catalog: &catalog::Catalog, id| {
                     catalog.collection(id).is_some_and(|record| record.state == CollectionState::Active)
                 };
@@ -188,7 +197,7 @@ impl ShardClient {
                 ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Gone => Ok(()),
             }
         };
-        self.cluster.retry(cx, Retries::of_write(), attempt).await
+        self.0.cluster.retry(cx, Retries::of_write(), attempt).await
     }
 
     /// Tells all other shards that the anchor has committed a transaction.

@@ -19,6 +19,7 @@ use document::edit::Edit;
 use futures::FutureExt;
 use minicbor::{Decode, Encode};
 use query::evaluate::{DocumentCheck, KeyCheck, ReservationAge};
+use shard::client::ShardCall;
 
 use super::expiry::{EXPIRED, Expiry};
 use super::forecast::Forecast;
@@ -317,7 +318,7 @@ impl<'a> Constraints<'a> {
         if record.state != CollectionState::Active {
             return self.scan_for(&Arc::clone(record), needed).boxed().await;
         }
-        let (History { cluster, client, transactions, .. }, cx) = (self.history, self.cx);
+        let (History { cluster, dispatcher, transactions, .. }, cx) = (self.history, self.cx);
         let check = &Operation::CheckKeys(KeyCheck {
             age: ReservationAge { time: cluster.clock.now(), hash: 0 },
             keys: needed.iter().map(|(key, _)| key.clone()).collect(),
@@ -331,9 +332,10 @@ impl<'a> Constraints<'a> {
             let record = super::step::active(&catalog, record.id)?;
             let again = || Error::new(Code::STALE_CONFIG, "there is no snapshot of the collection");
             let snapshot = transactions.begin_internal(cx, record).await?.ok_or_else(again)?;
-            let shards = (0..record.shard_map.shards.len()).map(|at| ShardRef::at(record, at)).collect();
-            client
-                .ask_all(&snapshot.cx, shards, check)
+            let call = |at| ShardCall::new(ShardRef::at(record, at), check.clone());
+            let calls = (0..record.shard_map.shards.len()).map(call).collect();
+            dispatcher
+                .call_all(&snapshot.cx, calls)
                 .await
                 .map_err(|error| if aborts_transaction(&error) { again() } else { error })
         };

@@ -74,7 +74,9 @@ impl<'a> Pages<'a> {
                 Operation::ReadStored { after: std::mem::take(&mut self.after), settled: self.settled };
             let reply = history
                 .cluster
-                .retry(cx, Retries::of_write(), || history.client.attempt(cx, &shard_ref, read.clone()))
+                .retry(cx, Retries::of_write(), || {
+                    history.dispatcher.call_shard(cx, &shard_ref, read.clone())
+                })
                 .await;
             let OperationReply::Stored(documents) =
                 reply.map_err(|error| unavailable(&self.record.namespace, error))?

@@ -18,7 +18,7 @@ use cluster::command::{
 };
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of};
-use cluster::retry::{ends_command, is_refusal};
+use cluster::retry::{ends_command, graver_for_write};
 use futures::future::BoxFuture;
 use query::evaluate::{Ballot, Fence, Tentative};
 use shard::client::{ShardCall, unexpected};
@@ -26,7 +26,7 @@ use shard::writes::searched::{Equalities, Independent, upserted_key};
 
 use super::Seeker;
 use crate::dispatch::Reply;
-use crate::route::{Request, Route, Target};
+use crate::route::{Request, Route, RouteTarget};
 use crate::writes::reply::{UncountedWrites, merge};
 
 /// How often the statements that a batch has left share another search, and how many they must be. A key directory that is being
@@ -306,7 +306,7 @@ impl Seeker {
             let work = JointWork::Write { command: command.part(&run.positions), found: run.found.clone() };
             joint_call(&run.shard_ref, work)
         };
-        let answers = self.dispatcher.client.attempt_all(cx, runs.iter().map(ask).collect()).await;
+        let answers = self.dispatcher.call_each(cx, runs.iter().map(ask).collect()).await;
         let (mut rest, mut failed) = (Vec::new(), None::<Error>);
         for (run, answer) in runs.into_iter().zip(answers) {
             match answer.and_then(|(_, reply)| joint_outcome(reply)) {
@@ -327,8 +327,7 @@ impl Seeker {
                 Err(error) if error.code == Code::WRITE_CONFLICT || !ends_command(&error) => {
                     rest.extend(run.positions)
                 }
-                // An error after which something may have been executed takes precedence over a refusal.
-                Err(error) => failed = failed.filter(|known| !is_refusal(known)).or(Some(error)),
+                Err(error) => failed = Some(graver_for_write(failed, error)),
             }
         }
         if !rest.is_empty() {
@@ -342,7 +341,7 @@ impl Sought {
     /// Adds the reply of a group of shards. Of several matches of a statement, that with the lowest key counts.
     fn add(
         &mut self,
-        Target { first, others, .. }: &Target,
+        RouteTarget { first, others, .. }: &RouteTarget,
         fences: Vec<Fence>,
         keys: impl Iterator<Item = Option<Bytes>>,
     ) {

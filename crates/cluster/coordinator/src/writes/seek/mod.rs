@@ -223,7 +223,7 @@ impl Seeker {
         write: Operation,
     ) -> Result<OperationReply> {
         let call = ShardCall { found: found.map(Box::new), ..ShardCall::new(shard.clone(), write) };
-        self.dispatcher.client.attempt_one(cx, call).await.map(|(_, reply)| reply)
+        self.dispatcher.call(cx, call).await.map(|(_, reply)| reply)
     }
 
     /// Sends probes to shards. Those that a node leads share one plan and one scan, if they can.

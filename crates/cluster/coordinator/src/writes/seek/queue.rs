@@ -15,7 +15,7 @@ impl Seeker {
     /// A statement has lost its document, so later ones like it are serialized.
     pub(super) fn note_conflict(&self, record: &CollectionRecord, target: &ReadSpec) {
         if let Some(name) = queue_of_seek(record, target) {
-            self.dispatcher.client.service().writer.contention.open(&self.cluster.clock, name);
+            self.dispatcher.local().writer.contention.open(&self.cluster.clock, name);
         }
     }
 }

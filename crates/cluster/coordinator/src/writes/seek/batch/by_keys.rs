@@ -43,7 +43,7 @@ impl Seeker {
             let own = Vec::from_iter(statements.iter().map(|statement| positions[*statement]));
             ShardCall::new(shard_refs[*location].clone(), probes(command, &own, Ballot::FIRST))
         };
-        let replies = self.dispatcher.client.ask_each(cx, by_location.iter().map(ask).collect()).await?;
+        let replies = self.dispatcher.call_all(cx, by_location.iter().map(ask).collect()).await?;
         let mut misses = vec![0_usize; positions.len()];
         for ((location, statements), reply) in by_location.into_iter().zip(replies) {
             let matches = match joint_outcome(reply)? {
