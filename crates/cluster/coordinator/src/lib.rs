@@ -25,6 +25,7 @@ mod route;
 mod time_nodes;
 mod read_times;
 mod dispatch;
+mod conflicts;
 
 // The jobs.
 mod batch_size;

@@ -37,7 +37,7 @@ const TALLY_BYTES: usize = 384;
 const ID_BYTES: usize = 24;
 
 #[derive(Clone)]
-struct Run {
+struct StatementRun {
     id: LoopId,
     /// The time of its newest event. A slow statement is no pause.
     active: Timestamp,
@@ -53,7 +53,7 @@ pub(super) struct Folder {
     /// The first statements of each run. A long loop pushes single statements out of `statements`, but not out of these.
     early: Tallies,
     /// By pattern and first time. The runs of a pattern do not overlap.
-    runs: BTreeMap<(u32, Timestamp), Run>,
+    runs: BTreeMap<(u32, Timestamp), StatementRun>,
     /// The statements that were counted lately, with their patterns: the newer half and the older half.
     recent: [BTreeSet<(StatementId, u32)>; 2],
 }
@@ -63,7 +63,7 @@ impl Folder {
         self.statements.add(past, stamp);
         let (pattern, time) = (pattern_of(past, stamp), past.logged.statement_time());
         let is_new = self.is_new((stamp.statement, pattern));
-        let mut run = self.take_run(pattern, time).unwrap_or_else(|| Run {
+        let mut run = self.take_run(pattern, time).unwrap_or_else(|| StatementRun {
             id: LoopId { count: 0, first: time, last: time, pattern },
             active: time,
             digest: 0,
@@ -101,8 +101,8 @@ impl Folder {
     }
 
     /// Takes out the run that a statement continues. Concurrent statements do not arrive in the order of their times.
-    fn take_run(&mut self, pattern: u32, time: Timestamp) -> Option<Run> {
-        let fits = |(_, run): &(_, &Run)| run.id.pattern == pattern && run.is_near(time);
+    fn take_run(&mut self, pattern: u32, time: Timestamp) -> Option<StatementRun> {
+        let fits = |(_, run): &(_, &StatementRun)| run.id.pattern == pattern && run.is_near(time);
         let before = self.runs.range(..=(pattern, time)).next_back().filter(fits);
         let key = *before.or_else(|| self.runs.range((pattern, time)..).next().filter(fits))?.0;
         self.runs.remove(&key)
@@ -110,7 +110,7 @@ impl Folder {
 
     /// The largest loops and the largest statements outside them, in the order of [`Tallies::largest`].
     pub(super) fn largest(&self, limit: usize, dates: Dates) -> Vec<Document> {
-        let mut loops = BTreeMap::<_, Run>::new();
+        let mut loops = BTreeMap::<_, StatementRun>::new();
         for run in self.runs.values().filter(|run| run.is_loop()) {
             loops
                 .entry(run.digest)
@@ -161,7 +161,7 @@ impl Folder {
     }
 }
 
-impl Run {
+impl StatementRun {
     fn is_loop(&self) -> bool {
         self.id.count >= STATEMENTS_MIN && !self.tally.stamp.author.is_undo()
     }

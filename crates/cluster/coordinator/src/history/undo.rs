@@ -105,7 +105,7 @@ impl History {
 
         let has_gaps = !report.left_out.is_empty();
         report.left_out.extend(arrangement.keep_last_copies(&survey, now).boxed().await?);
-        let run = Run {
+        let run = CheckedUndo {
             history: self,
             cx,
             command,
@@ -157,7 +157,7 @@ impl History {
 }
 
 /// An undo whose statements are found and checked.
-struct Run<'a> {
+struct CheckedUndo<'a> {
     history: &'a History,
     cx: &'a OperationContext,
     command: &'a UndoCommand,
@@ -171,7 +171,7 @@ struct Run<'a> {
     may_remove: bool,
 }
 
-impl Run<'_> {
+impl CheckedUndo<'_> {
     /// Returns whether the documents were written in one transaction, or would be.
     async fn execute(mut self, report: &mut Report) -> Result<bool> {
         let (history, cx, command, passed) = (self.history, self.cx, self.command, &AtomicU64::new(0));

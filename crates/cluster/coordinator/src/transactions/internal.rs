@@ -4,7 +4,6 @@
 //! locks, and need only the nodes of their collection. Always holds: an abort is never the client's error.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{Code, Error, Result};
 use catalog::CollectionRecord;
@@ -18,9 +17,6 @@ use query::transaction::{Retried, RetriedOutcome, TransactionId};
 
 use super::{NotCommitted, Transactions};
 use crate::read_times::Purpose;
-
-/// The longest pause before another attempt after a conflict, in milliseconds.
-const CONFLICT_PAUSE_MS_MAX: u64 = 8;
 
 /// See the module's comment.
 pub(crate) struct InternalTransaction<'a> {
@@ -76,11 +72,6 @@ impl Transactions {
         let cx =
             OperationContext { at, txn_number: None, reads: ReadPreference::default(), ..command.clone() };
         InternalTransaction { transactions: self, command, cx }
-    }
-
-    pub(crate) async fn pause_after_conflict(&self) {
-        tokio::time::sleep(Duration::from_millis(self.cluster.entropy.below(CONFLICT_PAUSE_MS_MAX) + 1))
-            .await;
     }
 }
 

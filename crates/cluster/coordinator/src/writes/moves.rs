@@ -23,6 +23,7 @@ use super::Writes;
 use super::reply::{error_of, merge};
 use super::seek::first_update;
 use super::statements::Sender;
+use crate::conflicts::ConflictRetries;
 use crate::route::writes::Destinations;
 use crate::transactions::{InternalTransaction, Outcome};
 
@@ -83,7 +84,9 @@ impl Writes {
         statement_id: i32,
     ) -> Result<OperationReply> {
         let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
+        let mut retries = ConflictRetries::MOVE;
         loop {
+            retries.begin_attempt(&self.cluster).await;
             cx.check(self.cluster.clock.monotonic())?;
             let transaction = match self.cluster.collection(&record.namespace).await? {
                 Some(current) => self.transactions.begin_internal(cx, &current).await?,
@@ -101,7 +104,6 @@ impl Writes {
                     return self.make_final(cx, record, operation, moved).await;
                 }
             }
-            self.transactions.pause_after_conflict().await;
         }
     }
 

@@ -16,7 +16,7 @@ use cluster::resolve::{ShardRef, shard_key};
 use cluster::retry::ends_command;
 use futures::FutureExt;
 use shard::client::ShardCall;
-use shard::writes::statements::{UPSERT_ATTEMPTS_MAX, upsert_collision};
+use shard::writes::statements::upsert_collision;
 
 use super::duplicates::Rivals;
 use super::finished::FinishedStatements;
@@ -24,6 +24,7 @@ use super::placed::send_home;
 use super::reply::{UncountedWrites, merge, not_as_refused};
 use super::seek::Seeker;
 use super::seek::lost_upsert::LostUpserts;
+use crate::conflicts::ConflictRetries;
 use crate::dispatch::{Dispatcher, Routed};
 use crate::route::writes::{Destination, Destinations, after_reshard, former_shard};
 use crate::route::{Kind, Next, Request};
@@ -243,8 +244,9 @@ impl Sender<'_> {
     /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert. Begins again if
     /// another client has inserted a matching document before that.
     async fn run_everywhere(&self, at: usize, request: Request, reply: &mut WriteReply) -> Result<()> {
-        let mut lost = LostUpserts::new(self.cx);
-        for _ in 0..UPSERT_ATTEMPTS_MAX {
+        let (mut lost, mut retries) = (LostUpserts::new(self.cx), ConflictRetries::UPSERT);
+        while retries.has_attempts_left() {
+            retries.begin_attempt(self.dispatcher.cluster()).await;
             match self.try_everywhere(at, request.clone(), &mut lost, reply).await {
                 Err(error) if error.code == base::Code::WRITE_CONFLICT && self.cx.at.writes().is_none() => {
                     self.cx.check(self.dispatcher.cluster().clock.monotonic())?;

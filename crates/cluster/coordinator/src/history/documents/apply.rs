@@ -64,7 +64,7 @@ impl Spooled for Withheld {
     }
 }
 
-struct Run<'a> {
+struct PlanApplier<'a> {
     history: &'a History,
     cx: &'a OperationContext,
     goal: &'a Goal,
@@ -91,7 +91,7 @@ impl History {
         report.withholds |= plan.rulings.withholds;
         report.unchecked += plan.unchecked;
         let (deferred, withheld) = (Spool::new(&self.cluster, cx), Spool::new(&self.cluster, cx));
-        let mut run = Run {
+        let mut run = PlanApplier {
             history: self,
             cx,
             goal,
@@ -113,7 +113,7 @@ impl History {
     }
 }
 
-impl Run<'_> {
+impl PlanApplier<'_> {
     /// Writes the steps that wait for no other.
     async fn write_at_once(&mut self, mut plan: Plan, writer: &mut Writer<'_>) -> Result<Groups> {
         let mut batcher = Batcher::new(BATCH);

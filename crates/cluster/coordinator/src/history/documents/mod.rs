@@ -51,7 +51,6 @@ pub(super) use self::entry::{OF_TRANSACTIONS, UnitId};
 pub(super) use self::expiry::{EXPIRED, Expiry};
 pub(super) use self::forecast::Forecast;
 pub(super) use self::goal::{Goal, Terms};
-use self::pack::{LARGE_ATTEMPTS, SMALL_ATTEMPTS};
 pub(super) use self::pages::{Pages, id_key};
 use self::step::BATCH;
 pub(super) use self::step::{Remedy, Step, id_of};
@@ -60,6 +59,7 @@ use super::History;
 use super::report::Report;
 use super::shown::Dates;
 use super::survey;
+use crate::conflicts::ConflictRetries;
 
 /// The code of a transaction in which a shard has refused a step that the rehearsal had accepted.
 const UNFORESEEN: Code = Code::OPERATION_FAILED;
@@ -107,8 +107,9 @@ impl History {
             return Ok(is_atomic);
         }
         let is_small = goal.counts.total() <= BATCH.0 as u64;
-        let attempts = if is_small { SMALL_ATTEMPTS } else { LARGE_ATTEMPTS };
-        for left in (0..attempts).rev().filter(|_| is_atomic) {
+        let mut retries = if is_small { ConflictRetries::SMALL_UNDO } else { ConflictRetries::LARGE_UNDO };
+        while is_atomic && retries.has_attempts_left() {
+            retries.begin_attempt(&self.cluster).await;
             let may_divide = command.is_atomic.is_none();
             match run(Mode::Atomic, report.clone()).await {
                 Ok(done) => {
@@ -121,7 +122,7 @@ impl History {
                     break;
                 }
                 Err(error) if !aborts_transaction(&error) => return Err(error),
-                Err(_) if left > 0 => self.transactions.pause_after_conflict().await,
+                Err(_) if retries.has_attempts_left() => {}
                 Err(_) if may_divide && !is_small => break,
                 Err(error) => {
                     let message = "No document was changed, because other clients keep writing the same documents. An undo in batches \

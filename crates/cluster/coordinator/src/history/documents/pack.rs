@@ -13,13 +13,10 @@ use futures::FutureExt;
 use super::groups::Groups;
 use super::step::{BATCH, Batcher, Ordinal, READ_BATCH, Remedy, Step};
 use super::writer::Writer;
+use crate::conflicts::ConflictRetries;
 use crate::history::History;
 use crate::history::report::{Conflict, TRANSACTION};
 use crate::history::spool::{Spool, Spooled};
-
-/// How often a transaction begins again because other clients write its documents: one with a single batch, and a larger one.
-pub(super) const SMALL_ATTEMPTS: u32 = 30;
-pub(super) const LARGE_ATTEMPTS: u32 = 2;
 
 /// See the module's comment.
 pub(super) struct Pack<'a> {
@@ -64,7 +61,9 @@ impl<'a> Pack<'a> {
     /// Writes the steps in a transaction of their own, which is repeated without the groups that fail. If it `removes` documents, such a
     /// failure withholds all groups.
     pub(super) async fn commit(&mut self, removes: bool) -> Result<()> {
-        let mut attempts = if self.steps.count <= BATCH.0 as u64 { SMALL_ATTEMPTS } else { LARGE_ATTEMPTS };
+        let is_small = self.steps.count <= BATCH.0 as u64;
+        let mut retries = if is_small { ConflictRetries::SMALL_UNDO } else { ConflictRetries::LARGE_UNDO };
+        retries.begin_attempt(&self.history.cluster).await;
         while self.reason.is_none() {
             let (mut writer, failed) = (Writer::new(self.history, self.cx, true), self.failed.len());
             let written = self.write(&mut writer).await;
@@ -73,9 +72,8 @@ impl<'a> Pack<'a> {
                     self.reason = removes.then_some(crate::history::report::WITHHELD)
                 }
                 Err(error) if error.code == Code::TRANSACTION_TOO_LARGE => self.reason = Some("tooLarge"),
-                Err(error) if aborts_transaction(&error) && attempts > 1 => {
-                    attempts -= 1;
-                    self.history.transactions.pause_after_conflict().await;
+                Err(error) if aborts_transaction(&error) && retries.has_attempts_left() => {
+                    retries.begin_attempt(&self.history.cluster).await;
                 }
                 Err(error) if aborts_transaction(&error) => {
                     let message = "Other clients keep writing documents that must be undone in one transaction. Pause them, and resume the undo";

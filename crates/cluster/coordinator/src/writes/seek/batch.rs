@@ -25,13 +25,13 @@ use shard::client::{ShardCall, unexpected};
 use shard::writes::searched::{Equalities, Independent, upserted_key};
 
 use super::Seeker;
+use crate::conflicts::ConflictRetries;
 use crate::dispatch::Reply;
 use crate::route::{Request, Route, RouteTarget};
 use crate::writes::reply::{UncountedWrites, merge};
 
-/// How often the statements that a batch has left share another search, and how many they must be. A key directory that is being
+/// If a batch has left at least so many statements, they share another search. A key directory that is being
 /// built invalidates all fences, so the first batch of a collection leaves all of its upserts.
-const REPEATS_MAX: usize = 3;
 const REPEATED_STATEMENTS_MIN: usize = 16;
 
 /// Statements of a command that share their search.
@@ -135,41 +135,26 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
-        batch: SharedSearch,
+        mut batch: SharedSearch,
         requests: &mut BTreeMap<usize, Request>,
         reply: &mut WriteReply,
         uncounted: &UncountedWrites,
     ) -> Result<Vec<usize>> {
-        let mut rest = self.attempt_batch(cx, command, batch, requests, reply, uncounted).await?;
-        for _ in 0..REPEATS_MAX {
-            let (Some((first, others)), REPEATED_STATEMENTS_MIN..) = (rest.split_first(), rest.len()) else {
-                break;
-            };
-            let mut batch = self.begin_batch(cx, command, *first);
+        let mut retries = ConflictRetries::BATCH;
+        loop {
+            retries.begin_attempt(&self.cluster).await;
+            let (parts, mut rest) = self.locate_batch(cx, command, batch, requests).await?;
+            let parts = parts.0.into_values().collect();
+            rest.extend(self.send_located(cx, command, parts, reply, uncounted).await?);
+            rest.sort_unstable();
+            let repeats = retries.has_attempts_left() && rest.len() >= REPEATED_STATEMENTS_MIN;
+            let Some((first, others)) = rest.split_first().filter(|_| repeats) else { return Ok(rest) };
+            batch = self.begin_batch(cx, command, *first);
             if !others.iter().all(|at| self.add_to_batch(cx, command, *at, &mut batch)) {
-                break;
+                return Ok(rest);
             }
             requests.retain(|at, _| rest.binary_search(at).is_ok());
-            self.transactions.pause_after_conflict().await;
-            rest = self.attempt_batch(cx, command, batch, requests, reply, uncounted).await?;
         }
-        Ok(rest)
-    }
-
-    /// One search for a batch, and its writes. Returns the positions of the statements that are left, in ascending order.
-    async fn attempt_batch(
-        &self,
-        cx: &OperationContext,
-        command: &WriteCommand,
-        batch: SharedSearch,
-        requests: &BTreeMap<usize, Request>,
-        reply: &mut WriteReply,
-        uncounted: &UncountedWrites,
-    ) -> Result<Vec<usize>> {
-        let (parts, mut rest) = self.locate_batch(cx, command, batch, requests).await?;
-        rest.extend(self.send_located(cx, command, parts.0.into_values().collect(), reply, uncounted).await?);
-        rest.sort_unstable();
-        Ok(rest)
     }
 
     /// Finds the shard and the document of each statement. Also returns the positions of those that must be sought one by one.
@@ -268,9 +253,10 @@ impl Seeker {
         if let Some(sought) = Box::pin(self.search_by_keys(cx, command, (route, requests), shards)).await? {
             return Ok(Some(sought));
         }
-        let (mut higher, mut attempts) = (None, 0);
+        let (mut higher, mut retries) = (None, ConflictRetries::SEARCH);
         loop {
-            self.begin_attempt(cx, &mut attempts).await?;
+            retries.begin_attempt(&self.cluster).await;
+            cx.check(self.cluster.clock.monotonic())?;
             let ballot = self.next_ballot(higher.take());
             let mut sought = Sought { ballot, fences: BTreeMap::new(), matches: vec![None; positions.len()] };
             let began = self.fences.now();

@@ -31,6 +31,7 @@ use shard::client::ShardCall;
 
 use self::batch::joint_outcome;
 use self::lost_upsert::LostUpserts;
+use crate::conflicts::{self, ConflictRetries};
 use crate::dispatch::observed::{Moment, Observed};
 use crate::dispatch::{Dispatcher, Reply};
 use crate::route::writes::former_shard;
@@ -46,11 +47,6 @@ use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of, shard_key};
 use cluster::retry::aborts_transaction;
 use shard::client::unexpected;
-
-/// A document that several clients want is usually won within this many attempts.
-const ATTEMPTS_WITHOUT_PAUSE: usize = 8;
-/// Each further attempt begins with one more pause, up to this number.
-const PAUSES_MAX: usize = 16;
 
 /// The best match so far: its sort key and document key, and its shard.
 struct Best {
@@ -161,9 +157,10 @@ impl Seeker {
         let seek = |ballot| wanted.search(ballot);
         let mut ballot = self.next_ballot(None);
         let mut lost = LostUpserts::new(cx);
-        let mut attempts = 0;
+        let mut retries = ConflictRetries::SEARCH;
         loop {
-            self.begin_attempt(cx, &mut attempts).await?;
+            retries.begin_attempt(&self.cluster).await;
+            cx.check(self.cluster.clock.monotonic())?;
             let began = self.fences.now();
             let Round { best, executed, outranked, fences } =
                 self.search(cx, &request.shards, &seek(ballot)).await?;
@@ -292,16 +289,6 @@ impl Seeker {
         self.fences.known_at(began, &shard).map(|since| Fence { ballot: Ballot::FIRST, since })
     }
 
-    /// Counts an attempt, and pauses if several have failed. Two routers with the same command would otherwise outrank each other for
-    /// as long as they keep in step.
-    async fn begin_attempt(&self, cx: &OperationContext, attempts: &mut usize) -> Result<()> {
-        *attempts += 1;
-        for _ in 0..attempts.saturating_sub(ATTEMPTS_WITHOUT_PAUSE).min(PAUSES_MAX) {
-            self.transactions.pause_after_conflict().await;
-        }
-        cx.check(self.cluster.clock.monotonic())
-    }
-
     /// Confirms that probes have missed no document or key that was changing its shard. False if they have, or if there is no
     /// snapshot right now.
     async fn nothing_matches(
@@ -323,7 +310,7 @@ impl Seeker {
                 Err(error) => return Err(error),
             }
         }
-        self.transactions.pause_after_conflict().await;
+        conflicts::pause(&self.cluster).await;
         Ok(false)
     }
 

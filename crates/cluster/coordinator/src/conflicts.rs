@@ -1,0 +1,58 @@
+//! How often the coordinator repeats work that has lost against a concurrent write, and how long it pauses in between.
+//!
+//! Pauses are random, because two routers that keep in step would defeat each other again. The caller decides what a conflict is, and
+//! checks its deadline. Failovers are retried by `cluster::retry`, and a client's snapshot is renewed by `transactions::repeats`.
+
+use std::time::Duration;
+
+use cluster::Cluster;
+use shard::writes::statements::UPSERT_ATTEMPTS_MAX;
+
+/// The longest pause, in milliseconds.
+const PAUSE_MS_MAX: u64 = 8;
+
+/// The attempts at one piece of work. It begins as one of the constants.
+pub(crate) struct ConflictRetries {
+    begun: u32,
+    /// `None` if only the deadline ends them.
+    attempts_max: Option<u32>,
+    attempts_without_pause: u32,
+    /// Each further attempt begins with one more pause, up to this number.
+    pauses_max: u32,
+}
+
+impl ConflictRetries {
+    /// The transaction that moves a document to another shard.
+    pub(crate) const MOVE: Self = Self::up_to(None);
+    /// A search in several shards. A document that several clients want is usually won without a pause.
+    pub(crate) const SEARCH: Self = Self { attempts_without_pause: 8, pauses_max: 16, ..Self::up_to(None) };
+    /// The shared search and the writes of a batch of statements. Those that are still left are then sought one by one.
+    pub(crate) const BATCH: Self = Self::up_to(Some(4));
+    /// An upsert for many documents. Its next attempt finds the document that another client has inserted.
+    pub(crate) const UPSERT: Self = Self { pauses_max: 0, ..Self::up_to(Some(UPSERT_ATTEMPTS_MAX)) };
+    /// The transaction of an undo with a single batch.
+    pub(crate) const SMALL_UNDO: Self = Self::up_to(Some(30));
+    /// The transaction of an undo with several batches.
+    pub(crate) const LARGE_UNDO: Self = Self::up_to(Some(2));
+
+    const fn up_to(attempts_max: Option<u32>) -> Self {
+        Self { begun: 0, attempts_max, attempts_without_pause: 1, pauses_max: 1 }
+    }
+
+    pub(crate) fn has_attempts_left(&self) -> bool {
+        self.attempts_max.is_none_or(|max| self.begun < max)
+    }
+
+    /// Counts an attempt, and waits until it may begin. The first one never waits.
+    pub(crate) async fn begin_attempt(&mut self, cluster: &Cluster) {
+        self.begun = self.begun.saturating_add(1);
+        for _ in 0..self.begun.saturating_sub(self.attempts_without_pause).min(self.pauses_max) {
+            pause(cluster).await;
+        }
+    }
+}
+
+/// Waits for a short, random time.
+pub(crate) async fn pause(cluster: &Cluster) {
+    tokio::time::sleep(Duration::from_millis(cluster.entropy.below(PAUSE_MS_MAX) + 1)).await;
+}
