@@ -18,7 +18,7 @@ pub use local::client_operations::ClientOperations;
 pub use local::shard_machine::{Host, ShardHandle};
 pub use local::{
     Cluster, RouterOptions, build_progress, catalog, client_operations, collation, cutoff, far_nodes,
-    large_transactions, leadership, members, omissions, pulse, resolve, retry, search_indexes, shard_machine,
-    survey, work,
+    large_transactions, leadership, members, omissions, placement_key, pulse, resolve, retry, search_indexes,
+    shard_machine, survey, work,
 };
 pub use peer::ClientRequest;

@@ -3,7 +3,7 @@
 //! Each command plans a reshard, starts it in the catalog, and waits for its end. The reshard continues if the client
 //! does not wait. Always holds: a plan applies to the shards that the catalog has when the reshard begins.
 
-mod placement_keys;
+mod placement_key;
 mod sizes;
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use cluster::{Cluster, OperationContext};
 use document::HashRange;
 use document::shard_key::SHARD_KEY_FIELDS_MAX;
 
-pub use self::placement_keys::{KeyCandidates, KeyRequest};
+pub use self::placement_key::{KeyCandidates, KeyRequest};
 use crate::definition::Definitions;
 use crate::disk_space::check_space_for_shards;
 use crate::indexes::Indexes;

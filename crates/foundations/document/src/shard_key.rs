@@ -3,7 +3,7 @@
 //! They are used by `query` (whether a shard owns a document or a read concerns it) and `router` (which shards a filter
 //! can match).
 //!
-//! A *placement key* only says where a new document goes, and forbids nothing (`docs/decisions/095-placement-keys.md`).
+//! A *placement key* only says where a new document goes, and forbids nothing (`query::placement_key`).
 //!
 //! Invariants: if a filter matches a document and yields a list of hashes, the document's hash is in the list. A
 //! missing field counts as null. Under a placement key, no filter yields such a list.

@@ -8,7 +8,7 @@ mod drops;
 mod implicit;
 mod index_rules;
 mod indexes;
-mod key_choice;
+mod placement_key;
 mod legacy;
 mod load_split;
 mod log;

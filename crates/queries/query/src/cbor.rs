@@ -27,7 +27,7 @@ pub(crate) fn check_copied_key(key: &Bytes) -> Result<()> {
         Some(&TAG_RETRY) => {
             Err(Error::failed_to_parse(format!("{} bytes are not the key of a retry record", key.len())))
         }
-        _ if crate::strays::is_key(key) => Ok(()),
+        _ if crate::placement_key::is_key(key) => Ok(()),
         _ => check_document_key(key),
     }
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use base::{SessionId, ShardId, Timestamp};
 use bytes::Bytes;
-use document::{DocRef, HashRange, RawDoc, ShardKey, key};
+use document::{DocRef, HashRange, RawDoc, ShardKey};
 use storage::{Direction, KeyRange, View};
 
 pub use self::packed::PackedPairs;
@@ -24,9 +24,9 @@ pub use self::target::{Page, TargetBuilder};
 use crate::Failure;
 use crate::encoding;
 use crate::evaluate::{retried_number, retried_time};
+use crate::placement_key::{self, Former};
 use crate::series::{self, Lookup, Span};
 use crate::state::{Origin, Reached, ShardState};
-use crate::strays::{self, Former};
 
 /// A change that is not sent counts for so many bytes of a piece, which bounds the work for the piece.
 const SEEN_KEY_BYTES: usize = 64;
@@ -290,15 +290,11 @@ impl Copy {
             return Ok(());
         }
         let document = DocRef::Raw(RawDoc::new(encoding::document_bytes(&key, &value, false)?));
-        let hash = match (self.shard_key.hash(document)?, self.split) {
-            (hash, Some(source)) if !source.contains(hash) => {
-                source.first + key::hash(&key) % (source.last - source.first).max(1)
-            }
-            (hash, _) => hash,
-        };
+        let hash = self.shard_key.hash(document)?;
+        let hash = self.split.map_or(hash, |source| placement_key::hash_in_split(source, hash, &key));
         let own = self.targets.iter().find(|range| range.contains(hash));
         let strays =
-            own.map(|own| strays::values_outside(&self.shard_key, *own, document)).unwrap_or_default();
+            own.map(|own| placement_key::values_outside(&self.shard_key, *own, document)).unwrap_or_default();
         for (range, pairs) in self.targets.iter().zip(pairs) {
             if range.contains(hash) {
                 pairs.add(&key, Some(&value));
@@ -311,7 +307,8 @@ impl Copy {
             if may_have_moved {
                 pairs.add(&key, None);
             }
-            let notes = strays.iter().filter(|hash| range.contains(**hash)).map(|hash| strays::note(*hash));
+            let notes =
+                strays.iter().filter(|hash| range.contains(**hash)).map(|hash| placement_key::note(*hash));
             notes.for_each(|(key, value)| pairs.add(&key, Some(&value)));
         }
         Ok(())

@@ -11,7 +11,7 @@ pub mod encoding;
 pub mod place;
 mod reader;
 pub mod layered;
-pub mod strays;
+pub mod placement_key;
 pub mod cbor;
 
 // What a shard stores: index entries, events, transactions and its state.

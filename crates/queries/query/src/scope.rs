@@ -7,8 +7,8 @@ use document::{DocRef, HashRange, ShardKey};
 use minicbor::{Decode, Encode};
 
 use crate::Failure;
+use crate::placement_key::former_hash;
 use crate::reader::Reader;
-use crate::strays::former_hash;
 
 /// The documents whose shard-key hash lies in a range.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

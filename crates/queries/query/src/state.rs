@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use self::stored::{serde_areas, serde_key, serde_list};
 use crate::Failure;
+use crate::placement_key::former_hash;
 use crate::reader::Reader;
 use crate::staged::{Area, Layer, Phase};
-use crate::strays::former_hash;
 use crate::transaction::{Committed, Prepared, TransactionId};
 
 /// The replicated state of one shard. Its copies share the long lists, because each commit on several shards makes some.

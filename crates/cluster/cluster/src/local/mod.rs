@@ -20,6 +20,7 @@ pub mod omissions;
 mod query_threads;
 mod object_ids;
 mod read_at;
+pub mod placement_key;
 pub mod pulse;
 pub mod resolve;
 pub mod retry;

@@ -277,15 +277,7 @@ pub fn shards_matching(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<S
     shard_key(record).hashes(filter).map_or_else(|| mapped_shards(record), |hashes| owners(record, hashes))
 }
 
-/// The shards that a placement key gives to the documents of a filter, and the hashes of their values. They must confirm that there are no
-/// strays (`query::strays`). `None` for more than half of the shards, which is not worth the risk of a second round.
-pub fn placed_shards(record: &Arc<CollectionRecord>, filter: &Filter) -> Option<(Vec<ShardRef>, Vec<u64>)> {
-    let hashes = record.has_settled_placement().then(|| shard_key(record).placed_hashes(filter))??;
-    let shards = owners(record, hashes.clone());
-    (!hashes.is_empty() && 2 * shards.len() <= record.shard_map.shards.len()).then_some((shards, hashes))
-}
-
-fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<ShardRef> {
+pub(super) fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<ShardRef> {
     let mut positions: Vec<usize> =
         hashes.into_iter().map(|hash| record.shard_map.owner_position(hash)).collect();
     positions.sort_unstable();

@@ -15,7 +15,8 @@ use query::directory::Keys;
 use query::read::ReadSpec;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::resolve::{placed_shards, shard_key, shards_matching};
+use super::placement_key::placed_shards;
+use super::resolve::{shard_key, shards_matching};
 
 /// One of this many operations is looked at. Those of a collection with one shard are cheaper, and only their means over many rounds matter.
 const SAMPLED: u64 = 16;

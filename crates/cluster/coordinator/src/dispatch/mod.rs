@@ -16,7 +16,6 @@ use std::sync::Arc;
 use base::{Code, Error, Namespace, NodeId, Result};
 use catalog::{Catalog, CollectionRecord, ShardPlacement};
 use cluster::command::buckets::check_not_buckets;
-use cluster::context::plan_statistics::PlanStage;
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Intent, Operation, OperationReply};
 use cluster::resolve::ShardRef;
@@ -32,6 +31,7 @@ pub(crate) use self::lookup::Located;
 use self::observed::{Moment, Observed};
 pub(crate) use self::topology::Live;
 use crate::read_times::{Purpose, ReadTimes};
+use crate::route::placement_key::{count_refusal, needs_all_shards};
 use crate::route::{Kind, Next, Request, Route, RouteTarget, plan};
 
 /// Takes operations to their shards.
@@ -177,7 +177,7 @@ impl Dispatcher {
                         }
                         Err(error) => match self.detour(cx, &target, kind, &error) {
                             // These are all shards, also those that have replied.
-                            Some(instead) if error.code == Code::HAS_STRAYS => {
+                            Some(instead) if needs_all_shards(&error) => {
                                 (targets, replies) = (instead, Vec::new());
                                 break;
                             }
@@ -200,8 +200,8 @@ impl Dispatcher {
         kind: Kind,
         error: &Error,
     ) -> Option<Vec<RouteTarget>> {
-        if error.code == Code::HAS_STRAYS {
-            cx.offload.record(|plans| plans.add_stage(PlanStage::Strays));
+        if needs_all_shards(error) {
+            count_refusal(cx);
         }
         Some(self.plan(cx, target.detour(kind, error)?).targets)
     }

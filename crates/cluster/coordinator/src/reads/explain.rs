@@ -25,7 +25,8 @@ use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use super::{Reads, legacy};
 use crate::dispatch::{Located, Reply, Routed};
-use crate::route::writes::{Destination, destination, home_of};
+use crate::route::placement_key::{hashes_of, home_of};
+use crate::route::writes::{Destination, destination};
 use crate::route::{Guarantee, Kind, Request};
 
 /// A read of a view is explained as the aggregation that it stands for.
@@ -191,13 +192,7 @@ async fn explain_on_shards(
     let is_write = matches!(&command, ExplainCommand::Write { .. });
     let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
     let operation = Operation::Explain(part_of(command.clone()), verbosity);
-    let placed = route
-        .targets
-        .iter()
-        .map(|target| target.placed.clone())
-        .collect::<Option<Vec<_>>>()
-        .map(|each| each.concat());
-    let request = Request { placed, ..Request::of_shards(Kind::Each, route.shards()) };
+    let request = Request { placed: hashes_of(&route), ..Request::of_shards(Kind::Each, route.shards()) };
     let replies = dispatcher.scatter(cx, request, &|_| operation.clone()).await?;
     let (catalog, mut shards) = (reads.cluster.catalog_copy(), Vec::new());
     // Requests to the primaries of one node share a call.

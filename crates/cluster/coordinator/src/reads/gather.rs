@@ -37,6 +37,7 @@ use shard::client::{ShardCall, unexpected};
 use super::buffer::Buffer;
 use super::context::RouterContext;
 use crate::dispatch::{Dispatcher, Routed, without_snapshot};
+use crate::route::placement_key::needs_all_shards;
 use crate::route::{Kind, Next, Request, Route, RouteTarget};
 
 /// Minimum bytes of a part's batch, however many parts there are.
@@ -382,7 +383,7 @@ impl Gather {
                     Ok((_, other)) => return Err(unexpected(&other)),
                     Err(error) if !is_lost(&error) => return Err(error),
                     Err(error) => match detour(&error) {
-                        Some(targets) if error.code == Code::HAS_STRAYS => all_shards = Some(targets),
+                        Some(targets) if needs_all_shards(&error) => all_shards = Some(targets),
                         Some(targets) => detours.push((at, targets)),
                         None => {
                             self.forget_cursor(at);
@@ -442,7 +443,7 @@ impl Gather {
         // Under another key, each part would be divided among all shards. And a part cannot tell that there are no strays.
         let has_new_key = !self.has_replies && !self.is_chunk && record.shard_key != self.record.shard_key;
         self.record = Arc::clone(record);
-        if has_new_key || self.parts.iter().any(|part| part.target.placed.is_some()) {
+        if has_new_key || self.parts.iter().any(|part| part.target.is_home()) {
             return self.plan_again(cx);
         }
         let mut parts = Vec::with_capacity(self.parts.len());
@@ -705,7 +706,7 @@ pub(super) fn exceed_batch(documents: &[DocBuf]) -> bool {
 
 /// Whether a part can continue elsewhere: its shard has moved or was replaced, its cursor is gone, or there are strays.
 fn is_lost(error: &Error) -> bool {
-    is_stale(error) || matches!(error.code, Code::CURSOR_NOT_FOUND | Code::HAS_STRAYS)
+    is_stale(error) || error.code == Code::CURSOR_NOT_FOUND || needs_all_shards(error)
 }
 
 /// A lost cursor is retried like a stale shard.

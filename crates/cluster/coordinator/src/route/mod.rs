@@ -6,6 +6,7 @@
 //!
 //! Always holds: a route affects only speed and availability. Each replica checks its role, its lease and the version of the shard map.
 
+pub(crate) mod placement_key;
 mod request;
 mod target;
 #[cfg(test)]
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use base::versions::Feature;
 use base::{NodeId, ShardId};
 use bson::{Document, doc};
-use catalog::{CollectionRecord, ShardPlacement};
+use catalog::CollectionRecord;
 use cluster::resolve::{ShardRef, mapped_shards};
 use query::directory::{HINTED, Keys};
 
@@ -108,7 +109,7 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     let (record, guarantee) = (Arc::clone(request.record()), topology.guarantee());
     let Request { kind, mut shards, keys, mut placed, takes_any, may_look_up, may_lease, may_group, .. } =
         request;
-    if placed.take_if(|_| has_written_others(&record, &shards, topology)).is_some() {
+    if placed.take_if(|_| placement_key::has_written_others(&record, &shards, topology)).is_some() {
         shards = mapped_shards(&record);
     }
     let has_union = shards.len() > 1 && has_union(&record, guarantee, topology);
@@ -144,18 +145,9 @@ pub(crate) fn plan(request: Request, topology: &impl Topology) -> Route {
     };
     add_targets(&mut targets, shards, can_group, choose);
     if let Some(hashes) = placed {
-        for target in &mut targets {
-            let own = target.first.placement().hashes;
-            target.placed = Some(hashes.iter().copied().filter(|hash| own.contains(*hash)).collect());
-        }
+        placement_key::divide_hashes(&hashes, &mut targets);
     }
     Route { record, kind, guarantee, targets, keys, looks_up, may_guess: looks_up && takes_any, wants_leases }
-}
-
-/// Whether a transaction may have made strays outside of these shards. Their notes are newer than its snapshot.
-fn has_written_others(record: &CollectionRecord, shards: &[ShardRef], topology: &impl Topology) -> bool {
-    let is_other = |shard: &ShardPlacement| shards.iter().all(|asked| asked.shard != shard.shard);
-    record.shard_map.shards.iter().any(|shard| topology.has_written(shard.shard) && is_other(shard))
 }
 
 /// Whether the shards of one node can be read as one (`query::union`).

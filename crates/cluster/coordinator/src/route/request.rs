@@ -9,9 +9,11 @@ use base::Result;
 use base::versions::Feature;
 use catalog::CollectionRecord;
 use cluster::command::ReadSpec;
-use cluster::resolve::{ShardRef, mapped_shards, placed_shards, shards_matching, shards_of_plain_filter};
+use cluster::resolve::{ShardRef, mapped_shards, shards_matching, shards_of_plain_filter};
 use document::filter::Filter;
 use query::directory::{HINTED, Keys};
+
+use super::placement_key;
 
 /// What the shards are asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +71,7 @@ pub(crate) struct Request {
     pub(crate) keys: Option<Keys>,
     /// The hashes of the values of a placement key, if it has narrowed the shards.
     pub(crate) placed: Option<Vec<u64>>,
-    /// For a write: the hash of its one value of a placement key, if that shard is asked before the others (`writes::placed`).
+    /// For a write: the hash of its one value of a placement key, if that shard is asked before the others (`writes::placement_key`).
     pub(crate) home: Option<u64>,
     /// Whether it is a find to which one document with its key is the whole answer, even if the key's index has just been dropped.
     pub(crate) takes_any: bool,
@@ -121,13 +123,9 @@ impl Request {
         let has_indexes = query::directory::indexes(record).next().is_some();
         let keys = (has_indexes && !is_narrowed).then(|| Keys::of_filter(record, filter)).flatten();
         let is_read = matches!(kind, Kind::Find | Kind::Aggregate | Kind::Summary);
-        // A read of one unique key must notice if that moves between shards, which it would not among strays.
-        if is_read
-            && keys.as_ref().is_none_or(|keys| keys.keys.len() > 1)
-            && let Some((shards, hashes)) = placed_shards(record, filter)
-            && (shards.len() == 1 || keys.is_none())
+        if is_read && let Some(request) = placement_key::request_of_read(kind, record, filter, keys.as_ref())
         {
-            return Ok(Request { placed: Some(hashes), ..Request::of_shards(kind, shards) });
+            return Ok(request);
         }
         // A hint leads to one document with an `_id`, and there may be others.
         let takes_any = |keys: &Keys| {
@@ -140,14 +138,10 @@ impl Request {
         let may_be_worse = kind == Kind::Probe
             && read.sort.is_some()
             && keys.as_ref().is_some_and(|keys| keys.keys.len() > 1);
-        let is_placed_id = |keys: &Keys| {
-            keys.keys.len() == 1
-                && record.indexes.iter().any(|(spec, _)| spec.id == keys.index && spec.is_placed_ids_index())
-        };
         let takes_any = kind == Kind::Find
-            && keys
-                .as_ref()
-                .is_some_and(|keys| keys.index != HINTED && takes_any(keys) || is_placed_id(keys));
+            && keys.as_ref().is_some_and(|keys| {
+                keys.index != HINTED && takes_any(keys) || placement_key::is_one_id(record, keys)
+            });
         Ok(Request {
             keys,
             takes_any,

@@ -1,14 +1,14 @@
 //! One request of a route: its shards, the replicas that execute it, its message, and what follows a refusal.
 
-use base::{Code, Error, NodeId};
+use base::{Error, NodeId};
 use bson::{Document, doc};
-use cluster::command::{ExplainCommand, JointCommand, JointOutcome, JointWork, ReadSource, ReadSpec};
+use cluster::command::{JointCommand, JointOutcome, JointWork, ReadSource};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use cluster::retry::{is_refusal, is_stale};
 use shard::client::ShardCall;
 
-use super::{Guarantee, Kind, Request};
+use super::{Guarantee, Kind, Request, placement_key};
 
 /// Shards that get one request, and are read as one.
 #[derive(Clone)]
@@ -44,6 +44,11 @@ impl RouteTarget {
         std::iter::once(&self.first).chain(&self.others)
     }
 
+    /// Whether it is asked in place of all shards, which it may refuse (`placement_key`).
+    pub(crate) fn is_home(&self) -> bool {
+        self.placed.is_some()
+    }
+
     /// The first shard, with the replica that may serve it.
     pub(crate) fn source(&self) -> ShardRef {
         let source = if self.replica == Replica::Leased { ReadSource::Leased } else { ReadSource::Primary };
@@ -57,9 +62,7 @@ impl RouteTarget {
 
     /// The call that executes an operation in all of its shards.
     pub(crate) fn call(&self, mut operation: Operation) -> ShardCall {
-        if let Some((hashes, read)) = self.placed.as_ref().zip(first_read(&mut operation)) {
-            read.placed = Some(hashes.clone());
-        }
+        placement_key::mark_read(self, &mut operation);
         let joint = |work| Operation::Joint(Box::new(JointCommand { others: self.other_versions(), work }));
         let operation = match operation {
             operation if self.others.is_empty() => operation,
@@ -96,7 +99,7 @@ impl RouteTarget {
     pub(crate) fn detour(&self, kind: Kind, error: &Error) -> Option<Request> {
         let may_group = match self.replica {
             Replica::Leased if is_stale(error) => true,
-            _ if self.placed.is_some() && error.code == Code::HAS_STRAYS => {
+            _ if self.is_home() && placement_key::needs_all_shards(error) => {
                 return Some(Request { may_look_up: false, ..Request::of_all(kind, &self.first.record) });
             }
             _ if !self.others.is_empty() && is_stale(error) && is_refusal(error) => false,
@@ -122,20 +125,5 @@ impl RouteTarget {
         let shards = Vec::from_iter(self.shards().map(|shard| shard.shard.to_string()));
         let node = self.node.filter(|_| guarantee != Guarantee::ReadPreference).map(name_of);
         doc! { "shards": shards, "replica": replica, "node": node }
-    }
-}
-
-/// The read of an operation, unless it continues one that has begun.
-fn first_read(operation: &mut Operation) -> Option<&mut ReadSpec> {
-    match operation {
-        Operation::Scan(scan) if scan.after.is_none() => Some(&mut scan.read),
-        Operation::Count(count) | Operation::Explain(ExplainCommand::Count(count), _) => {
-            Some(&mut count.read)
-        }
-        Operation::Distinct(distinct) => Some(&mut distinct.read),
-        Operation::Explain(ExplainCommand::Read { read, .. }, _) => Some(read),
-        Operation::Explain(ExplainCommand::Write { statement, .. }, _) => statement.target_mut(),
-        Operation::Explain(ExplainCommand::Aggregate(command), _) => Some(&mut command.read),
-        _ => None,
     }
 }

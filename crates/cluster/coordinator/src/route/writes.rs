@@ -6,23 +6,17 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use base::Result;
 use base::versions::Feature;
-use base::{Result, Timestamp};
 use catalog::{CollectionRecord, ShardPlacement};
 use cluster::command::{FindAndModifyCommand, UpdateSpec, WriteCommand, WriteStatement};
-use cluster::context::transaction::WriteBuffer;
 use cluster::peer::Operation;
 use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
-use document::filter::Filter;
-use document::{DocBuf, EvalContext};
-use query::encoding::document_key;
 
-use super::{Kind, Request, Topology, has_written_others};
+use super::{Kind, Request, Topology, placement_key};
 
 /// A transaction with a snapshot must save this many requests to pay for that, and for its two entries in each shard.
 pub(crate) const SAVED_REQUESTS_MIN: usize = 6;
-/// The steps that a route spends on the document of an upsert.
-const UPSERT_STEPS_MAX: u64 = 10_000;
 
 /// How a command is executed.
 pub(crate) enum WriteRoute<'a> {
@@ -130,12 +124,7 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
         WriteStatement::Delete(target) => target,
     };
     let kind = if statement.is_multi() { Kind::WriteMany } else { Kind::Probe };
-    let filter =
-        record.has_all_stray_notes().then(|| target.parse_filter(&target.parse_variables())).transpose()?;
-    let mut request = Request::of_read(kind, record, target, filter.as_ref())?;
-    // A statement for all matches of a unique key has its own way to one shard.
-    let filter = filter.filter(|_| kind == Kind::Probe || request.keys.is_none());
-    request.home = filter.and_then(|filter| home_hash(record, statement, &filter));
+    let mut request = placement_key::request_of_write(kind, record, statement, target)?;
     // An upsert with `$expr` must fail even if it matches, which only a probe shows.
     if request.keys.is_some() && statement.may_insert() {
         request.may_look_up &= !target.parse_filter(&target.parse_variables())?.has_expression();
@@ -164,54 +153,6 @@ pub(crate) fn after_reshard(
         true => Destination::Several(Request::of_all(Kind::WriteMany, record)),
         false => own,
     }
-}
-
-/// The hash of the one value that a statement's filter gives to the placement key. It depends only on the statement and the key, so
-/// all attempts agree.
-fn home_hash(record: &CollectionRecord, statement: &WriteStatement, filter: &Filter) -> Option<u64> {
-    let key = shard_key(record);
-    // The values of variables can differ between attempts.
-    let [hash] = key.placed_hashes(filter).filter(|_| !filter.has_expression())?[..] else { return None };
-    match statement {
-        WriteStatement::Update(upsert) if upsert.upsert => {
-            // So can the result of a pipeline, with `$rand`, `$$NOW` or a new `_id`.
-            let is_pipeline = matches!(upsert.update, UpdateSpec::Pipeline(_));
-            (upsert.target.variables.is_none() && !is_pipeline).then_some(())?;
-            let update = upsert.parse_update(&upsert.target.parse_variables()).ok()?;
-            // A document with another value goes to another shard, where a retry that asks only the home would not find its record.
-            let stays_at = |ms: i64| {
-                let context = EvalContext::new(bson::DateTime::from_millis(ms), Timestamp::from_millis(ms));
-                context.steps.set_limit(Some(UPSERT_STEPS_MAX));
-                let document = update.upsert_document(filter, bson::Bson::Null, &context).ok()?;
-                key.hash(document.as_doc()).ok().filter(|own| *own == hash)
-            };
-            // `$currentDate` can give the filter's value at one time, but not at two.
-            stays_at(0).and_then(|_| stays_at(1_000))
-        }
-        _ => Some(hash),
-    }
-}
-
-/// The shard that a write asks before the others, and the hash of its value of the placement key.
-pub(crate) fn home_of(request: &Request, topology: &impl Topology) -> Option<(ShardRef, u64)> {
-    let (hash, record) = (request.home.filter(|_| topology.has(Feature::SmoothSwitches))?, request.record());
-    let home = owner_of(record, hash);
-    (!has_written_others(record, std::slice::from_ref(&home), topology)).then_some((home, hash))
-}
-
-/// The shard in which a transaction has written the `_id` of a new document. Under a placement key, the document must take the place of the
-/// deleted one, or a scan of several shards could miss both or return both.
-pub(crate) fn former_shard(
-    record: &Arc<CollectionRecord>,
-    writes: &WriteBuffer,
-    document: &DocBuf,
-) -> Option<ShardRef> {
-    record.placement_key()?;
-    let key = document_key(&document.as_doc().get("_id")?);
-    let has_key = |placement: &ShardPlacement| {
-        writes.changes_of(placement.shard).is_some_and(|changes| changes.contains_key(&key[..]))
-    };
-    Some(ShardRef::at(record, record.shard_map.shards.iter().position(has_key)?))
 }
 
 /// Whether a statement may move a document to another shard.

@@ -2,7 +2,7 @@
 //!
 //! 1. Each attempt looks up the collection, and gets a schedule (`route::writes`).
 //! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered`). A single-document write without the shard key
-//!    needs a search in all shards (`seek`), unless a placement key names its shard (`placed`).
+//!    needs a search in all shards (`seek`), unless a placement key names its shard (`placement_key`).
 //!    Writes that want the same documents are serialized (`queued`).
 //! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline. An ordered command with
 //!    statements for many documents continues where it has stopped (`finished`).
@@ -16,7 +16,7 @@ mod reply;
 mod finished;
 mod seek;
 mod duplicates;
-mod placed;
+mod placement_key;
 mod statements;
 mod ordered;
 mod moves;
@@ -255,7 +255,7 @@ impl Writes {
             WriteRoute::Whole(Destination::One(shard)) => self.dispatcher.call_shard(cx, &shard, write).await,
             WriteRoute::Whole(Destination::Several(request)) => {
                 if let Some(reply) =
-                    placed::find_and_modify(&self.dispatcher, cx, &request, &write).boxed().await?
+                    placement_key::find_and_modify(&self.dispatcher, cx, &request, &write).boxed().await?
                 {
                     return Ok(reply);
                 }

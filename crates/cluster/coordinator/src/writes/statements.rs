@@ -20,13 +20,14 @@ use shard::writes::statements::upsert_collision;
 
 use super::duplicates::Rivals;
 use super::finished::FinishedStatements;
-use super::placed::send_home;
+use super::placement_key::send_home;
 use super::reply::{UncountedWrites, merge, not_as_refused};
 use super::seek::Seeker;
 use super::seek::lost_upsert::LostUpserts;
 use crate::conflicts::ConflictRetries;
 use crate::dispatch::{Dispatcher, Routed};
-use crate::route::writes::{Destination, Destinations, after_reshard, former_shard};
+use crate::route::placement_key::former_shard;
+use crate::route::writes::{Destination, Destinations, after_reshard};
 use crate::route::{Kind, Next, Request};
 
 /// One attempt at a command on a collection with several shards.

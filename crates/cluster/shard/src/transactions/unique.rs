@@ -11,7 +11,6 @@ use std::time::Duration;
 use base::versions::Feature;
 use base::{Code, Error, Result};
 use bytes::Bytes;
-use catalog::CollectionRecord;
 use cluster::context::read_time::ReadAt;
 use cluster::context::transaction::WriteBuffer;
 use cluster::peer::{Intent, Operation, OperationReply};
@@ -107,23 +106,11 @@ impl Participant {
         shard: &ShardHandle,
         hashes: &BTreeSet<u64>,
     ) -> Result<()> {
-        let catalog = self.cluster.catalog_copy();
-        // Only then does the shard map have the shard's key.
-        let is_mapped = |record: &&Arc<CollectionRecord>| {
-            record.shard_map.shards.iter().any(|mapped| mapped.shard == shard.shard())
-        };
-        let record = catalog.placement(shard.shard()).map(|(record, _)| record).filter(is_mapped);
-        let record = record.ok_or_else(|| unchecked("the collection is being resharded"))?;
-        let mut by_owner = BTreeMap::<usize, Vec<u64>>::new();
-        for hash in hashes.iter().filter(|_| !self.cluster.has_bug(Bug::StrayNotNoted)) {
-            by_owner.entry(record.shard_map.owner_position(*hash)).or_default().push(*hash);
-        }
-        let notes = by_owner
-            .into_iter()
-            .map(|(at, hashes)| (ShardRef::at(record, at), Operation::NoteStrays(hashes)));
+        let notes = cluster::placement_key::notes_for_homes(&self.cluster, shard.shard(), hashes);
+        let notes = notes.ok_or_else(|| unchecked("the collection is being resharded"))?;
         let client = self.others.upgrade().ok_or_else(|| unchecked("the node is stopping"))?;
         let cx = OperationContext { at: ReadAt::Now, reads: Default::default(), ..cx.clone() };
-        client.execute(&cx, notes.collect()).await.map(drop).map_err(as_refusal)
+        client.execute(&cx, notes).await.map(drop).map_err(as_refusal)
     }
 
     /// Which of some keys the other shards have, like [`Participant::find_taken`].

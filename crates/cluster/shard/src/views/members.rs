@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use query::read::ReadSpec;
 use query::state::ShardState;
 use query::union::Union;
-use query::{Failure, strays};
+use query::{Failure, placement_key};
 use replica::ReadView;
 
 use super::Views;
@@ -103,7 +103,7 @@ impl Views {
     ) -> Result<Option<ReadView<ShardState>>> {
         let view = self.view_of(cx, members, footprint).await?;
         if let Some((hashes, (view, _))) = read.placed.as_ref().zip(view.as_ref()) {
-            self.step_of(members, strays::check_none(view.as_ref(), hashes))?;
+            self.step_of(members, placement_key::check_none(view.as_ref(), hashes))?;
         }
         Ok(view)
     }

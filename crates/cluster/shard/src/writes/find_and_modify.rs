@@ -3,6 +3,7 @@
 use base::{Code, Error, Result};
 use cluster::OperationContext;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, Found, WriteStatement};
+use cluster::placement_key::home_hashes;
 use cluster::resolve::ShardRef;
 use query::evaluate::{Outcome, ReturnDocument, StatementResult, WriteOp};
 
@@ -22,7 +23,7 @@ impl Writer {
         let statements = std::slice::from_ref(statement);
         let context = WriteContext {
             found,
-            placed: self.placed(statements, &|_| 0),
+            placed: home_hashes(&self.cluster, statements, &|_| 0),
             ..WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, statements)
         };
         let projection = statement.target().map(|target| target.parse_projection(&context.variables));

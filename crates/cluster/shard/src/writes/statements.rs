@@ -14,6 +14,7 @@ use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
 use base::{Code, Error, Namespace, Reservation, Result};
 use catalog::IndexState;
 use cluster::command::{Found, WriteCommand, WriteReply, WriteStatement};
+use cluster::placement_key::home_hashes;
 use cluster::resolve::ShardRef;
 use cluster::retry::{ends_command, is_refusal};
 use cluster::{Cluster, OperationContext, ShardHandle};
@@ -24,7 +25,6 @@ use query::evaluate::{
     StatementResult, WriteOp, WriteRequest,
 };
 use query::read::{ReadRequest, ReadSpec};
-use replica::bugs::Bug;
 
 use super::admission::BULK_DOCUMENTS;
 use super::searched::{Equalities, Searched, candidates};
@@ -155,7 +155,7 @@ impl Writer {
             WriteContext::new(&self.cluster, cx, &command.namespace, shard_ref, &command.statements);
         // The first error aborts a transaction.
         let ordered = command.ordered || cx.at.writes().is_some() && command.tolerance.is_none();
-        let placed = self.placed(&command.statements, &|at| command.statement_id(at));
+        let placed = home_hashes(&self.cluster, &command.statements, &|at| command.statement_id(at));
         let followed: BTreeMap<_, _> = command
             .followed_multi_writes()
             .map(|(at, own)| (command.statement_id(at), own.may_insert()))
@@ -173,19 +173,6 @@ impl Writer {
             Ok(prepared)
         });
         self.run(&context, prepared).await.map_err(|error| context.failure(error))
-    }
-
-    /// The hashes of the statements that have come to this shard by a placement key, by their ids.
-    pub(crate) fn placed(
-        &self,
-        statements: &[WriteStatement],
-        id_at: &dyn Fn(usize) -> i32,
-    ) -> BTreeMap<i32, u64> {
-        let hash = |(at, statement): (usize, &WriteStatement)| {
-            statement.target()?.placed.as_ref()?.first().map(|hash| (id_at(at), *hash))
-        };
-        let placed = statements.iter().enumerate().filter_map(hash);
-        placed.filter(|_| !self.cluster.has_bug(Bug::HomeIgnoresStrays)).collect()
     }
 
     /// Executes statements for one document each, whose documents were searched in all shards. Fails with `WriteConflict` if one of

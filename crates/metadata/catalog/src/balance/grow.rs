@@ -153,9 +153,7 @@ impl<'c, 'a> Candidate<'c, 'a> {
         self.check_allowed()?;
         let (wanted, key) = (self.wanted(), self.record.pending_key());
         let may_get_key = self.model.settings.automatic_keys
-            && self.record.leaves_key_open()
-            && self.record.placement_key().is_none()
-            && key.is_none()
+            && self.record.may_get_key()
             && self.nodes.len() > self.model.factor()
             && self.scattered() >= SCATTERED_MIN;
         // First with the best key that there could be.

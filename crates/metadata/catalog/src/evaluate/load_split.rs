@@ -28,8 +28,7 @@ impl Catalog {
         }
         abort_earlier_split(&mut record);
         if let Some((path, reason)) = key {
-            if !record.leaves_key_open() || record.placement_key().is_some() || record.pending_key().is_some()
-            {
+            if !record.may_get_key() {
                 return Err(super::moved_on("another key was chosen"));
             }
             record.key_choice = Some(KeyChoice {

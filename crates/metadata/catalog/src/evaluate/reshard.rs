@@ -25,8 +25,8 @@ use document::HashRange;
 use storage::KvBatch;
 
 use super::drops::{Circumstance, Occasion};
-use super::key_choice;
 use super::nodes::{forget_retired, new_replica};
+use super::placement_key;
 use crate::policy::Policy;
 use crate::quorum::voters_among;
 use crate::state::{Counters, put_collection, put_counters};
@@ -58,10 +58,10 @@ impl Catalog {
             groups.clear();
         }
         check_plan(self, &record, plan, &groups)?;
-        key_choice::check_plan(self, &record, plan)?;
+        placement_key::check_plan(self, &record, plan)?;
         if changes_nothing(&record, plan) {
             if record.key_pattern != plan.key_pattern {
-                key_choice::forget(&mut record);
+                placement_key::forget(&mut record);
             }
             record.key_pattern = plan.key_pattern.clone();
             record.load_split.take_if(|_| plan.shards_min.is_some());
@@ -296,7 +296,7 @@ fn complete(record: &mut CollectionRecord, source: ShardId, time: Timestamp) {
 pub(super) fn abort(record: &mut CollectionRecord, failure: &Failure) {
     let reshard = record.reshard.take().expect("the collection was found by its reshard");
     let unused: Vec<ShardId> = reshard.targets.iter().map(|target| target.shard).collect();
-    key_choice::end_reshard(record, &record.shard_key.clone(), &reshard, Some(&failure.error().message));
+    placement_key::end_reshard(record, &record.shard_key.clone(), &reshard, Some(&failure.error().message));
     record.retired.extend(reshard.targets);
     record.note_archived(unused);
     record.last_reshard = Some(ReshardOutcome {
@@ -319,9 +319,9 @@ fn pause(record: &mut CollectionRecord, paused: bool) {
 fn swap(record: &mut CollectionRecord, time: Timestamp) {
     let reshard = record.reshard.take().expect("a reshard that is complete is there");
     let before = std::mem::replace(&mut record.shard_key, reshard.shard_key.clone());
-    key_choice::end_reshard(record, &before, &reshard, None);
+    placement_key::end_reshard(record, &before, &reshard, None);
     if record.key_pattern != reshard.key_pattern {
-        key_choice::forget(record);
+        placement_key::forget(record);
     }
     let map = &mut record.shard_map;
     let is_source = |shard: &mut ShardPlacement| reshard.sources.contains(&shard.shard);
@@ -337,7 +337,7 @@ fn swap(record: &mut CollectionRecord, time: Timestamp) {
     record.key_pattern = reshard.key_pattern;
     record.options = reshard.options.unwrap_or_else(|| std::mem::take(&mut record.options));
     record.adopt_derived_ids();
-    key_choice::forget_if_excluded(record);
+    placement_key::forget_if_excluded(record);
     record.last_reshard = Some(ReshardOutcome {
         id: reshard.id,
         failure: None,

@@ -4,10 +4,10 @@
 
 use base::{ReshardId, ShardId, Stamp};
 use bson::Document;
-use document::{HashRange, ShardKey};
+use document::HashRange;
 use serde::{Deserialize, Serialize};
 
-use super::{CollectionRecord, Failure, IndexState, ShardPlacement};
+use super::{CollectionRecord, Failure, ShardPlacement};
 use crate::CollectionOptions;
 
 /// A running reshard.
@@ -106,8 +106,7 @@ pub struct ReshardPlan {
 }
 
 impl ReshardPlan {
-    /// A plan that keeps the shard key. Under a placement key, anything but a split places all documents anew, because only
-    /// then can the targets tell where a document came from.
+    /// A plan that keeps the shard key. Under a placement key, it may have more sources than these.
     pub fn of_key(record: &CollectionRecord, sources: Vec<ShardId>, targets: Vec<HashRange>) -> ReshardPlan {
         let (shard_key, key_pattern) = (record.shard_key.clone(), record.key_pattern.clone());
         let mut plan = ReshardPlan {
@@ -120,31 +119,8 @@ impl ReshardPlan {
             options: None,
             is_small: false,
         };
-        if record.placement_key().is_some() && plan.sources.len() > 1 {
-            let shards = &record.shard_map.shards;
-            let others = shards.iter().filter(|shard| !plan.sources.contains(&shard.shard));
-            plan.targets.extend(others.map(|shard| shard.hashes));
-            plan.targets.sort_by_key(|hashes| hashes.first);
-            plan.sources = shards.iter().map(|shard| shard.shard).collect();
-            let path =
-                record.placement_key().filter(|_| record.has_settled_placement() && plan.targets.len() > 1);
-            plan.shard_key = super::key_names(path, record.shard_map.epoch.next());
-        }
+        plan.widen_for_placement_key(record);
         plan
-    }
-
-    /// The plan that gives a collection its [`CollectionRecord::pending_key`], as soon as it can begin.
-    pub fn of_pending_key(record: &CollectionRecord) -> Option<ReshardPlan> {
-        let (shard_key, shards) = (record.pending_key()?.to_vec(), &record.shard_map.shards);
-        let is_building = record.indexes.iter().any(|(_, state)| *state == IndexState::Building);
-        let has_ids = record.placed_ids().is_some()
-            || record.ids_to_derive(&shard_key).is_some()
-            || ShardKey::placement_in(&shard_key).is_none();
-        // Shards that were split around one large value become even again.
-        let (sources, targets) =
-            (shards.iter().map(|shard| shard.shard).collect(), HashRange::WHOLE.split(shards.len()));
-        (has_ids && !is_building && record.reshard.is_none())
-            .then(|| ReshardPlan { shard_key, ..ReshardPlan::of_key(record, sources, targets) })
     }
 
     /// The same plan, but the collection then keeps the resulting number of shards.

@@ -22,8 +22,8 @@ use super::sorter::{SortSpace, Sorter};
 use crate::encoding::{self, COUNT_KEY, Count, TAG_DOCUMENT};
 use crate::evaluate::displaced_note;
 use crate::index::AllEntries;
+use crate::placement_key::Former;
 use crate::state::{Reached, ShardState};
-use crate::strays::Former;
 
 /// One target's part of a piece of a scan.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]

@@ -93,7 +93,7 @@ pub enum ShardCommand {
     Reserved(Box<ReservedCommand>),
     /// Another shard's question for keys of global unique indexes.
     CheckKeys(Arc<KeyCheck>),
-    /// Notes that other shards are about to have documents with the values of these hashes (`strays`).
+    /// Notes that other shards are about to have documents with the values of these hashes (`placement_key`).
     NoteStrays(Vec<u64>),
     /// Cancels all reservations of keys, so that their commands register them again.
     CancelReservations,

@@ -23,9 +23,9 @@ use super::maintain::Maintainer;
 use super::scratch::{Scratch, Staged};
 use super::{Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding::{self, Count, StoredDocument};
+use crate::placement_key::{Former, former_hash};
 use crate::series::place;
 use crate::state::{Driver, Origin, Reached, ShardState, Source};
-use crate::strays::{Former, former_hash};
 
 /// The refusal of a batch whose index entries do not fit into one Raft entry. Its sender divides it.
 pub const BATCH_TOO_LARGE: Code = Code::TRANSACTION_TOO_LARGE;

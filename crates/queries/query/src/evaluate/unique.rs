@@ -7,13 +7,13 @@
 //!    (Rosenkrantz, Stearns and Lewis, "System Level Concurrency Control for Distributed Database Systems", 1978).
 //! 3. The leader evaluates the command again. It keeps the changes if it still has the reservation, and otherwise begins again.
 //!
-//! A command that makes a document a stray takes the same steps. In the second, the caller has its values noted (`strays`).
+//! A command that makes a document a stray takes the same steps. In the second, the caller has its values noted (`placement_key`).
 //!
 //! Always holds: of two shards that add the same key, the one that has reserved it later meets the reservation, the lock or the
 //! entry of the other. A new leader has no reservations.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use base::Timestamp;
@@ -28,7 +28,7 @@ use super::write::check_serves;
 use super::{Evaluation, Reader, ShardCommand, ShardReply, Stop, WriteContext, split};
 use crate::staged::{self, Layer};
 use crate::state::ShardState;
-use crate::{encoding, strays};
+use crate::{encoding, placement_key};
 
 /// Keys that a command is about to add. The reservation ends when its last reference is dropped.
 #[derive(Debug)]
@@ -134,12 +134,9 @@ impl<'a> NewKeys<'a> {
 
     /// Notes the values by which a new version of a document is a stray, unless the old one was a stray by them.
     pub(super) fn add_strays(&self, state: &ShardState, old: Option<&DocBuf>, new: &DocBuf) {
-        let outside =
-            |document: &DocBuf| strays::values_outside(&state.shard_key, state.hash_range, document.as_doc());
-        let added = outside(new);
+        let added = placement_key::new_values_outside(&state.shard_key, state.hash_range, old, new);
         if !added.is_empty() {
-            let noted = BTreeSet::from_iter(old.into_iter().flat_map(outside));
-            self.strays.borrow_mut().extend(added.into_iter().filter(|hash| !noted.contains(hash)));
+            self.strays.borrow_mut().extend(added);
         }
     }
 
@@ -240,13 +237,7 @@ pub(super) fn note_strays(
     if let Err(error) = check_serves(state) {
         return Ok(Evaluation::refused(error));
     }
-    let mut batch = KvBatch::default();
-    for (key, value) in BTreeMap::from_iter(hashes.iter().copied().map(strays::note)) {
-        if reader.get(&key)?.is_none() {
-            batch.put(key, value);
-        }
-    }
-    Ok(Evaluation::new(batch, Ok(ShardReply::Done)))
+    Ok(Evaluation::new(placement_key::missing_notes(reader, hashes)?, Ok(ShardReply::Done)))
 }
 
 /// A lookup for these keys, if they are so many that one scan pays.

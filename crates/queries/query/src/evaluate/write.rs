@@ -31,9 +31,9 @@ use super::{
     Stop, Tentative, WriteContext, WriteOp, WriteRequest, split,
 };
 use crate::encoding::{self, Count, StoredDocument};
+use crate::placement_key;
 use crate::series::place;
 use crate::state::{Origin, ShardState};
-use crate::strays;
 
 pub(super) fn evaluate(
     state: &ShardState,
@@ -197,9 +197,9 @@ fn run_all(
         // For one document, a recorded outcome is the whole answer. For many, other shards may have further documents, and after a
         // reshard the counts.
         if let Some(hash) = request.placed.get(&stmt_id).filter(|_| is_multi || !is_complete)
-            && (!elsewhere.is_empty() || strays::is_noted(scratch.reader(), *hash)?)
+            && (!elsewhere.is_empty() || placement_key::is_noted(scratch.reader(), *hash)?)
         {
-            results.push(StatementResult::unchanged(position, Err(strays::refusal())));
+            results.push(StatementResult::unchanged(position, Err(placement_key::refusal())));
             if request.ordered {
                 break;
             }

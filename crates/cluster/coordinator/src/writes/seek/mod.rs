@@ -34,7 +34,7 @@ use self::lost_upsert::LostUpserts;
 use crate::conflicts::{self, ConflictRetries};
 use crate::dispatch::observed::{Moment, Observed};
 use crate::dispatch::{Dispatcher, Reply};
-use crate::route::writes::former_shard;
+use crate::route::placement_key::former_shard;
 use crate::route::{Kind, Request, Route};
 
 pub(super) use self::queue::queue_of_seek;

@@ -1,13 +1,31 @@
-//! What a shard stores for a placement key (`docs/decisions/095-placement-keys.md`).
+//! Placement keys: the idea, and what a shard stores for them (`docs/decisions/095-placement-keys.md`, `docs/decisions/126-smooth-switches.md`).
 //!
-//! A *stray* is a document with a value of the key whose hash another shard owns. Always holds: that shard has a note of the value
-//! before the stray is committed, and keeps it until all documents are placed anew. So a view without the note has all documents with
-//! the value.
+//! A collection without a shard key can have a *placement key*, such as `user`. A new document goes to the *home shard* of its value, so
+//! `find({user: 7})` needs only that shard. Clients still see the key `_id`, and no write moves a document. So an update or an array can
+//! make a document a *stray*: it has a value whose home is another shard. The home keeps a *note* of each such value. It refuses an
+//! operation by a noted value, and the coordinator then asks all shards.
+//!
+//! | module | has |
+//! |---|---|
+//! | `document::shard_key` | the hashes of documents and filters |
+//! | `catalog::record::placement_key` | a collection's key, when reads may rely on it, and the plans of its reshards |
+//! | `catalog::evaluate::placement_key` | the changes of that state |
+//! | this one | notes, and where a reshard puts strays |
+//! | `cluster::placement_key` | the home shards of filters and notes |
+//! | `controller::sharding::placement_key` | the command that sets a key |
+//! | `coordinator::route::placement_key` | which operations go to a home shard |
+//! | `coordinator::writes::placement_key` | the sending of such writes |
+//! | `wire::key_advice` | the automatic choice of a key |
+//!
+//! Always holds: the home has its note before the stray is committed, and keeps it until all documents are placed anew. So a view
+//! without the note has all documents with the value.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Code, Epoch, Error};
 use bytes::Bytes;
-use document::{DocRef, HashRange, ShardKey, key};
-use storage::View;
+use document::{DocBuf, DocRef, HashRange, ShardKey, key};
+use storage::{KvBatch, View};
 
 use crate::Failure;
 use crate::encoding::{self, TAG_FORMER, TAG_STRAYS};
@@ -60,6 +78,41 @@ pub(crate) fn values_outside(key: &ShardKey, range: HashRange, document: DocRef<
     let mut outside = Vec::new();
     key.visit_placed(document, &mut |hash| outside.extend(Some(hash).filter(|hash| !range.contains(*hash))));
     outside
+}
+
+/// The hashes by which a new version of a document is a stray, and the old one was not.
+pub(crate) fn new_values_outside(
+    key: &ShardKey,
+    range: HashRange,
+    old: Option<&DocBuf>,
+    new: &DocBuf,
+) -> Vec<u64> {
+    let outside = |document: &DocBuf| values_outside(key, range, document.as_doc());
+    let mut added = outside(new);
+    if !added.is_empty() {
+        let noted = BTreeSet::from_iter(old.into_iter().flat_map(outside));
+        added.retain(|hash| !noted.contains(hash));
+    }
+    added
+}
+
+/// The notes about these hashes that a shard does not have yet.
+pub(crate) fn missing_notes(reader: &dyn Reader, hashes: &[u64]) -> storage::Result<KvBatch> {
+    let mut batch = KvBatch::default();
+    for (key, value) in BTreeMap::from_iter(hashes.iter().copied().map(note)) {
+        if reader.get(&key)?.is_none() {
+            batch.put(key, value);
+        }
+    }
+    Ok(batch)
+}
+
+/// The hash that chooses a document's target when `source` is split. No target is the home of a stray, so strays are spread evenly.
+pub(crate) fn hash_in_split(source: HashRange, hash: u64, document_key: &[u8]) -> u64 {
+    match source.contains(hash) {
+        true => hash,
+        false => source.first + key::hash(document_key) % (source.last - source.first).max(1),
+    }
 }
 
 /// Where a document was when its collection last gave up a placement key. Its values cannot tell, but cursors and retried statements

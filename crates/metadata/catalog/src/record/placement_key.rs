@@ -1,12 +1,12 @@
-//! The placement key of a collection, and the choice that has led to it (`docs/decisions/095-placement-keys.md`).
+//! The placement key of a collection, and the choice that has led to it (`query::placement_key`).
 //!
 //! Always holds: reads rely on a placement key only while it is the chosen one. So whoever doubts its notes of strays chooses `_id`.
 
 use base::Epoch;
-use document::ShardKey;
+use document::{HashRange, ShardKey};
 use serde::{Deserialize, Serialize};
 
-use super::{CollectionRecord, IndexState};
+use super::{CollectionRecord, IndexState, ReshardPlan};
 use crate::IndexSpec;
 
 /// The key that a collection has or is about to get, although its clients see the key `_id`.
@@ -160,6 +160,11 @@ impl CollectionRecord {
         is_free && !self.namespace.is_temporary() && self.lasting_obstacle().is_none()
     }
 
+    /// Whether a split for load may give it a placement key.
+    pub(crate) fn may_get_key(&self) -> bool {
+        self.leaves_key_open() && self.placement_key().is_none() && self.pending_key().is_none()
+    }
+
     /// An obstacle that no split removes.
     fn lasting_obstacle(&self) -> Option<&'static str> {
         match () {
@@ -181,5 +186,35 @@ impl CollectionRecord {
             choice.path().unwrap_or("_id"),
             choice.reason
         ))
+    }
+}
+
+impl ReshardPlan {
+    /// Under a placement key, anything but a split places all documents anew. Only then can the targets tell where a document came from.
+    pub(super) fn widen_for_placement_key(&mut self, record: &CollectionRecord) {
+        if record.placement_key().is_some() && self.sources.len() > 1 {
+            let shards = &record.shard_map.shards;
+            let others = shards.iter().filter(|shard| !self.sources.contains(&shard.shard));
+            self.targets.extend(others.map(|shard| shard.hashes));
+            self.targets.sort_by_key(|hashes| hashes.first);
+            self.sources = shards.iter().map(|shard| shard.shard).collect();
+            let path =
+                record.placement_key().filter(|_| record.has_settled_placement() && self.targets.len() > 1);
+            self.shard_key = key_names(path, record.shard_map.epoch.next());
+        }
+    }
+
+    /// The plan that gives a collection its [`CollectionRecord::pending_key`], as soon as it can begin.
+    pub fn of_pending_key(record: &CollectionRecord) -> Option<ReshardPlan> {
+        let (shard_key, shards) = (record.pending_key()?.to_vec(), &record.shard_map.shards);
+        let is_building = record.indexes.iter().any(|(_, state)| *state == IndexState::Building);
+        let has_ids = record.placed_ids().is_some()
+            || record.ids_to_derive(&shard_key).is_some()
+            || ShardKey::placement_in(&shard_key).is_none();
+        // Shards that were split around one large value become even again.
+        let (sources, targets) =
+            (shards.iter().map(|shard| shard.shard).collect(), HashRange::WHOLE.split(shards.len()));
+        (has_ids && !is_building && record.reshard.is_none())
+            .then(|| ReshardPlan { shard_key, ..ReshardPlan::of_key(record, sources, targets) })
     }
 }

@@ -1,4 +1,4 @@
-//! Writes whose filter gives the placement key one value (`docs/decisions/126-smooth-switches.md`).
+//! Writes whose filter gives the placement key one value (`query::placement_key`).
 //!
 //! Every attempt at such a statement first goes to its *home shard*, the shard of the value. The home executes it like a write with a shard
 //! key, unless it has a note of strays. Only after that refusal does the router ask other shards.
@@ -7,10 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Code, Result, ShardId};
+use base::{Result, ShardId};
 use cluster::OperationContext;
 use cluster::command::{WriteCommand, WriteReply, WriteStatement};
-use cluster::context::plan_statistics::PlanStage;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::ShardRef;
 use shard::client::ShardCall;
@@ -18,7 +17,7 @@ use shard::client::ShardCall;
 use super::reply::{merge, not_as_refused};
 use crate::dispatch::Dispatcher;
 use crate::route::Request;
-use crate::route::writes::home_of;
+use crate::route::placement_key::{count_refusal, home_of, needs_all_shards};
 
 /// Sends the statements at these positions to their homes, all at once. Leaves those that have none, or that it has refused.
 pub(super) async fn send_home(
@@ -49,10 +48,10 @@ pub(super) async fn send_home(
     let mut take = |at: usize, mut part: WriteReply| {
         let (_, positions, _) = &parts[at];
         done.extend(positions.iter().copied());
-        let refused = part.write_errors.extract_if(.., |(_, error)| error.code == Code::HAS_STRAYS);
+        let refused = part.write_errors.extract_if(.., |(_, error)| needs_all_shards(error));
         for at in refused.filter_map(|(at, _)| positions.get(at)) {
             done.remove(at);
-            note_strays(cx);
+            count_refusal(cx);
         }
         merge(reply, part, positions);
     };
@@ -76,8 +75,8 @@ pub(super) async fn find_and_modify(
     let mut command = command.clone();
     mark(&mut command.statement, hash);
     match dispatcher.call_shard(cx, &home, Operation::FindAndModify(command)).await {
-        Err(error) if error.code == Code::HAS_STRAYS => {
-            note_strays(cx);
+        Err(error) if needs_all_shards(&error) => {
+            count_refusal(cx);
             Ok(None)
         }
         done => done.map(Some),
@@ -88,9 +87,4 @@ fn mark(statement: &mut WriteStatement, hash: u64) {
     if let Some(target) = statement.target_mut() {
         target.placed = Some(vec![hash]);
     }
-}
-
-/// The choice of keys counts what such a write has cost.
-fn note_strays(cx: &OperationContext) {
-    cx.offload.record(|plans| plans.add_stage(PlanStage::Strays));
 }

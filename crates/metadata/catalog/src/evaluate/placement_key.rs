@@ -1,4 +1,4 @@
-//! Chooses placement keys, and keeps the choice in step with the reshards of a collection.
+//! Chooses placement keys, and keeps the choice in step with the reshards of a collection (`query::placement_key`).
 //!
 //! Always holds: a collection has the index that keeps `_id` unique while it has a placement key. The targets of the first reshard to
 //! such a key derive that index. Before cluster version 23, the sources build it first.

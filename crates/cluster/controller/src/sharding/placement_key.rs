@@ -1,4 +1,4 @@
-//! Records the choice of a placement key (`docs/decisions/095-placement-keys.md`). The balancer applies it, and an administrator's
+//! Records the choice of a placement key (`query::placement_key`). The balancer applies it, and an administrator's
 //! command does so itself.
 
 use std::sync::Arc;
