@@ -22,24 +22,12 @@ use crate::dispatch::Dispatcher;
 
 /// Makes the documents of these collections.
 pub(crate) struct CatalogViews {
-    cluster: Arc<Cluster>,
-    dispatcher: Arc<Dispatcher>,
-    status: Arc<Status>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) status: Arc<Status>,
 }
 
 impl CatalogViews {
-    pub(crate) fn new(
-        cluster: &Arc<Cluster>,
-        dispatcher: &Arc<Dispatcher>,
-        status: &Arc<Status>,
-    ) -> CatalogViews {
-        CatalogViews {
-            cluster: Arc::clone(cluster),
-            dispatcher: Arc::clone(dispatcher),
-            status: Arc::clone(status),
-        }
-    }
-
     /// Like [`CatalogViews::documents`], in the direction of a `$natural` hint.
     pub(crate) async fn scan(
         &self,

@@ -41,7 +41,7 @@ use shard::client::unexpected;
 use self::finished::FinishedStatements;
 use self::moves::moves_document;
 use self::ordered::OrderedWrite;
-use self::reply::{UncountedWrites, sort_results};
+use self::reply::{UncountedWrites, sort_results, write_reply};
 use self::seek::Seeker;
 use self::statements::Sender;
 use crate::dispatch::Dispatcher;
@@ -94,10 +94,8 @@ impl Writes {
         let namespace = command.namespace.clone();
         let is_update = |statement: &WriteStatement| matches!(statement, WriteStatement::Update(_));
         let updates = command.statements.iter().any(is_update).then(|| command.clone());
-        let reply = match self.execute(cx, &namespace, create, &mut tried, Operation::Write(command)).await? {
-            OperationReply::Write(reply) => reply,
-            other => return Err(unexpected(&other)),
-        };
+        let reply =
+            write_reply(self.execute(cx, &namespace, create, &mut tried, Operation::Write(command)).await?)?;
         match updates.zip(tried) {
             Some((command, record)) if reply.write_errors.iter().any(|(_, error)| moves_document(error)) => {
                 self.write_with_moves(cx, &record, &command, reply).boxed().await

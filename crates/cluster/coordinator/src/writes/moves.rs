@@ -20,7 +20,7 @@ use query::transaction::RetriedOutcome;
 use shard::client::unexpected;
 
 use super::Writes;
-use super::reply::{error_of, merge};
+use super::reply::{error_of, merge, write_reply};
 use super::seek::first_update;
 use super::statements::Sender;
 use crate::conflicts::ConflictRetries;
@@ -47,8 +47,7 @@ impl Writes {
             let (at, _) = reply.write_errors.remove(position);
             let operation = Operation::Write(command.part(&[at]));
             match self.move_document(cx, record, &operation, command.statement_id(at)).await {
-                Ok(OperationReply::Write(done)) => merge(&mut reply, done, &[at]),
-                Ok(other) => return Err(unexpected(&other)),
+                Ok(done) => merge(&mut reply, write_reply(done)?, &[at]),
                 Err(error) if ends_command(&error) => return Err(error),
                 Err(error) => reply.write_errors.push((at, error)),
             }
@@ -147,10 +146,7 @@ impl Writes {
     ) -> BoxFuture<'a, Result<WriteReply>> {
         let namespace = command.namespace.clone();
         Box::pin(async move {
-            match self.execute(cx, &namespace, false, &mut tried, Operation::Write(command)).await? {
-                OperationReply::Write(reply) => Ok(reply),
-                other => Err(unexpected(&other)),
-            }
+            write_reply(self.execute(cx, &namespace, false, &mut tried, Operation::Write(command)).await?)
         })
     }
 

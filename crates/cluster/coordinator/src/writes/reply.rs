@@ -6,6 +6,15 @@ use base::{Code, Error, Result};
 use cluster::command::{StatementCount, WriteReply};
 use cluster::peer::OperationReply;
 use cluster::retry::is_refusal;
+use shard::client::unexpected;
+
+/// The reply to `Operation::Write`.
+pub(super) fn write_reply(reply: OperationReply) -> Result<WriteReply> {
+    match reply {
+        OperationReply::Write(reply) => Ok(reply),
+        other => Err(unexpected(&other)),
+    }
+}
 
 /// Adds the results of a run of statements, with their indexes in the client's command.
 pub(super) fn merge(reply: &mut WriteReply, part: WriteReply, run: &[usize]) {

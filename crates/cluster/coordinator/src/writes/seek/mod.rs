@@ -38,7 +38,7 @@ use crate::route::placement_key::former_shard;
 use crate::route::{Kind, Request, Route};
 
 pub(super) use self::queue::queue_of_seek;
-use super::reply::merge;
+use super::reply::{merge, write_reply};
 use crate::transactions::Transactions;
 use cluster::Cluster;
 use cluster::OperationContext;
@@ -124,13 +124,8 @@ impl Seeker {
         request: Request,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        match self.seek(cx, request, &Operation::Write(command.part(&[at]))).await? {
-            OperationReply::Write(part) => {
-                merge(reply, part, &[at]);
-                Ok(())
-            }
-            other => Err(unexpected(&other)),
-        }
+        let done = self.seek(cx, request, &Operation::Write(command.part(&[at]))).await?;
+        write_reply(done).map(|part| merge(reply, part, &[at]))
     }
 
     /// Searches all shards and executes the operation in one of them. Repeats this until it succeeds.
@@ -333,13 +328,7 @@ impl Seeker {
         if lost.repeats(record, &target, &done) {
             return Err(Error::new(Code::WRITE_CONFLICT, "another client has inserted the key of an upsert"));
         }
-        match done? {
-            OperationReply::Write(part) => {
-                merge(reply, part, &[at]);
-                Ok(())
-            }
-            other => Err(unexpected(&other)),
-        }
+        write_reply(done?).map(|part| merge(reply, part, &[at]))
     }
 
     /// The shard and the `_id` of the document that a statement inserts if nothing matches. `None` if it inserts
