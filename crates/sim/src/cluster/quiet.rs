@@ -95,7 +95,7 @@ async fn move_quietly(world: &Arc<World>, leader: NodeId, through: NodeId, to: N
     }
 }
 
-/// The node of the leader. Reordered messages can wake replicas whose leader remains asleep; they then elect a new one.
+/// The node of the leader. Followers that have missed the last heartbeat of a quiesced leader elect a new one.
 async fn await_leader(world: &World) -> Option<NodeId> {
     for _ in 0..LEADER_CHECKS_MAX {
         let found = shard(world).and_then(|shard| groups::leader_node(world, shard));

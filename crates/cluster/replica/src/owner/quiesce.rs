@@ -6,6 +6,9 @@
 //! replica votes only for candidates that it would vote for otherwise, because its promise to the leader only lasts
 //! longer without ticks. The host wakes followers whose leader's node is lost, because nobody else would. A replica that
 //! has restarted learns its leader through a pre-vote, also if it is a learner.
+//!
+//! Followers that tick while their leader is quiesced would elect another one. So a follower tells its leader if it cannot quiesce, and
+//! if a message wakes it that the last heartbeat may have overtaken.
 
 use std::sync::atomic::Ordering;
 
@@ -13,17 +16,18 @@ use base::{LogIndex, ReplicaId};
 use raft::eraftpb::{Message, MessageType};
 
 use super::Owner;
+use crate::group::is_awaited;
 use crate::machine::StateMachine;
 use crate::trace::Event;
 
 /// Ticks without anything to do after which a leader quiesces its group.
 const IDLE_TICKS_MAX: u64 = 100;
-/// For how many ticks a pre-vote keeps an idle leader awake. A node that has restarted sends one in each of its groups, and only needs
-/// to hear who leads.
-const PRE_VOTE_TICKS: u64 = 12;
+/// For how many ticks a pre-vote, or a follower that is awake, keeps an idle leader awake. A node that has restarted sends a pre-vote in
+/// each of its groups, and only needs to hear who leads.
+const BRIEF_WAKE_TICKS: u64 = 12;
 /// The ticks between two attempts of a learner to find its leader.
 const SEARCH_TICKS: u64 = 16;
-/// The context of the heartbeat that tells the followers. Part of the protocol between nodes.
+/// The context of the heartbeat that tells the followers, and of the response of a follower that is awake. Part of the protocol between nodes.
 const QUIESCE_CONTEXT: &[u8] = b"sleep";
 
 /// Whether a replica is quiesced.
@@ -59,22 +63,47 @@ impl<M: StateMachine> Owner<M> {
     /// Wakes the replica when a message arrives, unless the message only responds to one of this leader.
     pub(super) fn wake_on_message(&mut self, message: &Message) {
         let is_response = match message.get_msg_type() {
-            MessageType::MsgHeartbeatResponse => true,
+            MessageType::MsgHeartbeatResponse => message.context != QUIESCE_CONTEXT,
             MessageType::MsgAppendResponse => !message.reject,
             _ => false,
         };
         if is_response {
             return;
         }
+        if self.quiescence.is_quiesced {
+            self.wake_leader_after(message);
+        }
         let idle_ticks = match self.role.leader() {
             Some(_) if self.quiescence.is_quiesced => IDLE_TICKS_MAX,
             leader => leader.map_or(0, |leader| leader.idle_ticks),
         };
         self.wake();
-        let is_pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVote;
-        if let Some(leader) = self.role.leader_mut().filter(|_| is_pre_vote) {
-            leader.idle_ticks = idle_ticks.min(IDLE_TICKS_MAX - PRE_VOTE_TICKS);
+        let is_brief = matches!(
+            message.get_msg_type(),
+            MessageType::MsgRequestPreVote | MessageType::MsgHeartbeatResponse
+        );
+        if let Some(leader) = self.role.leader_mut().filter(|_| is_brief) {
+            leader.idle_ticks = idle_ticks.min(IDLE_TICKS_MAX - BRIEF_WAKE_TICKS);
         }
+    }
+
+    /// Tells the leader that its message wakes this follower, unless the message shows that the leader has work.
+    #[cold]
+    fn wake_leader_after(&mut self, message: &Message) {
+        let (term, last) = (self.group.term().get(), self.group.last_index().get());
+        let has_work = is_awaited(message) || message.entries.last().is_some_and(|entry| entry.index > last);
+        if has_work || message.term > term || self.group.other_leader() != Some(ReplicaId(message.from)) {
+            return;
+        }
+        self.send_messages(vec![Message {
+            msg_type: MessageType::MsgHeartbeatResponse,
+            from: message.to,
+            to: message.from,
+            term,
+            commit: self.group.commit().get(),
+            context: QUIESCE_CONTEXT.into(),
+            ..Message::default()
+        }]);
     }
 
     /// Lets a learner that knows no leader wake its group. It never campaigns, so a quiesced leader would not hear of it. Its pre-vote
@@ -117,7 +146,7 @@ impl<M: StateMachine> Owner<M> {
     }
 
     /// Quiesces a follower if the message asks for it and the follower has everything that the leader has. Returns
-    /// whether it did.
+    /// whether it did. Otherwise the library's response repeats the context, which wakes the leader.
     pub(super) fn accept_quiesce(&mut self, message: &Message) -> bool {
         if message.get_msg_type() != MessageType::MsgHeartbeat || message.context[..] != *QUIESCE_CONTEXT {
             return false;
