@@ -10,7 +10,7 @@ use cluster::{Cluster, OperationContext};
 use document::batch::Batch;
 use document::pipeline::Row;
 use document::pipeline::operator::{Input, Tree};
-use document::{DocBuf, EvalContext};
+use document::{DocBuf, EvalContext, Variables};
 
 use super::Reads;
 use super::context::RouterContext;
@@ -78,6 +78,26 @@ pub(super) async fn first_reply(
 }
 
 impl QueryCursor {
+    /// The rest of a find whose exchange has returned the first batch.
+    pub(super) fn of_exchange(
+        cluster: &Cluster,
+        cx: &OperationContext,
+        exchange: Tree<RouterContext>,
+        began: Timestamp,
+    ) -> Box<QueryCursor> {
+        let (mut root, bytes_max) = (Input::new(exchange), cluster.batch_bytes_max(true));
+        root.suspend();
+        let eval = cluster.eval_context(cx, Variables::default());
+        Box::new(QueryCursor {
+            results: Results { root, ready: VecDeque::new(), computes: false, bytes_max },
+            memory: eval.memory.clone(),
+            eval,
+            at: cx.at.for_cursor(),
+            began,
+            collections: cx.offload.collections(),
+        })
+    }
+
     /// Adds the next rows to `batch`. Returns whether there may be more.
     pub(crate) async fn resume(
         &mut self,

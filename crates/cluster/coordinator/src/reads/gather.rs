@@ -18,9 +18,7 @@ use base::{Code, Error, NodeId, Reservation, Result};
 use bytes::Bytes;
 use catalog::{Catalog, CollectionRecord};
 use cluster::OperationContext;
-use cluster::command::{
-    CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead,
-};
+use cluster::command::{CursorId, ReadPreference, ScanCommand, ScanReply, ScanSize, array_overhead};
 use cluster::context::read_time::ReadAt;
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, mapped_shards, owner_of};
@@ -574,14 +572,14 @@ impl Gather {
         let scopes = part.earlier.iter().cloned().chain(own).collect();
         let skip = if self.parts.len() == 1 && part.position.is_none() { self.skip } else { 0 };
         let limit = self.limit.map(|limit| limit.saturating_add(self.skip - skip));
-        let scan = ScanCommand {
-            read: Box::new(ReadSpec { skip, limit, ..ReadSpec::clone(&self.scan.read) }),
+        let mut scan = ScanCommand {
             ranked: self.is_ranked(),
             after: part.position.clone(),
             scopes,
             size,
             ..self.scan.clone()
         };
+        (scan.read.skip, scan.read.limit) = (skip, limit);
         Some(part.target.call(Operation::Scan(scan)))
     }
 

@@ -7,7 +7,7 @@
 //! The leaves exchange rows with the shards (`gather`, `summary`, `hits`), or create them (`sources`). Stages that need only their input have
 //! the same operator as on a shard. The others read further collections (`join`, `lookup`, `graph_lookup`, `union`), run several pipelines
 //! (`facet`), or write (`merge`, `out`). They open their own pipelines by the same route. Only a find by `_id` (`point`) and a tailable
-//! cursor (`tail`) have no tree at the router.
+//! cursor (`tail`) have no tree at the router. Most other finds leave out the second step (`plain`).
 //!
 //! Always holds: an operator that does not block holds one batch. What it holds beyond that is counted in the memory budget.
 
@@ -44,6 +44,7 @@ mod open;
 mod cursor;
 pub(crate) mod cursors;
 mod point;
+mod plain;
 mod tail;
 mod explain_search;
 mod explain_stages;
@@ -115,6 +116,12 @@ impl Reads {
                 && let Some(found) = point::find(self, cx, record, &mut scan, batch_size).await?
             {
                 return self.cursors.reply(cx, scan.namespace.full_name(), None, found);
+            }
+            if let Relation::Collection(record) = &relation
+                && plain::accepts(&scan.read)
+            {
+                scan.keep = !single_batch;
+                return plain::find(self, cx, record, scan, batch_size).boxed().await;
             }
             let query = Query { single_batch, ..Query::of_read(scan.namespace, scan.read) };
             self.reply(cx, relation, query, batch_size).await

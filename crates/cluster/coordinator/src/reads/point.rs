@@ -65,7 +65,8 @@ pub(super) async fn find(
 /// Whether the filter begins with an equality on `_id`.
 #[inline]
 fn is_by_id(read: &ReadSpec) -> bool {
-    let Some(("_id", value)) = read.filter.as_ref().and_then(|filter| filter.as_doc().iter().next()) else {
+    let first = read.filter.as_ref().and_then(|filter| filter.as_raw().iter().next_element());
+    let Some(value) = first.filter(|first| first.name == b"_id").and_then(|first| first.decode()) else {
         return false;
     };
     read.hint.is_none()

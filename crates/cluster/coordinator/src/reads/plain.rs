@@ -1,0 +1,48 @@
+//! The short path of a find on a collection. It has no stages, so no rule applies to it, and the exchange is its whole tree.
+//!
+//! Most finds end with their first batch. They need no context for operators, which costs as much as a lookup in an index.
+
+use std::sync::Arc;
+
+use base::Result;
+use catalog::CollectionRecord;
+use cluster::OperationContext;
+use cluster::collation::use_default;
+use cluster::command::{CursorReply, IndexRange, ReadSpec, ScanCommand};
+use document::pipeline::operator::Flow;
+use query::tree::Merge;
+
+use super::Reads;
+use super::cursor::QueryCursor;
+use super::cursors::Cursor;
+use super::gather::Gather;
+use crate::batch_size::first_batch;
+use crate::route::{Kind, Request};
+
+/// Whether a find can take this path. An export and the read of a chunk are prepared by `open`.
+pub(super) fn accepts(read: &ReadSpec) -> bool {
+    read.index_range == IndexRange::default() && !shard::is_export(read)
+}
+
+/// The reply with the first documents. Opens a cursor for the others, if the scan is to be kept.
+pub(super) async fn find(
+    reads: &Reads,
+    cx: &OperationContext,
+    record: &Arc<CollectionRecord>,
+    mut scan: ScanCommand,
+    batch_size: Option<u64>,
+) -> Result<CursorReply> {
+    let (namespace, keep, began) = (scan.namespace.full_name(), scan.keep, reads.cluster.clock.now());
+    use_default(&mut scan.read, record);
+    reads.cluster.work.count(record, Some(&scan.read), 1);
+    let request = Request::of_read(Kind::Find, record, &scan.read, None)?;
+    let routed = reads.dispatcher.route(cx, request).await;
+    // It merges by the ranks that the shards send, which follow the sort if there is one.
+    let mut gather = Gather::new(&reads.dispatcher, cx, routed, scan, Merge::Any);
+    let (batch, flow) = gather.documents(cx, first_batch(batch_size).documents_max).await?;
+    let cursor = match keep && flow == Flow::More {
+        true => Some(Cursor::Query(QueryCursor::of_exchange(&reads.cluster, cx, Box::new(gather), began))),
+        false => None,
+    };
+    reads.cursors.reply(cx, namespace, cursor, batch)
+}
