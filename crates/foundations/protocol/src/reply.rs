@@ -9,12 +9,13 @@ use base::{Code, Error, Reservation};
 use bson::{Bson, Document};
 use bytes::Bytes;
 use document::DocBuf;
+use document::value::ElementNames;
 use smallvec::SmallVec;
 
 use crate::message::REPLY_PREFIX_BYTES;
 
-/// The initial size of the body, which is enough for a cursor with one small document.
-const INITIAL_BYTES: usize = 1024;
+/// The initial size of the body, which is enough for a cursor with one small document. The allocator is faster up to 1 KiB.
+const INITIAL_BYTES: usize = 1024 - REPLY_PREFIX_BYTES;
 
 /// The body of a message under construction.
 #[derive(Debug)]
@@ -211,9 +212,12 @@ impl Reply {
         // The margin is for the cursor and the times, which would otherwise copy a large reply.
         self.bytes.reserve(total_bytes + 512);
         self.begin_array(name);
-        let mut index = ArrayIndex::default();
+        let mut names = ElementNames::default();
         for document in documents {
-            self.document(index.next(), document);
+            self.bytes.push(0x03);
+            self.bytes.extend_from_slice(names.next_name());
+            self.bytes.push(0);
+            self.bytes.extend_from_slice(document.bytes());
         }
         self.end();
     }

@@ -195,7 +195,7 @@ impl BrowserRequest {
             }
         };
         match outcome {
-            Some(Outcome::Reply(reply)) => Ok(reply),
+            Some(Outcome::Reply(reply)) => Ok(*reply),
             Some(Outcome::Close) | None => Err(no_reply()),
         }
     }

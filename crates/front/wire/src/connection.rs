@@ -6,7 +6,7 @@
 //! The writes that a client has sent are executed even if it leaves (`departure`). A request with `moreToCome` never gets a reply.
 
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,8 +112,11 @@ impl Connection {
 
     /// Serves the client until the connection ends.
     pub(crate) async fn serve(&mut self) -> CloseReason {
+        // All messages share one wait, because its start and its end each take a lock.
+        let mut stopping = self.stopping.clone();
+        let mut stop = pin!(stop_requested(&mut stopping));
         loop {
-            match self.read_message().await {
+            match self.read_message(stop.as_mut()).await {
                 Ok(Some(_)) if self.departure.is_some_and(Departure::is_overdue) => {
                     return CloseReason::Protocol(
                         "the writes of a client that has left took too long".to_owned(),
@@ -144,7 +147,9 @@ impl Connection {
     /// A driver that supports backpressure gets no reply. It takes a closed connection for overload, and retries later. After any error
     /// reply to its handshake, it would give up the node and all its open connections (`docs/decisions/088-refusing-connections.md`).
     pub(crate) async fn turn_away(&mut self, error: &Error) -> Result<(), CloseReason> {
-        let Some(message) = self.read_message().await? else { return Ok(()) };
+        let mut stopping = self.stopping.clone();
+        let stop = pin!(stop_requested(&mut stopping));
+        let Some(message) = self.read_message(stop).await? else { return Ok(()) };
         let header = Header::parse(&message).map_err(|error| CloseReason::Protocol(error.to_string()))?;
         if supports_backpressure(header, &message) {
             return Ok(());
@@ -152,8 +157,11 @@ impl Connection {
         self.refuse(error, Envelope::of(header, &message)).await
     }
 
-    /// Reads the next message. Returns `None` if the client has disconnected or the node is shutting down.
-    async fn read_message(&mut self) -> Result<Option<Bytes>, CloseReason> {
+    /// Reads the next message. Returns `None` if the client has disconnected or the node is shutting down, which ends `stop`.
+    async fn read_message(
+        &mut self,
+        mut stop: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
+    ) -> Result<Option<Bytes>, CloseReason> {
         let budget = self.state.settings.memory;
         self.memory = budget.charging(budget.open_account()).reservation();
         let mut overdue = pin!(transfer::overdue(budget));
@@ -193,7 +201,7 @@ impl Connection {
                     }
                     self.state.metrics.bytes_in.add(count as u64);
                 }
-                () = stop_requested(&mut self.stopping) => return Ok(None),
+                () = &mut stop => return Ok(None),
                 () = &mut overdue, if is_partial => return Err(too_slow()),
             }
         }
@@ -345,7 +353,7 @@ impl Connection {
                 Some(Outcome::Reply(reply)) => reply,
                 Some(Outcome::Close) => return Err(CloseReason::Orderly),
             },
-            Err(error) => Reply::from_error(&error, &[]),
+            Err(error) => Box::new(Reply::from_error(&error, &[])),
         };
         // Only a query of a collection gets the flag `QueryFailure`, and then drivers read `$err`.
         let failed = query.command_database().is_none();

@@ -43,13 +43,9 @@ const PARSED_FACTOR: usize = 8;
 const SERVED_COMMAND_BYTES_MAX: usize = 16 * 1024;
 
 /// The result of a request.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all are replies, and a box would cost each an allocation"
-)]
 pub(crate) enum Outcome {
-    /// The reply to send.
-    Reply(Reply),
+    /// The reply to send. A box costs less than a copy at each level of futures.
+    Reply(Box<Reply>),
     /// Close the connection without a reply.
     Close,
 }
@@ -88,7 +84,7 @@ pub(crate) async fn run(
         Ok(located) => located,
         Err(error) => {
             count_error(state, client, None, request, error.code);
-            return Outcome::Reply(Reply::from_error(&error, &[]));
+            return Outcome::Reply(Box::new(Reply::from_error(&error, &[])));
         }
     };
     count_command(state, position, spec);
@@ -118,7 +114,7 @@ pub(crate) async fn run(
     }
     state.usage.record(spec.name, spec.latency, || namespace(request.body.as_raw()), now, elapsed);
     let reply = match &outcome {
-        Outcome::Reply(reply) => Some(reply),
+        Outcome::Reply(reply) => Some(&**reply),
         Outcome::Close => None,
     };
     if let Some(reply) = reply {
@@ -180,11 +176,13 @@ async fn execute<'r>(
     control: Control,
     fault: Option<Box<Fault>>,
     authorized: &mut Authorized<'r>,
-) -> Reply {
+) -> Box<Reply> {
     let mut call = match Call::new(state, client, spec, request, default_database, control) {
         Ok(call) => call,
         Err(error) => {
-            return help(spec, request).unwrap_or_else(|| error_reply(state, spec, &error, false, None));
+            return help(spec, request)
+                .map(Box::new)
+                .unwrap_or_else(|| error_reply(state, spec, &error, false, None));
         }
     };
     call.context.stamp = author::stamp(&call, request);
@@ -219,7 +217,8 @@ async fn execute<'r>(
     }
     let mut reply = match result {
         Ok(reply) => {
-            with_write_concern_error(&call, request, in_transaction(&call, reply), fault.as_deref()).await
+            with_write_concern_error(&call, request, in_transaction(&call, Box::new(reply)), fault.as_deref())
+                .await
         }
         Err(error) => {
             error_reply(state, spec, &error, retryable, labels(&call, continues_stream, &error).as_deref())
@@ -257,7 +256,7 @@ fn labels(call: &Call<'_>, continues_stream: bool, error: &Error) -> Option<Vec<
 }
 
 /// Adds what the client needs to commit its transaction through another node.
-fn in_transaction(call: &Call<'_>, mut reply: Reply) -> Reply {
+fn in_transaction(call: &Call<'_>, mut reply: Box<Reply>) -> Box<Reply> {
     // The end of a transaction must not replace the token, since clients may repeat it.
     if call.is_in_transaction() && call.spec.transactional {
         let token = call.state.backend.recovery_token(&call.context);
@@ -341,7 +340,7 @@ fn error_reply(
     error: &Error,
     retryable: bool,
     labels: Option<&[String]>,
-) -> Reply {
+) -> Box<Reply> {
     if let Some(counts) = command::position(spec).and_then(|position| state.metrics.commands.get(position)) {
         counts.failed.add(1);
     }
@@ -350,16 +349,16 @@ fn error_reply(
         None if retryable && is_retryable_write_error(error.code) => vec!["RetryableWriteError".to_owned()],
         None => Vec::new(),
     };
-    Reply::from_error(error, &own)
+    Box::new(Reply::from_error(error, &own))
 }
 
 /// Adds the error for a write concern that was not satisfied, or that of a fail point.
 async fn with_write_concern_error(
     call: &Call<'_>,
     request: &Request,
-    mut reply: Reply,
+    mut reply: Box<Reply>,
     fault: Option<&Fault>,
-) -> Reply {
+) -> Box<Reply> {
     if let Some(forced) = fault.and_then(|fault| fault.write_concern_error.as_ref()) {
         let code = forced.get_i32("code").map_or(Code(0), Code);
         reply.value("writeConcernError", &bson::Bson::Document(forced.clone()));
@@ -385,7 +384,7 @@ async fn with_write_concern_error(
         // The client has asked not to hear about errors.
         let mut reply = Reply::new();
         reply.i32("n", 0);
-        return reply.ok();
+        return Box::new(reply.ok());
     }
     if let Err(error) = Box::pin(acknowledgement::satisfy(concern, call)).await {
         count_error(call.state, call.client, Some(call.spec), request, error.code);

@@ -283,11 +283,14 @@ impl<'a> Fields<'a> {
         self.declared.iter().any(|field| field.name == name)
     }
 
+    /// False for most absent fields. Callers leave the rest to functions of their own, so that this test is inlined.
+    #[inline]
+    fn may_have(&self, name: &str) -> bool {
+        self.name_bits & name_bit(name) != 0
+    }
+
     #[inline]
     fn find(&self, name: &str) -> Option<(&'static Field, RawElement<'a>)> {
-        if self.name_bits & name_bit(name) == 0 {
-            return None;
-        }
         self.present.iter().find(|(field, _)| is_same(field.name, name.as_bytes())).copied()
     }
 
@@ -306,6 +309,11 @@ impl<'a> Fields<'a> {
     /// The element of a field. Null counts as absent, except for fields that accept any type.
     #[inline]
     pub(crate) fn element(&self, name: &str) -> Option<RawElement<'a>> {
+        if self.may_have(name) { self.find_element(name) } else { None }
+    }
+
+    #[inline(never)]
+    fn find_element(&self, name: &str) -> Option<RawElement<'a>> {
         let (field, element) = self.find(name)?;
         (field.accepts == Accepts::Any || !is_null(element.tag)).then_some(element)
     }
@@ -313,7 +321,12 @@ impl<'a> Fields<'a> {
     /// The value of a field.
     #[inline]
     pub(crate) fn value(&self, name: &str) -> Option<Value<'a>> {
-        self.element(name).and_then(|element| element.decode())
+        if self.may_have(name) { self.find_value(name) } else { None }
+    }
+
+    #[inline(never)]
+    fn find_value(&self, name: &str) -> Option<Value<'a>> {
+        self.find_element(name)?.decode()
     }
 
     /// The value of a field that is a string.

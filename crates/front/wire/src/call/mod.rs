@@ -170,8 +170,8 @@ impl<'a> Call<'a> {
             if element.name == target.name {
                 return Err(duplicate_field(spec.name, &String::from_utf8_lossy(element.name)));
             }
-            // The names of most common fields begin with `$`, and few others do.
-            let is_common = element.name.starts_with(b"$");
+            // The names of most common fields begin with `$`, and few others do. Drivers also send a session.
+            let is_common = matches!(element.name, [b'$', ..] | b"lsid" | b"txnNumber");
             let (first, second) =
                 if is_common { (&mut generic, &mut fields) } else { (&mut fields, &mut generic) };
             if !first.add(element)? && !second.add(element)? {
@@ -284,7 +284,7 @@ impl<'a> Call<'a> {
             }
             return Ok(());
         };
-        let fields = Fields::read("readConcern", FIELDS, given.as_raw())?;
+        let fields = Fields::read("readConcern", FIELDS, given)?;
         check_provenance(&fields)?;
         if let ReadAt::Transaction(statement) = self.context.at {
             self.context.reads.cutoff =
@@ -354,7 +354,7 @@ impl<'a> Call<'a> {
         {
             return Err(Error::new(Code::INVALID_OPTIONS, "Command does not support writeConcern"));
         }
-        WriteConcern::parse(given.as_raw()).map(Some)
+        WriteConcern::parse(given).map(Some)
     }
 
     /// The time of a read with read concern `snapshot`. Fails with `InvalidOptions` (72) for a command that cannot read a
@@ -387,7 +387,7 @@ impl<'a> Call<'a> {
     /// Linearizable reads go to the primary, whatever the read preference says.
     fn read_preference(&mut self) -> Result<()> {
         let Some(given) = self.common("$readPreference") else { return Ok(()) };
-        let mut preference = read_preference::parse(given.as_raw())?;
+        let mut preference = read_preference::parse(given)?;
         if !matches!(preference.mode, ReadMode::Primary | ReadMode::PrimaryPreferred) {
             if self.state.has_shown_replica_set() && !self.client.is_load_balanced() {
                 preference.mode = ReadMode::Member;
@@ -406,7 +406,7 @@ impl<'a> Call<'a> {
     /// The signature is not verified: whoever sends a time, it advances the clock only a little.
     fn observe_cluster_time(&self) {
         let Some(given) = self.common("$clusterTime") else { return };
-        if let Some(Value::Timestamp(time)) = given.as_doc().get("clusterTime") {
+        if let Some(Value::Timestamp(time)) = given.get("clusterTime") {
             self.state.backend.observe_cluster_time(time);
         }
     }
@@ -416,11 +416,10 @@ impl<'a> Call<'a> {
         self.context.user = self.authority.as_ref().and_then(|authority| authority.user());
         self.context.user_name = self.authority.as_ref().and_then(|authority| authority.user_name());
         self.context.roles = self.authority.as_ref().map(|authority| Arc::clone(&authority.roles));
-        self.context.session =
-            self.common("lsid").map(|given| self.session("lsid", given.as_raw())).transpose()?;
+        self.context.session = self.common("lsid").map(|given| self.session("lsid", given)).transpose()?;
         if self.is_in_transaction() {
             if let Some(given) = self.common("lsid") {
-                self.context.client_session = Some(read_session_id("lsid", given.as_raw())?.0);
+                self.context.client_session = Some(read_session_id("lsid", given)?.0);
             }
             return Ok(());
         }
@@ -475,8 +474,8 @@ impl<'a> Call<'a> {
 
     /// The value of a common field that is a document. It is not copied.
     #[inline]
-    fn common(&self, name: &str) -> Option<DocBuf> {
-        self.generic.element(name).map(|element| self.share(element.value))
+    fn common(&self, name: &str) -> Option<RawDoc<'a>> {
+        self.generic.element(name).map(|element| RawDoc::new(element.value))
     }
 
     /// The evaluated variables of `let`, and the system variables if the command refers to one.
@@ -655,6 +654,14 @@ fn read_session_id<'d>(owner: &'static str, document: RawDoc<'d>) -> Result<(Ses
         ignored("txnUUID", Accepts::Any, "internal"),
         field("uid", Accepts::Any),
     ];
+    // Drivers send nothing but the id, with every command.
+    let mut elements = document.iter();
+    if let Some(RawElement { tag: 0x05, name: b"id", value: [_, _, _, _, 4, id @ ..] }) =
+        elements.next_element()
+        && let (Ok(id), [0]) = (id.try_into(), elements.rest())
+    {
+        return Ok((SessionId(id), None));
+    }
     let fields = Fields::read_with(owner, FIELDS, document, |_| Ok(()))?;
     let digest = match fields.value("uid") {
         Some(Value::Binary { bytes, .. }) => Some(bytes),

@@ -188,7 +188,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Spec> {
 
 /// The command with a name or an alias, and its position in the table.
 fn locate(name: &str) -> Option<(usize, &'static Spec)> {
-    let position = match TABLE.binary_search_by(|spec| spec.name.cmp(name)) {
+    // The first bytes mostly decide, which is cheaper than a call that compares strings.
+    let position = match TABLE.binary_search_by(|spec| spec.name.bytes().cmp(name.bytes())) {
         Ok(position) => position,
         Err(_) => TABLE.iter().position(|spec| spec.aliases.contains(&name))?,
     };
