@@ -128,6 +128,7 @@ impl ShardService {
         Box::pin(self.writer.find_and_modify_here(cx, Some(shard), None, command))
     }
 
+    /// All jobs but a scan are boxed, so that a short read does not copy a future with room for the largest job.
     async fn dispatch(
         &self,
         cx: &OperationContext,
@@ -138,59 +139,61 @@ impl ShardService {
         let existing = || shard_ref.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
         Ok(match operation {
             Operation::Write(command) => {
-                OperationReply::Write(self.writer.write_here(cx, shard_ref, found, &command).await?)
+                OperationReply::Write(self.writer.write_here(cx, shard_ref, found, &command).boxed().await?)
             }
             Operation::FindAndModify(command) => OperationReply::FindAndModify(
-                self.writer.find_and_modify_here(cx, shard_ref, found, &command).await?,
+                self.writer.find_and_modify_here(cx, shard_ref, found, &command).boxed().await?,
             ),
             Operation::Scan(command) => {
                 OperationReply::Scan(self.reader.scan_here(cx, shard_ref, &command).await?)
             }
-            Operation::Continue { namespace, cursor, size } => {
-                OperationReply::Scan(self.reader.continue_scan_here(cx, &namespace, cursor, size).await?)
-            }
+            Operation::Continue { namespace, cursor, size } => OperationReply::Scan(
+                self.reader.continue_scan_here(cx, &namespace, cursor, size).boxed().await?,
+            ),
             Operation::Seek(command) => {
-                OperationReply::Seek(self.writer.seek_here(cx, existing()?, &command).await?)
+                OperationReply::Seek(self.writer.seek_here(cx, existing()?, &command).boxed().await?)
             }
             Operation::KillCursors { cursors, .. } => {
                 let killed = cursors.into_iter().filter(|cursor| self.reader.cursors().kill(*cursor));
                 OperationReply::Killed(killed.collect())
             }
             Operation::Count(command) => {
-                OperationReply::Count(self.reader.count_here(cx, shard_ref, &command).await?)
+                OperationReply::Count(self.reader.count_here(cx, shard_ref, &command).boxed().await?)
             }
             Operation::Distinct(command) => {
-                OperationReply::Values(self.reader.distinct_here(cx, shard_ref, &command).await?)
+                OperationReply::Values(self.reader.distinct_here(cx, shard_ref, &command).boxed().await?)
             }
-            Operation::Explain(command, verbosity) => {
-                OperationReply::Document(self.reader.explain_here(cx, shard_ref, &command, verbosity).await?)
-            }
-            Operation::CollectionStats(_) => {
-                OperationReply::CollectionStats(self.reader.collection_stats_here(cx, shard_ref).await?)
-            }
+            Operation::Explain(command, verbosity) => OperationReply::Document(
+                self.reader.explain_here(cx, shard_ref, &command, verbosity).boxed().await?,
+            ),
+            Operation::CollectionStats(_) => OperationReply::CollectionStats(
+                self.reader.collection_stats_here(cx, shard_ref).boxed().await?,
+            ),
             Operation::Reconcile => {
                 if let Some(shard_ref) = shard_ref {
-                    self.definitions.apply_definition(shard_ref).await?;
-                    self.definitions.apply_index_options(shard_ref).await?;
+                    self.definitions.apply_definition(shard_ref).boxed().await?;
+                    self.definitions.apply_index_options(shard_ref).boxed().await?;
                 }
                 OperationReply::Reconciled
             }
-            Operation::FindDuplicates(index) => {
-                OperationReply::Values(self.definitions.duplicates_here(cx, existing()?, index).await?)
-            }
+            Operation::FindDuplicates(index) => OperationReply::Values(
+                self.definitions.duplicates_here(cx, existing()?, index).boxed().await?,
+            ),
             Operation::AwaitCopies(copies) => {
                 if let Some(shard_ref) = shard_ref {
-                    self.writer.await_copies_here(cx, shard_ref, copies).await?;
+                    self.writer.await_copies_here(cx, shard_ref, copies).boxed().await?;
                 }
                 OperationReply::Reconciled
             }
             Operation::Transaction(step) => {
-                match self.participant.end_transaction_here(cx, existing()?, step).await? {
+                match self.participant.end_transaction_here(cx, existing()?, step).boxed().await? {
                     Some(decision) => OperationReply::Decided(decision),
                     None => OperationReply::Reconciled,
                 }
             }
-            Operation::CheckKeys(check) => self.participant.check_keys_here(cx, existing()?, check).await?,
+            Operation::CheckKeys(check) => {
+                self.participant.check_keys_here(cx, existing()?, check).boxed().await?
+            }
             Operation::NoteStrays(hashes) => {
                 self.cluster
                     .shard_of(existing()?)?
@@ -220,12 +223,12 @@ impl ShardService {
                 OperationReply::Joint(Box::new(self.joint_here(cx, existing()?, &command).boxed().await?))
             }
             Operation::Validate(namespace) => {
-                OperationReply::Document(self.reader.validate_here(cx, shard_ref, &namespace).await?)
+                OperationReply::Document(self.reader.validate_here(cx, shard_ref, &namespace).boxed().await?)
             }
             Operation::Receive(batch) => {
                 let target = self.cluster.shard_of(existing()?)?;
                 target.check_space(|| crate::disk_space::of_copy(&batch))?;
-                match target.write_internal(ShardCommand::Receive(batch)).await? {
+                match target.write_internal(ShardCommand::Receive(batch)).boxed().await? {
                     ShardReply::Received(source) => OperationReply::Received(source),
                     other => unreachable!("a shard replied to Receive with {other:?}"),
                 }

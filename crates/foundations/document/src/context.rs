@@ -72,6 +72,28 @@ impl EvalContext {
         }
     }
 
+    /// The context of an operation, with the memory budget of its variables. A chain of the methods below would copy it at each step.
+    #[inline]
+    pub fn of_operation(
+        now: bson::DateTime,
+        cluster_time: base::Timestamp,
+        seed: u64,
+        variables: Variables,
+        interrupt: Interrupt,
+    ) -> EvalContext {
+        EvalContext {
+            now,
+            cluster_time,
+            random: Random::new(Random::new(cluster_time.to_u64()).next_u64() ^ seed),
+            steps: StepCounter::new(interrupt),
+            memory: variables.memory.clone(),
+            spill: None,
+            metadata: CurrentMetadata::default(),
+            compiled: CompiledCache::default(),
+            variables,
+        }
+    }
+
     /// The same context with other random numbers. Contexts that share a time need different seeds.
     #[must_use]
     #[inline]
@@ -352,6 +374,7 @@ impl Variables {
 
     /// The same variables for parsing parts of a command whose operation has this interrupt, on a node with this budget.
     #[must_use]
+    #[inline]
     pub fn for_operation(mut self, interrupt: Interrupt, budget: MemoryBudget) -> Variables {
         self.steps = StepCounter::new(interrupt);
         self.memory = budget.reservation();

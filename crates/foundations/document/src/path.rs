@@ -56,7 +56,8 @@ impl Path {
     /// As [`Path::parse`], for text from a client. Fails with `Overflow` when the path has more parts than any document
     /// has levels.
     pub fn parse_bounded(text: &str) -> Result<Path> {
-        if memchr::memchr_iter(b'.', text.as_bytes()).nth(PARTS_MAX - 1).is_some() {
+        if text.len() >= PARTS_MAX && memchr::memchr_iter(b'.', text.as_bytes()).nth(PARTS_MAX - 1).is_some()
+        {
             return Err(Error::new(Code::OVERFLOW, "FieldPath is too long"));
         }
         Ok(Path::parse(text))
@@ -76,6 +77,14 @@ impl Path {
     /// The first part's name: the top-level field.
     pub fn first(&self) -> &str {
         self.parts.first().map_or("", |part| &part.name)
+    }
+
+    /// Whether this is its dotted text.
+    pub fn is(&self, text: &str) -> bool {
+        match &self.parts[..] {
+            [only] => only.name == text,
+            _ => self.to_string() == text,
+        }
     }
 
     /// Whether a part is empty, as in `"a..b"`, `".a"` and `""`.

@@ -355,7 +355,10 @@ impl<'a> DocRef<'a> {
 
     /// Whether there is no field.
     pub fn is_empty(self) -> bool {
-        self.iter().next().is_none()
+        match self {
+            DocRef::Raw(raw) => raw.iter().next_element().is_none(),
+            DocRef::Tree(document) => document.is_empty(),
+        }
     }
 
     /// An owned copy. Of fields with equal names, it keeps the first one, as [`DocRef::get`] does. So an update of the

@@ -185,6 +185,7 @@ impl ReadSpec {
     }
 
     /// The parsed read. `context` has the variables.
+    #[inline]
     pub fn parse(&self, context: EvalContext) -> Result<ReadRequest> {
         let filter = Arc::new(self.parse_filter(&context.variables)?);
         self.parse_with(filter, context)

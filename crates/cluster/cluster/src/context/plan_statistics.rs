@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use bson::Bson;
 use document::display::show_bson;
 use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
@@ -102,9 +103,9 @@ impl PlanRecorder {
             Access::Nothing => self.add_stage(PlanStage::Nothing),
             Access::Document { .. } => self.add_stage(PlanStage::Lookup),
             Access::Collection { .. } | Access::Sample { .. } => self.add_stage(PlanStage::CollectionScan),
-            Access::Index(access) => self.add_index(&key_pattern(access)),
+            Access::Index(access) => self.add_index(key_pattern(access)),
             Access::Union { accesses, .. } => {
-                accesses.iter().for_each(|access| self.add_index(&key_pattern(access)))
+                accesses.iter().for_each(|access| self.add_index(key_pattern(access)))
             }
         }
         if plan.sort_needed {
@@ -135,12 +136,12 @@ impl PlanRecorder {
         earlier.indexes.iter().for_each(|key| self.add_index(key));
     }
 
-    fn add_index(&self, key: &str) {
+    fn add_index(&self, key: impl AsRef<str> + Into<String>) {
         let mut indexes = self.indexes.lock();
-        if let Err(position) = indexes.binary_search_by(|known| known.as_str().cmp(key))
+        if let Err(position) = indexes.binary_search_by(|known| known.as_str().cmp(key.as_ref()))
             && indexes.len() < INDEXES_MAX
         {
-            indexes.insert(position, key.to_owned());
+            indexes.insert(position, key.into());
         }
     }
 
@@ -167,7 +168,14 @@ fn key_pattern(access: &IndexAccess) -> String {
     let mut text = String::with_capacity(48);
     for (path, kind) in &access.index.spec.key {
         let separator = if text.is_empty() { "{ " } else { ", " };
-        text.extend([separator, path, ": ", &show_bson(&kind.to_bson())]);
+        text.push_str(separator);
+        text.push_str(path);
+        // Each read of an index comes here, and formatting a number is slow.
+        match kind.to_bson() {
+            Bson::Int32(1) => text.push_str(": 1"),
+            Bson::Int32(-1) => text.push_str(": -1"),
+            other => text.extend([": ", &show_bson(&other)]),
+        }
     }
     text + " }"
 }

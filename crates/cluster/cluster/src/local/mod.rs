@@ -298,13 +298,13 @@ impl Cluster {
     }
 
     /// The context in which a command's expressions are evaluated.
+    #[inline]
     pub fn eval_context(&self, cx: &OperationContext, variables: Variables) -> EvalContext {
         let (cluster_time, wall_ms) = self.clock.now_with_wall_ms();
         let variables = self.parse_context(cx, variables);
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
         let now = bson::DateTime::from_millis(wall_ms);
-        let context = EvalContext::new(now, cluster_time).with_seed(seed).with_variables(variables);
-        context.with_interrupt(cx.interrupt.clone()).with_budget(self.memory_of(cx))
+        EvalContext::of_operation(now, cluster_time, seed, variables, cx.interrupt.clone())
     }
 
     /// A command's variables for parsing its parts.

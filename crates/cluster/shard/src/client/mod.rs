@@ -120,13 +120,17 @@ impl ShardClient {
             return Err(Error::new(Code::SHARD_NOT_FOUND, message));
         }
         if node.is_none() && cx.reads.mode != ReadMode::Primary {
-            return self.read_by_preference(cx, &shard_ref, operation).await;
+            // What a read on this node does not need is boxed, because callers copy this future.
+            return Box::pin(self.read_by_preference(cx, &shard_ref, operation)).await;
         }
         let here = self.cluster.host.shard(shard_ref.shard);
         let node = match node.or_else(|| self.primary_node(shard_ref.placement(), here.as_ref())) {
             Some(node) => node,
             // An election is in progress, and this replica learns its result.
-            None => self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(shard_ref.shard))?).await?,
+            None => {
+                Box::pin(self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(shard_ref.shard))?))
+                    .await?
+            }
         };
         if node == self.cluster.node {
             let reply = self.shards.execute(cx, Some(&shard_ref), found.as_deref(), operation).await?;
@@ -136,7 +140,7 @@ impl ShardClient {
             found: found.map(|found| *found),
             ..self.routed_operation(cx, &shard_ref, operation)
         };
-        match self.ask(cx, node, here.as_ref(), request).await {
+        match Box::pin(self.ask(cx, node, here.as_ref(), request)).await {
             Ok(reply) => {
                 self.note_answer(shard_ref.shard, node, here.is_some());
                 Ok((node, reply))

@@ -32,8 +32,7 @@ pub(crate) const DOCUMENTS_MIN: u64 = 30_000;
 
 /// Whether a find is an export: it returns all documents as they are stored. To send them to another node costs more than to read them.
 pub fn is_export(read: &ReadSpec) -> bool {
-    let is_empty =
-        |part: &Option<DocBuf>| part.as_ref().is_none_or(|part| part.as_doc().iter().next().is_none());
+    let is_empty = |part: &Option<DocBuf>| part.as_ref().is_none_or(|part| part.as_doc().is_empty());
     read.limit.is_none()
         && read.skip == 0
         && read.explained.is_none()

@@ -18,10 +18,11 @@ const USER_ROLES: &str = "USER_ROLES";
 /// Whether an encoded command may refer to one of these variables. Most commands do not, and need not define them.
 pub fn refers_to_system_variables(command: &[u8]) -> bool {
     static PREFIX: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"$$"));
-    PREFIX
-        .find_iter(command)
-        .filter_map(|position| command.get(position + 2..))
-        .any(|name| [NOW, CLUSTER_TIME, USER_ROLES].iter().any(|known| name.starts_with(known.as_bytes())))
+    // One search is cheaper than an iterator, which copies the finder.
+    PREFIX.find(command).is_some()
+        && PREFIX.find_iter(command).filter_map(|position| command.get(position + 2..)).any(|name| {
+            [NOW, CLUSTER_TIME, USER_ROLES].iter().any(|known| name.starts_with(known.as_bytes()))
+        })
 }
 
 impl Variables {

@@ -172,6 +172,7 @@ pub struct ElementNames {
 
 impl ElementNames {
     /// The name of the next element.
+    #[inline]
     pub fn next_name(&mut self) -> &[u8] {
         let (mut rest, mut start) = (self.next, self.digits.len());
         self.next += 1;

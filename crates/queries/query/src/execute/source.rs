@@ -395,7 +395,9 @@ impl Source {
                 if matches && self.repeats.is_new(entry.id)? {
                     replace(&mut reached.key, pair.key);
                     replace(&mut reached.payload, entry.payload);
-                    replace(&mut reached.document_key, &[encoding::TAG_DOCUMENT]);
+                    reached.document_key.clear();
+                    reached.document_key.reserve(1 + entry.id.len());
+                    reached.document_key.push(encoding::TAG_DOCUMENT);
                     reached.document_key.extend_from_slice(entry.id);
                     return Ok(Some(Next::Entry));
                 }

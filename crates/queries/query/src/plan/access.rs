@@ -608,7 +608,7 @@ fn sort_direction(
         |field: usize| bounds[field].is_full() && !index.spec.key[field].0.split('.').any(index::is_position);
     let mut sorts_arrays =
         sorts_arrays && (0..bounds.len()).filter(|field| !arrays_of(index, *field).is_empty()).all(is_whole);
-    let mut wanted = sort.keys.iter().map(|(path, direction)| (path.to_string(), *direction)).peekable();
+    let mut wanted = sort.keys.iter().map(|(path, direction)| (path, *direction)).peekable();
     let mut scan: Option<Direction> = None;
     for (field, ((path, order), bounds)) in index.spec.key.iter().zip(bounds).enumerate() {
         let fixed = field < constant || matches!(&bounds.0[..], [only] if only.is_point());
@@ -617,7 +617,7 @@ fn sort_direction(
         // A sparse index on `a.b` has no entry for an element of `a` without `b`, which sorts as null.
         let has_all_elements = !(index.spec.options.sparse && path.contains('.'));
         let has_arrays = !arrays_of(index, field).is_empty();
-        if sort_path == path && is_ordered && (!has_arrays || (sorts_arrays && has_all_elements)) {
+        if sort_path.is(path) && is_ordered && (!has_arrays || (sorts_arrays && has_all_elements)) {
             sorts_arrays &= !has_arrays;
             if !fixed {
                 let needed =

@@ -57,11 +57,12 @@ impl<'i> Related<'i> {
 /// Whether an index can have bounds from the conditions, or provide the sort. Most have neither, and this is cheap to see.
 fn is_related(index: &ShardIndex, conditions: &Conditions<'_>, sort: Option<&SortSpec>) -> bool {
     let sorted = sort.and_then(|sort| sort.keys.first()).map(|(path, _)| path.first());
-    index
-        .spec
-        .key
-        .iter()
-        .any(|(path, kind)| !kind.is_plain() || conditions.mention(path) || path.split('.').next() == sorted)
+    let is_sorted = |path: &str| {
+        sorted
+            .and_then(|first| path.strip_prefix(first))
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    index.spec.key.iter().any(|(path, kind)| !kind.is_plain() || conditions.mention(path) || is_sorted(path))
 }
 
 /// Everything about an index that matters to a read that filters and sorts by these paths. `None` if its unused fields matter too.

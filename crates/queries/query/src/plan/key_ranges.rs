@@ -23,6 +23,14 @@ pub(super) fn key_ranges(prefix: Vec<u8>, fields: &[(SortDirection, &Bounds)]) -
             break;
         }
         kept += 1;
+        if let [only] = &bounds.0[..]
+            && only.is_point()
+        {
+            for prefix in &mut prefixes {
+                encode_field(Some(&Value::from(&only.low)), *direction, prefix);
+            }
+            continue;
+        }
         let intervals = in_key_order(bounds, *direction);
         if !bounds.are_points() {
             let within =
