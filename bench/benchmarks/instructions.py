@@ -30,6 +30,7 @@ import time
 START_SECONDS_MAX = 120
 TEXT = "0123456789" * 10
 BULK_DOCUMENTS = 100
+ACCOUNTS, USERS = 2000, 100
 # A run has this many times fewer batches than single commands.
 BULK_ROUNDS_DIVISOR = 20
 # The function in which the store writes its tables. Its module differs between releases.
@@ -168,6 +169,24 @@ def operations(client, collection):
     }
 
 
+def indexed_reads(client):
+    """Loads accounts with two indexes, and returns the reads to measure on them."""
+    email = "user{:09}@example.com".format
+    indexes = [{"key": {"email": 1}, "name": "email", "unique": True}, {"key": {"user": 1, "at": -1}, "name": "newest"}]
+    client.run({"createIndexes": "accounts", "indexes": indexes})
+    client.run({"insert": "accounts", "documents": [{"_id": n, "email": email(n), "user": n % USERS, "at": n} for n in range(ACCOUNTS)]})
+
+    def find(query, limit, **options):
+        reply = client.run({"find": "accounts", "filter": query, "limit": limit, **options})
+        if reply.count(b"@example.com") != limit:
+            sys.exit(f"{query} has not found {limit} documents: {reply!r}")
+
+    return {
+        "read by unique field": lambda n: find({"email": email(n % USERS)}, 1, singleBatch=True),
+        "a user's newest ten": lambda n: find({"user": n % USERS}, 10, sort={"at": -1}),
+    }
+
+
 def bulk_load(client: Client, number: int) -> None:
     keys = range(number * BULK_DOCUMENTS, (number + 1) * BULK_DOCUMENTS)
     client.run({"insert": "bulk", "documents": [{"_id": key, "n": key, "text": TEXT * 10} for key in keys], "ordered": False})
@@ -205,12 +224,13 @@ def measure(program, rounds, auth, change_log, one_node):
         if change_log == "off":
             turn_log_off(client)
         client.run({"insert": "small", "documents": [{"_id": n, "n": 0, "text": TEXT} for n in range(100)]})
-        for name, run in operations(client, "small").items():
+        for name, run in (indexed_reads(client) | operations(client, "small")).items():
             results[name] = count([node], run, rounds)
         batches = max(1, rounds // BULK_ROUNDS_DIVISOR)
         results["bulk load"] = count([node], lambda n: bulk_load(client, n), batches) / BULK_DOCUMENTS
-        # Its replicas would be copied to the other nodes during the next count.
+        # Their replicas would be copied to the other nodes during the next count.
         client.run({"drop": "bulk"})
+        client.run({"drop": "accounts"})
         if auth or one_node:
             node.stop()
             return results
