@@ -297,6 +297,12 @@ impl ReadRequest {
         parsed.computes() && self.projection.as_ref().is_some_and(|text| field.is_read_in(text.as_doc()))
     }
 
+    /// The rows for which a buffer gets room at first, so that a short page does not make it grow.
+    pub fn expected_rows(&self) -> usize {
+        const ROWS_MAX: u64 = 32;
+        self.limit.map_or(0, |limit| limit.min(ROWS_MAX) as usize)
+    }
+
     /// How strings compare.
     pub fn collation(&self) -> &Collation {
         self.context.collation()

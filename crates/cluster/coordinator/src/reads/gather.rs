@@ -333,6 +333,9 @@ impl Gather {
             self.limit = self.limit.map(|limit| limit - 1);
             documents += 1;
             bytes += length;
+            if out.is_empty() {
+                out.reserve(count.min(wanted));
+            }
             out.push(document);
         }
     }

@@ -77,7 +77,8 @@ impl Reader {
             }
             Started::Scan(scan) => scan,
         };
-        let mut reply = ScanReply::default();
+        let documents = Vec::with_capacity(scan.read.request().expected_rows());
+        let mut reply = ScanReply { documents, ..ScanReply::default() };
         reply.is_done = !self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if command.keep && !reply.is_done {
             self.views.note_replicas(&mut scan.members);

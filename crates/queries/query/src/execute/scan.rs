@@ -150,7 +150,7 @@ impl Scan {
             request.filter.has_script() && access.scans().iter().all(|scan| scan.distinct_field.is_none());
         Scan {
             source: Source::new(access, request),
-            rows: Rows { yields, skip, batch: Batch::default(), len: 0, last_len: 0 },
+            rows: Rows { yields, skip, batch: Batch::default(), len: 0, last_len: request.expected_rows() },
             is_exact: is_exact(access, request),
             covers,
             orders,
