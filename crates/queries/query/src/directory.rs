@@ -108,6 +108,8 @@ fn named(spec: &IndexSpec, conditions: &Conditions<'_>) -> Option<Vec<Vec<u8>>> 
 }
 
 fn combinations(spec: &IndexSpec, conditions: &Conditions<'_>) -> Option<Vec<Vec<u8>>> {
+    /// Room for a usual value, which would otherwise make its key grow twice.
+    const VALUE_BYTES: usize = 48;
     let mut keys = vec![Vec::new()];
     for (path, kind) in &spec.key {
         let known = conditions.all.iter().chain(conditions.outer.iter().flat_map(|outer| &outer.all));
@@ -118,7 +120,8 @@ fn combinations(spec: &IndexSpec, conditions: &Conditions<'_>) -> Option<Vec<Vec
             return None;
         }
         let extended = |(before, value): (&Vec<u8>, &Bson)| {
-            let (mut fields, value) = (before.clone(), Value::from(value));
+            let (mut fields, value) = (Vec::with_capacity(before.len() + VALUE_BYTES), Value::from(value));
+            fields.extend_from_slice(before);
             kind.properties().kind.encode(&value, kind.direction(), spec.options.collation(), &mut fields);
             fields
         };

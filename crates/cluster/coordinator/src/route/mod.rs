@@ -215,14 +215,16 @@ fn add_targets(
     can_group: bool,
     choose: impl Fn(&ShardRef) -> (Option<NodeId>, Replica),
 ) {
-    let mut of_node = BTreeMap::new();
+    let (mut of_node, count) = (BTreeMap::new(), shards.len());
     for shard in shards {
         let (node, replica) = choose(&shard);
         let at = node.filter(|_| can_group).map(|node| *of_node.entry(node).or_insert(targets.len()));
         match at.and_then(|at| targets.get_mut(at)) {
             Some(target) => target.others.push(shard),
             None => {
-                targets.push(RouteTarget { first: shard, others: Vec::new(), node, replica, placed: None })
+                // The first group often gets all shards.
+                let others = Vec::with_capacity(if at == Some(0) { count - 1 } else { 0 });
+                targets.push(RouteTarget { first: shard, others, node, replica, placed: None })
             }
         }
     }
