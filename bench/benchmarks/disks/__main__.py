@@ -37,7 +37,7 @@ def parse_options() -> argparse.Namespace:
     indexes.add_options(parts.add_parser("indexes", help="one command builds nine indexes"))
     restore.add_options(parts.add_parser("restore", help="PSDB restores a backup with three indexes"))
     split.add_options(parts.add_parser("split", help="three nodes of PSDB split a shard"))
-    fill.add_options(parts.add_parser("fill", help="PSDB is loaded far beyond its memory, splits meanwhile, and is killed; usually needs root"))
+    fill.add_options(parts.add_parser("fill", help="PSDB is loaded far beyond its memory, splits meanwhile, and is killed; needs root and 50 GB of disk"))
     options = parser.parse_args()
     if options.measure is restore.measure and options.mongod:
         parser.error("restore takes no --mongod; bench/run backup compares with mongorestore")
