@@ -194,9 +194,9 @@ impl Archiver {
             let database = database
                 .ok_or_else(|| Error::new(Code::WRITE_CONFLICT, "the collection has gone meanwhile"))?;
             let database = if self.cluster.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
-            let (archive, create) = match catalog.policy(Some(database)).only {
+            let (archive, create) = match catalog.policies().of_database(Some(database)).only {
                 _ if catalog.has(Feature::Confinement) => (
-                    catalog.open_archive_of(database),
+                    catalog.confinement().open_archive_of(database),
                     Command::OpenArchive { database: database.to_owned() },
                 ),
                 Some(area) => (catalog.archive(Some(&area)), Command::CreateArchiveIn { area }),
@@ -272,7 +272,9 @@ impl Archiver {
         let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
         while self.cluster.is_here(source) && !source.is_stopped() {
             let catalog = self.cluster.catalog_copy();
-            let record = catalog.collection(archive).filter(|record| !catalog.is_outdated_archive(record));
+            let record = catalog
+                .collection(archive)
+                .filter(|record| !catalog.confinement().is_outdated_archive(record));
             let replaced = || Error::new(Code::WRITE_CONFLICT, "the archive is being replaced");
             let shard_ref = record.and_then(sole_shard).ok_or_else(replaced)?;
             match self.client.attempt(&cx, &shard_ref, Operation::Archive(Box::new(batch.clone()))).await {

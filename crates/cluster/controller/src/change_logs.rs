@@ -77,7 +77,7 @@ impl ChangeLogs {
     pub(crate) fn switch_logs(self: &Arc<Self>, catalog: &Catalog, records: &[&Arc<CollectionRecord>]) {
         let active =
             records.iter().filter(|record| record.state == CollectionState::Active && !record.is_archive());
-        let switching = active.filter(|record| catalog.is_switching_log(record));
+        let switching = active.filter(|record| catalog.logging().is_switching(record));
         let collections: Vec<CollectionId> = switching.map(|record| record.id).collect();
         let Some(guard) = (!collections.is_empty()).then(|| self.switching.begin(vec![()])).flatten() else {
             return;
@@ -98,7 +98,7 @@ impl ChangeLogs {
     /// Does that for one collection. On return, its shards have adopted it.
     pub(crate) async fn switch_log(&self, cx: &OperationContext, collection: CollectionId) -> Result<()> {
         let catalog = self.cluster.catalog_now().await?;
-        if !catalog.collection(collection).is_some_and(|record| catalog.is_switching_log(record)) {
+        if !catalog.collection(collection).is_some_and(|record| catalog.logging().is_switching(record)) {
             return Ok(());
         }
         self.cluster.change_catalog(Command::SwitchLog { collection }).await?;
@@ -123,10 +123,10 @@ impl ChangeLogs {
         let now_ms = self.cluster.clock.state().events_ms;
         let retained =
             Timestamp::from_millis(held_after_ms(&catalog, now_ms).min(now_ms - retention_ms(&catalog)));
-        let begun = catalog.log_head().filter(|_| catalog.keeps_logs());
+        let begun = catalog.log_head().filter(|_| catalog.logging().is_on());
         let trimmed = begun.map_or_else(|| self.cluster.clock.now(), |head| head.trimmed.max(retained));
         ChangeMetrics {
-            is_enabled: catalog.keeps_logs(),
+            is_enabled: catalog.logging().is_on(),
             log_bytes: replicas.values().map(|logs| logs.bytes).sum::<u64>()
                 + catalog.log_head().map_or(0, |head| head.bytes),
             log_bytes_max: self.node_bytes_max(&catalog),
@@ -149,8 +149,8 @@ impl ChangeLogs {
                 &catalog,
                 now_ms.max(holds.older_than(Hold::LIFETIME_MS, reading) + Hold::LIFETIME_MS),
             );
-            if catalog.check_change_logs().is_ok() && !catalog.cluster().is_read_only {
-                let undos = Vec::from_iter(catalog.undos(now_ms));
+            if catalog.gate().check_change_logs().is_ok() && !catalog.cluster().is_read_only {
+                let undos = Vec::from_iter(catalog.undos().running(now_ms));
                 let undone_ms = undos.iter().map(|undo| undo.since.millis() - 1).fold(i64::MAX, i64::min);
                 self.trim_logs(&catalog, aged_ms.min(held_ms).min(undone_ms), &undos).await;
                 let release = kept_drops::release(&self.cluster, &catalog, Timestamp::from_millis(aged_ms));
@@ -170,7 +170,9 @@ impl ChangeLogs {
         let replicas = self.measure_logs().await;
         // An outdated archive does not grow, and must not take the room of its own copy.
         let is_copied = |replica: &ShardHandle| {
-            catalog.placement(replica.shard()).is_some_and(|(record, _)| catalog.is_outdated_archive(record))
+            catalog
+                .placement(replica.shard())
+                .is_some_and(|(record, _)| catalog.confinement().is_outdated_archive(record))
         };
         let sizes = |is_vacated: bool| {
             let own = replicas
@@ -207,7 +209,7 @@ impl ChangeLogs {
             .for_each_concurrent(AT_A_TIME, |(shard_ref, limits)| self.trim_shard(shard_ref, limits))
             .await;
         let replica = self.cluster.catalog_replica();
-        if self.cluster.is_here(&replica) && catalog.must_trim_log(overdue) {
+        if self.cluster.is_here(&replica) && catalog.logging().must_trim(overdue) {
             // The next round tries again.
             let _ =
                 tokio::time::timeout(TRIM_TIME_MAX, replica.write_internal(Command::TrimLog { until })).await;
@@ -269,7 +271,7 @@ impl ChangeLogs {
 
 /// The time after which backups need the records.
 fn held_after_ms(catalog: &Catalog, now_ms: i64) -> i64 {
-    catalog.held_since(now_ms).map_or(i64::MAX, |held| held.millis() - 1)
+    catalog.holds().held_since(now_ms).map_or(i64::MAX, |held| held.millis() - 1)
 }
 
 /// The limit of a node's logs. On a small disk, they get a quarter of what clients may fill, because no delete frees them.

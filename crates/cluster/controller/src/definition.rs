@@ -124,7 +124,7 @@ impl Definitions {
         let uuid = self.cluster.random_uuid();
         let command = |catalog: &Catalog| {
             if options.concern_change_log() {
-                catalog.check_change_logs()?;
+                catalog.gate().check_change_logs()?;
             }
             if options.sorts_sources.is_some() && !catalog.uses_buckets(&options) {
                 let message = "psdbSortedSources needs a time series, and all nodes to run this release";
@@ -217,7 +217,7 @@ impl Definitions {
     /// `dropDatabase`. Succeeds if the database does not exist.
     pub async fn drop_database(&self, cx: &OperationContext, database: &str) -> Result<()> {
         let catalog = self.cluster.catalog_now().await?;
-        if catalog.check_change_logs().is_ok() && !catalog.cluster().is_read_only {
+        if catalog.gate().check_change_logs().is_ok() && !catalog.cluster().is_read_only {
             return self.drop_database_at_once(cx, &catalog, database).await;
         }
         let collections = catalog.active().map(|record| &record.namespace);

@@ -242,7 +242,7 @@ fn reshard_needs(
     let bytes = led.map(|led| reshard_bytes(led.stored_bytes, led.load.bytes)).fold(0, u64::saturating_add);
     let mut needs = BTreeMap::new();
     let record = sources.first().and_then(|source| catalog.placement(*source));
-    let policy = record.map(|(record, _)| catalog.policy_of(&record.namespace)).unwrap_or_default();
+    let policy = record.map(|(record, _)| catalog.policies().of(&record.namespace)).unwrap_or_default();
     for node in placement::for_new_shards(catalog, &policy, targets as usize).into_iter().flatten() {
         *needs.entry(node).or_default() += bytes / u64::from(targets);
     }

@@ -472,6 +472,7 @@ impl<'c> Picture<'c> {
         let placements = self
             .catalog
             .policies()
+            .all()
             .map(|(database, policy)| doc! { "database": database, "summary": policy.to_string() });
         let cluster = self.catalog.cluster();
         let mut described = doc! {
@@ -555,7 +556,7 @@ impl<'c> Picture<'c> {
             "key": record.shown_key(),
             "uniqueIds": record.has_unique_ids(),
             "placementKey": record.placement_key(),
-            "placement": self.catalog.policy_of(&record.namespace).to_string(),
+            "placement": self.catalog.policies().of(&record.namespace).to_string(),
             "keyChoice": record.explain_key(),
             "unlogged": record.options.skips_change_log,
             "shards": shards,

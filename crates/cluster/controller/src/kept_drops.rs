@@ -35,7 +35,7 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
     for (position, (dropped, record)) in kept.into_iter().enumerate() {
         let reason = match () {
             () if dropped <= until => "its events are too old",
-            () if !catalog.keeps_history() => "the history is switched off",
+            () if !catalog.logging().keeps_history() => "the history is switched off",
             () if is_draining => "a node with its replicas is drained",
             () if has_lost_replica(catalog, record) => "one of its replicas is lost",
             // The oldest one may free enough.
@@ -59,7 +59,7 @@ fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {
     // Of an even number, one was joining or leaving.
     let voters = record.kept_drop.as_ref().map_or(0, |kept| kept.replicas.saturating_sub(1) | 1) as usize;
     let is_alive = |node| catalog.node(node).is_some_and(|node| !node.dead && node.replaced_by.is_none());
-    let policy = catalog.policy_of(&record.namespace);
+    let policy = catalog.policies().of(&record.namespace);
     let allowed = || catalog.nodes().filter(|node| is_alive(node.id) && policy.allows(&node.facts));
     let has_witness_node = record.shard_map.shards.iter().any(|shard| shard.witness.is_some())
         && allowed().any(|node| node.facts.witness && node.may_witness());

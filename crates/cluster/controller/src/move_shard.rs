@@ -99,7 +99,7 @@ impl ShardMoves {
 
 /// Fails if the balancer would undo the move at once.
 fn check_home(catalog: &Catalog, namespace: &Namespace, to: NodeId) -> Result<()> {
-    let policy = catalog.policy_of(namespace);
+    let policy = catalog.policies().of(namespace);
     if catalog.node(to).is_none_or(|node| policy.is_home(&node.facts)) {
         return Ok(());
     }

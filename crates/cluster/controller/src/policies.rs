@@ -39,7 +39,7 @@ pub async fn placement(
     request: PlacementRequest,
 ) -> Result<Document> {
     let (database, mut catalog) = (request.database.as_deref(), cluster.catalog_now().await?);
-    let former = catalog.policy(database);
+    let former = catalog.policies().of_database(database);
     if let Some(policy) = &request.policy {
         if !catalog.has(Feature::Regions) {
             return Err(refused(
@@ -48,7 +48,7 @@ pub async fn placement(
         }
         let policy = with_region(&catalog, policy, &former)?;
         check(&catalog, &policy)?;
-        let changes = vec![catalog.pinned(&policy, None).change(database)?];
+        let changes = vec![catalog.policies().pinned(&policy, None).change(database)?];
         let (batch, _) = catalog.evaluate(&Command::ChangeSettings { changes: changes.clone() })?;
         catalog = catalog.after(&batch)?.into();
         if !request.is_dry_run {
@@ -56,10 +56,12 @@ pub async fn placement(
             catalog = release_drops(cluster, database).await?;
         }
     }
-    let (loads, policy) = (survey_loads(cluster, &catalog).await, catalog.policy(database));
-    let selects = |record: &CollectionRecord| !record.is_archive() && catalog.has_values_of(record, database);
+    let (loads, policy) = (survey_loads(cluster, &catalog).await, catalog.policies().of_database(database));
+    let selects = |record: &CollectionRecord| {
+        !record.is_archive() && catalog.confinement().has_values_of(record, database)
+    };
     // The preview has the shards in use. Ended shards and archives are not in place either while they are abroad.
-    let mut remains = catalog.abroad(database);
+    let mut remains = catalog.confinement().abroad(database);
     remains.retain(|abroad| abroad.record.is_archive() || catalog.kept(abroad.shard.shard).is_none());
     let released = remains.iter().filter(|abroad| abroad.record.keeps(abroad.shard.shard));
     let released = BTreeSet::from_iter(released.map(|abroad| abroad.record.namespace.full_name()));
@@ -72,10 +74,10 @@ pub async fn placement(
         .iter()
         .for_each(|(name, nodes)| survival.add(|| name.clone(), &voters_of(&catalog, nodes), can_vote));
     let write = groups.iter().map(|(_, nodes)| write_round_trip(&loads, nodes)).collect::<Option<Vec<_>>>();
-    let copies = |policy: &Policy| number(catalog.replicas_under(policy) as u64);
+    let copies = |policy: &Policy| number(catalog.policies().replicas_under(policy) as u64);
     let mut reply = doc! {
         "placement": policy.describe(),
-        "inherited": database.is_some() && catalog.own_policy(database).is_none(),
+        "inherited": database.is_some() && catalog.policies().own(database).is_none(),
         "survives": survival.describe(),
         "writeRoundTripMs": write.and_then(|times| Some(number(times.iter().max()?.as_millis() as u64))),
         "writesCrossRegions": groups.iter().any(|(_, nodes)| crosses_regions(&catalog, nodes)),
@@ -92,9 +94,9 @@ pub async fn placement(
         "archivesAwaitUpgrade": !catalog.has(Feature::Confinement) && has_archive_outside(&catalog, &policy),
         "dropsToRelease": Vec::from_iter(released),
     };
-    if catalog.wants_witness(&policy) {
+    if catalog.policies().wants_witness(&policy) {
         reply.insert("witness", true);
-    } else if catalog.wants_witness(&former) {
+    } else if catalog.policies().wants_witness(&former) {
         reply.insert("losesWitness", true);
     }
     let outside = catalog.nodes().filter(|node| !policy.allows(&node.facts));
@@ -104,7 +106,7 @@ pub async fn placement(
         reply.insert("erasing", erasing);
     }
     if database.is_none() {
-        let own = catalog.policies().filter_map(|(name, policy)| {
+        let own = catalog.policies().all().filter_map(|(name, policy)| {
             Some(doc! { "database": name?, "placement": policy.describe(), "copies": copies(&policy), "region": policy.region })
         });
         reply.insert("databases", Vec::from_iter(own));
@@ -116,7 +118,11 @@ pub async fn placement(
 /// Returns the catalog that still has them, so that the reply names them.
 async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<Catalog>> {
     let catalog = cluster.catalog_now().await?;
-    let kept = catalog.abroad(database).into_iter().filter(|abroad| abroad.record.keeps(abroad.shard.shard));
+    let kept = catalog
+        .confinement()
+        .abroad(database)
+        .into_iter()
+        .filter(|abroad| abroad.record.keeps(abroad.shard.shard));
     let kept = BTreeSet::from_iter(
         kept.filter_map(|abroad| Some((abroad.record.id, abroad.record.kept_drop.as_ref()?.time))),
     );
@@ -202,7 +208,10 @@ fn check(catalog: &Catalog, policy: &Policy) -> Result<()> {
     let (allowed, wanted) =
         (nodes.iter().filter(|node| policy.allows(&node.facts)).count(), catalog.replicas_wanted());
     match (&policy.home, &policy.only) {
-        _ if wanted.is_multiple_of(2) && !catalog.wants_witness(policy) && policy.needs_all_votes() => {
+        _ if wanted.is_multiple_of(2)
+            && !catalog.policies().wants_witness(policy)
+            && policy.needs_all_votes() =>
+        {
             return Err(refused(EVEN_REPLICAS.to_owned()));
         }
         (_, Some(only)) if allowed < wanted => {

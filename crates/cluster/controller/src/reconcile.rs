@@ -242,7 +242,7 @@ impl Reconciler {
                 self.index_builds.reconcile(record, &replica).await?;
                 self.reshard_copies.reconcile(record, &replica).await?;
                 self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
-                if self.cluster.catalog_copy().is_outdated_archive(record) {
+                if self.cluster.catalog_copy().confinement().is_outdated_archive(record) {
                     self.archiver.replace_archive(record.id, replica);
                 }
             }
@@ -397,7 +397,7 @@ impl Reconciler {
             let is_outside = || {
                 let place = catalog.placement(shard).zip(catalog.node(self.cluster.node));
                 place.is_some_and(|((record, _), node)| {
-                    !catalog.policy_of(&record.namespace).allows(&node.facts)
+                    !catalog.policies().of(&record.namespace).allows(&node.facts)
                 })
             };
             if self.cluster.has_bug(Bug::WitnessOutsideArea)

@@ -235,7 +235,8 @@ fn kept_placement(catalog: &Catalog, shard: ShardId) -> Option<&ShardPlacement> 
 fn rebuild_of_unborn(catalog: &Catalog, shard: ShardId) -> Option<Command> {
     let target = kept_placement(catalog, shard).filter(|target| target.is_unborn())?;
     let (record, _) = catalog.placement(shard)?;
-    let step = ReshardStep::Rebuild { target: shard, builder: catalog.possible_builders(target).next() };
+    let step =
+        ReshardStep::Rebuild { target: shard, builder: catalog::possible_builders(catalog, target).next() };
     Some(Command::StepReshard { collection: record.id, reshard: record.reshard.as_ref()?.id, step })
 }
 

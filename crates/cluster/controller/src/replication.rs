@@ -52,9 +52,9 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
     let shards =
         Vec::from_iter(catalog.active().chain(catalog.archives()).flat_map(|record| record.kept_shards()));
     let wants_witness = |shard: &ShardPlacement| {
-        catalog
-            .placement(shard.shard)
-            .is_some_and(|(record, _)| catalog.wants_witness(&catalog.policy_of(&record.namespace)))
+        catalog.placement(shard.shard).is_some_and(|(record, _)| {
+            catalog.policies().wants_witness(&catalog.policies().of(&record.namespace))
+        })
     };
     let is_complete = |shard: &ShardPlacement| {
         // It gets its copies before it serves, and gives up a surplus once it has a primary.
@@ -73,7 +73,7 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
     Ok(ReplicationProgress {
         factor: catalog.cluster().replication_factor,
         copies,
-        has_witness: catalog.wants_witness(&Policy::default()),
+        has_witness: catalog.policies().wants_witness(&Policy::default()),
         shards: shards.len() + 1,
         pending: shards.iter().filter(|shard| !is_complete(shard)).count() + usize::from(is_catalog_pending),
     })

@@ -52,16 +52,18 @@ pub(crate) fn read(report: &Document) -> Option<WitnessLog> {
 
 /// Whether this node's files may have the entries of a witness that must not be here. Logs share files, so any removal that is not erased counts.
 pub(crate) fn awaits_erasure(cluster: &Cluster, catalog: &Catalog) -> bool {
-    let Some(own) = catalog.node(cluster.node).filter(|_| catalog.wants_witness(&Policy::default())) else {
+    let Some(own) =
+        catalog.node(cluster.node).filter(|_| catalog.policies().wants_witness(&Policy::default()))
+    else {
         return false;
     };
-    if catalog.policies().all(|(_, policy)| policy.allows(&own.facts)) {
+    if catalog.policies().all().all(|(_, policy)| policy.allows(&own.facts)) {
         return false;
     }
     let is_outside = |shard| {
         catalog
             .placement(shard)
-            .is_none_or(|(record, _)| !catalog.policy_of(&record.namespace).allows(&own.facts))
+            .is_none_or(|(record, _)| !catalog.policies().of(&record.namespace).allows(&own.facts))
     };
     cluster.host.witnesses().iter().any(|witness| is_outside(witness.shard))
         || !matches!(cluster.host.unerased_removal(), Ok(None))

@@ -53,13 +53,14 @@ pub(crate) fn aborts(catalog: &Catalog, loads: &Loads, is_silent: impl Fn(NodeId
 pub(crate) fn postpone(catalog: &Catalog, loads: &Loads, proposals: &mut Vec<Proposal>) -> BTreeSet<String> {
     let obstacle = |action: &Action| {
         let record = resharded(catalog, action)?;
-        let policy = catalog.policy_of(&record.namespace);
+        let policy = catalog.policies().of(&record.namespace);
         let allowed = catalog.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts));
         let (answering, silent): (Vec<_>, Vec<_>) = allowed.partition(|node| loads.contains_key(&node.id));
         // New shards avoid a dead node if they can.
-        let absent =
-            silent.iter().find(|node| !node.dead || answering.len() < catalog.replicas_under(&policy))?;
-        catalog.wants_witness(&policy).then(|| {
+        let absent = silent
+            .iter()
+            .find(|node| !node.dead || answering.len() < catalog.policies().replicas_under(&policy))?;
+        catalog.policies().wants_witness(&policy).then(|| {
             format!(
                 "The reshard of {} waits: {} does not answer, so the documents would fill the log of a witness",
                 record.namespace, absent.facts.name

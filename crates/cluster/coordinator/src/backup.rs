@@ -41,7 +41,7 @@ impl Backups {
 
     /// See `router::BackupBackend::definitions`.
     pub async fn definitions(&self, cx: &OperationContext, is_whole: bool) -> Result<CursorReply> {
-        self.cluster.catalog_copy().check_backups()?;
+        self.cluster.catalog_copy().gate().check_backups()?;
         let counted = match is_whole {
             true => Some(self.transactions.at_read_time(&at_snapshot(cx)).await?),
             false => None,
@@ -53,8 +53,8 @@ impl Backups {
             "wall": self.cluster.clock.wall_ms(),
             "counted": counted.as_ref().and_then(|counted| counted.at.shown_time()).map(bson_time),
             "version": unlogged_version(&catalog),
-            "backups": Vec::from_iter(catalog.holds().map(|hold| hold.id)),
-            "restorable": Vec::from_iter(catalog.holds().filter_map(describe_restorable)),
+            "backups": Vec::from_iter(catalog.holds().all().map(|hold| hold.id)),
+            "restorable": Vec::from_iter(catalog.holds().all().filter_map(describe_restorable)),
             "placements": Vec::from_iter(placements(&catalog)),
             "layouts": Vec::from_iter(layouts(&catalog)),
         }];
@@ -127,15 +127,15 @@ impl Backups {
     /// See `router::BackupBackend::hold`.
     pub async fn hold(&self, hold: Hold) -> Result<i64> {
         let catalog = self.cluster.catalog_now().await?;
-        catalog.check_backups()?;
+        catalog.gate().check_backups()?;
         let hold = Hold { renewed: self.cluster.clock.now(), ..hold };
-        self.cluster.change_settings(catalog.renew_hold(&hold)?).await?;
+        self.cluster.change_settings(catalog.holds().renew(&hold)?).await?;
         Ok(unlogged_version(&catalog))
     }
 
     /// See `router::BackupBackend::forget_backups`.
     pub async fn forget_backups(&self, location: &str) -> Result<()> {
-        let changes = self.cluster.catalog_now().await?.forget_holds(location);
+        let changes = self.cluster.catalog_now().await?.holds().forget(location);
         if changes.is_empty() {
             let message =
                 format!("The cluster knows no backup in {location}. Write it as 'psdb status' does");
@@ -175,7 +175,7 @@ fn unlogged(catalog: &Catalog) -> impl Iterator<Item = Document> {
             let spec =
                 doc! { "name": &index.name, "type": index.kind.name(), "definition": index.definition.clone() };
             let mut described = doc! { "kind": "searchIndex", "id": record.id.get().cast_signed(), "bytes": raw::encoded(&spec) };
-if index.approximate().is_none() && catalog.is_approximate(index) { described.insert("approximateByDefault", true); }
+if index.approximate().is_none() && catalog.settings().is_approximate(index) { described.insert("approximateByDefault", true); }
 described
         })
     });
@@ -184,7 +184,7 @@ described
 
 /// They are no records of their own, because an earlier `psdb backup` refuses records that it does not know.
 fn placements(catalog: &Catalog) -> impl Iterator<Item = Document> {
-    catalog.policies().map(|(database, policy)| doc! { "database": database, "placement": policy.describe(), "region": policy.region })
+    catalog.policies().all().map(|(database, policy)| doc! { "database": database, "placement": policy.describe(), "region": policy.region })
 }
 
 /// The shards and the placement key of each collection that has ever had more than one shard, or a choice of its key.

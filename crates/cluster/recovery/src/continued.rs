@@ -75,7 +75,7 @@ impl<'a> Witnesses<'a> {
 /// The empty copy with which a shard began, on a survivor that stores data.
 fn beginning(reports: &[&Report], catalog: &Catalog, log: &WitnessLog) -> Option<ShardCopy> {
     let (record, placement) = catalog.placement(log.shard)?;
-    let policy = catalog.policy_of(&record.namespace);
+    let policy = catalog.policies().of(&record.namespace);
     let storing =
         reports.iter().filter_map(|report| catalog.node(report.node)).filter(|node| node.facts.storage);
     let node = storing.max_by_key(|node| {

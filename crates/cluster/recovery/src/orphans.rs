@@ -10,8 +10,8 @@ use base::versions::SUPPORTED;
 use base::{CollectionId, Epoch, IndexId, Namespace, ShardId};
 use catalog::log::Definition;
 use catalog::{
-    Catalog, CollectionRecord, CollectionState, IndexSpec, IndexState, NodeFacts, NodeRecord, ShardMap,
-    ShardPlacement,
+    Catalog, CollectionRecord, CollectionState, DamagedCatalog, IndexSpec, IndexState, NodeFacts, NodeRecord,
+    ShardMap, ShardPlacement,
 };
 use document::HashRange;
 use query::state::ShardState;
@@ -29,21 +29,22 @@ pub(crate) fn adopt(
     reports: &[&Report],
     copies: &Copies<'_>,
 ) -> Vec<Loss> {
+    let mut damaged = DamagedCatalog(catalog);
     for report in reports {
         // The node corrects these when it starts.
         let (name, (listen, peer, labels)) = (report.node.to_string(), Default::default());
         let facts =
             NodeFacts { name, listen, peer, storage: true, witness: false, labels, versions: SUPPORTED };
-        catalog.adopt_node(NodeRecord::new(report.node, facts, String::new()));
+        damaged.adopt_node(NodeRecord::new(report.node, facts, String::new()));
     }
     let used = reports.iter().flat_map(|report| &report.shards);
-    catalog.skip_used_ids(
+    damaged.skip_used_ids(
         used.map(|copy| (copy.state.as_ref().map(|state| state.collection), copy.shard, copy.replica)),
     );
 
     let mut collections: BTreeMap<CollectionId, Vec<(&ShardCopy, ShardState)>> = BTreeMap::new();
     for &copy in copies.values() {
-        let state = match (&copy.state, catalog.placement(copy.shard)) {
+        let state = match (&copy.state, damaged.0.placement(copy.shard)) {
             (Some(state), _) => state.clone(),
             (None, Some((record, placed))) => {
                 let shard_key = record.shard_key.clone().into();
@@ -53,7 +54,7 @@ pub(crate) fn adopt(
                     ..ShardState::new(record.id, placed.since)
                 }
             }
-            (None, None) => ShardState::new(catalog.take_collection_id(), Epoch(1)),
+            (None, None) => ShardState::new(damaged.take_collection_id(), Epoch(1)),
         };
         if !state.is_closed() && state.receiving.is_empty() {
             collections.entry(state.collection).or_default().push((copy, state));
@@ -66,19 +67,19 @@ pub(crate) fn adopt(
         shards.sort_by_key(|(copy, state)| Reverse((state.epoch, copy.shard)));
         let Some((_, newest)) = shards.first() else { continue };
         let documents: u64 = shards.iter().map(|(copy, _)| copy.documents).sum();
-        let is_known = shards.iter().all(|(copy, _)| catalog.placement(copy.shard).is_some());
-        let mut record = match (catalog.collection(id), logged.get(&id)) {
+        let is_known = shards.iter().all(|(copy, _)| damaged.0.placement(copy.shard).is_some());
+        let mut record = match (damaged.0.collection(id), logged.get(&id)) {
             (Some(record), _) if is_known || record.state != CollectionState::Active => continue,
             (Some(record), _) => CollectionRecord::clone(record),
             (None, Some(None)) => continue,
             (None, None) if documents == 0 => continue,
-            (None, definition) => new_record(catalog, newest, definition.copied().flatten()),
+            (None, definition) => new_record(damaged.0, newest, definition.copied().flatten()),
         };
         crate::collection::set_key(&mut record, newest.shard_key.clone().into());
         let epoch = newest.epoch.max(record.shard_map.epoch);
         let same_key = shards.iter().filter(|(_, state)| state.shard_key == newest.shard_key);
         let owners =
-            cover(same_key.map(|(copy, state)| (state.hash_range, copy.shard)), || catalog.take_shard_id());
+            cover(same_key.map(|(copy, state)| (state.hash_range, copy.shard)), || damaged.take_shard_id());
         let place = |(hashes, shard)| ShardPlacement {
             shard,
             hashes,
@@ -93,7 +94,7 @@ pub(crate) fn adopt(
         record.shard_map = ShardMap { epoch, shards: owners.into_iter().map(place).collect() };
         (record.reshard, record.births, record.retired) = Default::default();
         losses.push(Loss::Adopted(record.namespace.clone(), documents));
-        catalog.adopt_collection(record);
+        damaged.adopt_collection(record);
     }
     losses
 }

@@ -89,7 +89,7 @@ impl Plan {
             "neither the catalog nor a shard can be read. Add another survivor, or restore a backup",
         )?;
         let mut old = newest.load().map_err(|fault| fault.to_string())?;
-        old.check_supports(SUPPORTED).map_err(|error| error.message)?;
+        old.gate().check_supports(SUPPORTED).map_err(|error| error.message)?;
         let witnesses = match purpose {
             Purpose::Recover if !bug.is(Bug::RecoveryIgnoresWitness) => Witnesses::new(&reports),
             _ => Witnesses::default(),
@@ -123,7 +123,7 @@ impl Plan {
             witnesses: &witnesses,
             catalog: &old,
             storing: survivors.iter().filter(|node| node.facts.storage).copied().collect(),
-            ids: old.ids_after_recovery(),
+            ids: NewIds::after(&old),
             shards: Vec::new(),
             losses,
         };
@@ -145,7 +145,7 @@ impl Plan {
             catalog_node,
             catalog: new_catalog(
                 newest,
-                old.recover(id, &replicas, &collections, &planner.ids, purpose == Purpose::Read),
+                catalog::recover(&old, id, &replicas, &collections, &planner.ids, purpose == Purpose::Read),
             ),
             catalog_group: new_group(CATALOG_SHARD, &replicas, Some(newest.position)),
             shards: planner.shards,
@@ -296,7 +296,7 @@ impl Planner<'_> {
         let mut record = old.clone();
         collection::choose_shards(&mut record, self.copies, &mut self.losses);
         let first = self.shards.len();
-        let policy = self.catalog.policy_of(&record.namespace);
+        let policy = self.catalog.policies().of(&record.namespace);
         let allowed = Vec::from_iter(self.storing.iter().copied().filter(|node| policy.allows(&node.facts)));
         let storing = if allowed.is_empty() { &self.storing } else { &allowed };
         let mut placements = record.shard_map.shards.clone();

@@ -59,7 +59,8 @@ impl StateMachine for CatalogMachine {
             Ok((mut changes, reply)) => {
                 if let Command::TrimLog { until } = command {
                     let all = LogRecord::range(EventPosition::first_at(Timestamp::default()));
-                    self.proposed.trim_log(&mut changes, *until, reader.scan(all, Direction::Forward))?;
+                    let records = reader.scan(all, Direction::Forward);
+                    catalog::trim_log(&self.proposed, &mut changes, *until, records)?;
                 }
                 if cx.bug.is(crate::bugs::Bug::DatabaseDroppedInSteps)
                     && matches!(command, Command::DropDatabase { .. })
@@ -76,7 +77,7 @@ impl StateMachine for CatalogMachine {
                     command: self.commands,
                     number: 0,
                 };
-                self.proposed.apply_logged(command, &mut changes, position, cx.wall_ms)?;
+                catalog::apply_logged(&mut self.proposed, command, &mut changes, position, cx.wall_ms)?;
                 self.commands += 1;
                 *batch = changes;
                 Ok(Ok(reply))

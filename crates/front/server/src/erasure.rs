@@ -108,7 +108,7 @@ impl Erasure {
         }
         let catalog = self.host.catalog_state();
         if let Some(catalog) = &catalog {
-            self.release_forgotten(&mut work.forgotten, catalog.last_forgotten());
+            self.release_forgotten(&mut work.forgotten, catalog.forgotten().last_time());
         }
         let is_urgent = catalog
             .zip(self.directory.identity())

@@ -441,7 +441,7 @@ pub enum Command {
         /// The shard.
         shard: ShardId,
     },
-    /// Prepares [`crate::Catalog::open_archive_of`]. Since the cluster's version 20, as the next one.
+    /// Prepares [`crate::confinement::Confinement::open_archive_of`]. Since the cluster's version 20, as the next one.
     OpenArchive {
         /// The database.
         database: String,
@@ -474,7 +474,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         area: Option<String>,
     },
-    /// Removes old records of the catalog's own log, and begins that log if there is none: [`crate::Catalog::trim_log`].
+    /// Removes old records of the catalog's own log, and begins that log if there is none: [`crate::trim_log`].
     TrimLog {
         /// The time up to which records are old.
         until: Timestamp,

@@ -27,44 +27,59 @@ pub struct Abroad<'c> {
     pub node: &'c NodeRecord,
 }
 
+/// Finds the shards and archives that have values of a database.
+#[derive(Clone, Copy)]
+pub struct Confinement<'c> {
+    catalog: &'c Catalog,
+}
+
 impl Catalog {
+    /// Finds the shards and archives that have values of a database.
+    pub fn confinement(&self) -> Confinement<'_> {
+        Confinement { catalog: self }
+    }
+}
+
+impl<'c> Confinement<'c> {
     /// Whether the collection is an archive that is being replaced. Nobody knows the databases in those of earlier versions.
-    pub fn is_outdated_archive(&self, record: &CollectionRecord) -> bool {
+    pub fn is_outdated_archive(self, record: &CollectionRecord) -> bool {
         record.is_archive()
             && record
                 .log
                 .archive
                 .as_ref()
-                .map_or(self.has(Feature::Confinement), |archive| archive.is_outdated)
+                .map_or(self.catalog.has(Feature::Confinement), |archive| archive.is_outdated)
     }
 
     /// The present policies of the databases whose events an outdated archive may have. Empty for any other collection.
-    pub(crate) fn policies_in_outdated(&self, record: &CollectionRecord) -> Vec<Policy> {
+    pub(crate) fn policies_in_outdated(self, record: &CollectionRecord) -> Vec<Policy> {
         if !self.is_outdated_archive(record) {
             return Vec::new();
         }
-        self.policies()
+        self.catalog
+            .policies()
+            .all()
             .filter(|(database, _)| self.has_values_of(record, *database))
             .map(|(_, policy)| policy)
             .collect()
     }
 
     /// The archives that may have events of a database.
-    pub fn archives_of(&self, database: &str) -> impl Iterator<Item = &Arc<CollectionRecord>> {
-        self.archives().filter(move |record| {
+    pub fn archives_of(self, database: &str) -> impl Iterator<Item = &'c Arc<CollectionRecord>> {
+        self.catalog.archives().filter(move |record| {
             record.log.archive.as_ref().is_none_or(|archive| archive.may_hold(database))
         })
     }
 
     /// The archive that takes the logs of a database, once [`crate::Command::OpenArchive`] has prepared it.
-    pub fn open_archive_of(&self, database: &str) -> Option<&Arc<CollectionRecord>> {
+    pub fn open_archive_of(self, database: &str) -> Option<&'c Arc<CollectionRecord>> {
         self.archive_with_policy_of(database)
             .filter(|record| record.log.archive.as_ref().is_some_and(|archive| archive.may_hold(database)))
     }
 
-    pub(crate) fn archive_with_policy_of(&self, database: &str) -> Option<&Arc<CollectionRecord>> {
-        let policy = self.policy(Some(database)).stored();
-        self.archives().find(|record| {
+    pub(crate) fn archive_with_policy_of(self, database: &str) -> Option<&'c Arc<CollectionRecord>> {
+        let policy = self.catalog.policies().of_database(Some(database)).stored();
+        self.catalog.archives().find(|record| {
             record
                 .log
                 .archive
@@ -74,14 +89,18 @@ impl Catalog {
     }
 
     /// Whether a collection may have values of a database, or, without one, of the databases that follow the policy of the cluster.
-    pub fn has_values_of(&self, record: &CollectionRecord, database: Option<&str>) -> bool {
+    pub fn has_values_of(self, record: &CollectionRecord, database: Option<&str>) -> bool {
         let is_meant = |own: &String| {
-            database.map_or_else(|| self.own_policy(Some(own)).is_none(), |database| own == database)
+            database
+                .map_or_else(|| self.catalog.policies().own(Some(own)).is_none(), |database| own == database)
         };
         match record.log.archive.as_deref() {
             Some(archive) => match &archive.databases {
                 Some(databases) => databases.iter().any(is_meant),
-                None => archive.is_outdated || archive.policy == self.policy(database).stored(),
+                None => {
+                    archive.is_outdated
+                        || archive.policy == self.catalog.policies().of_database(database).stored()
+                }
             },
             None if record.is_archive() => self.is_outdated_archive(record),
             None => is_meant(&record.namespace.database),
@@ -89,17 +108,17 @@ impl Catalog {
     }
 
     /// The shards with such values outside of the area. Removed replicas on dead nodes do not count: only their return can erase them.
-    pub fn abroad<'c>(&'c self, database: Option<&str>) -> Vec<Abroad<'c>> {
-        let policy = self.policy(database);
-        if self.nodes().all(|node| policy.allows(&node.facts)) {
+    pub fn abroad(self, database: Option<&str>) -> Vec<Abroad<'c>> {
+        let policy = self.catalog.policies().of_database(database);
+        if self.catalog.nodes().all(|node| policy.allows(&node.facts)) {
             return Vec::new();
         }
         let mut found = Vec::new();
-        for record in self.collections().filter(|record| self.has_values_of(record, database)) {
+        for record in self.catalog.collections().filter(|record| self.has_values_of(record, database)) {
             let serving =
                 if record.state == CollectionState::Active { record.kept_shards().count() } else { 0 };
             for (position, shard) in record.all_shards().enumerate() {
-                let mut nodes = shard.all_members().filter_map(|placed| self.node(placed.node));
+                let mut nodes = shard.all_members().filter_map(|placed| self.catalog.node(placed.node));
                 let node = nodes.find(|node| {
                     node.is_member()
                         && !policy.allows(&node.facts)

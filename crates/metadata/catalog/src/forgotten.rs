@@ -7,7 +7,7 @@ use base::{CollectionId, Result, Timestamp};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, doc};
 
-use crate::{Catalog, SettingChange};
+use crate::{Catalog, SettingChange, Settings};
 
 /// The start of the name of a setting. The number of its collection follows, or [`EVICTED`].
 const SETTING: &str = "forgotten:";
@@ -72,17 +72,30 @@ pub struct Forgotten {
     pub shared: TimeSpans,
 }
 
+/// The histories that were removed on request.
+#[derive(Clone, Copy)]
+pub struct ForgottenHistories<'c> {
+    settings: &'c Settings,
+}
+
 impl Catalog {
+    /// The histories that were removed on request.
+    pub fn forgotten(&self) -> ForgottenHistories<'_> {
+        ForgottenHistories { settings: self.settings() }
+    }
+}
+
+impl<'c> ForgottenHistories<'c> {
     /// What is known of the removed history of a collection.
-    pub fn forgotten(&self, collection: CollectionId) -> Option<Forgotten> {
-        let stored = self.forgotten_setting(collection.0)?;
+    pub fn of(self, collection: CollectionId) -> Option<Forgotten> {
+        let stored = self.setting(collection.0)?;
         let spans = |name| Some(TimeSpans::decode(stored.as_document()?.get_binary_generic(name).ok()?));
         Some(Forgotten { until: until_of(stored)?, written: spans("written")?, shared: spans("shared")? })
     }
 
     /// The time of the last removal of any history.
-    pub fn last_forgotten(&self) -> Timestamp {
-        self.settings()
+    pub fn last_time(self) -> Timestamp {
+        self.settings
             .with_prefix(SETTING)
             .filter_map(|(_, stored)| until_of(stored))
             .max()
@@ -90,25 +103,19 @@ impl Catalog {
     }
 
     /// Whether the events of a collection at this time were removed on request.
-    pub fn has_forgotten(&self, collection: CollectionId, time: Timestamp) -> bool {
-        self.forgotten_setting(collection.0).and_then(until_of) >= Some(time)
+    pub fn covers(self, collection: CollectionId, time: Timestamp) -> bool {
+        self.setting(collection.0).and_then(until_of) >= Some(time)
     }
 
     /// Whether the state of a collection at this time may have values that were removed on request.
-    pub fn refuses_snapshot(&self, collection: CollectionId, time: Timestamp) -> bool {
-        self.forgotten_setting(collection.0).or_else(|| self.forgotten_setting(EVICTED)).and_then(until_of)
-            > Some(time)
+    pub fn refuses_snapshot(self, collection: CollectionId, time: Timestamp) -> bool {
+        self.setting(collection.0).or_else(|| self.setting(EVICTED)).and_then(until_of) > Some(time)
     }
 
     /// The changes that store what is known of a removed history. If there are too many settings, the oldest make room.
-    pub fn remember_forgotten(
-        &self,
-        collection: CollectionId,
-        known: &Forgotten,
-    ) -> Result<Vec<SettingChange>> {
+    pub fn remember(self, collection: CollectionId, known: &Forgotten) -> Result<Vec<SettingChange>> {
         let own = collection.0.to_string();
-        let others =
-            self.settings().with_prefix(SETTING).filter(|(name, _)| *name != EVICTED && *name != own);
+        let others = self.settings.with_prefix(SETTING).filter(|(name, _)| *name != EVICTED && *name != own);
         let mut others = Vec::from_iter(others.map(|(name, stored)| (until_of(stored), name)));
         others.sort_unstable();
         others.truncate(others.len().saturating_sub(COLLECTIONS_MAX - 1));
@@ -116,7 +123,7 @@ impl Catalog {
             Vec::from_iter(others.iter().map(|(_, name)| SettingChange::reset(format!("{SETTING}{name}"))));
         let with_time = |until: Timestamp| doc! { "until": until.to_u64().cast_signed() };
         if let Some((until, _)) = others.last() {
-            let until = self.forgotten_setting(EVICTED).and_then(until_of).max(*until).unwrap_or_default();
+            let until = self.setting(EVICTED).and_then(until_of).max(*until).unwrap_or_default();
             changes.push(SettingChange::set(format!("{SETTING}{EVICTED}"), with_time(until))?);
         }
         let mut stored = with_time(known.until);
@@ -125,10 +132,10 @@ impl Catalog {
         Ok(changes)
     }
 
-    fn forgotten_setting(&self, name: impl std::fmt::Display) -> Option<&Bson> {
+    fn setting(self, name: impl std::fmt::Display) -> Option<&'c Bson> {
         // Most clusters have none, and their reads then allocate no name.
-        self.settings().with_prefix(SETTING).next()?;
-        self.settings().get(&format!("{SETTING}{name}"))
+        self.settings.with_prefix(SETTING).next()?;
+        self.settings.get(&format!("{SETTING}{name}"))
     }
 }
 

@@ -1,16 +1,14 @@
-//! What the cluster knows of its history: whether it keeps one, and which undos are running.
+//! What the cluster knows of the undos that are running.
 //!
 //! An undo in batches says regularly how far it is, in a setting. The change logs then keep what it needs to begin again. Always holds: a
 //! record that nobody renews stops counting.
 
-use base::versions::Feature;
-use base::{Code, CollectionId, Error, Result, StatementId, Timestamp};
+use base::{CollectionId, Result, StatementId, Timestamp};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson};
 use serde::{Deserialize, Serialize};
 
-use crate::settings::{CHANGE_LOG_ENABLED, HISTORY_ENABLED};
-use crate::{Catalog, SettingChange};
+use crate::{Catalog, SettingChange, Settings};
 
 /// The start of the name of an undo's setting. Its id follows.
 const SETTING: &str = "undo:";
@@ -52,34 +50,35 @@ impl RunningUndo {
     }
 }
 
+/// The records of the undos that have not ended.
+#[derive(Clone, Copy)]
+pub struct Undos<'c> {
+    settings: &'c Settings,
+}
+
 impl Catalog {
-    /// Fails when a node of the cluster runs an older release, which keeps no history.
-    pub fn check_history(&self) -> Result<()> {
-        let message = "the history needs all nodes to run this release: upgrade the others first";
-        self.has(Feature::History).then_some(()).ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
+    /// The records of the undos that have not ended.
+    pub fn undos(&self) -> Undos<'_> {
+        Undos { settings: self.settings() }
     }
+}
 
-    /// Whether statements get stamps.
-    pub fn keeps_history(&self) -> bool {
-        let settings = self.settings();
-        self.has(Feature::History) && settings.flag(HISTORY_ENABLED) && settings.flag(CHANGE_LOG_ENABLED)
-    }
-
+impl Undos<'_> {
     /// The undos that run, or were interrupted not long ago.
-    pub fn undos(&self, now_ms: i64) -> impl Iterator<Item = RunningUndo> {
-        self.stored_undos().filter(move |undo| now_ms - undo.renewed.millis() <= LIFETIME_MS)
+    pub fn running(self, now_ms: i64) -> impl Iterator<Item = RunningUndo> {
+        self.stored().filter(move |undo| now_ms - undo.renewed.millis() <= LIFETIME_MS)
     }
 
-    fn stored_undos(&self) -> impl Iterator<Item = RunningUndo> {
-        self.settings().with_prefix(SETTING).filter_map(|(_, value)| match value {
+    fn stored(self) -> impl Iterator<Item = RunningUndo> {
+        self.settings.with_prefix(SETTING).filter_map(|(_, value)| match value {
             Bson::Binary(record) => document::record::from_slice(&record.bytes).ok(),
             _ => None,
         })
     }
 
     /// The changes that store the record of an undo. If there are too many, the one that was renewed least recently goes.
-    pub fn renew_undo(&self, undo: &RunningUndo) -> Result<Vec<SettingChange>> {
-        let mut others = Vec::from_iter(self.stored_undos().filter(|other| other.id != undo.id));
+    pub fn renew(self, undo: &RunningUndo) -> Result<Vec<SettingChange>> {
+        let mut others = Vec::from_iter(self.stored().filter(|other| other.id != undo.id));
         others.sort_by_key(|other| std::cmp::Reverse(other.renewed));
         let record = Binary { subtype: BinarySubtype::Generic, bytes: document::record::to_vec(undo) };
         let stored = SettingChange::set(format!("{SETTING}{}", undo.id), record)?;

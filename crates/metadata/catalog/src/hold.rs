@@ -3,12 +3,11 @@
 //! A backup says regularly how far it has read the change logs, which then keep their later records beyond the retention. Each hold
 //! is a setting. Always holds: a hold that nobody renews ends, and none overrides a limit on the size of the logs.
 
-use base::versions::Feature;
-use base::{Code, Error, Result, Timestamp};
+use base::{Result, Timestamp};
 use bson::Bson;
 use serde::{Deserialize, Serialize};
 
-use crate::{Catalog, SettingChange};
+use crate::{Catalog, SettingChange, Settings};
 
 /// The start of the name of a hold's setting. The id of its backup follows.
 const SETTING: &str = "backup:";
@@ -55,29 +54,36 @@ impl Hold {
     }
 }
 
-impl Catalog {
-    /// Fails when a node of the cluster runs an older release, which would ignore holds.
-    pub fn check_backups(&self) -> Result<()> {
-        let message = "backups need all nodes to run this release: upgrade the others first";
-        self.has(Feature::Backups).then_some(()).ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
-    }
+/// The holds of the backups.
+#[derive(Clone, Copy)]
+pub struct Holds<'c> {
+    settings: &'c Settings,
+}
 
+impl Catalog {
+    /// The holds of the backups.
+    pub fn holds(&self) -> Holds<'_> {
+        Holds { settings: self.settings() }
+    }
+}
+
+impl Holds<'_> {
     /// The holds of all known backups, also those that have ended.
-    pub fn holds(&self) -> impl Iterator<Item = Hold> {
-        self.settings().with_prefix(SETTING).filter_map(|(_, value)| match value {
+    pub fn all(self) -> impl Iterator<Item = Hold> {
+        self.settings.with_prefix(SETTING).filter_map(|(_, value)| match value {
             Bson::Binary(record) => document::record::from_slice(&record.bytes).ok(),
             _ => None,
         })
     }
 
     /// The time from which backups need the records of the logs.
-    pub fn held_since(&self, now_ms: i64) -> Option<Timestamp> {
-        self.holds().filter(|hold| now_ms - hold.renewed.millis() <= LIFETIME_MS).map(|hold| hold.held).min()
+    pub fn held_since(self, now_ms: i64) -> Option<Timestamp> {
+        self.all().filter(|hold| now_ms - hold.renewed.millis() <= LIFETIME_MS).map(|hold| hold.held).min()
     }
 
     /// The changes that store a hold. If there are too many, the one that was renewed least recently goes.
-    pub fn renew_hold(&self, hold: &Hold) -> Result<Vec<SettingChange>> {
-        let mut others: Vec<Hold> = self.holds().filter(|other| other.id != hold.id).collect();
+    pub fn renew(self, hold: &Hold) -> Result<Vec<SettingChange>> {
+        let mut others: Vec<Hold> = self.all().filter(|other| other.id != hold.id).collect();
         others.sort_by_key(|other| std::cmp::Reverse(other.renewed));
         let record = bson::Binary {
             subtype: bson::spec::BinarySubtype::Generic,
@@ -88,8 +94,8 @@ impl Catalog {
     }
 
     /// The changes that remove the holds of the backups in a location.
-    pub fn forget_holds(&self, location: &str) -> Vec<SettingChange> {
-        self.holds().filter(|hold| hold.location == location).map(|hold| removal(&hold)).collect()
+    pub fn forget(self, location: &str) -> Vec<SettingChange> {
+        self.all().filter(|hold| hold.location == location).map(|hold| removal(&hold)).collect()
     }
 }
 
@@ -99,6 +105,8 @@ fn removal(hold: &Hold) -> SettingChange {
 
 #[cfg(test)]
 mod tests {
+    use base::versions::Feature;
+
     use super::*;
     use crate::{ClusterRecord, Command};
 
@@ -134,15 +142,21 @@ mod tests {
                 damage: None,
                 is_encrypted: None,
             };
-            let changes = catalog.renew_hold(&hold).expect("a valid hold");
+            let changes = catalog.holds().renew(&hold).expect("a valid hold");
             change(&mut catalog, changes);
         }
-        assert_eq!((catalog.holds().count(), catalog.held_since(100)), (HOLDS_MAX, Some(at(5))));
-        assert_eq!(catalog.held_since(LIFETIME_MS + 10), Some(at(10)));
-        assert_eq!(catalog.held_since(LIFETIME_MS + 21), None);
-        assert_eq!(catalog.holds().filter(|hold| hold.has_stopped(at(SILENCE_MS_MAX + 8))).count(), 3);
-        let changes = catalog.forget_holds("/backups/1");
+        assert_eq!(
+            (catalog.holds().all().count(), catalog.holds().held_since(100)),
+            (HOLDS_MAX, Some(at(5)))
+        );
+        assert_eq!(catalog.holds().held_since(LIFETIME_MS + 10), Some(at(10)));
+        assert_eq!(catalog.holds().held_since(LIFETIME_MS + 21), None);
+        assert_eq!(catalog.holds().all().filter(|hold| hold.has_stopped(at(SILENCE_MS_MAX + 8))).count(), 3);
+        let changes = catalog.holds().forget("/backups/1");
         change(&mut catalog, changes);
-        assert_eq!((catalog.holds().count(), catalog.held_since(100)), (HOLDS_MAX / 2, Some(at(6))));
+        assert_eq!(
+            (catalog.holds().all().count(), catalog.holds().held_since(100)),
+            (HOLDS_MAX / 2, Some(at(6)))
+        );
     }
 }

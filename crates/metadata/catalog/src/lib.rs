@@ -5,6 +5,9 @@
 //! physical, a batch of keys and values ([`storage::KvBatch`]). Every node applies it to its store and to its catalog
 //! in memory. `replica` evaluates commands, and `router` reads the catalog.
 //!
+//! [`Catalog`] itself only stores records and finds them. Each set of rules is a type that borrows what it needs, such as
+//! [`policy::Policies`] or [`Holds`]. Each command is a function in `evaluate`.
+//!
 //! Invariants: this crate does no I/O, reads no clock and draws no random numbers. Equal catalogs and equal commands
 //! give equal batches.
 
@@ -23,6 +26,8 @@ pub mod log;
 mod shared_map;
 pub mod state;
 pub mod command;
+mod gate;
+mod log_rules;
 mod hold;
 mod history;
 mod forgotten;
@@ -45,11 +50,15 @@ mod evaluate;
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
 pub use command::{Command, Rearrangement, Reply, ReshardStep, Restore, Sharding};
 pub use compressor::CompressorName;
-pub use evaluate::NewIds;
-pub use forgotten::{Forgotten, TimeSpans};
-pub use history::RunningUndo;
-pub use hold::Hold;
+pub use evaluate::{
+    DamagedCatalog, NewIds, apply_logged, check_search_indexes, possible_builders, recover, trim_log,
+};
+pub use forgotten::{Forgotten, ForgottenHistories, TimeSpans};
+pub use gate::VersionGate;
+pub use history::{RunningUndo, Undos};
+pub use hold::{Hold, Holds};
 pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
+pub use log_rules::LogRules;
 pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,
 };

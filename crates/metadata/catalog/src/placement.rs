@@ -16,8 +16,8 @@ use base::{NodeId, ReplicaId, ShardId};
 use crate::balance::Model;
 use crate::locality::Locality;
 use crate::policy::Policy;
+pub use crate::policy::voters_among;
 use crate::quorum::QuorumFloor;
-pub use crate::quorum::voters_among;
 use crate::record::Copyset;
 use crate::witness::{WitnessRule, count_move};
 use crate::{Catalog, ReplicaPlacement, voters};
@@ -314,14 +314,14 @@ impl Votes {
 /// vote. If too few nodes accept replicas, draining nodes and then dead ones fill that number. It is zero if the policy allows no node.
 pub fn for_new_shards(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Vec<NodeId>> {
     let mut model = Model::for_new_shards(catalog, policy);
-    let replicas = catalog.voting_copies_under(policy).max(1);
+    let replicas = catalog.policies().voting_copies_under(policy).max(1);
     (0..count).map(|_| model.place_shard(replicas)).collect()
 }
 
 /// The same, each with the node of its witness.
 pub(crate) fn new_copysets(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Copyset> {
     let shards = for_new_shards(catalog, policy, count).into_iter();
-    if !catalog.wants_witness(policy) {
+    if !catalog.policies().wants_witness(policy) {
         return shards.map(|copies| (copies, None)).collect();
     }
     let (rule, mut counts) = (WitnessRule::new(catalog, policy, &[]), catalog.witness_counts());

@@ -30,7 +30,7 @@ pub struct Policy {
     /// The loss that each shard must survive. Without it, replicas are spread as widely as possible.
     pub survive: Option<Domain>,
     /// The region in which `home` and `only` lie, so that a zone of the same name elsewhere is not meant. It is empty for the nodes
-    /// without a region, and `None` until [`Catalog::pinned`] has set it.
+    /// without a region, and `None` until [`Policies::pinned`] has set it.
     pub region: Option<String>,
 }
 
@@ -63,7 +63,11 @@ impl Policy {
     /// The nodes on which most voters of a shard belong, so that writes neither wait for the others nor stop without them.
     pub fn majority_site(&self, catalog: &Catalog) -> Option<BTreeSet<NodeId>> {
         let home = self.home.as_deref()?;
-        let votes = if catalog.wants_witness(self) { NodeRecord::may_witness } else { NodeRecord::is_in_use };
+        let votes = if catalog.policies().wants_witness(self) {
+            NodeRecord::may_witness
+        } else {
+            NodeRecord::is_in_use
+        };
         let nodes = Vec::from_iter(
             catalog.nodes().filter(|node| votes(node) && self.allows(&node.facts)).map(AsRef::as_ref),
         );
@@ -155,47 +159,54 @@ impl fmt::Display for Policy {
     }
 }
 
+/// The placement policies, and the replicas that they ask for on the present nodes.
+#[derive(Clone, Copy)]
+pub struct Policies<'c> {
+    catalog: &'c Catalog,
+}
+
 impl Catalog {
-    /// The intended number of copies of a shard with this policy. It is lower than [`Catalog::replicas_wanted`] in a small area.
-    pub fn replicas_under(&self, policy: &Policy) -> usize {
-        let allowed = self.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts));
-        allowed.take(self.cluster().replication_factor as usize).count()
+    /// The placement policies, and the replicas that they ask for on the present nodes.
+    pub fn policies(&self) -> Policies<'_> {
+        Policies { catalog: self }
     }
+}
 
-    /// Whether a shard with this policy should have a witness: it has two copies, and the policy allows a third node, dead or not.
-    pub fn wants_witness(&self, policy: &Policy) -> bool {
-        let mut allowed = self.nodes().filter(|node| node.may_witness() && policy.allows(&node.facts));
-        self.cluster().has_witnesses && self.replicas_under(policy) == 2 && allowed.nth(2).is_some()
-    }
-
+impl<'c> Policies<'c> {
     /// The policies that were set, each with its database. That of the cluster has none.
-    pub fn policies(&self) -> impl Iterator<Item = (Option<&str>, Policy)> {
-        let stored = self.settings().with_prefix(SETTING);
+    pub fn all(self) -> impl Iterator<Item = (Option<&'c str>, Policy)> {
+        let stored = self.catalog.settings().with_prefix(SETTING);
         stored
             .map(|(database, stored)| (Some(database).filter(|name| !name.is_empty()), Policy::read(stored)))
     }
 
     /// The policy that was set for a database, or for the cluster.
-    pub fn own_policy(&self, database: Option<&str>) -> Option<Policy> {
-        self.settings().get(&format!("{SETTING}{}", database.unwrap_or_default())).map(Policy::read)
+    pub fn own(self, database: Option<&str>) -> Option<Policy> {
+        self.catalog.settings().get(&format!("{SETTING}{}", database.unwrap_or_default())).map(Policy::read)
     }
 
     /// The policy that holds for a database, or for the cluster.
-    pub fn policy(&self, database: Option<&str>) -> Policy {
-        self.own_policy(database).or_else(|| self.own_policy(None)).unwrap_or_default()
+    pub fn of_database(self, database: Option<&str>) -> Policy {
+        self.own(database).or_else(|| self.own(None)).unwrap_or_default()
     }
 
     /// The policy that holds for a collection. An archive keeps the policy with which it was made.
-    pub fn policy_of(&self, namespace: &Namespace) -> Policy {
+    pub fn of(self, namespace: &Namespace) -> Policy {
         let policy = match archive_key(namespace) {
-            None if self.settings().with_prefix(SETTING).next().is_none() => return Policy::default(),
-            None => return self.policy(Some(&namespace.database)),
-            Some(area) => match (self.archive(area).and_then(|record| record.log.archive.as_ref()), area) {
-                (Some(archive), _) if !archive.is_outdated => return Policy::from_stored(&archive.policy),
-                (Some(archive), _) => Policy::from_stored(&archive.policy),
-                (None, Some(area)) => Policy { only: Some(area.to_owned()), ..Policy::default() },
-                (None, None) => return self.policy(None),
-            },
+            None if self.catalog.settings().with_prefix(SETTING).next().is_none() => {
+                return Policy::default();
+            }
+            None => return self.of_database(Some(&namespace.database)),
+            Some(area) => {
+                match (self.catalog.archive(area).and_then(|record| record.log.archive.as_ref()), area) {
+                    (Some(archive), _) if !archive.is_outdated => {
+                        return Policy::from_stored(&archive.policy);
+                    }
+                    (Some(archive), _) => Policy::from_stored(&archive.policy),
+                    (None, Some(area)) => Policy { only: Some(area.to_owned()), ..Policy::default() },
+                    (None, None) => return self.of_database(None),
+                }
+            }
         };
         // Nobody pins the region of an archive that is about to be replaced.
         let oldest = self.regions_of(&policy).first().map(|region| (*region).to_owned());
@@ -204,7 +215,7 @@ impl Catalog {
 
     /// The policy with the region that its areas mean now. While nodes there have no region, an operator may be adding that label node by
     /// node. The region then stays open, unless `newcomer` would bring another one.
-    pub fn pinned(&self, policy: &Policy, newcomer: Option<&NodeFacts>) -> Policy {
+    pub fn pinned(self, policy: &Policy, newcomer: Option<&NodeFacts>) -> Policy {
         let regions = self.regions_of(policy);
         let is_stranger = |node: &NodeFacts| {
             policy.home.iter().chain(&policy.only).any(|area| node.is_in(area))
@@ -218,10 +229,40 @@ impl Catalog {
     }
 
     /// The region of each node with data in the areas of a policy, the oldest node first.
-    fn regions_of(&self, policy: &Policy) -> Vec<&str> {
+    fn regions_of(self, policy: &Policy) -> Vec<&'c str> {
         let Some(area) = policy.only.as_ref().or(policy.home.as_ref()) else { return Vec::new() };
-        let there =
-            self.nodes().filter(|node| node.is_member() && node.facts.storage && node.facts.is_in(area));
+        let there = self
+            .catalog
+            .nodes()
+            .filter(|node| node.is_member() && node.facts.storage && node.facts.is_in(area));
         there.map(|node| region_of(&node.facts)).collect()
     }
+
+    /// The intended number of copies of a shard with this policy. It is lower than [`Catalog::replicas_wanted`] in a small area.
+    pub fn replicas_under(self, policy: &Policy) -> usize {
+        let allowed = self.catalog.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts));
+        allowed.take(self.catalog.cluster().replication_factor as usize).count()
+    }
+
+    /// Whether a shard with this policy should have a witness: it has two copies, and the policy allows a third node, dead or not.
+    pub fn wants_witness(self, policy: &Policy) -> bool {
+        let mut allowed =
+            self.catalog.nodes().filter(|node| node.may_witness() && policy.allows(&node.facts));
+        self.catalog.cluster().has_witnesses && self.replicas_under(policy) == 2 && allowed.nth(2).is_some()
+    }
+
+    /// The intended number of voters of a shard with this policy.
+    pub fn voters_under(self, policy: &Policy) -> usize {
+        voters_among(self.replicas_under(policy) + usize::from(self.wants_witness(policy)))
+    }
+
+    /// How many of them are copies.
+    pub(crate) fn voting_copies_under(self, policy: &Policy) -> usize {
+        self.voters_under(policy).min(self.replicas_under(policy))
+    }
+}
+
+/// The number of voters among `replicas` replicas, which is odd.
+pub fn voters_among(replicas: usize) -> usize {
+    if replicas.is_multiple_of(2) { replicas.saturating_sub(1) } else { replicas }
 }

@@ -11,28 +11,6 @@ use base::{NodeId, ShardId};
 use crate::Catalog;
 use crate::policy::Policy;
 
-/// The number of voters among `replicas` replicas, which is odd.
-pub fn voters_among(replicas: usize) -> usize {
-    if replicas.is_multiple_of(2) { replicas.saturating_sub(1) } else { replicas }
-}
-
-impl Catalog {
-    /// The intended number of voters of a shard with this policy.
-    pub fn voters_under(&self, policy: &Policy) -> usize {
-        voters_among(self.replicas_under(policy) + usize::from(self.wants_witness(policy)))
-    }
-
-    /// How many of them are copies.
-    pub(crate) fn voting_copies_under(&self, policy: &Policy) -> usize {
-        self.voters_under(policy).min(self.replicas_under(policy))
-    }
-
-    /// Whether one copy of such a shard has no vote.
-    pub fn has_idle_copy(&self, policy: &Policy) -> bool {
-        self.voters_under(policy) < self.replicas_under(policy)
-    }
-}
-
 /// What the leader of a group needs to know to keep its quorum.
 #[derive(Clone, Debug, Default)]
 pub struct QuorumFloor {
@@ -46,10 +24,10 @@ impl QuorumFloor {
     /// The quorum of a shard, or of the catalog.
     pub fn of(catalog: &Catalog, shard: ShardId) -> QuorumFloor {
         let voters_min = match shard {
-            CATALOG_SHARD => catalog.voters_under(&Policy::default()),
-            _ => catalog
-                .placement(shard)
-                .map_or(0, |(record, _)| catalog.voters_under(&catalog.policy_of(&record.namespace))),
+            CATALOG_SHARD => catalog.policies().voters_under(&Policy::default()),
+            _ => catalog.placement(shard).map_or(0, |(record, _)| {
+                catalog.policies().voters_under(&catalog.policies().of(&record.namespace))
+            }),
         };
         let absent = catalog.nodes().filter(|node| node.dead || node.lacks_space).map(|node| node.id);
         QuorumFloor { voters_min, absent: absent.collect() }

@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use base::{Error, Result};
-use bson::{Binary, Bson, Document, doc, spec::BinarySubtype};
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, Document, doc};
 use document::DocBuf;
 use serde::{Deserialize, Serialize};
 use storage::Fault;
 
-use crate::CompressorName;
+use crate::{CompressorName, SearchIndexRecord};
 
 /// The first byte of a setting's key. Its name follows.
 pub(crate) const SETTING_TAG: u8 = b'g';
@@ -214,6 +215,12 @@ impl Settings {
             None => self.values.remove(&change.name),
         };
         Ok(())
+    }
+
+    /// Whether searches of a vector index may miss some of the best documents.
+    pub fn is_approximate(&self, index: &SearchIndexRecord) -> bool {
+        let by_default = || self.flag(APPROXIMATE_VECTOR_SEARCH);
+        index.kind.is_vector() && index.approximate().unwrap_or_else(by_default)
     }
 
     pub(crate) fn put(&mut self, name: &[u8], record: &SettingRecord) -> storage::Result<()> {

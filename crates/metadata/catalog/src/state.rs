@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
 use base::limits::VIEW_DEPTH_MAX;
-use base::versions::Feature;
-use base::{CollectionId, Namespace, NodeId, ReplicaId, Result, ShardId};
+use base::versions::{ClusterVersion, Feature, Versions};
+use base::{CollectionId, Error, Namespace, NodeId, ReplicaId, Result, ShardId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use storage::{Fault, KvBatch, KvOp};
@@ -22,8 +22,8 @@ use crate::shared_map::SharedMap;
 use crate::trust::{AUTHORITIES_KEY, Authorities, INVITATION_TAG};
 use crate::view::{VIEW_TAG, Views, is_a_view, too_deep};
 use crate::{
-    Access, ClusterRecord, CollectionRecord, CollectionState, InvitationRecord, NodeRecord, ReplicaPlacement,
-    ResolvedView, RoleRecord, ShardPlacement, Trust, UserRecord, ViewRecord,
+    Access, ClusterRecord, CollectionOptions, CollectionRecord, CollectionState, InvitationRecord,
+    NodeRecord, ReplicaPlacement, ResolvedView, RoleRecord, ShardPlacement, Trust, UserRecord, ViewRecord,
 };
 
 const NODE_TAG: u8 = b'n';
@@ -125,6 +125,13 @@ impl Catalog {
                 Ok(())
             }
         })
+    }
+
+    /// This catalog as it would be after a batch that it has evaluated.
+    pub fn after(&self, batch: &KvBatch) -> Result<Catalog> {
+        let mut changed = self.clone();
+        changed.apply(batch).map_err(|fault| Error::bad_value(fault.message))?;
+        Ok(changed)
     }
 
     /// Whether the cluster's version has a feature.
@@ -314,6 +321,28 @@ impl Catalog {
     pub fn replicas_wanted(&self) -> usize {
         let factor = usize::try_from(self.cluster.replication_factor).unwrap_or(usize::MAX);
         factor.min(self.nodes.values().filter(|node| node.is_in_use()).count())
+    }
+
+    /// The number of placed witnesses on each node that has some.
+    pub fn witness_counts(&self) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
+        for ((_, witness), shards) in self.copysets.iter() {
+            if let Some(node) = witness {
+                *counts.entry(*node).or_default() += *shards;
+            }
+        }
+        counts
+    }
+
+    /// The newest version that every node of the cluster supports.
+    pub fn supported_version(&self) -> ClusterVersion {
+        let members = self.nodes.values().filter(|node| node.is_member());
+        Versions::newest_common(members.map(|node| node.facts.versions))
+    }
+
+    /// Whether new shards of a collection with these options have buckets.
+    pub fn uses_buckets(&self, options: &CollectionOptions) -> bool {
+        options.time_series.is_some() && self.has(Feature::SeriesBuckets)
     }
 
     /// Whom the nodes trust.

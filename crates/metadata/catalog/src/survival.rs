@@ -96,7 +96,7 @@ impl<'c> Survival<'c> {
     /// The places on which a policy makes its shards depend: a place that has all nodes which the policy allows, the home among two
     /// regions, and any region if the policy only asks to survive a zone.
     pub fn chosen_by(&self, policy: &Policy) -> Places {
-        let has_witness = self.catalog.wants_witness(policy);
+        let has_witness = self.catalog.policies().wants_witness(policy);
         let counted = || self.catalog.nodes().filter(|node| has_witness || !node.facts.witness);
         let allowed = || counted().filter(|node| policy.allows(&node.facts));
         let labelled = counted().filter(|node| node.facts.label(Domain::Region).is_some());

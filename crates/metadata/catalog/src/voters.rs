@@ -77,12 +77,13 @@ pub fn unfit(catalog: &Catalog, voters: &[NodeId]) -> BTreeSet<NodeId> {
 fn home_site(catalog: &Catalog) -> Option<BTreeSet<NodeId>> {
     let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
     let staying = Vec::from_iter(staying.map(AsRef::as_ref));
-    let mut policies = BTreeSet::from_iter(catalog.policies().map(|(_, policy)| policy));
+    let mut policies = BTreeSet::from_iter(catalog.policies().all().map(|(_, policy)| policy));
     // Most clusters end here, without a look at their collections.
     policies.iter().find_map(|policy| policy.home_of_two_sites(catalog, &staying))?;
     let databases = BTreeSet::from_iter(catalog.active().map(|record| record.namespace.database.as_str()));
     if !databases.is_empty() {
-        policies = databases.into_iter().map(|database| catalog.policy(Some(database))).collect();
+        policies =
+            databases.into_iter().map(|database| catalog.policies().of_database(Some(database))).collect();
     }
     let mut sites =
         BTreeSet::from_iter(policies.iter().map(|policy| policy.home_of_two_sites(catalog, &staying)));
@@ -101,7 +102,7 @@ fn spread(
     home: Option<&BTreeSet<NodeId>>,
 ) -> Vec<NodeId> {
     let (localities, mut chosen): (BTreeMap<_, _>, Vec<NodeId>) = (Locality::of_all(catalog), Vec::new());
-    let wants_witness = count >= FEW && catalog.wants_witness(&Policy::default());
+    let wants_witness = count >= FEW && catalog.policies().wants_witness(&Policy::default());
     while chosen.len() < count {
         let is_for_witness = wants_witness && chosen.len() + 1 == count;
         let has_witness = chosen.iter().filter_map(|node| catalog.node(*node)).any(|node| node.facts.witness);

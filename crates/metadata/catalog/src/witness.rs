@@ -35,7 +35,7 @@ pub(crate) struct WitnessMisfit {
 pub(crate) struct WitnessRule<'c> {
     catalog: &'c Catalog,
     policy: Policy,
-    /// See [`Catalog::wants_witness`].
+    /// See [`crate::policy::Policies::wants_witness`].
     pub(crate) is_wanted: bool,
     candidates: Vec<(&'c NodeRecord, Locality)>,
     localities: BTreeMap<NodeId, Locality>,
@@ -56,7 +56,7 @@ impl<'c> WitnessRule<'c> {
         WitnessRule {
             catalog,
             policy: policy.clone(),
-            is_wanted: catalog.wants_witness(policy),
+            is_wanted: catalog.policies().wants_witness(policy),
             has_regions: candidates.windows(2).any(|pair| pair[0].1.region != pair[1].1.region),
             majority_site: policy.majority_site(catalog),
             candidates,
@@ -130,19 +130,6 @@ pub(crate) fn count_move(counts: &mut WitnessCounts, from: Option<NodeId>, to: O
     }
     if let Some(node) = to {
         *counts.entry(node).or_default() += 1;
-    }
-}
-
-impl Catalog {
-    /// The number of placed witnesses on each node that has some.
-    pub fn witness_counts(&self) -> BTreeMap<NodeId, usize> {
-        let mut counts = BTreeMap::new();
-        for ((_, witness), shards) in self.copysets.iter() {
-            if let Some(node) = witness {
-                *counts.entry(*node).or_default() += *shards;
-            }
-        }
-        counts
     }
 }
 

@@ -131,7 +131,7 @@ fn unreplicated(world: &World, before: &Catalog) -> Option<String> {
 /// Whether the catalog has placed all copies of a shard, and its witness if it needs one.
 fn is_complete(catalog: &Catalog, placement: &ShardPlacement) -> bool {
     placement.replicas.len() == catalog.replicas_wanted()
-        && placement.witness.is_some() == catalog.wants_witness(&Policy::default())
+        && placement.witness.is_some() == catalog.policies().wants_witness(&Policy::default())
 }
 
 fn with_witness(placement: &ShardPlacement) -> Vec<ReplicaPlacement> {

@@ -89,7 +89,8 @@ impl InvariantChecker {
     }
 
     fn check_voters(&mut self, world: &World, catalog: &Catalog, process: &Process) {
-        let wanted = catalog.replicas_wanted() + usize::from(catalog.wants_witness(&Policy::default()));
+        let wanted =
+            catalog.replicas_wanted() + usize::from(catalog.policies().wants_witness(&Policy::default()));
         let Some(applied) = groups::Member::on(&process.host, CATALOG_SHARD).map(|copy| copy.applied())
         else {
             return;

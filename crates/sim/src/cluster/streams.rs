@@ -261,7 +261,7 @@ impl Watchers {
         let mut followers = Vec::from_iter(
             [None, Some(THINGS)].into_iter().take(count).map(|of| Follower::new(world, of, None)),
         );
-        let have_all = check::catalog(world).is_some_and(|catalog| catalog.keeps_logs());
+        let have_all = check::catalog(world).is_some_and(|catalog| catalog.logging().is_on());
         for follower in followers.iter_mut().filter(|_| have_all) {
             follower.open().await.unwrap_or_else(|what| world.violation(what));
         }
@@ -296,7 +296,7 @@ impl Watchers {
             let checked = async {
                 // It was interrupted during a request.
                 follower.cursor = None;
-                if check::catalog(&self.world).is_some_and(|catalog| !catalog.keeps_logs())
+                if check::catalog(&self.world).is_some_and(|catalog| !catalog.logging().is_on())
                     && follower.token.is_none()
                 {
                     return Ok(());

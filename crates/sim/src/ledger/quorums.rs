@@ -65,7 +65,7 @@ impl Quorums {
         };
         ask(CATALOG_SHARD, voters_asked(catalog, &Policy::default()), 1);
         for record in catalog.collections() {
-            let policy = catalog.policy_of(&record.namespace);
+            let policy = catalog.policies().of(&record.namespace);
             // One entry can create a shard and then add a node.
             let (asked, asked_before) = (voters_asked(catalog, &policy), voters_asked(&before, &policy));
             for shard in record.all_shards() {

@@ -49,8 +49,12 @@ pub(super) async fn check_at_end(operator: &mut Operator<'_>) -> Result<(), Stri
 /// Follows the advice of the status for a kept drop that is abroad: sets the `only` of its database again.
 async fn release_kept_drops(operator: &mut Operator<'_>, database: &str) {
     let Some(catalog) = crate::cluster::check::catalog(operator.world) else { return };
-    if catalog.abroad(Some(database)).iter().any(|abroad| abroad.record.kept_drop.is_some()) {
-        let policy = catalog::policy::Policy { home: None, survive: None, ..catalog.policy(Some(database)) };
+    if catalog.confinement().abroad(Some(database)).iter().any(|abroad| abroad.record.kept_drop.is_some()) {
+        let policy = catalog::policy::Policy {
+            home: None,
+            survive: None,
+            ..catalog.policies().of_database(Some(database))
+        };
         let request =
             PlacementRequest { database: Some(database.to_owned()), policy: Some(policy), is_dry_run: false };
         let reply = operator.ask(|router| async move { router.placement(request).await }).await;

@@ -25,7 +25,7 @@ pub(crate) fn describe(world: &World) {
     }
     describe_group(world, CATALOG_SHARD, &catalog.cluster().catalog, &catalog.cluster().leaving);
     for record in catalog.collections() {
-        let (name, policy) = (&record.namespace, catalog.policy_of(&record.namespace));
+        let (name, policy) = (&record.namespace, catalog.policies().of(&record.namespace));
         let (phase, is_kept) =
             (record.reshard.as_ref().map(|reshard| &reshard.phase), record.kept_drop.is_some());
         let retired = Vec::from_iter(record.retired.iter().map(|placed| placed.shard));

@@ -194,7 +194,10 @@ impl BackupStatus {
         let age_ms = |time: Timestamp| u64::try_from(now.millis() - time.millis()).unwrap_or(0);
         let is_over = |location: &str, found: Timestamp| {
             age_ms(found) > base::clock_filter::DAY_MS.unsigned_abs()
-                && catalog.holds().any(|hold| hold.location == location && hold.restorable >= Some(found))
+                && catalog
+                    .holds()
+                    .all()
+                    .any(|hold| hold.location == location && hold.restorable >= Some(found))
         };
         let status = |hold: catalog::Hold| BackupStatus {
             restorable: hold.restorable.map(|time| (date(time), age_ms(time))),
@@ -209,7 +212,7 @@ impl BackupStatus {
                 .map(|(found, what)| (what, age_ms(found))),
             location: hold.location,
         };
-        catalog.holds().map(status).collect()
+        catalog.holds().all().map(status).collect()
     }
 
     /// As `psdbHealth` shows it.

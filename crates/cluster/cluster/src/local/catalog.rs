@@ -91,7 +91,7 @@ impl Cluster {
 
     /// Changes settings. See `router::ClusterBackend::change_settings`.
     pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
-        self.catalog_copy().check_settings(&changes)?;
+        self.catalog_copy().gate().check_settings(&changes)?;
         self.change_catalog(Command::ChangeSettings { changes }).await?;
         self.catalog_now().await.map(drop)
     }

@@ -86,5 +86,5 @@ fn pays(cluster: &Cluster) -> bool {
     };
     2 * voters.iter().filter(is_far).count() >= voters.len()
         && catalog.has(Feature::Regions)
-        && catalog.policies().any(|(_, policy)| is_local(policy))
+        && catalog.policies().all().any(|(_, policy)| is_local(policy))
 }

@@ -52,7 +52,7 @@ impl Cluster {
         let (FailedWork::Index(collection, _) | FailedWork::Reshard(collection, _)) = work;
         let is_confined = catalog
             .collection(collection)
-            .is_some_and(|record| catalog.policy_of(&record.namespace).only.is_some());
+            .is_some_and(|record| catalog.policies().of(&record.namespace).only.is_some());
         // A database may be confined later, but routers cannot ask for the error before the upgrade is complete.
         if !is_confined && !catalog.has(Feature::Confinement) || self.has_bug(Bug::FailureQuotesValue) {
             return Failure::new(error);

@@ -158,10 +158,9 @@ impl Cluster {
             None => self.stored_collection(cx, namespace).await?,
             Some(at) => {
                 let found = self.collection_at(cx, namespace, at).boxed().await?;
-                if found
-                    .as_ref()
-                    .is_some_and(|record| self.catalog_copy().refuses_snapshot(record.id, at.time))
-                {
+                if found.as_ref().is_some_and(|record| {
+                    self.catalog_copy().forgotten().refuses_snapshot(record.id, at.time)
+                }) {
                     return Err(
                         self.not_kept(at.time, &format!("the history of {namespace} was removed since"))
                     );

@@ -94,7 +94,7 @@ impl SearchIndexes {
     ) -> Result<(DefinitionHash, Definition)> {
         let (format, is_approximate) = match index.kind {
             SearchIndexKind::Text => (fulltext::FORMAT, false),
-            SearchIndexKind::Vector => (vectors::FORMAT, catalog.is_approximate(index)),
+            SearchIndexKind::Vector => (vectors::FORMAT, catalog.settings().is_approximate(index)),
         };
         let numbers = [collection.get(), index.version.cast_unsigned(), format.into(), is_approximate.into()]
             .map(u64::to_le_bytes);

@@ -9,7 +9,7 @@ use crate::context::read_time::ReadAt;
 impl Cluster {
     /// The stamp of a command that has just arrived. `None` if the cluster keeps no history.
     pub fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp> {
-        if !self.catalog_copy().keeps_history() {
+        if !self.catalog_copy().logging().keeps_history() {
             return None;
         }
         let number =

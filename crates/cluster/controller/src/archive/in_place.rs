@@ -51,7 +51,7 @@ impl Archiver {
             }
         }
         // That removal empties the log, unless it has later events.
-        let is_awaited = catalog.forgotten(state.collection).is_some_and(|forgotten| {
+        let is_awaited = catalog.forgotten().of(state.collection).is_some_and(|forgotten| {
             head.newest.is_some_and(|newest| newest.time > forgotten.until)
                 && self.cluster.clock.now().millis() - forgotten.until.millis() < FORGETTING_MS_MAX
         });
@@ -62,7 +62,7 @@ impl Archiver {
 /// Whether a shard has all the voters that a serving one would have, on nodes on which they may stay.
 fn is_well_placed(catalog: &Catalog, replica: &ShardHandle) -> bool {
     let Some((record, placement)) = catalog.placement(replica.shard()) else { return false };
-    let (policy, membership) = (catalog.policy_of(&record.namespace), replica.membership());
+    let (policy, membership) = (catalog.policies().of(&record.namespace), replica.membership());
     let may_stay = |placed: &ReplicaPlacement| {
         membership.nodes.contains_key(&placed.replica)
             && catalog
@@ -75,11 +75,11 @@ fn is_well_placed(catalog: &Catalog, replica: &ShardHandle) -> bool {
                 .node(placed.node)
                 .is_some_and(|node| node.may_witness() && !node.dead && policy.allows(&node.facts))
     };
-    let wanted = catalog.replicas_under(&policy);
+    let wanted = catalog.policies().replicas_under(&policy);
     placement.leaving.is_empty()
         && placement.leaving_witnesses.is_empty()
         && placement.witness.is_none_or(may_witness)
         && placement.replicas.len() == wanted
         && placement.replicas.iter().all(may_stay)
-        && membership.voters.len() == catalog.voters_under(&policy)
+        && membership.voters.len() == catalog.policies().voters_under(&policy)
 }

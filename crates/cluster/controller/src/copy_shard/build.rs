@@ -182,7 +182,7 @@ impl Build {
                 let command = if Some(placed.replica) != target.builder {
                     Command::ReplicaLeft { shard, replica: placed.replica, cancels_seen: target.cancels }
                 } else if is_paused {
-                    self.rebuild(catalog.possible_builders(target).next())
+                    self.rebuild(catalog::possible_builders(&catalog, target).next())
                 } else {
                     // It keeps its work, and leaves after the birth.
                     continue;

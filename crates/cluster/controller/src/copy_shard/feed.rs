@@ -232,8 +232,8 @@ impl Copier<'_> {
             if !target.is_unborn() || !target.builder_node().is_none_or(is_lost) {
                 continue;
             }
-            let builder = catalog.possible_builders(target).find(|node| outage(*node).is_none());
-            if builder.is_none() && catalog.possible_builders(target).next().is_some() {
+            let builder = catalog::possible_builders(&catalog, target).find(|node| outage(*node).is_none());
+            if builder.is_none() && catalog::possible_builders(&catalog, target).next().is_some() {
                 continue;
             }
             tracing::info!(shard = %target.shard, "the node that builds a new shard is lost, and the shard is replaced");

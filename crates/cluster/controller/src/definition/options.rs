@@ -28,7 +28,7 @@ impl Definitions {
             let now = catalog.collection(record.id).unwrap_or(&record);
             let options = change(&now.options)?;
             if options.concern_change_log() {
-                catalog.check_change_logs()?;
+                catalog.gate().check_change_logs()?;
             }
             if options.compressor.is_some() && !catalog.has(Feature::Compressors) {
                 let message =

@@ -211,8 +211,8 @@ fn judge<'c>(
         && state != GroupState::NoQuorum
         && (leader.is_some_and(|leader| picture.is_full(leader)) || !quorum.is_met(stores));
     let policy =
-        || record.map_or_else(Policy::default, |record| picture.catalog.policy_of(&record.namespace));
-    let wants_witness = picture.copies_wanted == 2 && picture.catalog.wants_witness(&policy());
+        || record.map_or_else(Policy::default, |record| picture.catalog.policies().of(&record.namespace));
+    let wants_witness = picture.copies_wanted == 2 && picture.catalog.policies().wants_witness(&policy());
     let members_wanted = picture.copies_wanted + usize::from(wants_witness);
     let voters_wanted = voters_among(members_wanted.min(voters_max(picture.catalog, shard)));
     // A third copy may still have the vote.
@@ -251,11 +251,12 @@ pub(super) fn survival<'g, 'c: 'g>(
     let (catalog, mut chosen) = (picture.catalog, BTreeMap::new());
     let mut survival = Survival::new(catalog);
     // The catalog and the archives serve all databases, so they may depend on a place that was chosen for any of them.
-    let shared = Places::from_iter(catalog.policies().flat_map(|(_, policy)| survival.chosen_by(&policy)));
+    let shared =
+        Places::from_iter(catalog.policies().all().flat_map(|(_, policy)| survival.chosen_by(&policy)));
     for group in groups {
         let chosen: &Places = match group.record.filter(|record| catalog.find(&record.namespace).is_some()) {
             Some(record) => chosen
-                .entry(catalog.policy_of(&record.namespace))
+                .entry(catalog.policies().of(&record.namespace))
                 .or_insert_with_key(|policy| survival.chosen_by(policy)),
             None => &shared,
         };

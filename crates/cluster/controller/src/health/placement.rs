@@ -19,9 +19,12 @@ use super::{Picture, Sightings};
 pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
     let catalog = picture.catalog;
     let mut all = Vec::new();
-    for (database, area) in catalog.policies().filter_map(|(database, policy)| Some((database, policy.only?)))
+    for (database, area) in
+        catalog.policies().all().filter_map(|(database, policy)| Some((database, policy.only?)))
     {
-        all.extend(catalog.abroad(database).into_iter().map(|abroad| (database, area.clone(), abroad)));
+        all.extend(
+            catalog.confinement().abroad(database).into_iter().map(|abroad| (database, area.clone(), abroad)),
+        );
     }
     let others = match BTreeSet::from_iter(all.iter().map(|(_, _, abroad)| abroad.record.id)).len() {
         0 | 1 => String::new(),
@@ -56,13 +59,16 @@ pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option
 /// A home without a node, or a loss that a policy promises to survive and does not.
 pub(super) fn unmet(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
     let catalog = picture.catalog;
-    catalog.policies().find(|(_, policy)| policy.needs_all_votes())?;
+    catalog.policies().all().find(|(_, policy)| policy.needs_all_votes())?;
     let mut groups: BTreeMap<Option<&str>, Vec<&Group<'_>>> = BTreeMap::new();
     for group in picture.groups.values().filter(|group| group.role == GroupRole::Data) {
         let database = group.record.map(|record| record.namespace.database.as_str());
-        groups.entry(database.filter(|_| catalog.own_policy(database).is_some())).or_default().push(group);
+        groups
+            .entry(database.filter(|_| catalog.policies().own(database).is_some()))
+            .or_default()
+            .push(group);
     }
-    let (database, (what, advice)) = catalog.policies().find_map(|(database, policy)| {
+    let (database, (what, advice)) = catalog.policies().all().find_map(|(database, policy)| {
         let own = groups.get(&database).map_or(&[][..], Vec::as_slice);
         Some((database, lost_home(catalog, &policy).or_else(|| fatal_loss(picture, &policy, own))?))
     })?;

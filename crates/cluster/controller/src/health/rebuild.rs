@@ -22,7 +22,7 @@ pub(super) fn obstacle(picture: &Picture<'_>) -> Option<String> {
 
 fn of_group(picture: &Picture<'_>, group: &Group<'_>) -> Option<String> {
     let (namespace, wanted) = (&group.record?.namespace, picture.copies_wanted);
-    let policy = picture.catalog.policy_of(namespace);
+    let policy = picture.catalog.policies().of(namespace);
     let allowed = picture
         .nodes
         .iter()

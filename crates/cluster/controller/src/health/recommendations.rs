@@ -33,7 +33,7 @@ pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
 fn witnesses(catalog: &Catalog) -> Option<Document> {
     if !catalog.has(Feature::Witnesses)
         || catalog.replicas_wanted() != 2
-        || catalog.wants_witness(&Policy::default())
+        || catalog.policies().wants_witness(&Policy::default())
     {
         return None;
     }
@@ -59,7 +59,7 @@ fn witnesses(catalog: &Catalog) -> Option<Document> {
 /// Offers the history to an upgraded cluster, until somebody has decided.
 fn history(catalog: &Catalog) -> Option<Document> {
     let is_undecided = catalog.settings().get(HISTORY_ENABLED.name).is_none();
-    (is_undecided && catalog.has(Feature::History) && catalog.keeps_logs()).then(|| {
+    (is_undecided && catalog.has(Feature::History) && catalog.logging().is_on()).then(|| {
         doc! {
             "setting": HISTORY_ENABLED.name,
             "what": "The cluster keeps no history, so `psdb undo` cannot take a wrong write or a drop back.",
@@ -91,7 +91,7 @@ fn automatic_keys(catalog: &Catalog) -> Option<Document> {
 fn approximations(picture: &Picture<'_>) -> Vec<Document> {
     let (catalog, mut large) = (picture.catalog, Vec::new());
     let is_exact_by_default = |index: &&SearchIndexRecord| {
-        index.kind.is_vector() && index.approximate().is_none() && !catalog.is_approximate(index)
+        index.kind.is_vector() && index.approximate().is_none() && !catalog.settings().is_approximate(index)
     };
     for record in catalog.active().filter(|_| catalog.has(Feature::SearchSegments)) {
         for index in record.search_indexes.iter().filter(is_exact_by_default) {

@@ -121,7 +121,7 @@ fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
         (None, 0 | 1) => {
             format!("{nodes}, every shard has 1 copy; it takes 3 copies to survive the loss of a node")
         }
-        (None, 2) if picture.catalog.wants_witness(&Policy::default()) => {
+        (None, 2) if picture.catalog.policies().wants_witness(&Policy::default()) => {
             let alone = picture
                 .groups
                 .values()

@@ -66,7 +66,7 @@ fn remedy_for_silence(
         node.is_in_use()
             && group
                 .record
-                .is_some_and(|record| picture.catalog.policy_of(&record.namespace).allows(&node.facts))
+                .is_some_and(|record| picture.catalog.policies().of(&record.namespace).allows(&node.facts))
     };
     let silent = picture.nodes.iter().filter(|seen| seen.report.is_err()).map(|seen| seen.record);
     let silent =
@@ -166,7 +166,7 @@ pub(super) fn crowded(picture: &Picture<'_>, sightings: &mut Sightings) -> Optio
                 could_move(one.node, &[other.node], NodeRecord::takes_replicas)
                     || could_move(witness.node, &[one.node, other.node], NodeRecord::may_witness)
             })
-            && catalog.policy_of(&record.namespace) == Policy::default()
+            && catalog.policies().of(&record.namespace) == Policy::default()
     };
     let affected = affected_among(picture, picture.groups.values().filter(is_meant))?;
     Some(Problem {

@@ -63,7 +63,9 @@ impl Nodes {
         let running = Vec::from_iter(
             catalog.nodes().filter(|node| node.is_in_use() && answers(node.id)).map(|node| node.id),
         );
-        if catalog.wants_witness(&Policy::default()) && running.iter().all(|node| drained.contains(node)) {
+        if catalog.policies().wants_witness(&Policy::default())
+            && running.iter().all(|node| drained.contains(node))
+        {
             let message = "no running node would be left for the documents: start the nodes that are down, or add a node first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
@@ -95,7 +97,7 @@ impl Nodes {
         // Of a lost site, a node keeps its vote until the other nodes are removed too, so their removals must not wait for this one.
         let is_lost =
             |other: NodeId| other != self.cluster.node && self.cluster.peers.outage(other).is_some();
-        if catalog.wants_witness(&Policy::default())
+        if catalog.policies().wants_witness(&Policy::default())
             && catalog.node(node).is_some_and(|record| record.dead)
             && catalog.nodes().any(|other| other.id != node && other.is_in_use() && is_lost(other.id))
         {

@@ -36,7 +36,7 @@ impl Nodes {
         if facts.is_named() && facts.name != name {
             return Err(Error::bad_value(format!("the directory belongs to {name}, not to {}", facts.name)));
         }
-        catalog.check_supports(facts.versions)?;
+        catalog.gate().check_supports(facts.versions)?;
         if !self.cluster.has_bug(Bug::RunningNodeReplaced) {
             self.check_silent(member).await?;
         }

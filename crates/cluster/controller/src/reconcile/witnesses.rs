@@ -16,9 +16,9 @@ impl Reconciler {
     pub(super) fn has_better_node(&self, catalog: &Catalog, action: &Action) -> bool {
         let Action::PlaceReplica { shard, node } = *action else { return false };
         let Some((record, placement)) = catalog.placement(shard) else { return false };
-        let policy = catalog.policy_of(&record.namespace);
+        let policy = catalog.policies().of(&record.namespace);
         self.cluster.is_disconnected(node)
-            && catalog.wants_witness(&policy)
+            && catalog.policies().wants_witness(&policy)
             && catalog.nodes().any(|other| {
                 other.takes_replicas()
                     && policy.allows(&other.facts)

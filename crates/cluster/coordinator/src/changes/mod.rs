@@ -106,7 +106,7 @@ impl ChangeStreams {
         let catalog = self.cluster.catalog_copy();
         let is_possible = catalog.nodes().count() == 1
             && catalog.log_head().is_some()
-            && !catalog.active().any(|record| catalog.is_switching_log(record));
+            && !catalog.active().any(|record| catalog.logging().is_switching(record));
         is_possible.then(|| self.cluster.clock.tick())
     }
 
@@ -117,7 +117,7 @@ impl ChangeStreams {
         cx: &OperationContext,
         after: Option<String>,
     ) -> Result<OpenedStream> {
-        self.cluster.catalog_copy().check_backups()?;
+        self.cluster.catalog_copy().gate().check_backups()?;
         let start = after.as_deref().map(Place::parse).transpose()?;
         let start = start.map_or(Start::Now, |(place, history)| Start::After(place, history));
         let options = Options {
@@ -218,7 +218,7 @@ impl ChangeStreams {
     async fn prepare_stream(&self, cx: &OperationContext, scope: &Scope) -> Result<(LogHead, Timestamp)> {
         let ready = |catalog: &Catalog| match check_watchable(catalog, scope) {
             // When a log starts after an upgrade, all earlier history ends.
-            Ok(()) if catalog.active().any(|record| catalog.is_switching_log(record)) => None,
+            Ok(()) if catalog.active().any(|record| catalog.logging().is_switching(record)) => None,
             Ok(()) => catalog.log_head().map(Ok),
             Err(error) => Some(Err(error)),
         };
@@ -281,12 +281,12 @@ impl ChangeStreams {
 
 /// Fails if a scope has no events.
 fn check_watchable(catalog: &Catalog, scope: &Scope) -> Result<()> {
-    catalog.check_change_logs()?;
+    catalog.gate().check_change_logs()?;
     let refuse = |message: String| Err(Error::new(Code::ILLEGAL_OPERATION, message));
     if catalog.cluster().is_read_only {
         return refuse("This node was started with --read-only, and has no change streams".to_owned());
     }
-    if !catalog.keeps_logs() {
+    if !catalog.logging().is_on() {
         return refuse(
             "The cluster keeps no change log. Switch it on: {setParameter: 1, changeLogEnabled: true}"
                 .to_owned(),

@@ -242,7 +242,7 @@ impl Stream {
             }
             // A window can still have events that the log has lost.
             if let What::Document { collection, .. } = &change.what
-                && catalog.has_forgotten(collection.id, change.position.time)
+                && catalog.forgotten().covers(collection.id, change.position.time)
             {
                 return Err(history_lost("the history of a collection was removed"));
             }

@@ -57,7 +57,7 @@ impl CatalogCopy {
     fn check_has(&self, position: EventPosition) -> Result<()> {
         let trimmed = self.catalog.log_head().map(|head| head.trimmed);
         match trimmed {
-            _ if !self.catalog.keeps_logs() => {
+            _ if !self.catalog.logging().is_on() => {
                 Err(history_lost("the log is switched off (changeLogEnabled)"))
             }
             Some(trimmed) if trimmed == Timestamp::default() || trimmed < position.time => Ok(()),

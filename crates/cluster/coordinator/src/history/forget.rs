@@ -93,7 +93,7 @@ impl History {
         ids.dedup();
         ids.truncate(REMEMBERED_MAX);
         let mut all =
-            BTreeMap::from_iter(ids.iter().map(|id| (*id, catalog.forgotten(*id).unwrap_or_default())));
+            BTreeMap::from_iter(ids.iter().map(|id| (*id, catalog.forgotten().of(*id).unwrap_or_default())));
         let read =
             HistoryRead::Outlines(Selection { until: Timestamp::from_u64(u64::MAX), ..Selection::default() });
         let mut reader =
@@ -121,9 +121,9 @@ impl History {
             }
             let catalog = self.cluster.catalog_now().await?;
             // A concurrent command may have gone further.
-            if !catalog.has_forgotten(id, until) {
+            if !catalog.forgotten().covers(id, until) {
                 self.cluster
-                    .change_settings(catalog.remember_forgotten(id, &Forgotten { until, ..known })?)
+                    .change_settings(catalog.forgotten().remember(id, &Forgotten { until, ..known })?)
                     .await?;
             }
         }
@@ -200,8 +200,9 @@ impl History {
 /// The archives that may have events under a name. `None` while one is being replaced, because its copy would bring trimmed events back.
 fn lasting_archives(catalog: &Catalog, name: &Namespace) -> Option<Vec<CollectionId>> {
     catalog
+        .confinement()
         .archives_of(&name.database)
-        .map(|archive| (!catalog.is_outdated_archive(archive)).then_some(archive.id))
+        .map(|archive| (!catalog.confinement().is_outdated_archive(archive)).then_some(archive.id))
         .collect()
 }
 

@@ -54,7 +54,7 @@ impl History {
         let dropped =
             kept_drops(&catalog, &sight, &selection).into_iter().rev().take(LISTED_MAX).map(describe);
         Ok(doc! {
-            "enabled": catalog.keeps_history(),
+            "enabled": catalog.logging().keeps_history(),
             "statements": loops.statements.largest(limit, dates),
             "folded": loops.largest(limit, dates),
             "reach": reach,
@@ -93,7 +93,7 @@ pub(super) fn gaps(losses: &Losses, catalog: &Catalog, since: Timestamp, dates: 
         doc! {
             "collection": collection.namespace.full_name(),
             "until": dates.date(*until),
-            "forgotten": catalog.has_forgotten(collection.id, *until),
+            "forgotten": catalog.forgotten().covers(collection.id, *until),
         }
     });
     all.into_iter().chain(own).take(LISTED_MAX).collect()

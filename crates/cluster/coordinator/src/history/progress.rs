@@ -65,7 +65,11 @@ impl History {
     }
 
     pub(super) fn record_of(&self, id: StatementId) -> Option<RunningUndo> {
-        self.cluster.catalog_copy().undos(self.cluster.clock.state().events_ms).find(|undo| undo.id == id)
+        self.cluster
+            .catalog_copy()
+            .undos()
+            .running(self.cluster.clock.state().events_ms)
+            .find(|undo| undo.id == id)
     }
 
     /// Waits until none of the unfinished undos with these ids runs any more, and returns them.
@@ -75,7 +79,7 @@ impl History {
         ids: &[(StatementId, StatementId)],
     ) -> Result<Vec<StatementId>> {
         let catalog = self.cluster.catalog_now().await?;
-        let all = catalog.undos(self.cluster.clock.state().events_ms).map(|undo| undo.id);
+        let all = catalog.undos().running(self.cluster.clock.state().events_ms).map(|undo| undo.id);
         let chosen =
             Vec::from_iter(all.filter(|id| ids.iter().any(|(first, last)| (first..=last).contains(&id))));
         for id in &chosen {
@@ -111,7 +115,7 @@ impl History {
     }
 
     async fn store(&self, record: &RunningUndo) -> Result<()> {
-        self.cluster.change_settings(self.cluster.catalog_copy().renew_undo(record)?).await
+        self.cluster.change_settings(self.cluster.catalog_copy().undos().renew(record)?).await
     }
 
     /// Ends only when another run has taken the record.
@@ -150,7 +154,7 @@ impl History {
                 "command": Document::from_reader(&undo.command.bytes[..]).unwrap_or_default(),
             }
         };
-        let undos = catalog.undos(self.cluster.clock.state().events_ms).filter(is_visible);
+        let undos = catalog.undos().running(self.cluster.clock.state().events_ms).filter(is_visible);
         Ok(doc! { "unfinished": Vec::from_iter(undos.map(describe)) })
     }
 }

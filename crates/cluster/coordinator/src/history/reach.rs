@@ -31,7 +31,7 @@ impl History {
     /// The `reach` of a listing. It names a `collection` if that has lost events within the retention. Empty if the history is off.
     pub(super) async fn reach(&self, cx: &OperationContext, sight: &Sight) -> Result<Document> {
         let (catalog, now) = (self.cluster.catalog_copy(), self.cluster.clock.now());
-        if !catalog.keeps_history() {
+        if !catalog.logging().keeps_history() {
             return Ok(Document::new());
         }
         let logs = self.logs(&catalog, sight, now).await?;
@@ -55,7 +55,7 @@ impl History {
         let shortest = losses
             .iter()
             .filter_map(|(log, until)| Some((log, log.newest.min((*until)?))))
-            .filter(|(log, until)| *until > begun && !catalog.has_forgotten(log.collection, *until))
+            .filter(|(log, until)| *until > begun && !catalog.forgotten().covers(log.collection, *until))
             .max_by_key(|(_, until)| *until);
         // Events of the same millisecond may be missing.
         let since_ms = shortest.map_or(begun, |(_, until)| until).millis() + 1;

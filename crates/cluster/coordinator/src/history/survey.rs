@@ -272,7 +272,7 @@ impl Survey {
                             format!("The statement {digits} cannot be undone: {loss}"),
                         ));
                     }
-                    let reason = match catalog.keeps_history() {
+                    let reason = match catalog.logging().keeps_history() {
                         true => {
                             "it has changed nothing that you may see, or its events or its dropped collections are no longer kept"
                         }
@@ -363,7 +363,8 @@ impl Survey {
 
     /// Whether a collection has lost only events that were removed on request, and no chosen statement can have written one of them.
     fn needs_nothing_forgotten(&self, id: CollectionId, chooser: &Chooser, catalog: &Catalog) -> bool {
-        let Some((known, (collection, lost))) = catalog.forgotten(id).zip(self.losses.collections.get(&id))
+        let Some((known, (collection, lost))) =
+            catalog.forgotten().of(id).zip(self.losses.collections.get(&id))
         else {
             return false;
         };

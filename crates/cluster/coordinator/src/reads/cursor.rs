@@ -124,7 +124,7 @@ impl QueryCursor {
     /// Fails if its read views or its buffers may have values that `psdb history --forget` has removed.
     fn check_not_forgotten(&self, cluster: &Cluster) -> Result<()> {
         let (catalog, time) = (cluster.catalog_copy(), self.at.time().unwrap_or(self.began));
-        if !self.collections.iter().any(|id| catalog.refuses_snapshot(*id, time)) {
+        if !self.collections.iter().any(|id| catalog.forgotten().refuses_snapshot(*id, time)) {
             return Ok(());
         }
         let reason = "the history of a collection was removed since";

@@ -72,8 +72,8 @@ impl Searches {
             plan.extend(doc! { "stage": "SEARCH_INDEX", "shards": record.shard_map.shards.len() as i64 });
             if search.kind.is_vector() {
                 let catalog = reads.cluster.catalog_copy();
-                let is_exact =
-                    search.argument.get_bool("exact").unwrap_or(false) || !catalog.is_approximate(&index);
+                let is_exact = search.argument.get_bool("exact").unwrap_or(false)
+                    || !catalog.settings().is_approximate(&index);
                 let limit = search
                     .argument
                     .get("limit")

@@ -188,7 +188,7 @@ pub(super) async fn vector_rows(
     (search, resolved): (&VectorSearch, &DocBuf),
 ) -> Result<Option<Tree<RouterContext>>> {
     let catalog = cx.reads.cluster.catalog_copy();
-    let is_exact = search.candidates().is_none() || !catalog.is_approximate(index);
+    let is_exact = search.candidates().is_none() || !catalog.settings().is_approximate(index);
     if !uses_segments(&catalog, record, query.read.hint.is_some(), is_exact, search.limit()) {
         return Ok(None);
     }

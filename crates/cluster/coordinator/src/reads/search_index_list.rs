@@ -58,7 +58,9 @@ pub(super) async fn search_index_rows(
                         {
                             // Clients compare the whole row of a ready index with MongoDB's.
                             None if is_built(&shards) && !wants_details => Document::new(),
-                            omissions => described(&shards, catalog.is_approximate(index), omissions),
+                            omissions => {
+                                described(&shards, catalog.settings().is_approximate(index), omissions)
+                            }
                         },
                         Ok(Err(error)) => doc! { "status": "PENDING", "message": error.message },
                         Err(_) => {

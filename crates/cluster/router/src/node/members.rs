@@ -58,7 +58,7 @@ impl Router {
 
     /// Fails with `InvalidOptions` if this program does not support the cluster's version.
     pub fn check_version(&self) -> Result<()> {
-        self.cluster.catalog_copy().check_supports(SUPPORTED)
+        self.cluster.catalog_copy().gate().check_supports(SUPPORTED)
     }
 
     /// Fails with the reason if this node reaches nothing that it could serve to clients.

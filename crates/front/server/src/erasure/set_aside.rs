@@ -38,7 +38,7 @@ impl FormerData {
             let is_allowed = |shard: &ShardId| {
                 catalog
                     .placement(*shard)
-                    .is_some_and(|(record, _)| catalog.policy_of(&record.namespace).allows(&node.facts))
+                    .is_some_and(|(record, _)| catalog.policies().of(&record.namespace).allows(&node.facts))
             };
             if !shards.as_ref().is_some_and(|shards| shards.iter().all(is_allowed)) {
                 doubtful.push(aside.folder.display().to_string());
@@ -55,7 +55,9 @@ impl FormerData {
 
 /// Whether any placement forbids data on a node.
 pub(super) fn is_excluded(catalog: &Catalog, node: NodeId) -> bool {
-    catalog.node(node).is_some_and(|node| catalog.policies().any(|(_, policy)| !policy.allows(&node.facts)))
+    catalog
+        .node(node)
+        .is_some_and(|node| catalog.policies().all().any(|(_, policy)| !policy.allows(&node.facts)))
 }
 
 /// The store lacks the newest replicas, and either engine may be the damaged one.

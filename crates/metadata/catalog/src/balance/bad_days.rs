@@ -6,8 +6,7 @@ use proptest::prelude::*;
 
 use super::policies::{cluster, groups, policy, set, settled_voters};
 use super::testing::{Cluster, facts};
-use crate::policy::Policy;
-use crate::quorum::voters_among;
+use crate::policy::{Policy, voters_among};
 use crate::{Command, ReshardPlan};
 
 fn creation(database: &str) -> Command {
@@ -30,7 +29,7 @@ fn relabel(cluster: &mut Cluster, node: u32, place: &str) {
 }
 
 fn allowed(cluster: &Cluster) -> Vec<u32> {
-    let policy = cluster.catalog.policy(Some("shop"));
+    let policy = cluster.catalog.policies().of_database(Some("shop"));
     cluster.catalog.nodes().filter(|node| policy.allows(&node.facts)).map(|node| node.id.get()).collect()
 }
 
@@ -116,22 +115,25 @@ fn an_archive_is_outdated_when_one_of_its_databases_gets_another_policy() {
         let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "us/a"], 0);
         let databases = (0..others).map(|number| format!("other{number}")).chain(["shop".to_owned()]);
         databases.for_each(|database| cluster.run(&Command::OpenArchive { database }));
-        let first = cluster.catalog.open_archive_of("shop").expect("opened").clone();
+        let first = cluster.catalog.confinement().open_archive_of("shop").expect("opened").clone();
         set(&mut cluster, &policy(None, Some("eu"), None));
-        assert!(cluster.catalog.open_archive_of("other0").is_none());
-        assert_eq!(cluster.catalog.abroad(Some("shop")).len(), 1);
+        assert!(cluster.catalog.confinement().open_archive_of("other0").is_none());
+        assert_eq!(cluster.catalog.confinement().abroad(Some("shop")).len(), 1);
         let (archive, newest) = (first.archive_key().expect("it has one").to_owned(), Timestamp::default());
         let late = Command::LogMoved { collection: CollectionId(7), shard: ShardId(7), newest, archive };
         assert_eq!(cluster.refusal(&late).code, Code::WRITE_CONFLICT);
 
         cluster.run(&Command::OpenArchive { database: "shop".to_owned() });
-        let second = cluster.catalog.open_archive_of("shop").expect("opened").namespace.clone();
+        let second = cluster.catalog.confinement().open_archive_of("shop").expect("opened").namespace.clone();
         let unrelated = policy(Some("us"), None, None).change(Some("other0")).expect("encodes");
         cluster.run(&Command::ChangeSettings { changes: vec![unrelated] });
-        assert!(cluster.catalog.open_archive_of("shop").is_some());
+        assert!(cluster.catalog.confinement().open_archive_of("shop").is_some());
         set(&mut cluster, &Policy::default());
-        assert!(cluster.catalog.open_archive_of("shop").is_none(), "the first archive stays outdated");
-        assert_eq!(cluster.catalog.policy_of(&second).only.as_deref(), Some("eu"));
+        assert!(
+            cluster.catalog.confinement().open_archive_of("shop").is_none(),
+            "the first archive stays outdated"
+        );
+        assert_eq!(cluster.catalog.policies().of(&second).only.as_deref(), Some("eu"));
     }
 }
 
@@ -153,9 +155,9 @@ fn a_replica_comes_home_although_its_node_abroad_is_down() {
     let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "us/a"], 1);
     cluster.down.insert(NodeId(4));
     set(&mut cluster, &policy(None, Some("eu"), None));
-    assert_eq!(cluster.catalog.abroad(Some("shop")).len(), 1);
+    assert_eq!(cluster.catalog.confinement().abroad(Some("shop")).len(), 1);
     cluster.converge(10, |_, _, _, _| {});
-    assert!(cluster.catalog.abroad(Some("shop")).is_empty());
+    assert!(cluster.catalog.confinement().abroad(Some("shop")).is_empty());
 }
 
 proptest! {

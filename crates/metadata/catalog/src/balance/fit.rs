@@ -45,7 +45,7 @@ impl Fit {
         policy: Policy,
         nodes: impl Iterator<Item = (&'n NodeRecord, Locality)>,
     ) -> Fit {
-        let (site, replicas) = (policy.majority_site(catalog), catalog.replicas_under(&policy));
+        let (site, replicas) = (policy.majority_site(catalog), catalog.policies().replicas_under(&policy));
         let nodes = Vec::from_iter(nodes.map(|(node, locality)| NodeFit {
             locality,
             is_allowed: policy.allows(&node.facts),
@@ -54,10 +54,17 @@ impl Fit {
             is_slow: node.slow.is_some(),
         }));
         // A witness completes the majority, so that the other site has a copy. But to survive a zone at home takes a second copy there.
-        let by_witness = usize::from(catalog.wants_witness(&policy) && policy.survive != Some(Domain::Zone));
+        let by_witness =
+            usize::from(catalog.policies().wants_witness(&policy) && policy.survive != Some(Domain::Zone));
         let on_site = if site.is_some() { replicas / 2 + 1 - by_witness } else { 0 };
         let has_regions = nodes.windows(2).any(|pair| pair[0].locality.region != pair[1].locality.region);
-        Fit { voting_copies: catalog.voting_copies_under(&policy), policy, nodes, on_site, has_regions }
+        Fit {
+            voting_copies: catalog.policies().voting_copies_under(&policy),
+            policy,
+            nodes,
+            on_site,
+            has_regions,
+        }
     }
 
     pub(super) fn allows(&self, node: usize) -> bool {

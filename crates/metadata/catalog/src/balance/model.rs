@@ -171,7 +171,7 @@ impl<'a> Model<'a> {
         let mut model = Model::without_shards(catalog, observed);
         let of_node = model.node_positions();
         for record in catalog.collections().filter(|record| record.state == CollectionState::Active) {
-            let fit = model.add_policy(catalog.policy_of(&record.namespace));
+            let fit = model.add_policy(catalog.policies().of(&record.namespace));
             model.firsts.insert(record.id, model.shards.len());
             for placement in record.kept_shards() {
                 model.add_shard((record, fit), placement, &of_node, observed);
@@ -249,13 +249,13 @@ impl<'a> Model<'a> {
             is_busy: is_moving
                 || !placement.leaving_witnesses.is_empty()
                 || is_resharded
-                || self.catalog.is_outdated_archive(record)
+                || self.catalog.confinement().is_outdated_archive(record)
                 || !replicas.iter().all(answers),
             is_settled: !is_moving && !is_resharded,
             replicas,
             leaving,
             primary,
-            further_policies: self.catalog.policies_in_outdated(record),
+            further_policies: self.catalog.confinement().policies_in_outdated(record),
             fit,
         };
         let position = self.shards.len();

@@ -121,7 +121,7 @@ fn no_replica_leaves_its_only_area() {
     cluster.run(&Command::ChangeSettings { changes: vec![of_other] });
     cluster.run(&Command::OpenArchive { database: "other".to_owned() });
     assert!(groups(&cluster).concat().iter().all(|node| node.get() <= 2));
-    let archive = cluster.catalog.open_archive_of("other").expect("created");
+    let archive = cluster.catalog.confinement().open_archive_of("other").expect("created");
     assert!(archive.kept_shards().flat_map(|shard| &shard.replicas).all(|replica| replica.node.get() > 6));
 }
 

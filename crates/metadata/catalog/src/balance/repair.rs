@@ -10,7 +10,7 @@ use crate::{Catalog, NodeState};
 /// Whether [`plan`] may propose anything. It needs no model, so it is cheap enough for every change of the catalog.
 pub(super) fn may_be_due(catalog: &Catalog) -> bool {
     let factor = catalog.cluster().replication_factor as usize;
-    let voters = catalog.voting_copies_under(&Policy::default());
+    let voters = catalog.policies().voting_copies_under(&Policy::default());
     catalog.copysets.keys().any(|(nodes, _)| {
         let live = || {
             nodes.iter().filter_map(|node| catalog.node(*node)).filter(|node| node.is_member() && !node.dead)

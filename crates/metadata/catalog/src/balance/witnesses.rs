@@ -21,8 +21,8 @@ pub(super) fn may_be_due(catalog: &Catalog) -> bool {
     if !catalog.cluster().has_witnesses {
         return false;
     }
-    let mut policies = catalog.policies().map(|(_, policy)| policy).chain([Policy::default()]);
-    let is_wanted = policies.any(|policy| catalog.wants_witness(&policy));
+    let mut policies = catalog.policies().all().map(|(_, policy)| policy).chain([Policy::default()]);
+    let is_wanted = policies.any(|policy| catalog.policies().wants_witness(&policy));
     catalog.copysets.keys().any(|(copies, witness)| match witness.and_then(|node| catalog.node(node)) {
         None => is_wanted && copies.len() == COPIES,
         Some(node) if copies.len() != COPIES || !node.may_witness() => true,

@@ -3,10 +3,11 @@
 //! Always holds: a collection is kept from the entry that drops it, or never. So no node removes a replica that may be needed again. It comes
 //! back with a new revision, which its shards adopt like a new name.
 
-use base::{CollectionId, Stamp, Timestamp};
+use base::{CollectionId, ReplicaId, ShardId, Stamp, Timestamp};
 use storage::KvBatch;
 
-use super::nodes;
+use super::preconditions::active_collection;
+use super::{nodes, reshard};
 use crate::settings::HISTORY_DROP_MIN_SECONDS;
 use crate::state::{Catalog, Counters, put_collection, put_counters};
 use crate::{CollectionRecord, CollectionState, KeptDrop, Reply};
@@ -30,70 +31,100 @@ pub(super) enum Circumstance<'a> {
     Converted,
 }
 
-impl Catalog {
-    /// Whether a collection is kept if a client drops it at this time.
-    pub(super) fn is_worth_keeping(&self, record: &CollectionRecord, time: Timestamp) -> bool {
-        let age_ms_min = i64::from(self.settings().number(HISTORY_DROP_MIN_SECONDS)) * 1000;
-        let is_old = record.created.is_none_or(|created| time.millis() - created.millis() >= age_ms_min);
-        is_old && !record.log.switch.is_unused() && !record.namespace.is_temporary()
-    }
+/// Whether a collection is kept if a client drops it at this time.
+pub(super) fn is_worth_keeping(catalog: &Catalog, record: &CollectionRecord, time: Timestamp) -> bool {
+    let age_ms_min = i64::from(catalog.settings().number(HISTORY_DROP_MIN_SECONDS)) * 1000;
+    let is_old = record.created.is_none_or(|created| time.millis() - created.millis() >= age_ms_min);
+    is_old && !record.log.switch.is_unused() && !record.namespace.is_temporary()
+}
 
-    /// Writes and returns the record of a collection after its drop.
-    pub(super) fn put_dropped(
-        &self,
-        batch: &mut KvBatch,
-        record: &CollectionRecord,
-        Occasion { time, stamp }: Occasion<'_>,
-        circumstance: &Circumstance<'_>,
-    ) -> CollectionRecord {
-        let (together, successor) = match circumstance {
-            Circumstance::Among(count) => (*count, None),
-            Circumstance::ReplacedBy(other) => (1, Some((other.id, other.namespace.clone()))),
-            Circumstance::Undo | Circumstance::Converted => (1, None),
-        };
-        let is_kept = match circumstance {
-            Circumstance::Undo | Circumstance::Converted => !record.log.switch.is_unused(),
-            _ => self.is_worth_keeping(record, time),
-        };
-        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let replicas = record
-            .shard_map
-            .shards
-            .iter()
-            .map(|shard| shard.replicas.len() + usize::from(shard.witness.is_some()))
-            .max()
-            .unwrap_or(0);
-        let kept_drop = stamp.filter(|_| is_kept).map(|stamp| {
-            let (stamp, together, replicas) = (stamp.clone(), count(together), count(replicas));
-            Box::new(KeptDrop { time, stamp, together, replicas, successor })
-        });
-        let mut record = CollectionRecord { state: CollectionState::Dropping, kept_drop, ..record.clone() };
-        nodes::forget_replicas(batch, &mut record, |placed| self.is_on_former_node(placed));
-        record
-    }
+/// Writes and returns the record of a collection after its drop.
+pub(super) fn put_dropped(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    record: &CollectionRecord,
+    Occasion { time, stamp }: Occasion<'_>,
+    circumstance: &Circumstance<'_>,
+) -> CollectionRecord {
+    let (together, successor) = match circumstance {
+        Circumstance::Among(count) => (*count, None),
+        Circumstance::ReplacedBy(other) => (1, Some((other.id, other.namespace.clone()))),
+        Circumstance::Undo | Circumstance::Converted => (1, None),
+    };
+    let is_kept = match circumstance {
+        Circumstance::Undo | Circumstance::Converted => !record.log.switch.is_unused(),
+        _ => is_worth_keeping(catalog, record, time),
+    };
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let replicas = record
+        .shard_map
+        .shards
+        .iter()
+        .map(|shard| shard.replicas.len() + usize::from(shard.witness.is_some()))
+        .max()
+        .unwrap_or(0);
+    let kept_drop = stamp.filter(|_| is_kept).map(|stamp| {
+        let (stamp, together, replicas) = (stamp.clone(), count(together), count(replicas));
+        Box::new(KeptDrop { time, stamp, together, replicas, successor })
+    });
+    let mut record = CollectionRecord { state: CollectionState::Dropping, kept_drop, ..record.clone() };
+    nodes::forget_replicas(batch, &mut record, |placed| nodes::is_on_former_node(catalog, placed));
+    record
+}
 
-    pub(super) fn drop_collection(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        occasion: Occasion<'_>,
-    ) -> Reply {
-        let Ok(record) = self.active_collection(collection) else { return Reply::Done };
-        put_counters(batch, &Counters { drops: self.counters.drops + 1, ..self.counters });
-        Reply::Collection(Box::new(self.put_dropped(batch, &record, occasion, &Circumstance::Among(1))))
-    }
+pub(super) fn drop_collection(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    occasion: Occasion<'_>,
+) -> Reply {
+    let Ok(record) = active_collection(catalog, collection) else { return Reply::Done };
+    put_counters(batch, &Counters { drops: catalog.counters.drops + 1, ..catalog.counters });
+    Reply::Collection(Box::new(put_dropped(catalog, batch, &record, occasion, &Circumstance::Among(1))))
+}
 
-    pub(super) fn release_collection(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        dropped: Timestamp,
-    ) -> Reply {
-        if let Some(record) = self.collection(collection)
-            && record.kept_drop.as_ref().is_some_and(|kept| kept.time == dropped)
-        {
-            put_collection(batch, &CollectionRecord { kept_drop: None, ..CollectionRecord::clone(record) });
-        }
-        Reply::Done
+pub(super) fn release_collection(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    dropped: Timestamp,
+) -> Reply {
+    if let Some(record) = catalog.collection(collection)
+        && record.kept_drop.as_ref().is_some_and(|kept| kept.time == dropped)
+    {
+        put_collection(batch, &CollectionRecord { kept_drop: None, ..CollectionRecord::clone(record) });
     }
+    Reply::Done
+}
+
+pub(super) fn replica_gone(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    replica: ReplicaId,
+) -> Reply {
+    let Some(record) = catalog.collections.get(&collection) else { return Reply::Done };
+    if record.state != CollectionState::Dropping {
+        reshard::retired_replica_gone(batch, record, replica);
+        return Reply::Done;
+    }
+    let mut record = record.as_ref().clone();
+    nodes::forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+    Reply::Done
+}
+
+pub(super) fn closed_replica_gone(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    replica: ReplicaId,
+) -> Reply {
+    if let Some((record, _)) =
+        catalog.placement(shard).filter(|(record, _)| record.state == CollectionState::Dropping)
+    {
+        let mut record = record.as_ref().clone();
+        record.closed.extend(record.must_close(shard).then_some(shard));
+        nodes::forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+    }
+    Reply::Done
 }

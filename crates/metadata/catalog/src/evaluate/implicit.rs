@@ -5,29 +5,28 @@
 
 use base::versions::Feature;
 
+use super::legacy;
 use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyKind};
 
 type Key = Vec<(String, KeyKind)>;
 
-impl Catalog {
-    /// Adds the implicit indexes that a collection lacks, in this state. A reshard adds them at its end.
-    pub(super) fn add_implicit_indexes(&self, record: &mut CollectionRecord, state: IndexState) {
-        if !self.has(Feature::RichEntries) || record.reshard.is_some() {
-            return;
+/// Adds the implicit indexes that a collection lacks, in this state. A reshard adds them at its end.
+pub(super) fn add_implicit_indexes(catalog: &Catalog, record: &mut CollectionRecord, state: IndexState) {
+    if !catalog.has(Feature::RichEntries) || record.reshard.is_some() {
+        return;
+    }
+    for key in wanted(catalog, record) {
+        if record.indexes.iter().any(|(spec, state)| state.is_live() && serves(spec, &key)) {
+            continue;
         }
-        for key in wanted(self, record) {
-            if record.indexes.iter().any(|(spec, state)| state.is_live() && serves(spec, &key)) {
-                continue;
-            }
-            let can_collate = key.iter().all(|(_, kind)| kind.properties().can_collate);
-            let mut index = IndexSpec::new(key, false).with_id(record.next_index);
-            index.name.insert_str(0, "(implicit) ");
-            index.options.is_implicit = true;
-            index.options.collation =
-                Some(record.collation().clone()).filter(|own| !own.is_simple() && can_collate);
-            record.next_index = index.id.next();
-            record.indexes.push((index, state));
-        }
+        let can_collate = key.iter().all(|(_, kind)| kind.properties().can_collate);
+        let mut index = IndexSpec::new(key, false).with_id(record.next_index);
+        index.name.insert_str(0, "(implicit) ");
+        index.options.is_implicit = true;
+        index.options.collation =
+            Some(record.collation().clone()).filter(|own| !own.is_simple() && can_collate);
+        record.next_index = index.id.next();
+        record.indexes.push((index, state));
     }
 }
 
@@ -51,7 +50,7 @@ fn wanted(catalog: &Catalog, record: &CollectionRecord) -> Vec<Key> {
     let is_left_to_expiry = record.options.expire_after_s.is_some() && !catalog.uses_buckets(&record.options);
     let series = record.options.time_series.as_ref().filter(|_| !is_left_to_expiry);
     let time = series.map(|series| vec![ascending(&series.time_field)]);
-    shard_key.into_iter().chain(time).chain(catalog.vector_keys(record)).collect()
+    shard_key.into_iter().chain(time).chain(legacy::vector_keys(catalog, record)).collect()
 }
 
 /// Whether an index finds the documents with given values of a key as well as an index of this key.

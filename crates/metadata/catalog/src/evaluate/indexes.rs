@@ -10,235 +10,234 @@ use document::display::show_document;
 use document::{Collation, DocRef};
 use storage::KvBatch;
 
-use super::{index_rules, moved_on};
+use super::index_rules;
+use super::preconditions::{active_collection, moved_on};
 use crate::state::{Catalog, put_collection};
 use crate::{CollectionRecord, IndexFailure, IndexOptions, IndexSpec, IndexState, Reply, ShardPlacement};
 
-impl Catalog {
-    /// The index on `_id` of a new collection. It has the collection's collation.
-    pub(super) fn first_indexes(&self, collation: &Collation) -> Result<Vec<(IndexSpec, IndexState)>> {
-        let mut index = IndexSpec::id_index();
-        if collation.is_simple() {
-            return Ok(vec![(index, IndexState::Ready)]);
-        }
-        if !self.has(Feature::IndexOptions) {
-            let message = "a collation needs all nodes to run this release: upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        index.options.collation = Some(collation.clone());
-        let entries = IndexSpec::collated_id_index(collation.clone());
-        Ok(vec![(index, IndexState::Ready), (entries, IndexState::Ready)])
+/// The index on `_id` of a new collection. It has the collection's collation.
+pub(super) fn first_indexes(
+    catalog: &Catalog,
+    collation: &Collation,
+) -> Result<Vec<(IndexSpec, IndexState)>> {
+    let mut index = IndexSpec::id_index();
+    if collation.is_simple() {
+        return Ok(vec![(index, IndexState::Ready)]);
     }
-
-    pub(super) fn add_indexes(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        indexes: &[IndexSpec<()>],
-        drops_seen: u64,
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        let mut added = Vec::new();
-        for index in indexes {
-            let mut index = index.clone();
-            // An explicit simple collation is stored like none.
-            let collation = index.options.collation.take().unwrap_or_else(|| record.collation().clone());
-            index.options.collation = (!collation.is_simple()).then_some(collation);
-            for (_, kind) in &index.key {
-                kind.properties().kind.complete(&mut index.options, self.cluster.version);
-            }
-            let index = &index;
-            index_rules::check(&record.options, index)?;
-            if exists_already(&record, index)? {
-                continue;
-            }
-            if drops_seen != record.index_drops {
-                return Err(moved_on("indexes were dropped"));
-            }
-            self.check_may_add(&record, index)?;
-            let spec = index.clone().with_id(record.next_index);
-            added.push(spec.id);
-            record.next_index = spec.id.next();
-            record.indexes.push((spec, IndexState::Building));
-            let live = record
-                .indexes
-                .iter()
-                .filter(|(spec, state)| state.is_live() && !spec.options.is_implicit)
-                .count();
-            if live > INDEXES_MAX {
-                let message = format!("add index fails, too many indexes for {}: {live}", record.namespace);
-                return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
-            }
-        }
-        if !added.is_empty() {
-            put_collection(batch, &record);
-        }
-        Ok(Reply::Indexes(added))
+    if !catalog.has(Feature::IndexOptions) {
+        let message = "a collation needs all nodes to run this release: upgrade the others first";
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
     }
+    index.options.collation = Some(collation.clone());
+    let entries = IndexSpec::collated_id_index(collation.clone());
+    Ok(vec![(index, IndexState::Ready), (entries, IndexState::Ready)])
+}
 
-    pub(super) fn change_index(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        index: IndexId,
-        options: &IndexOptions,
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        let is_meant = |(spec, state): &&(IndexSpec, IndexState)| spec.id == index && state.is_live();
-        let Some((spec, _)) = record.indexes.iter().find(is_meant) else {
-            return Err(Error::new(Code::INDEX_NOT_FOUND, "the index was dropped"));
-        };
-        if spec.options == *options {
-            return Ok(Reply::Done);
+pub(super) fn add_indexes(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    indexes: &[IndexSpec<()>],
+    drops_seen: u64,
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    let mut added = Vec::new();
+    for index in indexes {
+        let mut index = index.clone();
+        // An explicit simple collation is stored like none.
+        let collation = index.options.collation.take().unwrap_or_else(|| record.collation().clone());
+        index.options.collation = (!collation.is_simple()).then_some(collation);
+        for (_, kind) in &index.key {
+            kind.properties().kind.complete(&mut index.options, catalog.cluster.version);
         }
-        if options.changes != spec.options.changes.saturating_add(1) {
-            return Err(moved_on("the index was changed"));
+        let index = &index;
+        index_rules::check(&record.options, index)?;
+        if exists_already(&record, index)? {
+            continue;
         }
-        let changed = IndexSpec { options: options.clone(), ..spec.clone() };
-        self.check_supports_index(&changed)?;
-        self.check_unique(&record, &changed)?;
-        let same = |spec: &IndexSpec| {
-            spec.id != index && !spec.options.is_implicit && spec.has_same_signature(&changed)
-        };
-        if let Some(other) = record.indexes.iter().find(|(spec, state)| state.is_live() && same(spec)) {
-            let message = format!("the index would be equivalent to another one: {}", other.0.name);
-            return Err(Error::new(Code::INDEX_OPTIONS_CONFLICT, message));
+        if drops_seen != record.index_drops {
+            return Err(moved_on("indexes were dropped"));
         }
-        for (spec, _) in record.indexes.iter_mut().filter(|(spec, _)| spec.id == index) {
-            spec.options.clone_from(options);
+        check_may_add(catalog, &record, index)?;
+        let spec = index.clone().with_id(record.next_index);
+        added.push(spec.id);
+        record.next_index = spec.id.next();
+        record.indexes.push((spec, IndexState::Building));
+        let live = record
+            .indexes
+            .iter()
+            .filter(|(spec, state)| state.is_live() && !spec.options.is_implicit)
+            .count();
+        if live > INDEXES_MAX {
+            let message = format!("add index fails, too many indexes for {}: {live}", record.namespace);
+            return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
         }
+    }
+    if !added.is_empty() {
         put_collection(batch, &record);
-        Ok(Reply::Done)
     }
+    Ok(Reply::Indexes(added))
+}
 
-    pub(super) fn index_ready(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        index: IndexId,
-        shard: ShardId,
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        let building =
-            |(spec, state): &(IndexSpec, IndexState)| spec.id == index && *state == IndexState::Building;
-        let Some(position) = record.indexes.iter().position(building) else { return Ok(Reply::Done) };
-        if !record.built.contains(&(index, shard)) {
-            record.built.push((index, shard));
-        }
-        let has_it = |placement: &ShardPlacement| record.built.contains(&(index, placement.shard));
-        if record.shard_map.shards.iter().all(has_it) {
-            record.built.retain(|(built, _)| *built != index);
-            if let Some((_, state)) = record.indexes.get_mut(position) {
-                *state = IndexState::Ready;
-            }
-        }
-        put_collection(batch, &record);
-        Ok(Reply::Done)
+pub(super) fn change_index(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    index: IndexId,
+    options: &IndexOptions,
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    let is_meant = |(spec, state): &&(IndexSpec, IndexState)| spec.id == index && state.is_live();
+    let Some((spec, _)) = record.indexes.iter().find(is_meant) else {
+        return Err(Error::new(Code::INDEX_NOT_FOUND, "the index was dropped"));
+    };
+    if spec.options == *options {
+        return Ok(Reply::Done);
     }
+    if options.changes != spec.options.changes.saturating_add(1) {
+        return Err(moved_on("the index was changed"));
+    }
+    let changed = IndexSpec { options: options.clone(), ..spec.clone() };
+    check_supports_index(catalog, &changed)?;
+    check_unique(catalog, &record, &changed)?;
+    let same =
+        |spec: &IndexSpec| spec.id != index && !spec.options.is_implicit && spec.has_same_signature(&changed);
+    if let Some(other) = record.indexes.iter().find(|(spec, state)| state.is_live() && same(spec)) {
+        let message = format!("the index would be equivalent to another one: {}", other.0.name);
+        return Err(Error::new(Code::INDEX_OPTIONS_CONFLICT, message));
+    }
+    for (spec, _) in record.indexes.iter_mut().filter(|(spec, _)| spec.id == index) {
+        spec.options.clone_from(options);
+    }
+    put_collection(batch, &record);
+    Ok(Reply::Done)
+}
 
-    pub(super) fn index_failed(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        failure: &IndexFailure,
-    ) -> Reply {
-        let Ok(mut record) = self.active_collection(collection) else { return Reply::Done };
-        for (spec, state) in &mut record.indexes {
-            if spec.id == failure.index && *state == IndexState::Building {
-                if spec.options.is_implicit {
-                    // No client would drop it.
-                    *state = IndexState::Dropping;
-                    record.built.retain(|(index, _)| *index != failure.index);
-                    if spec.is_unique_ids_index() {
-                        // The client may be gone, so the reasons of earlier attempts are removed here.
-                        record
-                            .failures
-                            .retain(|old| record.indexes.iter().any(|(spec, _)| spec.id == old.index));
-                        record.failures.push(failure.clone());
-                    }
-                } else {
-                    *state = IndexState::Failed;
+pub(super) fn index_ready(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    index: IndexId,
+    shard: ShardId,
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    let building =
+        |(spec, state): &(IndexSpec, IndexState)| spec.id == index && *state == IndexState::Building;
+    let Some(position) = record.indexes.iter().position(building) else { return Ok(Reply::Done) };
+    if !record.built.contains(&(index, shard)) {
+        record.built.push((index, shard));
+    }
+    let has_it = |placement: &ShardPlacement| record.built.contains(&(index, placement.shard));
+    if record.shard_map.shards.iter().all(has_it) {
+        record.built.retain(|(built, _)| *built != index);
+        if let Some((_, state)) = record.indexes.get_mut(position) {
+            *state = IndexState::Ready;
+        }
+    }
+    put_collection(batch, &record);
+    Ok(Reply::Done)
+}
+
+pub(super) fn index_failed(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    failure: &IndexFailure,
+) -> Reply {
+    let Ok(mut record) = active_collection(catalog, collection) else { return Reply::Done };
+    for (spec, state) in &mut record.indexes {
+        if spec.id == failure.index && *state == IndexState::Building {
+            if spec.options.is_implicit {
+                // No client would drop it.
+                *state = IndexState::Dropping;
+                record.built.retain(|(index, _)| *index != failure.index);
+                if spec.is_unique_ids_index() {
+                    // The client may be gone, so the reasons of earlier attempts are removed here.
+                    record.failures.retain(|old| record.indexes.iter().any(|(spec, _)| spec.id == old.index));
                     record.failures.push(failure.clone());
                 }
-                put_collection(batch, &record);
-                break;
+            } else {
+                *state = IndexState::Failed;
+                record.failures.push(failure.clone());
             }
-        }
-        Reply::Done
-    }
-
-    pub(super) fn drop_indexes(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        indexes: &[IndexId],
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        for (spec, state) in &mut record.indexes {
-            if indexes.contains(&spec.id) {
-                assert!(spec.id != IndexId(0), "the index on _id is the documents themselves");
-                *state = IndexState::Dropping;
-            }
-        }
-        record.index_drops += 1;
-        record.failures.retain(|failure| !indexes.contains(&failure.index));
-        record.built.retain(|(index, _)| !indexes.contains(index));
-        put_collection(batch, &record);
-        Ok(Reply::Done)
-    }
-
-    pub(super) fn forget_indexes(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        indexes: &[IndexId],
-    ) -> Reply {
-        if let Some(record) = self.collections.get(&collection) {
-            let mut record = record.as_ref().clone();
-            let gone = |(spec, state): &(IndexSpec, IndexState)| {
-                *state == IndexState::Dropping && indexes.contains(&spec.id)
-            };
-            record.indexes.retain(|index| !gone(index));
             put_collection(batch, &record);
+            break;
         }
-        Reply::Done
     }
+    Reply::Done
+}
 
-    /// Fails when a node does not know this kind of index, when the shards could not enforce its uniqueness, or when
-    /// the collection is being resharded.
-    fn check_may_add(&self, record: &CollectionRecord, index: &IndexSpec<()>) -> Result<()> {
-        self.check_supports_index(index)?;
-        if record.reshard.is_some() {
-            let message = format!("{} is being resharded; create the index after that", record.namespace);
-            return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+pub(super) fn drop_indexes(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    indexes: &[IndexId],
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    for (spec, state) in &mut record.indexes {
+        if indexes.contains(&spec.id) {
+            assert!(spec.id != IndexId(0), "the index on _id is the documents themselves");
+            *state = IndexState::Dropping;
         }
-        self.check_unique(record, &index.clone().with_id(record.next_index))
     }
+    record.index_drops += 1;
+    record.failures.retain(|failure| !indexes.contains(&failure.index));
+    record.built.retain(|(index, _)| !indexes.contains(index));
+    put_collection(batch, &record);
+    Ok(Reply::Done)
+}
 
-    /// Fails when a node does not know this kind of index.
-    fn check_supports_index<Id>(&self, index: &IndexSpec<Id>) -> Result<()> {
-        if index.is_known_in(self.cluster.version) {
-            return Ok(());
-        }
-        let message = "this kind of index needs all nodes to run this release: upgrade the others first";
-        Err(Error::new(Code::ILLEGAL_OPERATION, message))
+pub(super) fn forget_indexes(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    indexes: &[IndexId],
+) -> Reply {
+    if let Some(record) = catalog.collections.get(&collection) {
+        let mut record = record.as_ref().clone();
+        let gone = |(spec, state): &(IndexSpec, IndexState)| {
+            *state == IndexState::Dropping && indexes.contains(&spec.id)
+        };
+        record.indexes.retain(|index| !gone(index));
+        put_collection(batch, &record);
     }
+    Reply::Done
+}
 
-    fn check_unique(&self, record: &CollectionRecord, spec: &IndexSpec) -> Result<()> {
-        if record.is_sharded() { self.check_enforceable(spec, &record.shard_key) } else { Ok(()) }
+/// Fails when a node does not know this kind of index, when the shards could not enforce its uniqueness, or when
+/// the collection is being resharded.
+fn check_may_add(catalog: &Catalog, record: &CollectionRecord, index: &IndexSpec<()>) -> Result<()> {
+    check_supports_index(catalog, index)?;
+    if record.reshard.is_some() {
+        let message = format!("{} is being resharded; create the index after that", record.namespace);
+        return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
     }
+    check_unique(catalog, record, &index.clone().with_id(record.next_index))
+}
 
-    /// Fails when a node could not keep the index unique over several shards with this shard key.
-    pub(super) fn check_enforceable(&self, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
-        if self.has(Feature::GlobalUniqueIndexes) || spec.is_unique_by_shard(shard_key) {
-            return Ok(());
-        }
-        let message = format!(
-            "the unique index {} lacks the shard key, which needs all nodes to run this release: upgrade the others first",
-            spec.name
-        );
-        Err(Error::new(Code::ILLEGAL_OPERATION, message))
+/// Fails when a node does not know this kind of index.
+fn check_supports_index<Id>(catalog: &Catalog, index: &IndexSpec<Id>) -> Result<()> {
+    if index.is_known_in(catalog.cluster.version) {
+        return Ok(());
     }
+    let message = "this kind of index needs all nodes to run this release: upgrade the others first";
+    Err(Error::new(Code::ILLEGAL_OPERATION, message))
+}
+
+fn check_unique(catalog: &Catalog, record: &CollectionRecord, spec: &IndexSpec) -> Result<()> {
+    if record.is_sharded() { check_enforceable(catalog, spec, &record.shard_key) } else { Ok(()) }
+}
+
+/// Fails when a node could not keep the index unique over several shards with this shard key.
+pub(super) fn check_enforceable(catalog: &Catalog, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
+    if catalog.has(Feature::GlobalUniqueIndexes) || spec.is_unique_by_shard(shard_key) {
+        return Ok(());
+    }
+    let message = format!(
+        "the unique index {} lacks the shard key, which needs all nodes to run this release: upgrade the others first",
+        spec.name
+    );
+    Err(Error::new(Code::ILLEGAL_OPERATION, message))
 }
 
 /// Whether this index exists. Fails when its name belongs to another one, or when it exists with another name or other

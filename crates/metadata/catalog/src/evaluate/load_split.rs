@@ -8,47 +8,47 @@ use document::HashRange;
 use storage::KvBatch;
 
 use super::drops::Occasion;
+use super::preconditions::{active_collection, moved_on};
+use super::reshard;
 use crate::record::key_names;
 use crate::state::put_collection;
 use crate::{Catalog, CollectionRecord, Failure, KeyChoice, LoadSplit, Reply, ReshardPhase, ReshardPlan};
 
-impl Catalog {
-    /// `key` is the path of a placement key, and the reason for it.
-    pub(super) fn split_for_load(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        split: &LoadSplit,
-        key: Option<&(String, String)>,
-        occasion: Occasion<'_>,
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        if split.reshard.get() != record.reshards + 1 {
-            return Err(super::moved_on("the collection was resharded"));
-        }
-        abort_earlier_split(&mut record);
-        if let Some((path, reason)) = key {
-            if !record.may_get_key() {
-                return Err(super::moved_on("another key was chosen"));
-            }
-            record.key_choice = Some(KeyChoice {
-                key: key_names(Some(path), record.shard_map.epoch.next()),
-                reason: reason.clone(),
-                at_ms: occasion.time.millis(),
-                number: record.key_choice.as_ref().map_or(0, |last| last.number).saturating_add(1),
-                reshards: record.reshards,
-                ..KeyChoice::default()
-            });
-        }
-        let plan = plan_of(&record, split.shards);
-        let shards = record.shard_map.shards.len() - plan.sources.len() + plan.targets.len();
-        record.load_split = Some(Box::new(LoadSplit { shards: shards as u32, ..split.clone() }));
-        // The reshard writes the whole record again, so only its batch is kept.
-        let (mut prepared, mut change) = (self.clone(), KvBatch::default());
-        put_collection(&mut change, &record);
-        prepared.apply(&change).expect("a record that was just encoded applies");
-        prepared.begin_reshard(batch, collection, record.reshards, &plan, occasion)
+/// `key` is the path of a placement key, and the reason for it.
+pub(super) fn split_for_load(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    split: &LoadSplit,
+    key: Option<&(String, String)>,
+    occasion: Occasion<'_>,
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    if split.reshard.get() != record.reshards + 1 {
+        return Err(moved_on("the collection was resharded"));
     }
+    abort_earlier_split(&mut record);
+    if let Some((path, reason)) = key {
+        if !record.may_get_key() {
+            return Err(moved_on("another key was chosen"));
+        }
+        record.key_choice = Some(KeyChoice {
+            key: key_names(Some(path), record.shard_map.epoch.next()),
+            reason: reason.clone(),
+            at_ms: occasion.time.millis(),
+            number: record.key_choice.as_ref().map_or(0, |last| last.number).saturating_add(1),
+            reshards: record.reshards,
+            ..KeyChoice::default()
+        });
+    }
+    let plan = plan_of(&record, split.shards);
+    let shards = record.shard_map.shards.len() - plan.sources.len() + plan.targets.len();
+    record.load_split = Some(Box::new(LoadSplit { shards: shards as u32, ..split.clone() }));
+    // The reshard writes the whole record again, so only its batch is kept.
+    let (mut prepared, mut change) = (catalog.clone(), KvBatch::default());
+    put_collection(&mut change, &record);
+    prepared.apply(&change).expect("a record that was just encoded applies");
+    reshard::begin_reshard(&prepared, batch, collection, record.reshards, &plan, occasion)
 }
 
 /// Its placement key stays chosen.
@@ -58,7 +58,7 @@ fn abort_earlier_split(record: &mut CollectionRecord) {
             record.key_choice.clone().map(|choice| KeyChoice { reshards: record.reshards, ..choice });
         let failure =
             Failure::new(&Error::new(Code::INTERRUPTED, "a split for more nodes has replaced this one"));
-        super::reshard::abort(record, &failure);
+        reshard::abort(record, &failure);
         record.key_choice = choice;
     }
 }

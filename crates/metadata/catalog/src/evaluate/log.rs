@@ -7,228 +7,187 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::versions::Feature;
-use base::{
-    Code, CollectionId, Error, EventPosition, HistoryId, Namespace, Result, ShardId, Stamp, Timestamp,
-};
+use base::{CollectionId, EventPosition, HistoryId, Namespace, Result, ShardId, Stamp, Timestamp};
 use bson::Binary;
 use bson::spec::BinarySubtype;
 use bytes::Bytes;
 use storage::{KvBatch, KvOp};
 
 use super::drops::{Circumstance, Occasion};
-use super::moved_on;
+use super::preconditions::{active_collection, moved_on};
+use super::{confinement, drops};
 use crate::log::{Definition, DefinitionChange, HEAD_KEY, LogHead, LogRecord, ViewMark};
+use crate::log_rules::BYTES_MAX;
 use crate::record::encode;
-use crate::settings::CHANGE_LOG_ENABLED;
 use crate::state::{Catalog, Counters, collection_of_key, put_collection, put_counters};
 use crate::view::VIEW_TAG;
 use crate::{CollectionLog, CollectionRecord, CollectionState, Command, LogSwitch, Reply, ViewRecord};
 
-/// Most bytes of the catalog's log. Every node has it.
-const BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Most bytes of dropped views that one record keeps for an undo.
 const KEPT_VIEW_BYTES_MAX: usize = 1024 * 1024;
 /// Most records that one command removes.
 const TRIMMED_MAX: usize = 5_000;
 
-impl Catalog {
-    /// Whether collections have change logs, unless their options say otherwise.
-    pub fn keeps_logs(&self) -> bool {
-        self.has(Feature::ChangeLog) && self.settings().flag(CHANGE_LOG_ENABLED)
-    }
+/// The log of a new collection. Its shards begin with it.
+pub(super) fn first_log(catalog: &Catalog, record: &CollectionRecord) -> CollectionLog {
+    let is_complete = catalog.logging().wants_log(record);
+    let (switch, is_excluded) = (LogSwitch(is_complete.into()), record.options.skips_change_log);
+    CollectionLog { switch, is_complete, is_excluded, ..CollectionLog::default() }
+}
 
-    /// Whether the writes of a collection should have events.
-    pub fn wants_log(&self, record: &CollectionRecord) -> bool {
-        let options = &record.options;
-        self.keeps_logs()
-            && !options.skips_change_log
-            && (options.time_series.is_none() || self.has(Feature::Backups))
-            && !record.is_archive()
+pub(super) fn switch_log(catalog: &Catalog, batch: &mut KvBatch, collection: CollectionId) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    if record.log.switch.is_on() != catalog.logging().wants_log(&record) {
+        if record.log.switch.is_unused() {
+            // Shards that have ended before the first log have no events, and some of their replicas are gone already.
+            record.log.archived = record.retired.iter().map(|retired| retired.shard).collect();
+        }
+        record.log.switch.0 += 1;
+        record.log.is_complete = false;
+        record.log.is_excluded |= record.options.skips_change_log;
+        put_collection(batch, &record);
     }
+    Ok(Reply::Done)
+}
 
-    /// Whether a collection's log still has to be switched, or its shards have not adopted that.
-    pub fn is_switching_log(&self, record: &CollectionRecord) -> bool {
-        let wanted = self.wants_log(record);
-        record.log.switch.is_on() != wanted || record.log.is_complete != wanted
+pub(super) fn log_started(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    switch: LogSwitch,
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    if record.log.switch == switch && switch.is_on() && !record.log.is_complete {
+        (record.log.is_complete, record.log.is_excluded) = (true, false);
+        put_collection(batch, &record);
     }
+    Ok(Reply::Done)
+}
 
-    /// Whether [`Command::TrimLog`] has anything to do.
-    pub fn must_trim_log(&self, until: Timestamp) -> bool {
-        match self.log_head() {
-            Some(head) => head.bytes > BYTES_MAX || head.bytes > 0 && head.oldest <= until,
-            None => self.has(Feature::ChangeLog) && !self.cluster.is_read_only,
-        }
+pub(super) fn shard_closed(catalog: &Catalog, batch: &mut KvBatch, shard: ShardId) -> Reply {
+    if let Some((record, _)) = catalog.placement(shard)
+        && record.state == CollectionState::Dropping
+        && record.must_close(shard)
+    {
+        let mut record = CollectionRecord::clone(record);
+        record.closed.push(shard);
+        put_collection(batch, &record);
     }
+    Reply::Done
+}
 
-    /// The log of a new collection. Its shards begin with it.
-    pub(super) fn first_log(&self, record: &CollectionRecord) -> CollectionLog {
-        let is_complete = self.wants_log(record);
-        let (switch, is_excluded) = (LogSwitch(is_complete.into()), record.options.skips_change_log);
-        CollectionLog { switch, is_complete, is_excluded, ..CollectionLog::default() }
+pub(super) fn log_archived(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    archive: Option<&str>,
+) -> Result<Reply> {
+    if let Some((record, _)) = catalog.placement(shard)
+        && catalog.kept(shard).is_none()
+        && record.must_archive(shard)
+    {
+        confinement::check_archive(catalog, record.id, archive)?;
+        let mut record = CollectionRecord::clone(record);
+        record.note_archived([shard]);
+        put_collection(batch, &record);
     }
+    Ok(Reply::Done)
+}
 
-    pub(super) fn switch_log(&self, batch: &mut KvBatch, collection: CollectionId) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        if record.log.switch.is_on() != self.wants_log(&record) {
-            if record.log.switch.is_unused() {
-                // Shards that have ended before the first log have no events, and some of their replicas are gone already.
-                record.log.archived = record.retired.iter().map(|retired| retired.shard).collect();
-            }
-            record.log.switch.0 += 1;
-            record.log.is_complete = false;
-            record.log.is_excluded |= record.options.skips_change_log;
-            put_collection(batch, &record);
-        }
-        Ok(Reply::Done)
+pub(super) fn drop_database(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    database: &str,
+    drops_seen: u64,
+    occasion: Occasion<'_>,
+) -> Result<Reply> {
+    catalog.gate().check_change_logs()?;
+    if drops_seen != catalog.counters.drops {
+        return Err(moved_on("collections were dropped"));
     }
+    let records = Vec::from_iter(catalog.active().filter(|record| record.namespace.database == database));
+    for record in &records {
+        drops::put_dropped(catalog, batch, record, occasion, &Circumstance::Among(records.len()));
+    }
+    for view in catalog.views().filter(|view| view.namespace.database == database) {
+        batch.delete(view.key());
+    }
+    // Also if it was empty: a delayed duplicate must not drop what is created later.
+    put_counters(batch, &Counters { drops: catalog.counters.drops + 1, ..catalog.counters });
+    Ok(Reply::Done)
+}
 
-    pub(super) fn log_started(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        switch: LogSwitch,
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        if record.log.switch == switch && switch.is_on() && !record.log.is_complete {
-            (record.log.is_complete, record.log.is_excluded) = (true, false);
-            put_collection(batch, &record);
+/// Evaluates [`Command::TrimLog`]. `records` are those of the log, oldest first.
+pub fn trim_log(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    until: Timestamp,
+    records: impl Iterator<Item = storage::Result<(Bytes, Bytes)>>,
+) -> storage::Result<()> {
+    let Some(mut head) = catalog.log_head().filter(|_| catalog.logging().must_trim(until)) else {
+        return Ok(());
+    };
+    let mut is_empty = true;
+    for (count, pair) in records.enumerate() {
+        let (key, value) = pair?;
+        let time = LogRecord::position(&key)?.time;
+        if count == TRIMMED_MAX || time > until && head.bytes <= BYTES_MAX - BYTES_MAX / 8 {
+            (head.oldest, is_empty) = (time, false);
+            break;
         }
-        Ok(Reply::Done)
+        head.bytes = head.bytes.saturating_sub(value.len() as u64);
+        head.trimmed = head.trimmed.max(time);
+        batch.delete(key);
     }
+    batch.put(HEAD_KEY, encode(&LogHead { bytes: if is_empty { 0 } else { head.bytes }, ..head }));
+    Ok(())
+}
 
-    pub(super) fn shard_closed(&self, batch: &mut KvBatch, shard: ShardId) -> Reply {
-        if let Some((record, _)) = self.placement(shard)
-            && record.state == CollectionState::Dropping
-            && record.must_close(shard)
-        {
-            let mut record = CollectionRecord::clone(record);
-            record.closed.push(shard);
-            put_collection(batch, &record);
-        }
-        Reply::Done
+/// Applies the batch of a command, and adds to it the command's record in the log, at this position.
+pub fn apply_logged(
+    catalog: &mut Catalog,
+    command: &Command,
+    batch: &mut KvBatch,
+    position: EventPosition,
+    wall_ms: i64,
+) -> storage::Result<()> {
+    let (before, (command, stamp)) = (Before::new(catalog, batch), command.unstamped());
+    catalog.apply(batch)?;
+    if !catalog.has(Feature::ChangeLog) || catalog.cluster.is_read_only {
+        return Ok(());
     }
+    let time = position.time;
+    let mut head = catalog.log_head().unwrap_or_else(|| first_head(catalog, command, time));
+    if before.breaks_all_streams(catalog) && !matches!(command, Command::Found { .. }) {
+        head.trimmed = time;
+    }
+    let changes = before.changes(catalog, command, time);
+    if !changes.is_empty() {
+        let mut record =
+            LogRecord { wall_ms, changes, stamp: None, views: Vec::new(), undone_drops: Vec::new() };
+        if catalog.has(Feature::WholeUndos) && catalog.logging().keeps_history() {
+            before.add_history(catalog, stamp, &mut record);
+        }
+        let value = encode(&record);
+        head.oldest = if head.bytes == 0 { time } else { head.oldest };
+        head.bytes += value.len() as u64;
+        batch.put(LogRecord::key(position), value);
+    }
+    if catalog.log_head() != Some(head) {
+        batch.put(HEAD_KEY, encode(&head));
+        catalog.log_head = Some(head);
+    }
+    Ok(())
+}
 
-    pub(super) fn log_archived(
-        &self,
-        batch: &mut KvBatch,
-        shard: ShardId,
-        archive: Option<&str>,
-    ) -> Result<Reply> {
-        if let Some((record, _)) = self.placement(shard)
-            && self.kept(shard).is_none()
-            && record.must_archive(shard)
-        {
-            self.check_archive(record.id, archive)?;
-            let mut record = CollectionRecord::clone(record);
-            record.note_archived([shard]);
-            put_collection(batch, &record);
-        }
-        Ok(Reply::Done)
-    }
-
-    pub(super) fn drop_database(
-        &self,
-        batch: &mut KvBatch,
-        database: &str,
-        drops_seen: u64,
-        occasion: Occasion<'_>,
-    ) -> Result<Reply> {
-        self.check_change_logs()?;
-        if drops_seen != self.counters.drops {
-            return Err(moved_on("collections were dropped"));
-        }
-        let records = Vec::from_iter(self.active().filter(|record| record.namespace.database == database));
-        for record in &records {
-            self.put_dropped(batch, record, occasion, &Circumstance::Among(records.len()));
-        }
-        for view in self.views().filter(|view| view.namespace.database == database) {
-            batch.delete(view.key());
-        }
-        // Also if it was empty: a delayed duplicate must not drop what is created later.
-        put_counters(batch, &Counters { drops: self.counters.drops + 1, ..self.counters });
-        Ok(Reply::Done)
-    }
-
-    /// Fails when a node of the cluster runs an older release, which has no change logs.
-    pub fn check_change_logs(&self) -> Result<()> {
-        if self.has(Feature::ChangeLog) {
-            return Ok(());
-        }
-        let message =
-            "change streams and their options need all nodes to run this release: upgrade the others first";
-        Err(Error::new(Code::ILLEGAL_OPERATION, message))
-    }
-
-    /// Evaluates [`Command::TrimLog`]. `records` are those of the log, oldest first.
-    pub fn trim_log(
-        &self,
-        batch: &mut KvBatch,
-        until: Timestamp,
-        records: impl Iterator<Item = storage::Result<(Bytes, Bytes)>>,
-    ) -> storage::Result<()> {
-        let Some(mut head) = self.log_head().filter(|_| self.must_trim_log(until)) else { return Ok(()) };
-        let mut is_empty = true;
-        for (count, pair) in records.enumerate() {
-            let (key, value) = pair?;
-            let time = LogRecord::position(&key)?.time;
-            if count == TRIMMED_MAX || time > until && head.bytes <= BYTES_MAX - BYTES_MAX / 8 {
-                (head.oldest, is_empty) = (time, false);
-                break;
-            }
-            head.bytes = head.bytes.saturating_sub(value.len() as u64);
-            head.trimmed = head.trimmed.max(time);
-            batch.delete(key);
-        }
-        batch.put(HEAD_KEY, encode(&LogHead { bytes: if is_empty { 0 } else { head.bytes }, ..head }));
-        Ok(())
-    }
-
-    /// Applies the batch of a command, and adds to it the command's record in the log, at this position.
-    pub fn apply_logged(
-        &mut self,
-        command: &Command,
-        batch: &mut KvBatch,
-        position: EventPosition,
-        wall_ms: i64,
-    ) -> storage::Result<()> {
-        let (before, (command, stamp)) = (Before::new(self, batch), command.unstamped());
-        self.apply(batch)?;
-        if !self.has(Feature::ChangeLog) || self.cluster.is_read_only {
-            return Ok(());
-        }
-        let time = position.time;
-        let mut head = self.log_head().unwrap_or_else(|| self.first_head(command, time));
-        if before.breaks_all_streams(self) && !matches!(command, Command::Found { .. }) {
-            head.trimmed = time;
-        }
-        let changes = before.changes(self, command, time);
-        if !changes.is_empty() {
-            let mut record =
-                LogRecord { wall_ms, changes, stamp: None, views: Vec::new(), undone_drops: Vec::new() };
-            if self.has(Feature::WholeUndos) && self.keeps_history() {
-                before.add_history(self, stamp, &mut record);
-            }
-            let value = encode(&record);
-            head.oldest = if head.bytes == 0 { time } else { head.oldest };
-            head.bytes += value.len() as u64;
-            batch.put(LogRecord::key(position), value);
-        }
-        if self.log_head() != Some(head) {
-            batch.put(HEAD_KEY, encode(&head));
-            self.log_head = Some(head);
-        }
-        Ok(())
-    }
-
-    /// The head of a log that begins now. Only a new cluster has no earlier history.
-    fn first_head(&self, command: &Command, time: Timestamp) -> LogHead {
-        let mut hash = crc32fast::Hasher::new();
-        hash.update(&time.to_u64().to_be_bytes());
-        hash.update(&encode(self.cluster.as_ref()));
-        self.nodes().for_each(|node| hash.update(node.facts.peer.as_bytes()));
-        let trimmed = if matches!(command, Command::Found { .. }) { Timestamp::default() } else { time };
-        LogHead { history: HistoryId(hash.finalize()), trimmed, oldest: time, bytes: 0 }
-    }
+/// The head of a log that begins now. Only a new cluster has no earlier history.
+fn first_head(catalog: &Catalog, command: &Command, time: Timestamp) -> LogHead {
+    let mut hash = crc32fast::Hasher::new();
+    hash.update(&time.to_u64().to_be_bytes());
+    hash.update(&encode(catalog.cluster.as_ref()));
+    catalog.nodes().for_each(|node| hash.update(node.facts.peer.as_bytes()));
+    let trimmed = if matches!(command, Command::Found { .. }) { Timestamp::default() } else { time };
+    LogHead { history: HistoryId(hash.finalize()), trimmed, oldest: time, bytes: 0 }
 }
 
 /// What a batch is about to change.
@@ -253,7 +212,7 @@ impl Before {
             Some((namespace, view))
         };
         Before {
-            kept_logs: catalog.keeps_logs(),
+            kept_logs: catalog.logging().is_on(),
             collections: ids.into_iter().map(|id| (id, catalog.collection(id).cloned())).collect(),
             views: keys().filter_map(view).collect(),
         }
@@ -270,7 +229,7 @@ impl Before {
                     && after.options.time_series.is_none()
             })
         };
-        self.kept_logs != now.keeps_logs() || self.collections.iter().any(is_switched)
+        self.kept_logs != now.logging().is_on() || self.collections.iter().any(is_switched)
     }
 
     /// The statement of the conversion that the batch completes.

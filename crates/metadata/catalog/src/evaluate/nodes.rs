@@ -9,6 +9,7 @@ use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
 use super::witnesses::follow_copies;
+use super::{version, witnesses};
 use crate::balance::Model;
 use crate::placement::REPLICATION_FACTOR_MAX;
 use crate::policy::Policy;
@@ -19,483 +20,500 @@ use crate::{
     ReplicaPlacement, Reply, ShardPlacement,
 };
 
-impl Catalog {
-    pub(super) fn evaluate_nodes(&self, batch: &mut KvBatch, command: &Command) -> Result<Reply> {
-        match command {
-            Command::DrainNode { node } => self.drain_node(batch, *node)?,
-            Command::DrainNodes { nodes } => self.drain_nodes(batch, nodes)?,
-            Command::CancelDrain { node } => self.change_node(batch, *node, |node| {
-                node.state = NodeState::InUse;
-            })?,
-            Command::RemoveNode { node } => self.remove_node(batch, *node)?,
-            Command::MarkDead { node } => self.change_node(batch, *node, |node| node.dead = true)?,
-            Command::MarkAlive { node } => self.change_node(batch, *node, |node| node.dead = false)?,
-            Command::MarkSpace { node, lacks_space } => {
-                self.change_node(batch, *node, |node| node.lacks_space = *lacks_space)?
-            }
-            Command::MarkSlow { node, slow } => self.change_node(batch, *node, |node| node.slow = *slow)?,
-            Command::WeighNodes { weights } => {
-                for (node, weight) in weights {
-                    self.change_node(batch, *node, |node| node.weight_percent = *weight)?;
-                }
-            }
-            Command::SetReplicationFactor { factor, changes_seen } => {
-                self.set_replication_factor(batch, *factor, *changes_seen)?
-            }
-            Command::PlaceReplica { shard, node } => self.place_replica(batch, *shard, *node)?,
-            Command::MoveReplica { shard, from, to, cancels_seen } => {
-                self.move_replica(batch, *shard, *from, *to, *cancels_seen)?
-            }
-            Command::MoveWitness { shard, from, to, cancels_seen } => {
-                self.move_witness(batch, *shard, (*from, *to), *cancels_seen)?
-            }
-            Command::CancelMove { shard, replica, cancels_seen } => {
-                self.cancel_move(batch, *shard, *replica, *cancels_seen)?
-            }
-            Command::RetireReplica { shard, node } => self.retire_replica(batch, *shard, *node)?,
-            Command::ReplicaLeft { shard, replica, cancels_seen } => {
-                self.replica_left(batch, *shard, *replica, *cancels_seen)
-            }
-            Command::SetBalancer { enabled } => {
-                let settings = BalancerSettings { enabled: *enabled, ..self.cluster.balancer };
-                self.change_balancer(batch, settings)?;
-            }
-            Command::ChangeBalancerSettings { settings } => self.change_balancer(batch, *settings)?,
-            Command::RaiseVersion { to } => self.raise_version(batch, *to)?,
-            other => unreachable!("{other:?} is not about nodes"),
+pub(super) fn evaluate_nodes(catalog: &Catalog, batch: &mut KvBatch, command: &Command) -> Result<Reply> {
+    match command {
+        Command::DrainNode { node } => drain_node(catalog, batch, *node)?,
+        Command::DrainNodes { nodes } => drain_nodes(catalog, batch, nodes)?,
+        Command::CancelDrain { node } => change_node(catalog, batch, *node, |node| {
+            node.state = NodeState::InUse;
+        })?,
+        Command::RemoveNode { node } => remove_node(catalog, batch, *node)?,
+        Command::MarkDead { node } => change_node(catalog, batch, *node, |node| node.dead = true)?,
+        Command::MarkAlive { node } => change_node(catalog, batch, *node, |node| node.dead = false)?,
+        Command::MarkSpace { node, lacks_space } => {
+            change_node(catalog, batch, *node, |node| node.lacks_space = *lacks_space)?
         }
-        Ok(Reply::Done)
+        Command::MarkSlow { node, slow } => change_node(catalog, batch, *node, |node| node.slow = *slow)?,
+        Command::WeighNodes { weights } => {
+            for (node, weight) in weights {
+                change_node(catalog, batch, *node, |node| node.weight_percent = *weight)?;
+            }
+        }
+        Command::SetReplicationFactor { factor, changes_seen } => {
+            set_replication_factor(catalog, batch, *factor, *changes_seen)?
+        }
+        Command::PlaceReplica { shard, node } => place_replica(catalog, batch, *shard, *node)?,
+        Command::MoveReplica { shard, from, to, cancels_seen } => {
+            move_replica(catalog, batch, *shard, *from, *to, *cancels_seen)?
+        }
+        Command::MoveWitness { shard, from, to, cancels_seen } => {
+            witnesses::move_witness(catalog, batch, *shard, (*from, *to), *cancels_seen)?
+        }
+        Command::CancelMove { shard, replica, cancels_seen } => {
+            cancel_move(catalog, batch, *shard, *replica, *cancels_seen)?
+        }
+        Command::RetireReplica { shard, node } => retire_replica(catalog, batch, *shard, *node)?,
+        Command::ReplicaLeft { shard, replica, cancels_seen } => {
+            replica_left(catalog, batch, *shard, *replica, *cancels_seen)
+        }
+        Command::SetBalancer { enabled } => {
+            let settings = BalancerSettings { enabled: *enabled, ..catalog.cluster.balancer };
+            change_balancer(catalog, batch, settings)?;
+        }
+        Command::ChangeBalancerSettings { settings } => change_balancer(catalog, batch, *settings)?,
+        Command::RaiseVersion { to } => version::raise_version(catalog, batch, *to)?,
+        other => unreachable!("{other:?} is not about nodes"),
     }
+    Ok(Reply::Done)
+}
 
-    /// A node of the cluster. Fails with `NodeNotFound`.
-    fn member(&self, node: NodeId) -> Result<&NodeRecord> {
-        let record = self.nodes.get(&node).filter(|record| record.is_member());
-        let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node #{}", node.get()));
-        record.map(AsRef::as_ref).ok_or_else(missing)
+/// A node of the cluster. Fails with `NodeNotFound`.
+fn member(catalog: &Catalog, node: NodeId) -> Result<&NodeRecord> {
+    let record = catalog.nodes.get(&node).filter(|record| record.is_member());
+    let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node #{}", node.get()));
+    record.map(AsRef::as_ref).ok_or_else(missing)
+}
+
+fn change_node(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    node: NodeId,
+    change: impl Fn(&mut NodeRecord),
+) -> Result<()> {
+    let before = member(catalog, node)?;
+    let mut after = before.clone();
+    change(&mut after);
+    if after != *before {
+        put_node(batch, &after);
     }
+    Ok(())
+}
 
-    fn change_node(&self, batch: &mut KvBatch, node: NodeId, change: impl Fn(&mut NodeRecord)) -> Result<()> {
-        let before = self.member(node)?;
-        let mut after = before.clone();
-        change(&mut after);
-        if after != *before {
-            put_node(batch, &after);
-        }
-        Ok(())
+fn drain_nodes(catalog: &Catalog, batch: &mut KvBatch, nodes: &[NodeId]) -> Result<()> {
+    let mut changed = catalog.clone();
+    for node in nodes {
+        let mut own = KvBatch::default();
+        drain_node(&changed, &mut own, *node)?;
+        changed.apply(&own).expect("an evaluated batch can be applied");
+        batch.append(own);
     }
+    Ok(())
+}
 
-    fn drain_nodes(&self, batch: &mut KvBatch, nodes: &[NodeId]) -> Result<()> {
-        let mut catalog = self.clone();
-        for node in nodes {
-            let mut own = KvBatch::default();
-            catalog.drain_node(&mut own, *node)?;
-            catalog.apply(&own).expect("an evaluated batch can be applied");
-            batch.append(own);
+fn drain_node(catalog: &Catalog, batch: &mut KvBatch, node: NodeId) -> Result<()> {
+    let record = member(catalog, node)?;
+    if record.is_in_use() {
+        let name = &record.facts.name;
+        let factor = usize::try_from(catalog.cluster.replication_factor).unwrap_or(usize::MAX);
+        let kept = catalog.nodes.values().filter(|other| other.is_in_use()).count();
+        let left = catalog.nodes.values().filter(|other| other.takes_replicas() && other.id != node).count();
+        if left == 0 {
+            return Err(illegal(format!("no other node can take over the replicas of {name}")));
         }
-        Ok(())
-    }
-
-    fn drain_node(&self, batch: &mut KvBatch, node: NodeId) -> Result<()> {
-        let record = self.member(node)?;
-        if record.is_in_use() {
-            let name = &record.facts.name;
-            let factor = usize::try_from(self.cluster.replication_factor).unwrap_or(usize::MAX);
-            let kept = self.nodes.values().filter(|other| other.is_in_use()).count();
-            let left = self.nodes.values().filter(|other| other.takes_replicas() && other.id != node).count();
-            if left == 0 {
-                return Err(illegal(format!("no other node can take over the replicas of {name}")));
-            }
-            // With fewer nodes than the replication factor, fewer replicas were accepted already.
-            if left < factor && kept >= factor {
-                let message = format!(
-                    "without {name}, {left} nodes would be left for {factor} replicas of each shard: add a node first, or lower \
-                     the replication factor with `psdb node replication {left}`"
-                );
-                return Err(illegal(message));
-            }
-        }
-        if record.state == NodeState::Draining {
-            return Ok(());
-        }
-        self.check_areas(self.replicas_wanted(), Some(record))?;
-        let held = u32::try_from(self.members_on(node).count()).unwrap_or(u32::MAX);
-        let drained = NodeRecord { state: NodeState::Draining, drain_total: held, ..record.clone() };
-        put_node(batch, &drained);
-        Ok(())
-    }
-
-    /// Fails if an area that must have all replicas of a database has fewer nodes than `replicas`. With `without`, only if it has that
-    /// node, which is then not counted.
-    fn check_areas(&self, replicas: usize, without: Option<&NodeRecord>) -> Result<()> {
-        for (database, policy) in self.policies() {
-            let Some(area) = policy
-                .only
-                .as_ref()
-                .filter(|_| without.is_none_or(|node| node.is_in_use() && policy.allows(&node.facts)))
-            else {
-                continue;
-            };
-            let staying = self
-                .nodes()
-                .filter(|node| node.takes_replicas() && Some(node.id) != without.map(|node| node.id));
-            let (there, elsewhere): (Vec<_>, Vec<_>) = staying.partition(|node| policy.allows(&node.facts));
-            if there.len() < replicas && !elsewhere.is_empty() {
-                return Err(illegal(format!(
-                    "{} must stay in {area}, which would have {} nodes for {replicas} replicas of each shard: add a node there, or change \
-                     `psdb placement`",
-                    database.unwrap_or("the cluster's data"),
-                    there.len()
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Fails if a node returns without its data outside of an area, so that its new replicas would take confined data there.
-    pub(super) fn check_stays_in_areas(&self, gone: &NodeRecord, now: &crate::NodeFacts) -> Result<()> {
-        let is_held = |record: &&std::sync::Arc<CollectionRecord>| {
-            record.kept_shards().flat_map(|shard| &shard.replicas).any(|placed| placed.node == gone.id)
-        };
-        let mut policies = self
-            .collections()
-            .filter(is_held)
-            .map(|record| self.pinned(&self.policy_of(&record.namespace), None));
-        match policies
-            .find(|policy| policy.allows(&gone.facts) && !policy.allows(now))
-            .and_then(|policy| policy.only)
-        {
-            None => Ok(()),
-            Some(area) => Err(illegal(format!(
-                "{} had data that must stay in {area}: start it with its former --region and --zone, or with another name and address",
-                gone.facts.name
-            ))),
-        }
-    }
-
-    fn remove_node(&self, batch: &mut KvBatch, node: NodeId) -> Result<()> {
-        if self.nodes.get(&node).is_some_and(|record| record.state == NodeState::Removed) {
-            return Ok(());
-        }
-        let record = self.member(node)?;
-        if self.nodes.values().all(|other| other.id == node || !other.takes_replicas()) {
-            return Err(illegal(format!("{} is the last node that can hold data", record.facts.name)));
-        }
-        let held = self.members_on(node).count();
-        if held > 0 && !record.dead {
-            // Its drain may have ended while it was dead.
-            if record.state == NodeState::Draining
-                && !self.members_on(node).any(|(shard, _)| self.needs_replicas_of(shard))
-            {
-                let message = format!("{} is still deleting replicas: try again", record.facts.name);
-                return Err(illegal(message));
-            }
+        // With fewer nodes than the replication factor, fewer replicas were accepted already.
+        if left < factor && kept >= factor {
             let message = format!(
-                "{} has {held} replicas: drain it first, and wait until it is empty",
-                record.facts.name
+                "without {name}, {left} nodes would be left for {factor} replicas of each shard: add a node first, or lower \
+                 the replication factor with `psdb node replication {left}`"
             );
             return Err(illegal(message));
         }
-        let mut counters = self.counters;
-        put_node(batch, &NodeRecord { state: NodeState::Removed, ..record.clone() });
-        self.reassign_replicas(batch, &mut counters, record)?;
-        let mut cluster = self.cluster.as_ref().clone();
-        let out = cluster.catalog.extract_if(.., |placed| placed.node == node);
-        cluster.leaving.extend(out);
-        batch.put(COUNTERS_KEY, encode(&counters));
-        batch.put(CLUSTER_KEY, encode(&cluster));
-        Ok(())
     }
-
-    /// Places the replicas of a dead node on other nodes, as far as possible. `batch` has the removal of the node.
-    fn reassign_replicas(
-        &self,
-        batch: &mut KvBatch,
-        counters: &mut Counters,
-        gone: &NodeRecord,
-    ) -> Result<()> {
-        let holds = |shard: &ShardPlacement| shard.all_members().any(|placed| placed.node == gone.id);
-        let (after, mut witnesses) = (self.after(batch)?, self.witness_counts());
-        let mut model = Model::new(self);
-        for record in self.collections.values().filter(|record| record.all_shards().any(holds)) {
-            let mut record = CollectionRecord::clone(record);
-            if record.state == CollectionState::Dropping {
-                forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
-                continue;
-            }
-            forget_retired(&mut record, |placed| placed.node == gone.id);
-            let (namespace, rule) = (record.namespace.clone(), after.witness_rule(&record));
-            for shard in record.all_shards_mut().filter(|shard| holds(shard)) {
-                if shard.members().any(|placed| placed.node == gone.id) && !self.is_elsewhere(shard, gone.id)
-                {
-                    let message = format!(
-                        "the only replica of shard {} of {} is on {}",
-                        shard.shard, namespace, gone.facts.name
-                    );
-                    return Err(illegal(message));
-                }
-                if let Some(at) = shard.replicas.iter().position(|placed| placed.node == gone.id) {
-                    let taker = model.take_over(shard.shard, gone.id);
-                    unplace(shard, at, taker.map(|node| new_replica(counters, node)));
-                }
-                follow_copies(shard, &rule, &mut witnesses, counters);
-            }
-            put_collection(batch, &record);
-        }
-        Ok(())
+    if record.state == NodeState::Draining {
+        return Ok(());
     }
+    check_areas(catalog, catalog.replicas_wanted(), Some(record))?;
+    let held = u32::try_from(catalog.members_on(node).count()).unwrap_or(u32::MAX);
+    let drained = NodeRecord { state: NodeState::Draining, drain_total: held, ..record.clone() };
+    put_node(batch, &drained);
+    Ok(())
+}
 
-    /// Whether a replica is on a node that was removed from the cluster. Such a replica may be a member of its group
-    /// for a while, and never reports its own removal.
-    pub(super) fn is_on_former_node(&self, placed: &ReplicaPlacement) -> bool {
-        self.nodes.get(&placed.node).is_none_or(|node| !node.is_member())
-    }
-
-    /// Whether another node may have the shard's data. A replica that was placed to replace a leaving one may still be
-    /// empty, even if it is leaving again.
-    fn is_elsewhere(&self, shard: &ShardPlacement, node: NodeId) -> bool {
-        let takers: Vec<ReplicaId> = shard.leaving.iter().filter_map(|gone| gone.successor).collect();
-        let is_no_taker = |placed: &&ReplicaPlacement| !takers.contains(&placed.replica);
-        let leaving = shard.leaving.iter().filter(|gone| gone.successor.is_some());
-        let others = shard.replicas.iter().chain(leaving).filter(is_no_taker);
-        let mut nodes =
-            others.filter(|placed| placed.node != node).filter_map(|placed| self.nodes.get(&placed.node));
-        nodes.any(|other| other.is_member() && !other.dead)
-    }
-
-    /// The collection of a shard that is not retired, and the shard's position in it. Fails with `ShardNotFound` (70).
-    pub(super) fn shard_to_change(&self, shard: ShardId) -> Result<(CollectionRecord, usize)> {
-        if shard == CATALOG_SHARD {
-            return Err(illegal("the catalog has a replica on every node".to_owned()));
-        }
-        let found = self.placement(shard).filter(|(record, _)| record.state == CollectionState::Active);
-        let found = found.and_then(|(record, _)| {
-            let position = record.kept_shards().position(|placed| placed.shard == shard)?;
-            Some((record.as_ref().clone(), position))
-        });
-        let missing = || Error::new(Code::SHARD_NOT_FOUND, format!("there is no shard {shard}"));
-        found.ok_or_else(missing)
-    }
-
-    fn check_takes(&self, node: NodeId, shard: ShardId) -> Result<()> {
-        let record = self.member(node)?;
-        let policy =
-            self.placement(shard).map(|(owner, _)| self.policy_of(&owner.namespace)).unwrap_or_default();
-        if record.takes_replicas() && policy.allows(&record.facts) {
-            return Ok(());
-        }
-        let outside = format!("the placement of the shard's database is {policy}");
-        let why = match record {
-            record if record.takes_replicas() => &outside,
-            record if record.facts.witness => "it is only a witness",
-            record if !record.facts.storage => "it is only a router",
-            record if record.state == NodeState::Draining => "it is being drained",
-            _ => "it is dead",
+/// Fails if an area that must have all replicas of a database has fewer nodes than `replicas`. With `without`, only if it has that
+/// node, which is then not counted.
+fn check_areas(catalog: &Catalog, replicas: usize, without: Option<&NodeRecord>) -> Result<()> {
+    for (database, policy) in catalog.policies().all() {
+        let Some(area) = policy
+            .only
+            .as_ref()
+            .filter(|_| without.is_none_or(|node| node.is_in_use() && policy.allows(&node.facts)))
+        else {
+            continue;
         };
-        Err(illegal(format!("{} cannot get a replica: {why}", record.facts.name)))
-    }
-
-    fn place_replica(&self, batch: &mut KvBatch, shard: ShardId, node: NodeId) -> Result<()> {
-        let (mut record, position) = self.shard_to_change(shard)?;
-        let policy = self.policy_of(&record.namespace);
-        let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
-        let factor = usize::try_from(self.cluster.replication_factor).unwrap_or(usize::MAX);
-        // Another command may have placed the missing replica.
-        if placement.replicas.len() >= factor || placement.replicas.iter().any(|placed| placed.node == node) {
-            return Ok(());
-        }
-        let fills_quorum = placement.replicas.len() < self.voting_copies_under(&policy)
-            && self.node(node).is_some_and(|node| node.is_in_use() && policy.allows(&node.facts));
-        let mut counters = self.counters;
-        let placed = match (placement.leaving.iter().position(|leaving| leaving.node == node), fills_quorum) {
-            (Some(_), false) => return Ok(()),
-            (Some(at), true) => take_back(placement, at),
-            (None, true) => new_replica(&mut counters, node),
-            (None, false) => self.check_takes(node, shard).map(|()| new_replica(&mut counters, node))?,
-        };
-        placement.replicas.push(placed);
-        self.put_changed_copies(batch, counters, record, position);
-        Ok(())
-    }
-
-    fn check_cancels(&self, shard: ShardId, seen: u32) -> Result<()> {
-        if self.cancels(shard) == seen {
-            return Ok(());
-        }
-        let message = format!("a move of shard {shard} was cancelled");
-        Err(Error::new(Code::WRITE_CONFLICT, message))
-    }
-
-    fn move_replica(
-        &self,
-        batch: &mut KvBatch,
-        shard: ShardId,
-        from: NodeId,
-        to: NodeId,
-        cancels_seen: u32,
-    ) -> Result<()> {
-        let (mut record, position) = self.shard_to_change(shard)?;
-        let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
-        let place_of = |node: NodeId| placement.replicas.iter().position(|placed| placed.node == node);
-        let Some(at) = place_of(from) else {
-            let done = place_of(to).is_some();
-            let refusal =
-                || illegal(format!("shard {shard} has no replica on {from}", from = self.name_of(from)));
-            return if done { Ok(()) } else { Err(refusal()) };
-        };
-        self.check_cancels(shard, cancels_seen)?;
-        self.check_takes(to, shard)?;
-        let may_take_back = placement.witness.is_some() && self.node(from).is_some_and(|node| node.dead);
-        let kept = placement.leaving.iter().position(|leaving| may_take_back && leaving.node == to);
-        if kept.is_none() && placement.members().any(|placed| placed.node == to) {
+        let staying = catalog
+            .nodes()
+            .filter(|node| node.takes_replicas() && Some(node.id) != without.map(|node| node.id));
+        let (there, elsewhere): (Vec<_>, Vec<_>) = staying.partition(|node| policy.allows(&node.facts));
+        if there.len() < replicas && !elsewhere.is_empty() {
             return Err(illegal(format!(
-                "shard {shard} already has a replica on {to}",
-                to = self.name_of(to)
+                "{} must stay in {area}, which would have {} nodes for {replicas} replicas of each shard: add a node there, or change \
+                 `psdb placement`",
+                database.unwrap_or("the cluster's data"),
+                there.len()
             )));
         }
-        self.check_settled(placement, from)?;
-        let mut counters = self.counters;
-        let taker = kept.map_or_else(|| new_replica(&mut counters, to), |kept| take_back(placement, kept));
-        unplace(placement, at, Some(taker));
-        self.put_changed_copies(batch, counters, record, position);
-        Ok(())
     }
+    Ok(())
+}
 
-    fn cancel_move(
-        &self,
-        batch: &mut KvBatch,
-        shard: ShardId,
-        replica: ReplicaId,
-        cancels_seen: u32,
-    ) -> Result<()> {
-        let (mut record, position) = self.shard_to_change(shard)?;
-        let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
-        if placement.replicas.iter().any(|placed| placed.replica == replica) {
-            return Ok(());
-        }
-        self.check_cancels(shard, cancels_seen)?;
-        let kept = placement.leaving.iter().find(|leaving| leaving.replica == replica).copied();
-        let taker = kept.and_then(|kept| placement.replacement_of(&kept));
-        let place = placement.replicas.iter_mut().find(|placed| Some(placed.replica) == taker);
-        let (Some(kept), Some(place)) = (kept, place) else {
-            let message = format!("{replica} of shard {shard} is not moving to another node");
-            return Err(illegal(message));
-        };
-        self.check_takes(kept.node, shard)?;
-        placement.leaving.retain(|leaving| leaving.replica != replica);
-        let taker = std::mem::replace(place, ReplicaPlacement { successor: None, ..kept });
-        placement.leaving.push(taker);
-        placement.cancels += 1;
-        self.put_changed_copies(batch, self.counters, record, position);
-        Ok(())
+/// Fails if a node returns without its data outside of an area, so that its new replicas would take confined data there.
+pub(super) fn check_stays_in_areas(
+    catalog: &Catalog,
+    gone: &NodeRecord,
+    now: &crate::NodeFacts,
+) -> Result<()> {
+    let is_held = |record: &&std::sync::Arc<CollectionRecord>| {
+        record.kept_shards().flat_map(|shard| &shard.replicas).any(|placed| placed.node == gone.id)
+    };
+    let mut policies = catalog
+        .collections()
+        .filter(is_held)
+        .map(|record| catalog.policies().pinned(&catalog.policies().of(&record.namespace), None));
+    match policies
+        .find(|policy| policy.allows(&gone.facts) && !policy.allows(now))
+        .and_then(|policy| policy.only)
+    {
+        None => Ok(()),
+        Some(area) => Err(illegal(format!(
+            "{} had data that must stay in {area}: start it with its former --region and --zone, or with another name and address",
+            gone.facts.name
+        ))),
     }
+}
 
-    /// Fails when another replica of the shard is leaving. Does not apply to a replica on a dead node, which may be the
-    /// successor of the leaving one.
-    fn check_settled(&self, placement: &ShardPlacement, from: NodeId) -> Result<()> {
-        if placement.leaving.is_empty() || self.nodes.get(&from).is_none_or(|node| node.dead) {
-            return Ok(());
-        }
-        let message = format!("another replica of shard {} is moving to another node", placement.shard);
-        Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message))
+fn remove_node(catalog: &Catalog, batch: &mut KvBatch, node: NodeId) -> Result<()> {
+    if catalog.nodes.get(&node).is_some_and(|record| record.state == NodeState::Removed) {
+        return Ok(());
     }
-
-    fn retire_replica(&self, batch: &mut KvBatch, shard: ShardId, node: NodeId) -> Result<()> {
-        let (mut record, position) = self.shard_to_change(shard)?;
-        let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
-        let Some(at) = placement.replicas.iter().position(|placed| placed.node == node) else {
-            return Ok(());
-        };
-        self.check_settled(placement, node)?;
-        let lasting = |placed: &&ReplicaPlacement| {
-            self.nodes.get(&placed.node).is_some_and(|other| other.takes_replicas() && other.id != node)
-        };
-        let (left, wanted) = (placement.replicas.iter().filter(lasting).count(), self.replicas_wanted());
-        if left < wanted.max(1) {
-            let message =
-                format!("shard {shard} would keep {left} replicas on nodes in use, and needs {wanted}");
-            return Err(illegal(message));
-        }
-        unplace(placement, at, None);
-        self.put_changed_copies(batch, self.counters, record, position);
-        Ok(())
+    let record = member(catalog, node)?;
+    if catalog.nodes.values().all(|other| other.id == node || !other.takes_replicas()) {
+        return Err(illegal(format!("{} is the last node that can hold data", record.facts.name)));
     }
-
-    fn replica_left(&self, batch: &mut KvBatch, shard: ShardId, replica: ReplicaId, cancels_seen: u32) {
-        if shard == CATALOG_SHARD {
-            let mut cluster = self.cluster.as_ref().clone();
-            cluster.leaving.retain(|placed| placed.replica != replica);
-            if cluster != *self.cluster {
-                batch.put(CLUSTER_KEY, encode(&cluster));
-            }
-            return;
-        }
-        let Some((record, placement)) = self.placement(shard) else { return };
-        if placement.cancels != cancels_seen {
-            return;
-        }
-        let mut record = record.as_ref().clone();
-        for placement in record.all_shards_mut().filter(|placed| placed.shard == shard) {
-            placement.leaving.retain(|placed| placed.replica != replica);
-            placement.leaving_witnesses.retain(|placed| placed.replica != replica);
-            // The group works, so a founding replica that has not started must not start with the reduced membership.
-            // It joins from a snapshot.
-            placement.all_members_mut().for_each(|placed| placed.founder = false);
-        }
-        if record.state == CollectionState::Dropping {
-            forget_replicas(batch, &mut record, |placed| placed.replica == replica);
-        } else {
-            forget_retired(&mut record, |placed| placed.replica == replica);
-            self.put_placements(batch, record);
-        }
-    }
-
-    fn set_replication_factor(&self, batch: &mut KvBatch, factor: u32, changes_seen: u32) -> Result<()> {
-        if !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
-            return Err(Error::bad_value(format!(
-                "the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {factor}"
-            )));
-        }
-        let has_witnesses = self.has(Feature::Witnesses);
-        if (factor, has_witnesses) == (self.cluster.replication_factor, self.cluster.has_witnesses) {
-            return Ok(());
-        }
-        if changes_seen != self.cluster.factor_changes {
-            let message = "the replication factor was changed since the proposer read the catalog";
-            return Err(Error::new(Code::WRITE_CONFLICT, message));
-        }
-        let cluster = ClusterRecord {
-            replication_factor: factor,
-            factor_changes: changes_seen + 1,
-            has_witnesses,
-            ..self.cluster.as_ref().clone()
-        };
-        batch.put(CLUSTER_KEY, encode(&cluster));
-        let after = self.after(batch)?;
-        let lacks_vote =
-            |policy: Policy| policy.needs_all_votes() && (factor > 2 || !after.wants_witness(&policy));
-        if factor != self.cluster.replication_factor
-            && factor.is_multiple_of(2)
-            && self.policies().any(|(_, policy)| lacks_vote(policy))
+    let held = catalog.members_on(node).count();
+    if held > 0 && !record.dead {
+        // Its drain may have ended while it was dead.
+        if record.state == NodeState::Draining
+            && !catalog.members_on(node).any(|(shard, _)| catalog.needs_replicas_of(shard))
         {
-            return Err(illegal(format!("{}: see `psdb placement`", crate::policy::EVEN_REPLICAS)));
+            let message = format!("{} is still deleting replicas: try again", record.facts.name);
+            return Err(illegal(message));
         }
-        if factor > self.cluster.replication_factor {
-            self.check_areas(factor as usize, None)?;
-        }
-        Ok(())
+        let message =
+            format!("{} has {held} replicas: drain it first, and wait until it is empty", record.facts.name);
+        return Err(illegal(message));
     }
+    let mut counters = catalog.counters;
+    put_node(batch, &NodeRecord { state: NodeState::Removed, ..record.clone() });
+    reassign_replicas(catalog, batch, &mut counters, record)?;
+    let mut cluster = catalog.cluster.as_ref().clone();
+    let out = cluster.catalog.extract_if(.., |placed| placed.node == node);
+    cluster.leaving.extend(out);
+    batch.put(COUNTERS_KEY, encode(&counters));
+    batch.put(CLUSTER_KEY, encode(&cluster));
+    Ok(())
+}
 
-    fn change_balancer(&self, batch: &mut KvBatch, settings: BalancerSettings) -> Result<()> {
-        settings.check()?;
-        if settings.automatic_keys {
-            self.check_placement_keys()?;
+/// Places the replicas of a dead node on other nodes, as far as possible. `batch` has the removal of the node.
+fn reassign_replicas(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    counters: &mut Counters,
+    gone: &NodeRecord,
+) -> Result<()> {
+    let holds = |shard: &ShardPlacement| shard.all_members().any(|placed| placed.node == gone.id);
+    let (after, mut witnesses) = (catalog.after(batch)?, catalog.witness_counts());
+    let mut model = Model::new(catalog);
+    for record in catalog.collections.values().filter(|record| record.all_shards().any(holds)) {
+        let mut record = CollectionRecord::clone(record);
+        if record.state == CollectionState::Dropping {
+            forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
+            continue;
         }
-        if settings != self.cluster.balancer {
-            let cluster = ClusterRecord { balancer: settings, ..self.cluster.as_ref().clone() };
+        forget_retired(&mut record, |placed| placed.node == gone.id);
+        let (namespace, rule) = (record.namespace.clone(), witnesses::witness_rule(&after, &record));
+        for shard in record.all_shards_mut().filter(|shard| holds(shard)) {
+            if shard.members().any(|placed| placed.node == gone.id) && !is_elsewhere(catalog, shard, gone.id)
+            {
+                let message = format!(
+                    "the only replica of shard {} of {} is on {}",
+                    shard.shard, namespace, gone.facts.name
+                );
+                return Err(illegal(message));
+            }
+            if let Some(at) = shard.replicas.iter().position(|placed| placed.node == gone.id) {
+                let taker = model.take_over(shard.shard, gone.id);
+                unplace(shard, at, taker.map(|node| new_replica(counters, node)));
+            }
+            follow_copies(shard, &rule, &mut witnesses, counters);
+        }
+        put_collection(batch, &record);
+    }
+    Ok(())
+}
+
+/// Whether a replica is on a node that was removed from the cluster. Such a replica may be a member of its group
+/// for a while, and never reports its own removal.
+pub(super) fn is_on_former_node(catalog: &Catalog, placed: &ReplicaPlacement) -> bool {
+    catalog.nodes.get(&placed.node).is_none_or(|node| !node.is_member())
+}
+
+/// Whether another node may have the shard's data. A replica that was placed to replace a leaving one may still be
+/// empty, even if it is leaving again.
+fn is_elsewhere(catalog: &Catalog, shard: &ShardPlacement, node: NodeId) -> bool {
+    let takers: Vec<ReplicaId> = shard.leaving.iter().filter_map(|gone| gone.successor).collect();
+    let is_no_taker = |placed: &&ReplicaPlacement| !takers.contains(&placed.replica);
+    let leaving = shard.leaving.iter().filter(|gone| gone.successor.is_some());
+    let others = shard.replicas.iter().chain(leaving).filter(is_no_taker);
+    let mut nodes =
+        others.filter(|placed| placed.node != node).filter_map(|placed| catalog.nodes.get(&placed.node));
+    nodes.any(|other| other.is_member() && !other.dead)
+}
+
+/// The collection of a shard that is not retired, and the shard's position in it. Fails with `ShardNotFound` (70).
+pub(super) fn shard_to_change(catalog: &Catalog, shard: ShardId) -> Result<(CollectionRecord, usize)> {
+    if shard == CATALOG_SHARD {
+        return Err(illegal("the catalog has a replica on every node".to_owned()));
+    }
+    let found = catalog.placement(shard).filter(|(record, _)| record.state == CollectionState::Active);
+    let found = found.and_then(|(record, _)| {
+        let position = record.kept_shards().position(|placed| placed.shard == shard)?;
+        Some((record.as_ref().clone(), position))
+    });
+    let missing = || Error::new(Code::SHARD_NOT_FOUND, format!("there is no shard {shard}"));
+    found.ok_or_else(missing)
+}
+
+fn check_takes(catalog: &Catalog, node: NodeId, shard: ShardId) -> Result<()> {
+    let record = member(catalog, node)?;
+    let policy = catalog
+        .placement(shard)
+        .map(|(owner, _)| catalog.policies().of(&owner.namespace))
+        .unwrap_or_default();
+    if record.takes_replicas() && policy.allows(&record.facts) {
+        return Ok(());
+    }
+    let outside = format!("the placement of the shard's database is {policy}");
+    let why = match record {
+        record if record.takes_replicas() => &outside,
+        record if record.facts.witness => "it is only a witness",
+        record if !record.facts.storage => "it is only a router",
+        record if record.state == NodeState::Draining => "it is being drained",
+        _ => "it is dead",
+    };
+    Err(illegal(format!("{} cannot get a replica: {why}", record.facts.name)))
+}
+
+fn place_replica(catalog: &Catalog, batch: &mut KvBatch, shard: ShardId, node: NodeId) -> Result<()> {
+    let (mut record, position) = shard_to_change(catalog, shard)?;
+    let policy = catalog.policies().of(&record.namespace);
+    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
+    let factor = usize::try_from(catalog.cluster.replication_factor).unwrap_or(usize::MAX);
+    // Another command may have placed the missing replica.
+    if placement.replicas.len() >= factor || placement.replicas.iter().any(|placed| placed.node == node) {
+        return Ok(());
+    }
+    let fills_quorum = placement.replicas.len() < catalog.policies().voting_copies_under(&policy)
+        && catalog.node(node).is_some_and(|node| node.is_in_use() && policy.allows(&node.facts));
+    let mut counters = catalog.counters;
+    let placed = match (placement.leaving.iter().position(|leaving| leaving.node == node), fills_quorum) {
+        (Some(_), false) => return Ok(()),
+        (Some(at), true) => take_back(placement, at),
+        (None, true) => new_replica(&mut counters, node),
+        (None, false) => check_takes(catalog, node, shard).map(|()| new_replica(&mut counters, node))?,
+    };
+    placement.replicas.push(placed);
+    witnesses::put_changed_copies(catalog, batch, counters, record, position);
+    Ok(())
+}
+
+fn check_cancels(catalog: &Catalog, shard: ShardId, seen: u32) -> Result<()> {
+    if catalog.cancels(shard) == seen {
+        return Ok(());
+    }
+    let message = format!("a move of shard {shard} was cancelled");
+    Err(Error::new(Code::WRITE_CONFLICT, message))
+}
+
+fn move_replica(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    from: NodeId,
+    to: NodeId,
+    cancels_seen: u32,
+) -> Result<()> {
+    let (mut record, position) = shard_to_change(catalog, shard)?;
+    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
+    let place_of = |node: NodeId| placement.replicas.iter().position(|placed| placed.node == node);
+    let Some(at) = place_of(from) else {
+        let done = place_of(to).is_some();
+        let refusal =
+            || illegal(format!("shard {shard} has no replica on {from}", from = catalog.name_of(from)));
+        return if done { Ok(()) } else { Err(refusal()) };
+    };
+    check_cancels(catalog, shard, cancels_seen)?;
+    check_takes(catalog, to, shard)?;
+    let may_take_back = placement.witness.is_some() && catalog.node(from).is_some_and(|node| node.dead);
+    let kept = placement.leaving.iter().position(|leaving| may_take_back && leaving.node == to);
+    if kept.is_none() && placement.members().any(|placed| placed.node == to) {
+        return Err(illegal(format!(
+            "shard {shard} already has a replica on {to}",
+            to = catalog.name_of(to)
+        )));
+    }
+    check_settled(catalog, placement, from)?;
+    let mut counters = catalog.counters;
+    let taker = kept.map_or_else(|| new_replica(&mut counters, to), |kept| take_back(placement, kept));
+    unplace(placement, at, Some(taker));
+    witnesses::put_changed_copies(catalog, batch, counters, record, position);
+    Ok(())
+}
+
+fn cancel_move(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    replica: ReplicaId,
+    cancels_seen: u32,
+) -> Result<()> {
+    let (mut record, position) = shard_to_change(catalog, shard)?;
+    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
+    if placement.replicas.iter().any(|placed| placed.replica == replica) {
+        return Ok(());
+    }
+    check_cancels(catalog, shard, cancels_seen)?;
+    let kept = placement.leaving.iter().find(|leaving| leaving.replica == replica).copied();
+    let taker = kept.and_then(|kept| placement.replacement_of(&kept));
+    let place = placement.replicas.iter_mut().find(|placed| Some(placed.replica) == taker);
+    let (Some(kept), Some(place)) = (kept, place) else {
+        let message = format!("{replica} of shard {shard} is not moving to another node");
+        return Err(illegal(message));
+    };
+    check_takes(catalog, kept.node, shard)?;
+    placement.leaving.retain(|leaving| leaving.replica != replica);
+    let taker = std::mem::replace(place, ReplicaPlacement { successor: None, ..kept });
+    placement.leaving.push(taker);
+    placement.cancels += 1;
+    witnesses::put_changed_copies(catalog, batch, catalog.counters, record, position);
+    Ok(())
+}
+
+/// Fails when another replica of the shard is leaving. Does not apply to a replica on a dead node, which may be the
+/// successor of the leaving one.
+fn check_settled(catalog: &Catalog, placement: &ShardPlacement, from: NodeId) -> Result<()> {
+    if placement.leaving.is_empty() || catalog.nodes.get(&from).is_none_or(|node| node.dead) {
+        return Ok(());
+    }
+    let message = format!("another replica of shard {} is moving to another node", placement.shard);
+    Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message))
+}
+
+fn retire_replica(catalog: &Catalog, batch: &mut KvBatch, shard: ShardId, node: NodeId) -> Result<()> {
+    let (mut record, position) = shard_to_change(catalog, shard)?;
+    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
+    let Some(at) = placement.replicas.iter().position(|placed| placed.node == node) else {
+        return Ok(());
+    };
+    check_settled(catalog, placement, node)?;
+    let lasting = |placed: &&ReplicaPlacement| {
+        catalog.nodes.get(&placed.node).is_some_and(|other| other.takes_replicas() && other.id != node)
+    };
+    let (left, wanted) = (placement.replicas.iter().filter(lasting).count(), catalog.replicas_wanted());
+    if left < wanted.max(1) {
+        let message = format!("shard {shard} would keep {left} replicas on nodes in use, and needs {wanted}");
+        return Err(illegal(message));
+    }
+    unplace(placement, at, None);
+    witnesses::put_changed_copies(catalog, batch, catalog.counters, record, position);
+    Ok(())
+}
+
+fn replica_left(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    replica: ReplicaId,
+    cancels_seen: u32,
+) {
+    if shard == CATALOG_SHARD {
+        let mut cluster = catalog.cluster.as_ref().clone();
+        cluster.leaving.retain(|placed| placed.replica != replica);
+        if cluster != *catalog.cluster {
             batch.put(CLUSTER_KEY, encode(&cluster));
         }
-        Ok(())
+        return;
     }
+    let Some((record, placement)) = catalog.placement(shard) else { return };
+    if placement.cancels != cancels_seen {
+        return;
+    }
+    let mut record = record.as_ref().clone();
+    for placement in record.all_shards_mut().filter(|placed| placed.shard == shard) {
+        placement.leaving.retain(|placed| placed.replica != replica);
+        placement.leaving_witnesses.retain(|placed| placed.replica != replica);
+        // The group works, so a founding replica that has not started must not start with the reduced membership.
+        // It joins from a snapshot.
+        placement.all_members_mut().for_each(|placed| placed.founder = false);
+    }
+    if record.state == CollectionState::Dropping {
+        forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+    } else {
+        forget_retired(&mut record, |placed| placed.replica == replica);
+        catalog.put_placements(batch, record);
+    }
+}
+
+fn set_replication_factor(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    factor: u32,
+    changes_seen: u32,
+) -> Result<()> {
+    if !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
+        return Err(Error::bad_value(format!(
+            "the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {factor}"
+        )));
+    }
+    let has_witnesses = catalog.has(Feature::Witnesses);
+    if (factor, has_witnesses) == (catalog.cluster.replication_factor, catalog.cluster.has_witnesses) {
+        return Ok(());
+    }
+    if changes_seen != catalog.cluster.factor_changes {
+        let message = "the replication factor was changed since the proposer read the catalog";
+        return Err(Error::new(Code::WRITE_CONFLICT, message));
+    }
+    let cluster = ClusterRecord {
+        replication_factor: factor,
+        factor_changes: changes_seen + 1,
+        has_witnesses,
+        ..catalog.cluster.as_ref().clone()
+    };
+    batch.put(CLUSTER_KEY, encode(&cluster));
+    let after = catalog.after(batch)?;
+    let lacks_vote =
+        |policy: Policy| policy.needs_all_votes() && (factor > 2 || !after.policies().wants_witness(&policy));
+    if factor != catalog.cluster.replication_factor
+        && factor.is_multiple_of(2)
+        && catalog.policies().all().any(|(_, policy)| lacks_vote(policy))
+    {
+        return Err(illegal(format!("{}: see `psdb placement`", crate::policy::EVEN_REPLICAS)));
+    }
+    if factor > catalog.cluster.replication_factor {
+        check_areas(catalog, factor as usize, None)?;
+    }
+    Ok(())
+}
+
+fn change_balancer(catalog: &Catalog, batch: &mut KvBatch, settings: BalancerSettings) -> Result<()> {
+    settings.check()?;
+    if settings.automatic_keys {
+        catalog.gate().check_placement_keys()?;
+    }
+    if settings != catalog.cluster.balancer {
+        let cluster = ClusterRecord { balancer: settings, ..catalog.cluster.as_ref().clone() };
+        batch.put(CLUSTER_KEY, encode(&cluster));
+    }
+    Ok(())
 }
 
 /// Removes replicas from the record of a dropped collection, and the record with the last one.

@@ -8,69 +8,57 @@ use base::{Code, CollectionId, Error, Result};
 use document::ShardKey;
 use storage::KvBatch;
 
+use super::preconditions::{active_collection, moved_on};
 use crate::record::key_names;
 use crate::state::put_collection;
 use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyChoice, Reply, Reshard, ReshardPlan};
 
-impl Catalog {
-    /// Fails with `IllegalOperation` (20) while a node does not know placement keys.
-    pub fn check_placement_keys(&self) -> Result<()> {
-        let message = "placement keys need all nodes to run this release: upgrade the others first";
-        self.has(Feature::PlacementKeys)
-            .then_some(())
-            .ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
+pub(super) fn choose_key(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    choice: &KeyChoice,
+    key_seen: Option<&[String]>,
+) -> Result<Reply> {
+    catalog.gate().check_placement_keys()?;
+    let mut record = active_collection(catalog, collection)?;
+    let last = record.key_choice.as_ref();
+    if last.is_some_and(|last| {
+        (last.number, last.at_ms, last.path()) == (choice.number, choice.at_ms, choice.path())
+    }) {
+        return Ok(Reply::Done);
     }
-
-    pub(super) fn choose_key(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        choice: &KeyChoice,
-        key_seen: Option<&[String]>,
-    ) -> Result<Reply> {
-        self.check_placement_keys()?;
-        let mut record = self.active_collection(collection)?;
-        let last = record.key_choice.as_ref();
-        if last.is_some_and(|last| {
-            (last.number, last.at_ms, last.path()) == (choice.number, choice.at_ms, choice.path())
-        }) {
-            return Ok(Reply::Done);
-        }
-        if choice.number != last.map_or(0, |last| last.number).saturating_add(1) {
-            return Err(super::moved_on("another key was chosen"));
-        }
-        if key_seen.is_some_and(|seen| seen != record.shard_key) {
-            return Err(super::moved_on("a reshard has changed the key"));
-        }
-        let obstacle =
-            record.placement_obstacle().filter(|_| choice.path().is_some() || record.moves_documents());
-        if let Some(obstacle) = obstacle {
-            let message = format!("{} can have no placement key, because it {obstacle}", record.namespace);
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        if record.reshard.is_some() {
-            let message =
-                format!("{} is being resharded; wait for that reshard, or abort it", record.namespace);
-            return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
-        }
-        let may_revert = record.has_settled_placement()
-            || record.pending_key().is_some() && last.is_some_and(|last| last.may_revert);
-        let key = match record.has_settled_placement() && record.placement_key() == choice.path() {
-            true => record.shard_key.clone(),
-            false => key_names(choice.path(), record.shard_map.epoch.next()),
-        };
-        let is_derived = self.has(Feature::IngestedTargets) && record.ids_to_derive(&key).is_some();
-        if choice.path().is_some() && record.placed_ids().is_none() && !is_derived {
-            record
-                .indexes
-                .push((IndexSpec::placed_ids_index().with_id(record.next_index), IndexState::Building));
-            record.next_index = record.next_index.next();
-        }
-        record.key_choice = Some(KeyChoice { key, reshards: record.reshards, may_revert, ..choice.clone() });
-        record.drop_needless_ids();
-        put_collection(batch, &record);
-        Ok(Reply::Done)
+    if choice.number != last.map_or(0, |last| last.number).saturating_add(1) {
+        return Err(moved_on("another key was chosen"));
     }
+    if key_seen.is_some_and(|seen| seen != record.shard_key) {
+        return Err(moved_on("a reshard has changed the key"));
+    }
+    let obstacle =
+        record.placement_obstacle().filter(|_| choice.path().is_some() || record.moves_documents());
+    if let Some(obstacle) = obstacle {
+        let message = format!("{} can have no placement key, because it {obstacle}", record.namespace);
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+    }
+    if record.reshard.is_some() {
+        let message = format!("{} is being resharded; wait for that reshard, or abort it", record.namespace);
+        return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+    }
+    let may_revert = record.has_settled_placement()
+        || record.pending_key().is_some() && last.is_some_and(|last| last.may_revert);
+    let key = match record.has_settled_placement() && record.placement_key() == choice.path() {
+        true => record.shard_key.clone(),
+        false => key_names(choice.path(), record.shard_map.epoch.next()),
+    };
+    let is_derived = catalog.has(Feature::IngestedTargets) && record.ids_to_derive(&key).is_some();
+    if choice.path().is_some() && record.placed_ids().is_none() && !is_derived {
+        record.indexes.push((IndexSpec::placed_ids_index().with_id(record.next_index), IndexState::Building));
+        record.next_index = record.next_index.next();
+    }
+    record.key_choice = Some(KeyChoice { key, reshards: record.reshards, may_revert, ..choice.clone() });
+    record.drop_needless_ids();
+    put_collection(batch, &record);
+    Ok(Reply::Done)
 }
 
 /// Fails with `CannotSplit` (147) if a plan would break a rule of placement keys.

@@ -11,178 +11,173 @@ use base::{Code, CollectionId, Epoch, Error, Namespace, Result};
 use storage::KvBatch;
 
 use super::drops::{Circumstance, Occasion};
-use super::{moved_on, reshard};
+use super::preconditions::{active_collection, moved_on};
+use super::{confinement, drops, reshard, revise, views};
 use crate::state::{Catalog, Counters, put_collection, put_counters};
 use crate::{CollectionRecord, CollectionState, Failure, Rearrangement, Reply, Restore, ViewRecord};
 
-impl Catalog {
-    pub(super) fn fence_collections(
-        &self,
-        batch: &mut KvBatch,
-        collections: &[(CollectionId, Epoch)],
-        token: u64,
-    ) -> Result<Reply> {
-        for (collection, seen) in collections.iter().copied() {
-            if let Some(mut record) = self.revisable(&super::revise::Change { collection, seen, token })? {
-                record.revise(token);
-                (record.is_fenced, record.is_restored) = (true, true);
-                put_collection(batch, &record);
-            }
-        }
-        Ok(Reply::Done)
-    }
-
-    pub(super) fn lift_fence(&self, batch: &mut KvBatch, token: u64) -> Reply {
-        for record in self.active().filter(|record| record.fence() == Some(token)) {
-            let mut record = CollectionRecord::clone(record);
+pub(super) fn fence_collections(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collections: &[(CollectionId, Epoch)],
+    token: u64,
+) -> Result<Reply> {
+    for (collection, seen) in collections.iter().copied() {
+        if let Some(mut record) = revise::revisable(catalog, &revise::Change { collection, seen, token })? {
             record.revise(token);
+            (record.is_fenced, record.is_restored) = (true, true);
             put_collection(batch, &record);
         }
-        Reply::Done
     }
+    Ok(Reply::Done)
+}
 
-    pub(super) fn rearrange(
-        &self,
-        batch: &mut KvBatch,
-        wanted: &Rearrangement,
-        (drops_seen, token): (u64, u64),
-        occasion: Occasion<'_>,
-    ) -> Result<Reply> {
-        for collection in &wanted.aged {
-            put_collection(
-                batch,
-                &CollectionRecord { created: None, ..self.active_collection(*collection)? },
-            );
-        }
-        if self.is_arranged(wanted, token) {
-            return Ok(Reply::Done);
-        }
-        for record in wanted.collections.iter().filter_map(|(id, _)| self.collection(*id)) {
-            if record.state == CollectionState::Active && record.fence() != Some(token) {
-                let message =
-                    format!("{} was opened for writes before the undo had checked it", record.namespace);
-                return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
-            }
-        }
-        self.put_arrangement(batch, wanted, (drops_seen, token), occasion)
-    }
-
-    /// The command of the cluster's versions 19 and 20, which have no fences.
-    pub(super) fn restore_collections(
-        &self,
-        batch: &mut KvBatch,
-        restores: &[Restore],
-        (drops_seen, token): (u64, u64),
-        occasion: Occasion<'_>,
-    ) -> Result<Reply> {
-        let mut wanted = Rearrangement::default();
-        for Restore { collection, to, holder, holder_to } in restores {
-            wanted.collections.push((*collection, Some(to.clone())));
-            wanted.collections.extend(holder.map(|holder| (holder, holder_to.clone())));
-        }
-        if self.is_arranged(&wanted, token) {
-            return Ok(Reply::Done);
-        }
-        for Restore { collection, to, holder, .. } in restores {
-            self.collection(*collection).filter(|record| record.can_be_restored()).ok_or_else(not_kept)?;
-            if self.find(to).map(|record| record.id) != *holder {
-                return Err(taken(to));
-            }
-        }
-        self.put_arrangement(batch, &wanted, (drops_seen, token), occasion)
-    }
-
-    /// Whether an earlier copy of the command has done it.
-    fn is_arranged(&self, wanted: &Rearrangement, token: u64) -> bool {
-        let is_done = |(id, name): &(CollectionId, Option<Namespace>)| {
-            self.collection(*id).is_some_and(|record| {
-                let now = (record.state == CollectionState::Active).then_some(&record.namespace);
-                record.revision.token == token && !record.is_fenced && now == name.as_ref()
-            })
-        };
-        match wanted.collections.first() {
-            Some(first) => is_done(first),
-            None => {
-                wanted.restored_views.iter().all(|view| self.has_view(view))
-                    && !wanted.removed_views.iter().any(|view| self.has_view(view))
-            }
-        }
-    }
-
-    fn has_view(&self, view: &ViewRecord) -> bool {
-        self.view(&view.namespace).is_some_and(|existing| existing.uuid == view.uuid)
-    }
-
-    fn put_arrangement(
-        &self,
-        batch: &mut KvBatch,
-        wanted: &Rearrangement,
-        (drops_seen, token): (u64, u64),
-        occasion: Occasion<'_>,
-    ) -> Result<Reply> {
-        if drops_seen != self.counters.drops {
-            return Err(moved_on("collections were dropped"));
-        }
-        for view in wanted.removed_views.iter().filter(|view| self.has_view(view)) {
-            batch.delete(view.key());
-        }
-        let renames =
-            Vec::from_iter(wanted.collections.iter().filter_map(|(id, to)| Some((*id, to.as_ref()?))));
-        let moved = BTreeSet::from_iter(wanted.collections.iter().map(|(id, _)| *id));
-        let (mut claimed, without_views) = (BTreeSet::new(), self.after(batch)?);
-        for (_, name) in &renames {
-            let is_held = self.find(name).is_some_and(|holder| !moved.contains(&holder.id));
-            if is_held || without_views.view(name).is_some() || !claimed.insert(name) {
-                return Err(taken(name));
-            }
-        }
-        for (collection, to) in &wanted.collections {
-            self.put_moved(batch, (*collection, to.as_ref()), token, occasion)?;
-        }
-        self.follow_renames(batch, &renames);
-        let mut later = self.after(batch)?;
-        for view in &wanted.restored_views {
-            let mut own = KvBatch::default();
-            later.put_view(&mut own, &ViewRecord { revision: 0, ..view.clone() }, drops_seen)?;
-            later = later.after(&own)?;
-            batch.ops.append(&mut own.ops);
-        }
-        put_counters(batch, &Counters { drops: self.counters.drops + 1, ..self.counters });
-        Ok(Reply::Done)
-    }
-
-    fn put_moved(
-        &self,
-        batch: &mut KvBatch,
-        (collection, to): (CollectionId, Option<&Namespace>),
-        token: u64,
-        occasion: Occasion<'_>,
-    ) -> Result<()> {
-        let mut record = CollectionRecord::clone(self.collection(collection).ok_or_else(not_kept)?);
+pub(super) fn lift_fence(catalog: &Catalog, batch: &mut KvBatch, token: u64) -> Reply {
+    for record in catalog.active().filter(|record| record.fence() == Some(token)) {
+        let mut record = CollectionRecord::clone(record);
         record.revise(token);
-        let name = match (record.state, to) {
-            (CollectionState::Active, None) => {
-                let dropped = self.put_dropped(batch, &record, occasion, &Circumstance::Undo);
-                let message = format!("{} has no history, so an undo does not remove it", record.namespace);
-                return dropped
-                    .kept_drop
-                    .map(drop)
-                    .ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message));
-            }
-            (CollectionState::Active, Some(_)) if record.reshard.is_some() => {
-                let message = format!("{} is being resharded; try again after that", record.namespace);
-                return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
-            }
-            (CollectionState::Active, Some(name)) => name,
-            (CollectionState::Dropping, Some(name)) if record.can_be_restored() => {
-                bring_back(&mut record);
-                name
-            }
-            (CollectionState::Dropping, _) => return Err(not_kept()),
-        };
-        put_collection(batch, &CollectionRecord { namespace: name.clone(), ..record });
-        Ok(())
+        put_collection(batch, &record);
     }
+    Reply::Done
+}
+
+pub(super) fn rearrange(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    wanted: &Rearrangement,
+    (drops_seen, token): (u64, u64),
+    occasion: Occasion<'_>,
+) -> Result<Reply> {
+    for collection in &wanted.aged {
+        put_collection(
+            batch,
+            &CollectionRecord { created: None, ..active_collection(catalog, *collection)? },
+        );
+    }
+    if is_arranged(catalog, wanted, token) {
+        return Ok(Reply::Done);
+    }
+    for record in wanted.collections.iter().filter_map(|(id, _)| catalog.collection(*id)) {
+        if record.state == CollectionState::Active && record.fence() != Some(token) {
+            let message =
+                format!("{} was opened for writes before the undo had checked it", record.namespace);
+            return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+        }
+    }
+    put_arrangement(catalog, batch, wanted, (drops_seen, token), occasion)
+}
+
+/// The command of the cluster's versions 19 and 20, which have no fences.
+pub(super) fn restore_collections(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    restores: &[Restore],
+    (drops_seen, token): (u64, u64),
+    occasion: Occasion<'_>,
+) -> Result<Reply> {
+    let mut wanted = Rearrangement::default();
+    for Restore { collection, to, holder, holder_to } in restores {
+        wanted.collections.push((*collection, Some(to.clone())));
+        wanted.collections.extend(holder.map(|holder| (holder, holder_to.clone())));
+    }
+    if is_arranged(catalog, &wanted, token) {
+        return Ok(Reply::Done);
+    }
+    for Restore { collection, to, holder, .. } in restores {
+        catalog.collection(*collection).filter(|record| record.can_be_restored()).ok_or_else(not_kept)?;
+        if catalog.find(to).map(|record| record.id) != *holder {
+            return Err(taken(to));
+        }
+    }
+    put_arrangement(catalog, batch, &wanted, (drops_seen, token), occasion)
+}
+
+/// Whether an earlier copy of the command has done it.
+fn is_arranged(catalog: &Catalog, wanted: &Rearrangement, token: u64) -> bool {
+    let is_done = |(id, name): &(CollectionId, Option<Namespace>)| {
+        catalog.collection(*id).is_some_and(|record| {
+            let now = (record.state == CollectionState::Active).then_some(&record.namespace);
+            record.revision.token == token && !record.is_fenced && now == name.as_ref()
+        })
+    };
+    match wanted.collections.first() {
+        Some(first) => is_done(first),
+        None => {
+            wanted.restored_views.iter().all(|view| has_view(catalog, view))
+                && !wanted.removed_views.iter().any(|view| has_view(catalog, view))
+        }
+    }
+}
+
+fn has_view(catalog: &Catalog, view: &ViewRecord) -> bool {
+    catalog.view(&view.namespace).is_some_and(|existing| existing.uuid == view.uuid)
+}
+
+fn put_arrangement(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    wanted: &Rearrangement,
+    (drops_seen, token): (u64, u64),
+    occasion: Occasion<'_>,
+) -> Result<Reply> {
+    if drops_seen != catalog.counters.drops {
+        return Err(moved_on("collections were dropped"));
+    }
+    for view in wanted.removed_views.iter().filter(|view| has_view(catalog, view)) {
+        batch.delete(view.key());
+    }
+    let renames = Vec::from_iter(wanted.collections.iter().filter_map(|(id, to)| Some((*id, to.as_ref()?))));
+    let moved = BTreeSet::from_iter(wanted.collections.iter().map(|(id, _)| *id));
+    let (mut claimed, without_views) = (BTreeSet::new(), catalog.after(batch)?);
+    for (_, name) in &renames {
+        let is_held = catalog.find(name).is_some_and(|holder| !moved.contains(&holder.id));
+        if is_held || without_views.view(name).is_some() || !claimed.insert(name) {
+            return Err(taken(name));
+        }
+    }
+    for (collection, to) in &wanted.collections {
+        put_moved(catalog, batch, (*collection, to.as_ref()), token, occasion)?;
+    }
+    confinement::follow_renames(catalog, batch, &renames);
+    let mut later = catalog.after(batch)?;
+    for view in &wanted.restored_views {
+        let mut own = KvBatch::default();
+        views::put_view(&later, &mut own, &ViewRecord { revision: 0, ..view.clone() }, drops_seen)?;
+        later = later.after(&own)?;
+        batch.ops.append(&mut own.ops);
+    }
+    put_counters(batch, &Counters { drops: catalog.counters.drops + 1, ..catalog.counters });
+    Ok(Reply::Done)
+}
+
+fn put_moved(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    (collection, to): (CollectionId, Option<&Namespace>),
+    token: u64,
+    occasion: Occasion<'_>,
+) -> Result<()> {
+    let mut record = CollectionRecord::clone(catalog.collection(collection).ok_or_else(not_kept)?);
+    record.revise(token);
+    let name = match (record.state, to) {
+        (CollectionState::Active, None) => {
+            let dropped = drops::put_dropped(catalog, batch, &record, occasion, &Circumstance::Undo);
+            let message = format!("{} has no history, so an undo does not remove it", record.namespace);
+            return dropped.kept_drop.map(drop).ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        (CollectionState::Active, Some(_)) if record.reshard.is_some() => {
+            let message = format!("{} is being resharded; try again after that", record.namespace);
+            return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+        }
+        (CollectionState::Active, Some(name)) => name,
+        (CollectionState::Dropping, Some(name)) if record.can_be_restored() => {
+            bring_back(&mut record);
+            name
+        }
+        (CollectionState::Dropping, _) => return Err(not_kept()),
+    };
+    put_collection(batch, &CollectionRecord { namespace: name.clone(), ..record });
+    Ok(())
 }
 
 fn bring_back(record: &mut CollectionRecord) {

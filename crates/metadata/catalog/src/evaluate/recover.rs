@@ -25,21 +25,36 @@ const NODE_IDS_SKIPPED: u32 = 1_000;
 pub struct NewIds(Counters);
 
 impl NewIds {
+    /// The ids after a recovery from this copy.
+    pub fn after(catalog: &Catalog) -> NewIds {
+        let Counters { collection, shard, replica, node, .. } = catalog.counters;
+        NewIds(Counters {
+            collection: CollectionId(collection.get() + IDS_SKIPPED),
+            shard: ShardId(shard.get() + IDS_SKIPPED),
+            replica: ReplicaId(replica.get() + IDS_SKIPPED),
+            node: NodeId(node.get() + NODE_IDS_SKIPPED),
+            ..catalog.counters
+        })
+    }
+
     /// A new replica on a node.
     pub fn place(&mut self, node: NodeId) -> ReplicaPlacement {
         new_replica(&mut self.0, node)
     }
 }
 
-impl Catalog {
+/// A copy of the catalog that has lost records, while a recovery completes it. No other code changes a catalog without a batch.
+pub struct DamagedCatalog<'c>(pub &'c mut Catalog);
+
+impl DamagedCatalog<'_> {
     /// Adds a node to a damaged copy, unless it has its record.
     pub fn adopt_node(&mut self, record: NodeRecord) {
-        self.nodes.entry(record.id).or_insert_with(|| record.into());
+        self.0.nodes.entry(record.id).or_insert_with(|| record.into());
     }
 
     /// Adds a collection to a damaged copy, or replaces its record.
     pub fn adopt_collection(&mut self, record: CollectionRecord) {
-        self.put_collection(record.into());
+        self.0.put_collection(record.into());
     }
 
     /// Raises the counters of a damaged copy above the ids in its records, and above those of these replicas.
@@ -47,76 +62,64 @@ impl Catalog {
         &mut self,
         replicas: impl Iterator<Item = (Option<CollectionId>, ShardId, ReplicaId)>,
     ) {
-        let shards = self.collections.values().flat_map(|record| record.all_shards());
+        let shards = self.0.collections.values().flat_map(|record| record.all_shards());
         let placed =
             shards.flat_map(|shard| shard.all_members().map(|placed| (None, shard.shard, placed.replica)));
-        let next = &mut self.counters;
+        let next = &mut self.0.counters;
         for (collection, shard, replica) in replicas.chain(placed) {
             next.collection = collection.map_or(next.collection, |id| id.next().max(next.collection));
             (next.shard, next.replica) = (next.shard.max(shard.next()), next.replica.max(replica.next()));
         }
-        next.collection = self.collections.keys().map(|id| id.next()).fold(next.collection, Ord::max);
-        next.node = self.nodes.keys().map(|id| id.next()).fold(next.node, Ord::max);
+        next.collection = self.0.collections.keys().map(|id| id.next()).fold(next.collection, Ord::max);
+        next.node = self.0.nodes.keys().map(|id| id.next()).fold(next.node, Ord::max);
     }
 
     /// An id for a collection that a damaged copy adopts.
     pub fn take_collection_id(&mut self) -> CollectionId {
-        let id = self.counters.collection;
-        self.counters.collection = id.next();
+        let id = self.0.counters.collection;
+        self.0.counters.collection = id.next();
         id
     }
 
     /// An id for a shard of such a collection.
     pub fn take_shard_id(&mut self) -> ShardId {
-        let id = self.counters.shard;
-        self.counters.shard = id.next();
+        let id = self.0.counters.shard;
+        self.0.counters.shard = id.next();
         id
     }
+}
 
-    /// The ids after a recovery from this copy.
-    pub fn ids_after_recovery(&self) -> NewIds {
-        let Counters { collection, shard, replica, node, .. } = self.counters;
-        NewIds(Counters {
-            collection: CollectionId(collection.get() + IDS_SKIPPED),
-            shard: ShardId(shard.get() + IDS_SKIPPED),
-            replica: ReplicaId(replica.get() + IDS_SKIPPED),
-            node: NodeId(node.get() + NODE_IDS_SKIPPED),
-            ..self.counters
-        })
+/// The changes that leave only these collections, and only the nodes of these replicas of the catalog. All other nodes are
+/// removed. The survivors run this program, so the cluster gets its newest version.
+pub fn recover(
+    catalog: &Catalog,
+    id: RecoveryId,
+    replicas: &[ReplicaPlacement],
+    collections: &[CollectionRecord],
+    ids: &NewIds,
+    is_read_only: bool,
+) -> KvBatch {
+    let mut batch = KvBatch::default();
+    let kept: BTreeSet<CollectionId> = collections.iter().map(|record| record.id).collect();
+    for dropped in catalog.collections.keys().filter(|id| !kept.contains(id)) {
+        batch.delete(collection_key(*dropped));
     }
-
-    /// The changes that leave only these collections, and only the nodes of these replicas of the catalog. All other nodes are
-    /// removed. The survivors run this program, so the cluster gets its newest version.
-    pub fn recover(
-        &self,
-        id: RecoveryId,
-        replicas: &[ReplicaPlacement],
-        collections: &[CollectionRecord],
-        ids: &NewIds,
-        is_read_only: bool,
-    ) -> KvBatch {
-        let mut batch = KvBatch::default();
-        let kept: BTreeSet<CollectionId> = collections.iter().map(|record| record.id).collect();
-        for dropped in self.collections.keys().filter(|id| !kept.contains(id)) {
-            batch.delete(collection_key(*dropped));
+    collections.iter().for_each(|record| put_collection(&mut batch, record));
+    for node in catalog.nodes.values().map(|node| NodeRecord::clone(node)) {
+        if replicas.iter().any(|placed| placed.node == node.id) {
+            let facts = NodeFacts { versions: SUPPORTED, ..node.facts };
+            let state = NodeState::InUse;
+            put_node(&mut batch, &NodeRecord { facts, state, replaced_by: None, dead: false, ..node });
+        } else if node.is_member() {
+            put_node(&mut batch, &NodeRecord { state: NodeState::Removed, given_up: true, ..node });
         }
-        collections.iter().for_each(|record| put_collection(&mut batch, record));
-        for node in self.nodes.values().map(|node| NodeRecord::clone(node)) {
-            if replicas.iter().any(|placed| placed.node == node.id) {
-                let facts = NodeFacts { versions: SUPPORTED, ..node.facts };
-                let state = NodeState::InUse;
-                put_node(&mut batch, &NodeRecord { facts, state, replaced_by: None, dead: false, ..node });
-            } else if node.is_member() {
-                put_node(&mut batch, &NodeRecord { state: NodeState::Removed, given_up: true, ..node });
-            }
-        }
-        let mut cluster = ClusterRecord { is_read_only, ..ClusterRecord::clone(&self.cluster) };
-        (cluster.catalog, cluster.leaving, cluster.version) = (replicas.to_vec(), Vec::new(), SUPPORTED.max);
-        cluster.recoveries.push(id);
-        batch.put(CLUSTER_KEY, encode(&cluster));
-        put_counters(&mut batch, &ids.0);
-        // The shards end at different times, so no stream can continue. The next command begins another history.
-        batch.delete(crate::log::HEAD_KEY);
-        batch
     }
+    let mut cluster = ClusterRecord { is_read_only, ..ClusterRecord::clone(&catalog.cluster) };
+    (cluster.catalog, cluster.leaving, cluster.version) = (replicas.to_vec(), Vec::new(), SUPPORTED.max);
+    cluster.recoveries.push(id);
+    batch.put(CLUSTER_KEY, encode(&cluster));
+    put_counters(&mut batch, &ids.0);
+    // The shards end at different times, so no stream can continue. The next command begins another history.
+    batch.delete(crate::log::HEAD_KEY);
+    batch
 }

@@ -8,47 +8,46 @@ use base::versions::Feature;
 use base::{Code, Error, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
+use super::nodes;
 use super::nodes::new_replica;
 use crate::Reply;
 use crate::record::encode;
 use crate::state::{COUNTERS_KEY, Catalog, put_collection};
 
-impl Catalog {
-    pub(super) fn replace_replica(
-        &self,
-        batch: &mut KvBatch,
-        shard: ShardId,
-        damaged: ReplicaId,
-    ) -> Result<Reply> {
-        if !self.has(Feature::SelfRepair) {
-            let message = "replicas cannot be replaced until all nodes of the cluster are upgraded";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        let (mut record, position) = self.shard_to_change(shard)?;
-        let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(Reply::Done) };
-        let is_alone = placement.members().all(|placed| placed.replica == damaged);
-        let mut placed = placement.replicas.iter_mut().chain(&mut placement.witness);
-        let Some(place) = placed.find(|placed| placed.replica == damaged) else {
-            return Ok(Reply::Done);
-        };
-        if is_alone {
-            let message = format!("{damaged} is the only replica of shard {shard}");
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        let mut counters = self.counters;
-        *place = new_replica(&mut counters, place.node);
-        let successor = Some(place.replica);
-        for other in placement.all_members_mut() {
-            // A founder that has not started would begin with other members than the rest. It joins from a snapshot.
-            other.founder = false;
-            if other.successor == Some(damaged) {
-                other.successor = successor;
-            }
-        }
-        batch.put(COUNTERS_KEY, encode(&counters));
-        put_collection(batch, &record);
-        Ok(Reply::Done)
+pub(super) fn replace_replica(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    damaged: ReplicaId,
+) -> Result<Reply> {
+    if !catalog.has(Feature::SelfRepair) {
+        let message = "replicas cannot be replaced until all nodes of the cluster are upgraded";
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
     }
+    let (mut record, position) = nodes::shard_to_change(catalog, shard)?;
+    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(Reply::Done) };
+    let is_alone = placement.members().all(|placed| placed.replica == damaged);
+    let mut placed = placement.replicas.iter_mut().chain(&mut placement.witness);
+    let Some(place) = placed.find(|placed| placed.replica == damaged) else {
+        return Ok(Reply::Done);
+    };
+    if is_alone {
+        let message = format!("{damaged} is the only replica of shard {shard}");
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+    }
+    let mut counters = catalog.counters;
+    *place = new_replica(&mut counters, place.node);
+    let successor = Some(place.replica);
+    for other in placement.all_members_mut() {
+        // A founder that has not started would begin with other members than the rest. It joins from a snapshot.
+        other.founder = false;
+        if other.successor == Some(damaged) {
+            other.successor = successor;
+        }
+    }
+    batch.put(COUNTERS_KEY, encode(&counters));
+    put_collection(batch, &record);
+    Ok(Reply::Done)
 }
 
 #[cfg(test)]

@@ -26,217 +26,211 @@ use storage::KvBatch;
 
 use super::drops::{Circumstance, Occasion};
 use super::nodes::{forget_retired, new_replica};
-use super::placement_key;
-use crate::policy::Policy;
-use crate::quorum::voters_among;
+use super::preconditions::active_collection;
+use super::{drops, implicit, indexes, nodes, placement_key, unborn};
+use crate::policy::{Policy, voters_among};
 use crate::state::{Counters, put_collection, put_counters};
 use crate::{
     Birth, Catalog, CollectionRecord, Failure, IndexSpec, IndexState, ReplicaPlacement, Reply, Reshard,
     ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement, placement,
 };
 
-impl Catalog {
-    pub(super) fn begin_reshard(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        seen: u64,
-        plan: &ReshardPlan,
-        occasion: Occasion<'_>,
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        if let Some(id) = begun_before(&record, plan.token) {
-            return Ok(Reply::Reshard(id));
+pub(super) fn begin_reshard(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    seen: u64,
+    plan: &ReshardPlan,
+    occasion: Occasion<'_>,
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    if let Some(id) = begun_before(&record, plan.token) {
+        return Ok(Reply::Reshard(id));
+    }
+    check_free(&record)?;
+    if seen != record.reshards {
+        let message = "the collection was resharded since the proposer read the catalog";
+        return Err(Error::new(Code::WRITE_CONFLICT, message));
+    }
+    let mut groups = plan.groups(&record);
+    if groups.len() == 1 || !catalog.has(Feature::ParallelSplits) {
+        groups.clear();
+    }
+    check_plan(catalog, &record, plan, &groups)?;
+    placement_key::check_plan(catalog, &record, plan)?;
+    if changes_nothing(&record, plan) {
+        if record.key_pattern != plan.key_pattern {
+            placement_key::forget(&mut record);
         }
-        check_free(&record)?;
-        if seen != record.reshards {
-            let message = "the collection was resharded since the proposer read the catalog";
-            return Err(Error::new(Code::WRITE_CONFLICT, message));
-        }
-        let mut groups = plan.groups(&record);
-        if groups.len() == 1 || !self.has(Feature::ParallelSplits) {
-            groups.clear();
-        }
-        check_plan(self, &record, plan, &groups)?;
-        placement_key::check_plan(self, &record, plan)?;
-        if changes_nothing(&record, plan) {
-            if record.key_pattern != plan.key_pattern {
-                placement_key::forget(&mut record);
-            }
-            record.key_pattern = plan.key_pattern.clone();
-            record.load_split.take_if(|_| plan.shards_min.is_some());
-            record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
-            super::implicit::drop_needless(self, &mut record);
-            self.add_implicit_indexes(&mut record, IndexState::Building);
-            put_collection(batch, &record);
-            return Ok(Reply::Done);
-        }
-        let mut counters = self.counters;
-        let policy = self.policy_of(&record.namespace);
-        let mut targets =
-            self.new_shards(&mut counters, &policy, record.shard_map.epoch.next(), &plan.targets)?;
-        self.choose_builders(&record, plan, &mut targets);
-        super::implicit::drop_needless(self, &mut record);
-        let has_buckets = self.uses_buckets(&record.options);
-        let stamp =
-            occasion.stamp.filter(|_| plan.options.is_some() && self.has(Feature::WholeUndos)).cloned();
-        let successor =
-            (stamp.is_some() && self.is_worth_keeping(&record, occasion.time)).then_some(counters.collection);
-        counters.collection = successor.map_or(counters.collection, CollectionId::next);
-        note_birth(&mut record, plan, groups, has_buckets, successor);
-        record.reshards += 1;
-        let id = ReshardId(record.reshards);
-        record.reshard = Some(Box::new(Reshard {
-            id,
-            sources: plan.sources.clone(),
-            targets,
-            shard_key: plan.shard_key.clone(),
-            key_pattern: plan.key_pattern.clone(),
-            phase: ReshardPhase::Copying,
-            caught_up: Vec::new(),
-            complete: Vec::new(),
-            shards_min: plan.shards_min,
-            token: plan.token,
-            options: plan.options.clone(),
-            paused: false,
-            stamp,
-        }));
-        put_counters(batch, &counters);
+        record.key_pattern = plan.key_pattern.clone();
+        record.load_split.take_if(|_| plan.shards_min.is_some());
+        record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
+        implicit::drop_needless(catalog, &mut record);
+        implicit::add_implicit_indexes(catalog, &mut record, IndexState::Building);
         put_collection(batch, &record);
-        Ok(Reply::Reshard(id))
+        return Ok(Reply::Done);
     }
+    let mut counters = catalog.counters;
+    let policy = catalog.policies().of(&record.namespace);
+    let mut targets =
+        new_shards(catalog, &mut counters, &policy, record.shard_map.epoch.next(), &plan.targets)?;
+    unborn::choose_builders(catalog, &record, plan, &mut targets);
+    implicit::drop_needless(catalog, &mut record);
+    let has_buckets = catalog.uses_buckets(&record.options);
+    let stamp =
+        occasion.stamp.filter(|_| plan.options.is_some() && catalog.has(Feature::WholeUndos)).cloned();
+    let successor = (stamp.is_some() && drops::is_worth_keeping(catalog, &record, occasion.time))
+        .then_some(counters.collection);
+    counters.collection = successor.map_or(counters.collection, CollectionId::next);
+    note_birth(&mut record, plan, groups, has_buckets, successor);
+    record.reshards += 1;
+    let id = ReshardId(record.reshards);
+    record.reshard = Some(Box::new(Reshard {
+        id,
+        sources: plan.sources.clone(),
+        targets,
+        shard_key: plan.shard_key.clone(),
+        key_pattern: plan.key_pattern.clone(),
+        phase: ReshardPhase::Copying,
+        caught_up: Vec::new(),
+        complete: Vec::new(),
+        shards_min: plan.shards_min,
+        token: plan.token,
+        options: plan.options.clone(),
+        paused: false,
+        stamp,
+    }));
+    put_counters(batch, &counters);
+    put_collection(batch, &record);
+    Ok(Reply::Reshard(id))
+}
 
-    /// Fails if new shards would have fewer voters than others in their area, because a node has left it by a change of its labels.
-    fn check_keeps_quorum(&self, policy: &Policy) -> Result<()> {
-        let (wanted, nodes) = (self.replicas_wanted(), self.replicas_under(policy));
-        let Some(area) = policy.only.as_ref().filter(|_| nodes < voters_among(wanted)) else { return Ok(()) };
-        let is_there = |own: Policy| own.only == policy.only && own.region == policy.region;
-        let shards = self
-            .active()
-            .filter(|record| is_there(self.policy_of(&record.namespace)))
-            .flat_map(|record| &record.shard_map.shards);
-        let voters = voters_among(shards.map(|shard| shard.replicas.len().min(wanted)).max().unwrap_or(0));
-        if nodes + usize::from(self.wants_witness(policy)) >= voters {
-            return Ok(());
+/// Fails if new shards would have fewer voters than others in their area, because a node has left it by a change of its labels.
+fn check_keeps_quorum(catalog: &Catalog, policy: &Policy) -> Result<()> {
+    let (wanted, nodes) = (catalog.replicas_wanted(), catalog.policies().replicas_under(policy));
+    let Some(area) = policy.only.as_ref().filter(|_| nodes < voters_among(wanted)) else { return Ok(()) };
+    let is_there = |own: Policy| own.only == policy.only && own.region == policy.region;
+    let shards = catalog
+        .active()
+        .filter(|record| is_there(catalog.policies().of(&record.namespace)))
+        .flat_map(|record| &record.shard_map.shards);
+    let voters = voters_among(shards.map(|shard| shard.replicas.len().min(wanted)).max().unwrap_or(0));
+    if nodes + usize::from(catalog.policies().wants_witness(policy)) >= voters {
+        return Ok(());
+    }
+    let message = format!(
+        "shards in {area} have {voters} voters, but {area} has nodes for only {nodes}: check the --region and --zone of the nodes, or add a \
+         node there"
+    );
+    Err(Error::new(Code::OPERATION_FAILED, message))
+}
+
+/// Fails unless a shard with voters on these nodes could elect a primary.
+fn check_founders(catalog: &Catalog, nodes: &[NodeId], policy: &Policy) -> Result<()> {
+    let alive = nodes.iter().filter(|node| catalog.node(**node).is_some_and(|node| !node.dead)).count();
+    let majority = nodes.len() / 2 + 1;
+    if alive >= majority {
+        return Ok(());
+    }
+    let place = policy.only.as_ref().map_or("of this cluster".to_owned(), |area| format!("in {area}"));
+    let message = match alive {
+        0 => format!("no node {place} can hold data: each is dead, or has the role of a router only"),
+        _ => format!(
+            "a new shard needs {majority} of its {} replicas, but the live nodes {place} can hold only {alive}: start a dead node, or \
+             add a node",
+            nodes.len()
+        ),
+    };
+    Err(Error::new(Code::OPERATION_FAILED, message))
+}
+
+/// Places new shards for these hashes, which are used from the epoch `since` on.
+pub(super) fn new_shards(
+    catalog: &Catalog,
+    counters: &mut Counters,
+    policy: &Policy,
+    since: Epoch,
+    ranges: &[HashRange],
+) -> Result<Vec<ShardPlacement>> {
+    check_keeps_quorum(catalog, policy)?;
+    let copysets = placement::new_copysets(catalog, policy, ranges.len());
+    for (copies, witness) in &copysets {
+        check_founders(catalog, &[copies.as_slice(), witness.as_slice()].concat(), policy)?;
+    }
+    let shards = ranges.iter().zip(copysets).map(|(hashes, (copies, witness))| {
+        let shard = counters.shard;
+        counters.shard = shard.next();
+        let mut founder = |node| ReplicaPlacement { founder: true, ..new_replica(counters, node) };
+        ShardPlacement {
+            shard,
+            hashes: *hashes,
+            replicas: copies.into_iter().map(&mut founder).collect(),
+            leaving: Vec::new(),
+            witness: witness.map(founder),
+            leaving_witnesses: Vec::new(),
+            cancels: 0,
+            builder: None,
+            since,
         }
-        let message = format!(
-            "shards in {area} have {voters} voters, but {area} has nodes for only {nodes}: check the --region and --zone of the nodes, or add a \
-             node there"
-        );
-        Err(Error::new(Code::OPERATION_FAILED, message))
-    }
+    });
+    Ok(shards.collect())
+}
 
-    /// Fails unless a shard with voters on these nodes could elect a primary.
-    fn check_founders(&self, nodes: &[NodeId], policy: &Policy) -> Result<()> {
-        let alive = nodes.iter().filter(|node| self.node(**node).is_some_and(|node| !node.dead)).count();
-        let majority = nodes.len() / 2 + 1;
-        if alive >= majority {
-            return Ok(());
+pub(super) fn step_reshard(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    id: ReshardId,
+    step: &ReshardStep,
+    time: Timestamp,
+) -> Reply {
+    let Some(mut record) = resharding(catalog, collection, id) else { return Reply::Done };
+    match step {
+        ReshardStep::Born { target } => unborn::note_born(&mut record, *target),
+        ReshardStep::Rebuild { target, builder } => {
+            unborn::rebuild_target(catalog, batch, &mut record, *target, *builder)
         }
-        let place = policy.only.as_ref().map_or("of this cluster".to_owned(), |area| format!("in {area}"));
-        let message = match alive {
-            0 => format!("no node {place} can hold data: each is dead, or has the role of a router only"),
-            _ => format!(
-                "a new shard needs {majority} of its {} replicas, but the live nodes {place} can hold only {alive}: start a dead node, or \
-                 add a node",
-                nodes.len()
-            ),
-        };
-        Err(Error::new(Code::OPERATION_FAILED, message))
+        ReshardStep::CaughtUp { source } => caught_up(&mut record, *source),
+        ReshardStep::Complete { source } => complete(&mut record, *source, time),
+        ReshardStep::Abort { failure } => abort(&mut record, failure),
+        ReshardStep::Pause { paused } => pause(&mut record, *paused),
     }
+    implicit::add_implicit_indexes(catalog, &mut record, IndexState::Building);
+    forget_retired(&mut record, |placed| nodes::is_on_former_node(catalog, placed));
+    keep_converted(catalog, batch, &mut record, time);
+    put_collection(batch, &record);
+    Reply::Done
+}
 
-    /// Places new shards for these hashes, which are used from the epoch `since` on.
-    pub(super) fn new_shards(
-        &self,
-        counters: &mut Counters,
-        policy: &Policy,
-        since: Epoch,
-        ranges: &[HashRange],
-    ) -> Result<Vec<ShardPlacement>> {
-        self.check_keeps_quorum(policy)?;
-        let copysets = placement::new_copysets(self, policy, ranges.len());
-        for (copies, witness) in &copysets {
-            self.check_founders(&[copies.as_slice(), witness.as_slice()].concat(), policy)?;
-        }
-        let shards = ranges.iter().zip(copysets).map(|(hashes, (copies, witness))| {
-            let shard = counters.shard;
-            counters.shard = shard.next();
-            let mut founder = |node| ReplicaPlacement { founder: true, ..new_replica(counters, node) };
-            ShardPlacement {
-                shard,
-                hashes: *hashes,
-                replicas: copies.into_iter().map(&mut founder).collect(),
-                leaving: Vec::new(),
-                witness: witness.map(founder),
-                leaving_witnesses: Vec::new(),
-                cancels: 0,
-                builder: None,
-                since,
-            }
-        });
-        Ok(shards.collect())
-    }
+/// If a conversion has just ended whose targets form a new collection: makes `record` that one, and keeps the former one as dropped.
+fn keep_converted(catalog: &Catalog, batch: &mut KvBatch, record: &mut CollectionRecord, time: Timestamp) {
+    let successor = record.shard_map.shards.first().and_then(|shard| record.birth(shard)?.collection);
+    let Some((id, former)) = successor.filter(|id| *id != record.id).zip(catalog.collection(record.id))
+    else {
+        return;
+    };
+    let mut former =
+        CollectionRecord { last_reshard: record.last_reshard.clone(), ..CollectionRecord::clone(former) };
+    let stamp = former.reshard.take().and_then(|reshard| reshard.stamp);
+    let occasion = Occasion { time, stamp: stamp.as_ref() };
+    drops::put_dropped(catalog, batch, &former, occasion, &Circumstance::Converted);
+    put_counters(batch, &Counters { drops: catalog.counters.drops + 1, ..catalog.counters });
+    (record.id, record.retired, record.log.archived) = (id, Vec::new(), Vec::new());
+    // Both may be in use after an undo. The first bytes of a UUID are all random.
+    record.uuid.iter_mut().zip(id.get().to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
+}
 
-    pub(super) fn step_reshard(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        id: ReshardId,
-        step: &ReshardStep,
-        time: Timestamp,
-    ) -> Reply {
-        let Some(mut record) = self.resharding(collection, id) else { return Reply::Done };
-        match step {
-            ReshardStep::Born { target } => super::unborn::note_born(&mut record, *target),
-            ReshardStep::Rebuild { target, builder } => {
-                self.rebuild_target(batch, &mut record, *target, *builder)
-            }
-            ReshardStep::CaughtUp { source } => caught_up(&mut record, *source),
-            ReshardStep::Complete { source } => complete(&mut record, *source, time),
-            ReshardStep::Abort { failure } => abort(&mut record, failure),
-            ReshardStep::Pause { paused } => pause(&mut record, *paused),
-        }
-        self.add_implicit_indexes(&mut record, IndexState::Building);
-        forget_retired(&mut record, |placed| self.is_on_former_node(placed));
-        self.keep_converted(batch, &mut record, time);
-        put_collection(batch, &record);
-        Reply::Done
-    }
+/// The collection, if this reshard of it is running.
+fn resharding(catalog: &Catalog, collection: CollectionId, id: ReshardId) -> Option<CollectionRecord> {
+    let record = active_collection(catalog, collection).ok()?;
+    record.reshard.as_ref().is_some_and(|reshard| reshard.id == id).then_some(record)
+}
 
-    /// If a conversion has just ended whose targets form a new collection: makes `record` that one, and keeps the former one as dropped.
-    fn keep_converted(&self, batch: &mut KvBatch, record: &mut CollectionRecord, time: Timestamp) {
-        let successor = record.shard_map.shards.first().and_then(|shard| record.birth(shard)?.collection);
-        let Some((id, former)) = successor.filter(|id| *id != record.id).zip(self.collection(record.id))
-        else {
-            return;
-        };
-        let mut former =
-            CollectionRecord { last_reshard: record.last_reshard.clone(), ..CollectionRecord::clone(former) };
-        let stamp = former.reshard.take().and_then(|reshard| reshard.stamp);
-        self.put_dropped(batch, &former, Occasion { time, stamp: stamp.as_ref() }, &Circumstance::Converted);
-        put_counters(batch, &Counters { drops: self.counters.drops + 1, ..self.counters });
-        (record.id, record.retired, record.log.archived) = (id, Vec::new(), Vec::new());
-        // Both may be in use after an undo. The first bytes of a UUID are all random.
-        record.uuid.iter_mut().zip(id.get().to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
-    }
-
-    /// The collection, if this reshard of it is running.
-    fn resharding(&self, collection: CollectionId, id: ReshardId) -> Option<CollectionRecord> {
-        let record = self.active_collection(collection).ok()?;
-        record.reshard.as_ref().is_some_and(|reshard| reshard.id == id).then_some(record)
-    }
-
-    /// Records that a replica of a retired shard was removed.
-    pub(super) fn retired_replica_gone(
-        &self,
-        batch: &mut KvBatch,
-        record: &CollectionRecord,
-        replica: ReplicaId,
-    ) {
-        let mut record = record.clone();
-        forget_retired(&mut record, |placed| placed.replica == replica);
-        put_collection(batch, &record);
-    }
+/// Records that a replica of a retired shard was removed.
+pub(super) fn retired_replica_gone(batch: &mut KvBatch, record: &CollectionRecord, replica: ReplicaId) {
+    let mut record = record.clone();
+    forget_retired(&mut record, |placed| placed.replica == replica);
+    put_collection(batch, &record);
 }
 
 /// Records the initial state of the targets, and removes that of shards that are no longer used.
@@ -429,7 +423,7 @@ fn check_plan(
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
         let mut live = record.indexes.iter().filter(|(_, state)| state.is_live());
-        live.try_for_each(|(spec, _)| catalog.check_enforceable(spec, &plan.shard_key))?;
+        live.try_for_each(|(spec, _)| indexes::check_enforceable(catalog, spec, &plan.shard_key))?;
     }
     Ok(())
 }

@@ -6,102 +6,81 @@ use base::{Code, CollectionId, Error, Result};
 use document::validate::validate_nested;
 use storage::KvBatch;
 
-use super::moved_on;
+use super::implicit;
+use super::preconditions::{active_collection, moved_on};
 use crate::search_index::APPROXIMATE;
-use crate::settings::APPROXIMATE_VECTOR_SEARCH;
 use crate::state::put_collection;
 use crate::{Catalog, CollectionRecord, IndexState, Reply, SearchIndexRecord};
 
 /// The most bytes of the search indexes of a collection. Each change of the collection's record replicates them.
 const DEFINITIONS_BYTES_MAX: usize = 512 * 1024;
 
-impl Catalog {
-    /// Whether searches of a vector index may miss some of the best documents.
-    pub fn is_approximate(&self, index: &SearchIndexRecord) -> bool {
-        let by_default = || self.settings().flag(APPROXIMATE_VECTOR_SEARCH);
-        index.kind.is_vector() && index.approximate().unwrap_or_else(by_default)
-    }
-
-    /// Fails if the cluster cannot store the new ones among these search indexes of a collection. The proposer checks this, because a
-    /// leader of an older release would take a text index for a vector index.
-    pub fn check_search_indexes(
-        &self,
-        record: &CollectionRecord,
-        indexes: &[SearchIndexRecord],
-    ) -> Result<()> {
-        let refused = |message: String| Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
-        let bytes: usize = indexes.iter().map(|index| document::record::to_vec(index).len()).sum();
-        let is_known = |index: &SearchIndexRecord| {
-            record.search_indexes.iter().any(|known| known.id == index.id && known.version == index.version)
-        };
-        for index in indexes.iter().filter(|index| !is_known(index)) {
-            let (name, namespace, is_text) = (&index.name, &record.namespace, !index.kind.is_vector());
-            if is_text || index.definition.contains_key(APPROXIMATE) {
-                self.check_search_segments()?;
-            }
-            if index.mapped_vectors().is_some() && !self.has(Feature::MappedVectors) {
-                let message =
-                    "vectors in mappings need all nodes to run this release: upgrade the others first";
-                return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-            }
-            if is_text && record.options.time_series.is_some() {
-                return refused(format!(
-                    "{namespace} is a time series, which cannot have an index of the type \"search\""
-                ));
-            }
-            if bytes > DEFINITIONS_BYTES_MAX {
-                return refused(format!(
-                    "the definitions of the search indexes of {namespace} would have {bytes} bytes; the limit is {DEFINITIONS_BYTES_MAX}"
-                ));
-            }
-            if !is_storable(index) {
-                return refused(format!(
-                    "the definition of the search index '{name}' is nested too deeply, or has a field name of Extended JSON, such as $date"
-                ));
-            }
+/// Fails if the cluster cannot store the new ones among these search indexes of a collection. The proposer checks this, because a
+/// leader of an older release would take a text index for a vector index.
+pub fn check_search_indexes(
+    catalog: &Catalog,
+    record: &CollectionRecord,
+    indexes: &[SearchIndexRecord],
+) -> Result<()> {
+    let refused = |message: String| Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
+    let bytes: usize = indexes.iter().map(|index| document::record::to_vec(index).len()).sum();
+    let is_known = |index: &SearchIndexRecord| {
+        record.search_indexes.iter().any(|known| known.id == index.id && known.version == index.version)
+    };
+    for index in indexes.iter().filter(|index| !is_known(index)) {
+        let (name, namespace, is_text) = (&index.name, &record.namespace, !index.kind.is_vector());
+        if is_text || index.definition.contains_key(APPROXIMATE) {
+            catalog.gate().check_search_segments()?;
         }
-        Ok(())
-    }
-
-    pub(super) fn check_search_segments(&self) -> Result<()> {
-        if self.has(Feature::SearchSegments) {
-            return Ok(());
-        }
-        let message =
-            "full-text and approximate search need all nodes to run this release: upgrade the others first";
-        Err(Error::new(Code::ILLEGAL_OPERATION, message))
-    }
-
-    /// Replaces the search indexes of a collection.
-    pub(super) fn change_search_indexes(
-        &self,
-        batch: &mut KvBatch,
-        collection: CollectionId,
-        changes_seen: u64,
-        indexes: &[SearchIndexRecord],
-    ) -> Result<Reply> {
-        let mut record = self.active_collection(collection)?;
-        if record.search_indexes == indexes {
-            return Ok(Reply::Done);
-        }
-        if record.search_index_changes != changes_seen {
-            return Err(moved_on("the search indexes were changed"));
-        }
-        if !self.has(Feature::SearchIndexes) {
-            let message = "search indexes need all nodes to run this release: upgrade the others first";
+        if index.mapped_vectors().is_some() && !catalog.has(Feature::MappedVectors) {
+            let message = "vectors in mappings need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
-        if indexes.len() > INDEXES_MAX {
-            let message = format!("{} has too many search indexes: {}", record.namespace, indexes.len());
-            return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
+        if is_text && record.options.time_series.is_some() {
+            return refused(format!(
+                "{namespace} is a time series, which cannot have an index of the type \"search\""
+            ));
         }
-        record.search_indexes = indexes.to_vec();
-        record.search_index_changes += 1;
-        super::implicit::drop_needless(self, &mut record);
-        self.add_implicit_indexes(&mut record, IndexState::Building);
-        put_collection(batch, &record);
-        Ok(Reply::Done)
+        if bytes > DEFINITIONS_BYTES_MAX {
+            return refused(format!(
+                "the definitions of the search indexes of {namespace} would have {bytes} bytes; the limit is {DEFINITIONS_BYTES_MAX}"
+            ));
+        }
+        if !is_storable(index) {
+            return refused(format!(
+                "the definition of the search index '{name}' is nested too deeply, or has a field name of Extended JSON, such as $date"
+            ));
+        }
     }
+    Ok(())
+}
+
+/// Replaces the search indexes of a collection.
+pub(super) fn change_search_indexes(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    collection: CollectionId,
+    changes_seen: u64,
+    indexes: &[SearchIndexRecord],
+) -> Result<Reply> {
+    let mut record = active_collection(catalog, collection)?;
+    if record.search_indexes == indexes {
+        return Ok(Reply::Done);
+    }
+    if record.search_index_changes != changes_seen {
+        return Err(moved_on("the search indexes were changed"));
+    }
+    catalog.gate().require(Feature::SearchIndexes, "search indexes")?;
+    if indexes.len() > INDEXES_MAX {
+        let message = format!("{} has too many search indexes: {}", record.namespace, indexes.len());
+        return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
+    }
+    record.search_indexes = indexes.to_vec();
+    record.search_index_changes += 1;
+    implicit::drop_needless(catalog, &mut record);
+    implicit::add_implicit_indexes(catalog, &mut record, IndexState::Building);
+    put_collection(batch, &record);
+    Ok(Reply::Done)
 }
 
 /// Whether the record is read as it was written. `serde` takes some field names for types.
@@ -120,6 +99,7 @@ mod tests {
     use super::super::tests::{create, facts, founded_by, run};
     use super::*;
     use crate::SearchIndexKind::{self, Text, Vector};
+    use crate::settings::APPROXIMATE_VECTOR_SEARCH;
     use crate::{Command, SettingChange};
 
     fn with_collection(versions: Versions) -> Catalog {
@@ -144,7 +124,7 @@ mod tests {
 
     fn set(catalog: &mut Catalog, index: SearchIndexRecord) -> Result<(), Code> {
         let (record, indexes) = (catalog.active().next().expect("created"), vec![index]);
-        catalog.check_search_indexes(record, &indexes).map_err(|error| error.code)?;
+        check_search_indexes(catalog, record, &indexes).map_err(|error| error.code)?;
         let command = Command::ChangeSearchIndexes {
             collection: record.id,
             changes_seen: record.search_index_changes,
@@ -168,7 +148,7 @@ mod tests {
         for new in [index(Text, doc! { "mappings": {} }), vectors(Some(true)), vectors(Some(false))] {
             assert_eq!(set(&mut catalog, new), Err(Code::ILLEGAL_OPERATION));
         }
-        assert!(catalog.check_settings(&approximation()).is_err());
+        assert!(catalog.gate().check_settings(&approximation()).is_err());
         let stored = Document::from_reader(&*document::record::to_vec(&vectors(None))).expect("BSON");
         assert!(stored.keys().eq(["id", "name", "version", "definition"]));
     }
@@ -189,7 +169,8 @@ mod tests {
     fn the_option_of_an_index_overrides_the_parameter() {
         let mut catalog = with_collection(SUPPORTED);
         let indexes = [vectors(None), vectors(Some(false)), vectors(Some(true)), index(Text, doc! {})];
-        let answers = |catalog: &Catalog| indexes.each_ref().map(|index| catalog.is_approximate(index));
+        let answers =
+            |catalog: &Catalog| indexes.each_ref().map(|index| catalog.settings().is_approximate(index));
         assert_eq!(answers(&catalog), [false, false, true, false]);
         run(&mut catalog, &Command::ChangeSettings { changes: approximation() }).expect("set");
         assert_eq!(answers(&catalog), [true, false, true, false]);

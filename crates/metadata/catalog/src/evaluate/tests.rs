@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::versions::{ClusterVersion, SUPPORTED, Versions};
-use base::{Epoch, ReshardId};
+use base::{Code, CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId};
 use document::HashRange;
 
 use super::*;
 
 use crate::{
-    AuthorityRecord, Failure, IndexOptions, IndexSpec, InvitationRecord, KeyKind, ReplicaPlacement,
-    ReshardOutcome, ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement, TrustChange, balance, placement,
+    AuthorityRecord, CollectionOptions, CollectionRecord, CollectionState, Failure, IndexOptions, IndexSpec,
+    IndexState, InvitationRecord, KeyKind, NodeFacts, ReplicaPlacement, ReshardOutcome, ReshardPhase,
+    ReshardPlan, ReshardStep, ShardPlacement, TrustChange, balance, placement,
 };
 
 fn namespace() -> Namespace {

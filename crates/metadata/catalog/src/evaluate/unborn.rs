@@ -18,69 +18,67 @@ use crate::state::put_counters;
 use crate::witness::COPIES;
 use crate::{Catalog, CollectionRecord, ReplicaPlacement, ReshardPlan, ShardPlacement};
 
-impl Catalog {
-    /// Gives new targets their builders, unless their documents must pass through their Raft logs.
-    pub(super) fn choose_builders(
-        &self,
-        record: &CollectionRecord,
-        plan: &ReshardPlan,
-        targets: &mut [ShardPlacement],
-    ) {
-        // Only an owner loop writes the order of a capped collection, and the buckets of a time series.
-        let is_plain =
-            plan.options.is_none() && record.options.capped.is_none() && record.options.time_series.is_none();
-        if !self.has(Feature::IngestedTargets) || !is_plain || plan.is_small {
-            return;
-        }
-        let sources = BTreeSet::from_iter(&plan.sources);
-        let sources = record.shard_map.shards.iter().filter(|placed| sources.contains(&placed.shard));
-        let busy = BTreeSet::from_iter(sources.flat_map(ShardPlacement::members).map(|placed| placed.node));
-        let region = |node: NodeId| self.node(node).map(|node| region_of(&node.facts));
-        for target in targets {
-            // The nodes of the sources still serve all clients. The builder is the first leader, so it stays in the leader's region.
-            let first = self.possible_builders(target).next();
-            let is_better = |node: &NodeId| !busy.contains(node) && region(*node) == first.and_then(region);
-            let builder = self.possible_builders(target).find(is_better).or(first);
-            set_builder(target, builder);
-        }
+/// Gives new targets their builders, unless their documents must pass through their Raft logs.
+pub(super) fn choose_builders(
+    catalog: &Catalog,
+    record: &CollectionRecord,
+    plan: &ReshardPlan,
+    targets: &mut [ShardPlacement],
+) {
+    // Only an owner loop writes the order of a capped collection, and the buckets of a time series.
+    let is_plain =
+        plan.options.is_none() && record.options.capped.is_none() && record.options.time_series.is_none();
+    if !catalog.has(Feature::IngestedTargets) || !is_plain || plan.is_small {
+        return;
     }
+    let sources = BTreeSet::from_iter(&plan.sources);
+    let sources = record.shard_map.shards.iter().filter(|placed| sources.contains(&placed.shard));
+    let busy = BTreeSet::from_iter(sources.flat_map(ShardPlacement::members).map(|placed| placed.node));
+    let region = |node: NodeId| catalog.node(node).map(|node| region_of(&node.facts));
+    for target in targets {
+        // The nodes of the sources still serve all clients. The builder is the first leader, so it stays in the leader's region.
+        let first = possible_builders(catalog, target).next();
+        let is_better = |node: &NodeId| !busy.contains(node) && region(*node) == first.and_then(region);
+        let builder = possible_builders(catalog, target).find(is_better).or(first);
+        set_builder(target, builder);
+    }
+}
 
-    /// The nodes that can build a target, the best first. A witness gets no tables, so beside one, both copies must be able to take them.
-    pub fn possible_builders(&self, target: &ShardPlacement) -> impl Iterator<Item = NodeId> {
-        let nodes = target.replicas.iter().filter_map(|placed| self.node(placed.node));
-        let able = nodes.filter(|node| node.is_member() && !node.dead && !node.lacks_space);
-        let is_possible = target.witness.is_none() || able.clone().count() == COPIES;
-        able.filter(move |_| is_possible).map(|node| node.id)
-    }
+/// The nodes that can build a target, the best first. A witness gets no tables, so beside one, both copies must be able to take them.
+pub fn possible_builders(catalog: &Catalog, target: &ShardPlacement) -> impl Iterator<Item = NodeId> {
+    let nodes = target.replicas.iter().filter_map(|placed| catalog.node(placed.node));
+    let able = nodes.filter(|node| node.is_member() && !node.dead && !node.lacks_space);
+    let is_possible = target.witness.is_none() || able.clone().count() == COPIES;
+    able.filter(move |_| is_possible).map(|node| node.id)
+}
 
-    /// Retires an unborn target, and puts a new shard on the same nodes in its place.
-    pub(super) fn rebuild_target(
-        &self,
-        batch: &mut KvBatch,
-        record: &mut CollectionRecord,
-        shard: ShardId,
-        builder: Option<NodeId>,
-    ) {
-        let Some(target) = unborn_target(record, shard) else { return };
-        let mut counters = self.counters;
-        let replicas = target.replicas.iter().map(|placed| new_replica(&mut counters, placed.node)).collect();
-        let witness = target.witness.map(|placed| new_replica(&mut counters, placed.node));
-        let mut new = ShardPlacement {
-            shard: counters.shard,
-            replicas,
-            leaving: Vec::new(),
-            witness,
-            leaving_witnesses: Vec::new(),
-            cancels: 0,
-            ..*target
-        };
-        counters.shard = counters.shard.next();
-        set_builder(&mut new, builder);
-        let replaced = std::mem::replace(target, new);
-        record.retired.push(replaced);
-        record.note_archived([shard]);
-        put_counters(batch, &counters);
-    }
+/// Retires an unborn target, and puts a new shard on the same nodes in its place.
+pub(super) fn rebuild_target(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    record: &mut CollectionRecord,
+    shard: ShardId,
+    builder: Option<NodeId>,
+) {
+    let Some(target) = unborn_target(record, shard) else { return };
+    let mut counters = catalog.counters;
+    let replicas = target.replicas.iter().map(|placed| new_replica(&mut counters, placed.node)).collect();
+    let witness = target.witness.map(|placed| new_replica(&mut counters, placed.node));
+    let mut new = ShardPlacement {
+        shard: counters.shard,
+        replicas,
+        leaving: Vec::new(),
+        witness,
+        leaving_witnesses: Vec::new(),
+        cancels: 0,
+        ..*target
+    };
+    counters.shard = counters.shard.next();
+    set_builder(&mut new, builder);
+    let replaced = std::mem::replace(target, new);
+    record.retired.push(replaced);
+    record.note_archived([shard]);
+    put_counters(batch, &counters);
 }
 
 pub(super) fn note_born(record: &mut CollectionRecord, shard: ShardId) {

@@ -7,88 +7,91 @@ use base::versions::Feature;
 use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
-use super::moved_on;
+use super::nodes;
 use super::nodes::new_replica;
+use super::preconditions::moved_on;
 use crate::state::{Counters, put_counters};
 use crate::witness::{COPIES, WitnessCounts, WitnessRule, count_move};
 use crate::{Catalog, CollectionRecord, NodeFacts, NodeRecord, ShardPlacement};
 
-impl Catalog {
-    /// Fails with `InvalidOptions` (72) unless a node can join in its role. `former` is the member whose place it takes.
-    pub(super) fn check_role(&self, facts: &NodeFacts, former: Option<&NodeRecord>) -> Result<()> {
-        let name = &facts.name;
-        let message = if facts.witness && !self.has(Feature::Witnesses) {
-            "a witness can join once all nodes of the cluster are upgraded to this release".to_owned()
-        } else if facts.witness && facts.storage {
-            format!("{name} cannot be only a witness and also store documents")
-        } else if former.is_some_and(|former| former.facts.witness != facts.witness) {
-            let (was, option) = if facts.witness { ("no", "without") } else { ("a", "with") };
-            format!("{name} was {was} witness: start it {option} --witness, or with another name and address")
-        } else {
-            return Ok(());
-        };
-        Err(Error::new(Code::INVALID_OPTIONS, message))
-    }
+/// Fails with `InvalidOptions` (72) unless a node can join in its role. `former` is the member whose place it takes.
+pub(super) fn check_role(catalog: &Catalog, facts: &NodeFacts, former: Option<&NodeRecord>) -> Result<()> {
+    let name = &facts.name;
+    let message = if facts.witness && !catalog.has(Feature::Witnesses) {
+        "a witness can join once all nodes of the cluster are upgraded to this release".to_owned()
+    } else if facts.witness && facts.storage {
+        format!("{name} cannot be only a witness and also store documents")
+    } else if former.is_some_and(|former| former.facts.witness != facts.witness) {
+        let (was, option) = if facts.witness { ("no", "without") } else { ("a", "with") };
+        format!("{name} was {was} witness: start it {option} --witness, or with another name and address")
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(Code::INVALID_OPTIONS, message))
+}
 
-    pub(super) fn witness_rule(&self, record: &CollectionRecord) -> WitnessRule<'_> {
-        WitnessRule::new(self, &self.policy_of(&record.namespace), &self.policies_in_outdated(record))
-    }
+pub(super) fn witness_rule<'c>(catalog: &'c Catalog, record: &CollectionRecord) -> WitnessRule<'c> {
+    WitnessRule::new(
+        catalog,
+        &catalog.policies().of(&record.namespace),
+        &catalog.confinement().policies_in_outdated(record),
+    )
+}
 
-    /// Writes a record in which the copies of the shard at `position` have changed.
-    pub(super) fn put_changed_copies(
-        &self,
-        batch: &mut KvBatch,
-        mut counters: Counters,
-        mut record: CollectionRecord,
-        position: usize,
-    ) {
-        if record.all_shards().nth(position).is_some_and(ShardPlacement::may_have_witness) {
-            let rule = self.witness_rule(&record);
-            if let Some(shard) = record.all_shards_mut().nth(position) {
-                follow_copies(shard, &rule, &mut self.witness_counts(), &mut counters);
-            }
+/// Writes a record in which the copies of the shard at `position` have changed.
+pub(super) fn put_changed_copies(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    mut counters: Counters,
+    mut record: CollectionRecord,
+    position: usize,
+) {
+    if record.all_shards().nth(position).is_some_and(ShardPlacement::may_have_witness) {
+        let rule = witness_rule(catalog, &record);
+        if let Some(shard) = record.all_shards_mut().nth(position) {
+            follow_copies(shard, &rule, &mut catalog.witness_counts(), &mut counters);
         }
-        if counters != self.counters {
-            put_counters(batch, &counters);
-        }
-        self.put_placements(batch, record);
     }
-
-    pub(super) fn move_witness(
-        &self,
-        batch: &mut KvBatch,
-        shard: ShardId,
-        (from, to): (Option<ReplicaId>, Option<NodeId>),
-        cancels_seen: u32,
-    ) -> Result<()> {
-        let (mut record, position) = self.shard_to_change(shard)?;
-        let rule = self.witness_rule(&record);
-        let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
-        let (copies, now) = placement.copyset();
-        if now == to {
-            return Ok(());
-        }
-        if placement.witness.map(|placed| placed.replica) != from || placement.cancels != cancels_seen {
-            return Err(moved_on("the witness has moved"));
-        }
-        let is_needed = rule.required(&copies, now, &WitnessCounts::new()).is_some();
-        let objection = match to {
-            None if is_needed => Some("needs its witness".to_owned()),
-            Some(_) if !is_needed || copies.len() != COPIES => Some("needs no witness".to_owned()),
-            Some(to) if rule.choices(&copies).all(|(_, node)| node != to) => {
-                Some(format!("cannot have its witness on {}", self.name_of(to)))
-            }
-            _ => None,
-        };
-        if let Some(objection) = objection {
-            return Err(Error::new(Code::ILLEGAL_OPERATION, format!("shard {shard} {objection}")));
-        }
-        let mut counters = self.counters;
-        set_witness(placement, to, &mut counters);
+    if counters != catalog.counters {
         put_counters(batch, &counters);
-        self.put_placements(batch, record);
-        Ok(())
     }
+    catalog.put_placements(batch, record);
+}
+
+pub(super) fn move_witness(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    shard: ShardId,
+    (from, to): (Option<ReplicaId>, Option<NodeId>),
+    cancels_seen: u32,
+) -> Result<()> {
+    let (mut record, position) = nodes::shard_to_change(catalog, shard)?;
+    let rule = witness_rule(catalog, &record);
+    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
+    let (copies, now) = placement.copyset();
+    if now == to {
+        return Ok(());
+    }
+    if placement.witness.map(|placed| placed.replica) != from || placement.cancels != cancels_seen {
+        return Err(moved_on("the witness has moved"));
+    }
+    let is_needed = rule.required(&copies, now, &WitnessCounts::new()).is_some();
+    let objection = match to {
+        None if is_needed => Some("needs its witness".to_owned()),
+        Some(_) if !is_needed || copies.len() != COPIES => Some("needs no witness".to_owned()),
+        Some(to) if rule.choices(&copies).all(|(_, node)| node != to) => {
+            Some(format!("cannot have its witness on {}", catalog.name_of(to)))
+        }
+        _ => None,
+    };
+    if let Some(objection) = objection {
+        return Err(Error::new(Code::ILLEGAL_OPERATION, format!("shard {shard} {objection}")));
+    }
+    let mut counters = catalog.counters;
+    set_witness(placement, to, &mut counters);
+    put_counters(batch, &counters);
+    catalog.put_placements(batch, record);
+    Ok(())
 }
 
 /// Gives a shard the witness that its copies require.

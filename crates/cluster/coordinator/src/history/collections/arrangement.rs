@@ -206,7 +206,8 @@ impl<'a> Arrangement<'a> {
             trace,
             usage,
             exists: self.journal.exists(object),
-            can_be_kept: catalog.keeps_history() && record.is_none_or(|record| record.log.is_complete),
+            can_be_kept: catalog.logging().keeps_history()
+                && record.is_none_or(|record| record.log.is_complete),
             can_merge: record.is_some_and(|record| Pages::can_read(record)),
         }
     }

@@ -175,7 +175,7 @@ fn witnesses_obey_placements() {
         set(&mut cluster, &policy);
         let left = |cluster: &Cluster| {
             let pending = Preview::of(&cluster.catalog, &cluster.observed(), |_| true).pending;
-            (pending > 0, !cluster.catalog.abroad(Some("shop")).is_empty())
+            (pending > 0, !cluster.catalog.confinement().abroad(Some("shop")).is_empty())
         };
         assert_eq!(left(&cluster), (true, policy.only.is_some()));
         assert_eq!((balanced(&mut cluster).as_str(), left(&cluster)), (expected, (false, false)));

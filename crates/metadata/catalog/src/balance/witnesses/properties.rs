@@ -199,7 +199,11 @@ impl World {
         assert_eq!(self.group.nodes, BTreeMap::from_iter(members), "{:?}", self.group);
         assert_eq!(
             (placed.replicas.len(), placed.witness.is_some(), self.group.voters.len()),
-            (catalog.replicas_wanted(), catalog.wants_witness(&all), catalog.voters_under(&all)),
+            (
+                catalog.replicas_wanted(),
+                catalog.policies().wants_witness(&all),
+                catalog.policies().voters_under(&all)
+            ),
             "{:?} of {placed:?}",
             self.group
         );

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use base::NodeId;
 use base::versions::{ClusterVersion, Feature, Versions};
+use base::{Code, NodeId};
 use storage::KeyRange;
 
 use super::*;
+use crate::settings::CHANGE_LOG_ENABLED;
 use crate::{CollectionOptions, NodeFacts, SettingChange};
 
 const FIRST: CollectionId = CollectionId(1);
@@ -45,10 +46,10 @@ impl Logged {
         let (mut batch, _) = self.catalog.evaluate(&command).expect("accepted");
         if let Command::TrimLog { until } = command {
             let records = self.records.clone().into_iter().map(Ok);
-            self.catalog.trim_log(&mut batch, until, records).expect("intact");
+            trim_log(&self.catalog, &mut batch, until, records).expect("intact");
         }
         let position = EventPosition::first_at(self.now);
-        self.catalog.apply_logged(&command, &mut batch, position, 0).expect("intact");
+        apply_logged(&mut self.catalog, &command, &mut batch, position, 0).expect("intact");
         let KeyRange { start, end } = LogRecord::range(EventPosition::first_at(Timestamp::default()));
         for op in batch.ops.iter().filter(|op| *op.key() >= start && Some(op.key()) < end.as_ref()) {
             match op {
@@ -74,10 +75,10 @@ impl Logged {
 
     /// Does what the catalog's leader does when a log must be switched.
     fn switch(&mut self) {
-        assert!(self.catalog.is_switching_log(self.first()));
+        assert!(self.catalog.logging().is_switching(self.first()));
         self.run(Command::SwitchLog { collection: FIRST });
         self.run(Command::LogStarted { collection: FIRST, switch: self.first().log.switch });
-        assert!(!self.catalog.is_switching_log(self.first()));
+        assert!(!self.catalog.logging().is_switching(self.first()));
     }
 
     fn trimmed(&self) -> Timestamp {
@@ -180,9 +181,9 @@ fn old_records_are_trimmed() {
     logged.create("shop", "a");
     let until = logged.now;
     logged.create("shop", "b");
-    assert!(logged.catalog.must_trim_log(until));
+    assert!(logged.catalog.logging().must_trim(until));
     logged.run(Command::TrimLog { until });
-    assert!(!logged.catalog.must_trim_log(until));
+    assert!(!logged.catalog.logging().must_trim(until));
     let bytes: Vec<u64> = logged.records.values().map(|value| value.len() as u64).collect();
     assert_eq!((logged.trimmed(), bytes), (until, vec![logged.catalog.log_head().expect("a log").bytes]));
 }

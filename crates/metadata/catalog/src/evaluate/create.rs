@@ -1,0 +1,124 @@
+//! Evaluates the command that creates a collection.
+//!
+//! Always holds: a delayed duplicate does not create a dropped collection again.
+
+use base::namespace::RESTORE_PREFIX;
+use base::versions::Feature;
+use base::{Code, Error, IndexId, Namespace, Result, Timestamp};
+use document::HashRange;
+use storage::KvBatch;
+
+use super::preconditions::moved_on;
+use super::{implicit, indexes, log, reshard};
+use crate::policy::Policy;
+use crate::record::{encode, first_epoch};
+use crate::state::{COUNTERS_KEY, put_collection};
+use crate::{
+    Birth, Catalog, CollectionOptions, CollectionRecord, CollectionState, IndexState, Reply, Revision,
+    ShardMap, Sharding,
+};
+
+pub(super) fn create_collection(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    namespace: &Namespace,
+    (uuid, time): ([u8; 16], Timestamp),
+    options: &CollectionOptions,
+    sharding: Option<&Sharding>,
+    drops_seen: u64,
+) -> Result<Reply> {
+    if let Some(existing) = catalog.find(namespace) {
+        if existing.uuid == uuid {
+            return Ok(Reply::Collection(Box::new(existing.as_ref().clone())));
+        }
+        let message = format!("Collection {namespace} already exists.");
+        return Err(Error::new(Code::NAMESPACE_EXISTS, message));
+    }
+    catalog.check_no_view(namespace)?;
+    if drops_seen != catalog.counters.drops {
+        return Err(moved_on("collections were dropped"));
+    }
+    if !options.is_empty() || sharding.is_some() {
+        catalog.gate().check_collection_options()?;
+    }
+    let policy = catalog.policies().of(namespace);
+    let record = new_collection(catalog, batch, namespace, &policy, (uuid, time), options, sharding)?;
+    put_collection(batch, &record);
+    Ok(Reply::Collection(Box::new(record)))
+}
+
+/// Takes the ids for a collection, and returns its record for the caller to write.
+pub(super) fn new_collection(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    namespace: &Namespace,
+    policy: &Policy,
+    (uuid, time): ([u8; 16], Timestamp),
+    options: &CollectionOptions,
+    sharding: Option<&Sharding>,
+) -> Result<CollectionRecord> {
+    let indexes = indexes::first_indexes(catalog, &options.collation)?;
+    let count = sharding.map_or(1, |sharding| sharding.shards.max(1));
+    let ranges = HashRange::WHOLE.split(count as usize);
+    let mut counters = catalog.counters;
+    let shards = reshard::new_shards(catalog, &mut counters, policy, first_epoch(), &ranges)?;
+    let shard_key = sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
+    let mut record = CollectionRecord {
+        id: catalog.counters.collection,
+        uuid,
+        namespace: namespace.clone(),
+        revision: Revision::default(),
+        options: options.clone(),
+        state: CollectionState::Active,
+        index_drops: 0,
+        failures: Vec::new(),
+        next_index: IndexId(u32::try_from(indexes.len()).unwrap_or(u32::MAX)),
+        births: Vec::new(),
+        indexes,
+        shard_key,
+        shards_min: count,
+        key_pattern: sharding.map(|sharding| sharding.key_pattern.clone()).unwrap_or_default(),
+        shard_map: ShardMap { epoch: first_epoch(), shards },
+        built: Vec::new(),
+        reshard: None,
+        reshards: 0,
+        last_reshard: None,
+        load_split: None,
+        retired: Vec::new(),
+        closed: Vec::new(),
+        search_indexes: Vec::new(),
+        search_index_changes: 0,
+        key_choice: None,
+        log: crate::CollectionLog::default(),
+        created: catalog.has(Feature::History).then_some(time),
+        kept_drop: None,
+        is_restored: false,
+        is_fenced: false,
+    };
+    record.log = log::first_log(catalog, &record);
+    implicit::add_implicit_indexes(catalog, &mut record, IndexState::Ready);
+    // A restore states the option, unless its series never had it.
+    if catalog.uses_buckets(options) && !namespace.collection.starts_with(RESTORE_PREFIX) {
+        record.options.sorts_sources.get_or_insert(true);
+    }
+    record.births.extend(first_birth(&record, catalog.uses_buckets(options)));
+    counters.collection = record.id.next();
+    batch.put(COUNTERS_KEY, encode(&counters));
+    Ok(record)
+}
+
+/// The initial state of the first shard of a collection. `None` if it needs no options.
+fn first_birth(record: &CollectionRecord, has_buckets: bool) -> Option<Birth> {
+    let CollectionRecord { options, shard_key, indexes, log, .. } = record;
+    (!options.is_empty() || *shard_key != ["_id"] || log.switch.is_on()).then(|| Birth {
+        since: first_epoch(),
+        sources: Vec::new(),
+        groups: Vec::new(),
+        collection: None,
+        shard_key: shard_key.clone(),
+        log_switch: log.switch,
+        has_buckets,
+        indexes: indexes.iter().map(|(spec, _)| spec).filter(|spec| spec.id != IndexId(0)).cloned().collect(),
+        options: options.clone(),
+    })
+}

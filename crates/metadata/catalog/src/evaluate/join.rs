@@ -1,0 +1,159 @@
+//! Evaluates the commands that found a cluster, add a node to it, and renew the facts of a node.
+//!
+//! Always holds: a repeated command adds no second node.
+
+use base::versions::Feature;
+use base::{Code, Error, NodeId, Result};
+use storage::KvBatch;
+
+use super::{confinement, nodes, settings, witnesses};
+use crate::record::encode;
+use crate::settings::HISTORY_ENABLED;
+use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Counters, put_collection, put_node};
+use crate::{Catalog, ClusterRecord, CollectionState, NodeFacts, NodeRecord, Reply, SettingChange};
+
+pub(super) fn found(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    name: &str,
+    replication_factor: u32,
+    facts: &NodeFacts,
+) -> Result<Reply> {
+    if let Some(first) = catalog.nodes.values().next() {
+        // A founding node that restarts may repeat its request before it has applied the first one.
+        return Ok(Reply::Node(Box::new(first.as_ref().clone())));
+    }
+    if facts.witness {
+        let message =
+            "a witness cannot found a cluster: start a node with data first, and let the witness join it";
+        return Err(Error::new(Code::INVALID_OPTIONS, message));
+    }
+    let (name, version) = (name.to_owned(), facts.versions.max);
+    let balancer = crate::BalancerSettings::first(version);
+    let cluster = ClusterRecord {
+        name,
+        replication_factor,
+        version,
+        balancer,
+        has_witnesses: version.has(Feature::Witnesses),
+        ..ClusterRecord::default()
+    };
+    batch.put(CLUSTER_KEY, encode(&cluster));
+    let node = NodeRecord::new(NodeId(1), with_name(catalog, NodeId(1), facts), String::new());
+    put_node(batch, &node);
+    if version.has(Feature::History) {
+        settings::put_setting(batch, &SettingChange::set(HISTORY_ENABLED.name, true)?)?;
+    }
+    Ok(Reply::Node(Box::new(node)))
+}
+
+pub(super) fn join_node(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    token: &str,
+    facts: &NodeFacts,
+) -> Result<Reply> {
+    if let Some(joined) = catalog.nodes.values().find(|node| node.token == token) {
+        return Ok(Reply::Node(Box::new(joined.as_ref().clone())));
+    }
+    catalog.gate().check_supports(facts.versions)?;
+    let facts = &with_name(catalog, catalog.counters.node, facts);
+    let named = catalog.nodes.values().find(|node| node.is_member() && node.facts.name == facts.name);
+    if let Some(other) = named.filter(|other| other.facts.peer != facts.peer) {
+        let message = format!(
+            "the cluster already has a node named '{}' at {}; choose another name for this one",
+            facts.name, other.facts.peer
+        );
+        return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+    }
+    witnesses::check_role(catalog, facts, named.map(AsRef::as_ref))?;
+    let mut counters = catalog.counters;
+    // From the first authority on, every node gets a certificate when it joins.
+    let certified = catalog.trust.authority().is_some();
+    let node = NodeRecord::new(counters.node, facts.clone(), token.to_owned());
+    let node = NodeRecord { certified, ..node };
+    counters.node = counters.node.next();
+    let mut cluster = catalog.cluster.as_ref().clone();
+    cluster.has_witnesses |= facts.witness;
+    if let Some(gone) = named {
+        nodes::check_stays_in_areas(catalog, gone, facts)?;
+        cluster.catalog.retain(|placed| placed.node != gone.id);
+        replace_node(catalog, batch, &mut counters, gone, node.id);
+    }
+    // Both steps may change the record of an archive.
+    confinement::pin_policies(&catalog.after(batch)?, batch, named.map(|gone| &gone.facts), facts)?;
+    cluster.catalog.push(nodes::new_replica(&mut counters, node.id));
+    batch.put(COUNTERS_KEY, encode(&counters));
+    batch.put(CLUSTER_KEY, encode(&cluster));
+    put_node(batch, &node);
+    Ok(Reply::Node(Box::new(node)))
+}
+
+/// The facts of a new node, with a short name if the operator has chosen none: that of the member which had its address, and
+/// has lost its data, or else its id.
+fn with_name(catalog: &Catalog, id: NodeId, facts: &NodeFacts) -> NodeFacts {
+    let members = || catalog.nodes.values().filter(|node| node.is_member()).map(|node| &node.facts);
+    let former = members().find(|other| other.peer == facts.peer && other.listen == facts.listen);
+    let free = Some(id.to_string()).filter(|name| members().all(|other| other.name != *name));
+    match former.map(|former| former.name.clone()).or(free) {
+        Some(name) if !facts.is_named() => NodeFacts { name, ..facts.clone() },
+        _ => facts.clone(),
+    }
+}
+
+/// Replaces all replicas of a node that returned without its data by new ones on the same node. Its witnesses leave, and the
+/// next repairs place others.
+fn replace_node(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    counters: &mut Counters,
+    gone: &NodeRecord,
+    node: NodeId,
+) {
+    put_node(batch, &NodeRecord { replaced_by: Some(node), ..gone.clone() });
+    for record in catalog.collections.values() {
+        let mut record = record.as_ref().clone();
+        if record.state == CollectionState::Dropping {
+            nodes::forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
+            continue;
+        }
+        // Its replicas of retired shards were lost with its data.
+        let mut changed = nodes::forget_retired(&mut record, |placed| placed.node == gone.id);
+        for shard in record.all_shards_mut() {
+            if let Some(lost) = shard.witness.take_if(|placed| placed.node == gone.id) {
+                shard.leaving_witnesses.push(lost);
+                changed = true;
+            }
+            for placed in shard.replicas.iter_mut().filter(|placed| placed.node == gone.id) {
+                let replica = counters.replica;
+                let lost = std::mem::replace(placed, nodes::new_replica(counters, node)).replica;
+                let taken = shard.leaving.iter_mut().filter(|leaving| leaving.successor == Some(lost));
+                taken.for_each(|leaving| leaving.successor = Some(replica));
+                changed = true;
+            }
+        }
+        if changed {
+            put_collection(batch, &record);
+        }
+    }
+}
+
+pub(super) fn renew_node(
+    catalog: &Catalog,
+    batch: &mut KvBatch,
+    node: NodeId,
+    facts: &NodeFacts,
+) -> Result<Reply> {
+    let Some(known) = catalog.nodes.get(&node).filter(|known| known.is_member()) else {
+        return Ok(Reply::Done);
+    };
+    let (witness, mut facts) = (known.facts.witness, facts.clone());
+    if witness || facts.witness {
+        (facts.witness, facts.storage) = (witness, known.facts.storage);
+    }
+    if known.facts != facts {
+        put_node(batch, &NodeRecord { facts: facts.clone(), ..known.as_ref().clone() });
+        confinement::pin_policies(catalog, batch, Some(&known.facts), &facts)?;
+    }
+    Ok(Reply::Done)
+}
