@@ -15,10 +15,11 @@ mod local;
 pub use context::OperationContext;
 pub use context::plan_statistics::PlanStatistics;
 pub use local::client_operations::ClientOperations;
+pub use local::options::RouterOptions;
 pub use local::shard_machine::{Host, ShardHandle};
 pub use local::{
-    Cluster, RouterOptions, build_progress, catalog, client_operations, collation, cutoff, far_nodes,
-    large_transactions, leadership, members, omissions, placement_key, pulse, resolve, retry, search_indexes,
-    shard_machine, survey, work,
+    Cluster, build_progress, catalog, client_operations, collation, cutoff, eval_contexts, failures,
+    far_nodes, ids, large_transactions, members, names, omissions, placement_key, pulse, query_threads,
+    read_at, replicas, resolve, retry, search_indexes, shard_machine, survey, work,
 };
 pub use peer::ClientRequest;

@@ -14,11 +14,11 @@ pub async fn change_access(
         let change = Box::new(change(access)?);
         Ok(Command::ChangeAccess { seen: access.version, change })
     };
-    cluster.change_seen_catalog(&command).await?;
-    cluster.catalog_now().await.map(drop)
+    cluster.catalog.change_seen(&command).await?;
+    cluster.catalog.now().await.map(drop)
 }
 
 /// Changes whom the nodes trust.
 pub async fn change_trust(cluster: &Cluster, change: TrustChange) -> Result<()> {
-    cluster.change_catalog(Command::ChangeTrust(Box::new(change))).await.map(drop)
+    cluster.catalog.change(Command::ChangeTrust(Box::new(change))).await.map(drop)
 }

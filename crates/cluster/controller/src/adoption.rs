@@ -20,7 +20,7 @@ pub(crate) async fn await_reshard_end(
         let record = catalog.collection(collection);
         record.is_none_or(|record| record.reshard.is_none()).then_some(())
     };
-    cluster.await_catalog(cx, is_free).await
+    cluster.catalog.wait_for(cx, is_free).await
 }
 
 /// On return, all shards have adopted the collection's current revision and the current options of its indexes, and none
@@ -32,13 +32,13 @@ pub(crate) async fn await_shards(
     record: &Arc<CollectionRecord>,
 ) -> Result<()> {
     let attempt = || async move {
-        let catalog = client.cluster().catalog_now().await?;
+        let catalog = client.cluster().catalog.now().await?;
         let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
         let Some(now) = now else { return Ok(()) };
         let born = now.kept_shards().filter(|placement| !placement.is_unborn());
         let shards = born.map(|placement| ShardRef::of_placement(now, placement)).collect();
         client.ask_all(cx, shards, &Operation::Reconcile).await.map(drop)
     };
-    let done = client.cluster().retry(cx, Retries::of_write(), attempt).await;
+    let done = Retries::of_write().run(&client.cluster().catalog, cx, attempt).await;
     done.map_err(|error| unavailable(&record.namespace, error))
 }

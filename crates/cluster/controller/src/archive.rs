@@ -95,7 +95,8 @@ impl Archiver {
     {
         let Some(guard) = self
             .cluster
-            .is_here(&replica)
+            .replicas
+            .is_leader(&replica)
             .then(|| self.transfers.running.begin(vec![replica.shard()]))
             .flatten()
         else {
@@ -117,8 +118,8 @@ impl Archiver {
         }
         let (shard, (mut view, mut state)) = (replica.shard(), replica.read_internal().await?);
         let is_skipped = match state.prepared.is_empty() {
-            true => self.cluster.has_bug(Bug::RemoveWithCommitRecord),
-            false => self.cluster.has_bug(Bug::ArchivedWithPrepared),
+            true => self.cluster.host.has_bug(Bug::RemoveWithCommitRecord),
+            false => self.cluster.host.has_bug(Bug::ArchivedWithPrepared),
         };
         // Nobody can ask the shard for an outcome afterwards, and the events of what it has prepared are not in its log yet.
         if state.has_open_transactions() && !is_skipped {
@@ -130,8 +131,9 @@ impl Archiver {
                 return Err(Error::new(Code::LOCK_BUSY, "the shard has not resolved its transactions"));
             }
         }
-        let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
-        let mut area = self.cluster.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
+        let head =
+            self.cluster.replicas.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
+        let mut area = self.cluster.catalog.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
         if head.bytes > 0 {
             let copied = self.copy_log(replica, view, (collection, shard), None).await;
             let needs_space = copied.as_ref().is_err_and(|error| error.code == Code::OUT_OF_DISK_SPACE)
@@ -144,17 +146,17 @@ impl Archiver {
             }
         }
         let newest = head.newest.map(|newest| newest.time);
-        self.cluster.change_catalog(Command::LogArchived { shard, newest, area }).await.map(drop)
+        self.cluster.catalog.change(Command::LogArchived { shard, newest, area }).await.map(drop)
     }
 
     /// Whether a running node with a replica of an ended shard lacks space. Otherwise its log can wait until the archive has room.
     fn needs_space_of(&self, shard: ShardId) -> bool {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let mut members = catalog
             .placement(shard)
             .into_iter()
             .flat_map(|(_, placement)| placement.members())
-            .filter(|placed| !self.cluster.is_disconnected(placed.node));
+            .filter(|placed| !self.cluster.roster.is_disconnected(placed.node));
         !catalog.has(Feature::FullNodes)
             || !self.cluster.host.disk().allows(storage::Purpose::Background)
             || members.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space))
@@ -162,7 +164,7 @@ impl Archiver {
 
     /// Whether writes are refused for a full log, of which the dropped collection of this shard has a large part.
     async fn fills_witness_log(&self, replica: &ShardHandle) -> bool {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let Some((record, placement)) = catalog.placement(replica.shard()) else { return false };
         record.state == CollectionState::Dropping
             && !replica.membership().witnesses.is_empty()
@@ -172,10 +174,10 @@ impl Archiver {
 
     /// Whether the witness of an archive would have to keep what is written to it.
     fn lacks_copy(&self, archive: CollectionId) -> bool {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let shards = catalog.collection(archive).into_iter().flat_map(|record| &record.shard_map.shards);
         let mut copies = shards.filter(|shard| shard.witness.is_some()).flat_map(ShardPlacement::members);
-        copies.any(|placed| self.cluster.is_disconnected(placed.node))
+        copies.any(|placed| self.cluster.roster.is_disconnected(placed.node))
     }
 
     /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.
@@ -186,14 +188,15 @@ impl Archiver {
     ) -> Result<Arc<CollectionRecord>> {
         loop {
             // The name and the archive come from one state of the catalog, so any later rename finds the database in that archive.
-            let catalog = self.cluster.catalog_now().await?;
+            let catalog = self.cluster.catalog.now().await?;
             let database = catalog
                 .collection(collection)
                 .map(|record| record.namespace.database.as_str())
                 .or(last_database);
             let database = database
                 .ok_or_else(|| Error::new(Code::WRITE_CONFLICT, "the collection has gone meanwhile"))?;
-            let database = if self.cluster.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
+            let database =
+                if self.cluster.host.has_bug(Bug::ArchivedOutsideArea) { "local" } else { database };
             let (archive, create) = match catalog.policies().of_database(Some(database)).only {
                 _ if catalog.has(Feature::Confinement) => (
                     catalog.confinement().open_archive_of(database),
@@ -204,7 +207,7 @@ impl Archiver {
             };
             match archive {
                 Some(archive) => return Ok(Arc::clone(archive)),
-                None => self.cluster.change_catalog(create).await?,
+                None => self.cluster.catalog.change(create).await?,
             };
         }
     }
@@ -221,7 +224,8 @@ impl Archiver {
             (self.archive_of(collection, last_database).await?, replica.shard(), None);
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         let task = self.cluster.host.scheduler().begin(Kind::Archive, Some(shard));
-        let bytes = self.cluster.step(holder, LogHead::read(&view, log).map_err(Failure::from))?.bytes;
+        let bytes =
+            self.cluster.replicas.step(holder, LogHead::read(&view, log).map_err(Failure::from))?.bytes;
         loop {
             if bytes > WITNESSED_BYTES_MAX && self.lacks_copy(archive.id) {
                 return Err(Error::new(
@@ -233,7 +237,7 @@ impl Archiver {
             let bytes_wanted = self.transfers.archive_bytes(self.ended_logs(collection));
             let read = |offload: offload::Offload| async move {
                 offload.leave(u64::MAX).await;
-                cluster.step(
+                cluster.replicas.step(
                     holder,
                     reading
                         .run(|| change_log::archive_batch(&view, log, shard, after, bytes_wanted))
@@ -241,7 +245,8 @@ impl Archiver {
                 )
             };
             let batch =
-                offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), read).await;
+                offload::run(|task| self.cluster.spawner.spawn_query(task), base::Interrupt::new(), read)
+                    .await;
             let batch =
                 batch.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "reading the log panicked")))?;
             task.wait_for(self.send_to_archive(replica, &batch, archive.id)).await?;
@@ -255,7 +260,7 @@ impl Archiver {
 
     /// The number of the collection's shards that have ended, and whose logs are not archived yet.
     fn ended_logs(&self, collection: CollectionId) -> usize {
-        self.cluster.catalog_copy().collection(collection).map_or(0, |record| {
+        self.cluster.catalog.copy().collection(collection).map_or(0, |record| {
             let serving =
                 if record.state == CollectionState::Active { record.shard_map.shards.len() } else { 0 };
             record.logging_shards().count().saturating_sub(serving)
@@ -270,8 +275,8 @@ impl Archiver {
         archive: CollectionId,
     ) -> Result<()> {
         let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
-        while self.cluster.is_here(source) && !source.is_stopped() {
-            let catalog = self.cluster.catalog_copy();
+        while self.cluster.replicas.is_leader(source) && !source.is_stopped() {
+            let catalog = self.cluster.catalog.copy();
             let record = catalog
                 .collection(archive)
                 .filter(|record| !catalog.confinement().is_outdated_archive(record));

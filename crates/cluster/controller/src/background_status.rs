@@ -16,7 +16,7 @@ const TASKS_MAX: usize = 32;
 
 /// A task is listed once it has a rate. Those that have begun to copy come first.
 pub(crate) fn describe(cluster: &Cluster) -> Document {
-    let (scheduler, catalog) = (cluster.host.scheduler(), cluster.catalog_copy());
+    let (scheduler, catalog) = (cluster.host.scheduler(), cluster.catalog.copy());
     let (limits, mut tasks) = (scheduler.limits(), scheduler.tasks());
     tasks.retain(|task| task.bytes_per_s.is_some());
     tasks.sort_by_key(|task| Reverse((task.bytes > 0, task.priority)));

@@ -179,19 +179,19 @@ impl Balancer {
 
     /// The current settings.
     pub async fn settings(&self) -> Result<BalancerSettings> {
-        Ok(self.cluster.catalog_now().await?.cluster().balancer)
+        Ok(self.cluster.catalog.now().await?.cluster().balancer)
     }
 
     /// Switches the balancer on or off.
     pub async fn set_enabled(&self, enabled: bool) -> Result<()> {
-        self.cluster.change_catalog(Command::SetBalancer { enabled }).await?;
+        self.cluster.catalog.change(Command::SetBalancer { enabled }).await?;
         self.cluster.unreconciled.notify_one();
         Ok(())
     }
 
     /// Changes the settings. Fails with `BadValue` (2) if a number is invalid.
     pub async fn change_settings(&self, settings: BalancerSettings) -> Result<()> {
-        self.cluster.change_catalog(Command::ChangeBalancerSettings { settings }).await.map(drop)
+        self.cluster.catalog.change(Command::ChangeBalancerSettings { settings }).await.map(drop)
     }
 
     /// Runs the balancer while this node leads the catalog, until the task is dropped.
@@ -204,7 +204,7 @@ impl Balancer {
                 )
                 .await;
                 next = tokio::time::Instant::now() + LOOK_INTERVAL;
-                if !self.cluster.is_here(&self.cluster.catalog_replica()) {
+                if !self.cluster.replicas.is_leader(&self.cluster.catalog.replica()) {
                     *self.memory.lock() = Memory::default();
                     continue;
                 }
@@ -227,7 +227,9 @@ impl Balancer {
 
     /// The outlook of the last round. `None` if the catalog's leader does not answer, and before cluster version 23.
     pub async fn outlook(&self) -> Option<Outlook> {
-        if self.cluster.has(Feature::CpuLoad) && self.cluster.is_here(&self.cluster.catalog_replica()) {
+        if self.cluster.catalog.has(Feature::CpuLoad)
+            && self.cluster.replicas.is_leader(&self.cluster.catalog.replica())
+        {
             return Some(self.outlook_here().await);
         }
         bson::deserialize_from_document(self.ask_leader(false).await?).ok()
@@ -246,7 +248,7 @@ impl Balancer {
 
     /// The collections whose split waits for advice on a placement key.
     pub fn key_questions(&self) -> Vec<(Arc<CollectionRecord>, KeyQuestion)> {
-        let (catalog, questions) = (self.cluster.catalog_copy(), self.memory.lock().cpu.questions());
+        let (catalog, questions) = (self.cluster.catalog.copy(), self.memory.lock().cpu.questions());
         questions
             .into_iter()
             .filter_map(|question| Some((Arc::clone(catalog.collection(question.collection)?), question)))
@@ -260,10 +262,11 @@ impl Balancer {
 
     /// `None` also if this node leads the catalog.
     async fn ask_leader(&self, explains: bool) -> Option<Document> {
-        let leader = self.cluster.catalog_replica().leader_node();
-        let leader =
-            leader.filter(|leader| *leader != self.cluster.node && self.cluster.has(Feature::CpuLoad))?;
-        match self.cluster.ask_node_within(leader, PeerRequest::Balancer { explains }, LEADER_TIMEOUT).await {
+        let leader = self.cluster.catalog.replica().leader_node();
+        let leader = leader
+            .filter(|leader| *leader != self.cluster.node && self.cluster.catalog.has(Feature::CpuLoad))?;
+        match self.cluster.roster.ask_within(leader, PeerRequest::Balancer { explains }, LEADER_TIMEOUT).await
+        {
             Ok(PeerReply::Status(answer)) => Some(answer),
             _ => None,
         }
@@ -275,14 +278,14 @@ impl Balancer {
         if let Some(outlook) = known {
             return outlook;
         }
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let loads = survey_loads(&self.cluster, &catalog).await;
         let observed = self.observe(&catalog, &loads);
         Outlook::of(&catalog, &review(&catalog, &observed), &observed.cpu, &disks(&catalog, &loads), None)
     }
 
     async fn explain_here(&self) -> Result<Vec<String>> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let loads = survey_loads(&self.cluster, &catalog).await;
         let mut proposals = review(&catalog, &self.observe(&catalog, &loads)).proposals;
         let mut postponed =
@@ -292,7 +295,7 @@ impl Balancer {
     }
 
     async fn balance_once(&self) -> Result<()> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let loads = survey_loads(&self.cluster, &catalog).await;
         let interval = self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
         let observed = self.observe(&catalog, &loads);
@@ -308,7 +311,7 @@ impl Balancer {
         if let Some(command) = weights {
             tracing::info!(?command, "the sizes of the nodes have changed");
             // The next round plans with them.
-            return self.cluster.change_catalog(command).await.map(drop);
+            return self.cluster.catalog.change(command).await.map(drop);
         }
         let proposals = self.within_space(&catalog, &loads, review.proposals);
         let from = |proposal: &Proposal| match proposal.action {
@@ -360,9 +363,9 @@ impl Balancer {
                 }
                 _ => {}
             }
-            self.cluster.change_catalog(mark).await?;
+            self.cluster.catalog.change(mark).await?;
         }
-        self.cluster.catalog_now().await
+        self.cluster.catalog.now().await
     }
 
     /// Begins transfers at even intervals within a time.
@@ -398,7 +401,7 @@ impl Balancer {
 
     async fn act(&self, catalog: &Catalog, observed: &Observed, action: Action) -> Result<()> {
         if let Some(command) = action.command(catalog) {
-            return self.cluster.change_catalog(command).await.map(drop);
+            return self.cluster.catalog.change(command).await.map(drop);
         }
         match action {
             Action::TransferPrimary { shard, to } => {
@@ -420,7 +423,8 @@ impl Balancer {
                 let Some(plan) = ReshardPlan::of_pending_key(record) else { return Ok(()) };
                 let (collection, reshards_seen) = (record.id, record.reshards);
                 self.cluster
-                    .change_catalog(Command::BeginReshard { collection, reshards_seen, plan })
+                    .catalog
+                    .change(Command::BeginReshard { collection, reshards_seen, plan })
                     .await
                     .map(drop)
             }
@@ -446,7 +450,7 @@ impl Balancer {
         for (record, splits) in batches {
             let plan = ReshardPlan::of_splits(record, &splits);
             let begin = Command::BeginReshard { collection: record.id, reshards_seen: record.reshards, plan };
-            if let Err(error) = self.cluster.change_catalog(begin).await {
+            if let Err(error) = self.cluster.catalog.change(begin).await {
                 tracing::info!(%error, "an action of the balancer failed");
             }
         }
@@ -467,7 +471,7 @@ impl Balancer {
         let Some(owned) = HashRange::join(mapped.map(|shard| shard.hashes)) else { return Ok(()) };
         let plan = ReshardPlan::of_key(record, sources.to_vec(), targets.unwrap_or_else(|| vec![owned]));
         let (collection, reshards_seen) = (record.id, record.reshards);
-        self.cluster.change_catalog(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
+        self.cluster.catalog.change(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
     }
 
     /// A node whose disk is nearly full gets no more replicas, as if it were not there.
@@ -549,7 +553,7 @@ impl Balancer {
         }
         for command in commands {
             tracing::info!(?command, "a node is gone or is back");
-            self.cluster.change_catalog(command).await?;
+            self.cluster.catalog.change(command).await?;
             self.cluster.unreconciled.notify_one();
         }
         Ok(())
@@ -561,7 +565,7 @@ impl Balancer {
         let mut aborts = lost_targets::aborts(catalog, |shard| observed.shards.contains_key(&shard), silence);
         aborts.extend(witness_relief::aborts(catalog, loads, |node| silence(node) >= LOOK_INTERVAL));
         for abort in aborts {
-            self.cluster.change_catalog(abort).await?;
+            self.cluster.catalog.change(abort).await?;
         }
         Ok(())
     }
@@ -572,7 +576,7 @@ impl Balancer {
             return Ok(());
         };
         tracing::info!(version = %to, "all nodes support a newer version of the cluster");
-        self.cluster.change_catalog(Command::RaiseVersion { to }).await.map(drop)
+        self.cluster.catalog.change(Command::RaiseVersion { to }).await.map(drop)
     }
 }
 

@@ -97,17 +97,18 @@ impl ChangeLogs {
 
     /// Does that for one collection. On return, its shards have adopted it.
     pub(crate) async fn switch_log(&self, cx: &OperationContext, collection: CollectionId) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         if !catalog.collection(collection).is_some_and(|record| catalog.logging().is_switching(record)) {
             return Ok(());
         }
-        self.cluster.change_catalog(Command::SwitchLog { collection }).await?;
-        let Some(record) = self.cluster.catalog_now().await?.collection(collection).cloned() else {
+        self.cluster.catalog.change(Command::SwitchLog { collection }).await?;
+        let Some(record) = self.cluster.catalog.now().await?.collection(collection).cloned() else {
             return Ok(());
         };
         await_shards(&self.client, cx, &record).await?;
         self.cluster
-            .change_catalog(Command::LogStarted { collection, switch: record.log.switch })
+            .catalog
+            .change(Command::LogStarted { collection, switch: record.log.switch })
             .await
             .map(drop)
     }
@@ -119,7 +120,7 @@ impl ChangeLogs {
 
     /// The logs of this node as of its last round, without streams.
     pub fn log_metrics(&self) -> ChangeMetrics {
-        let (catalog, replicas) = (self.cluster.catalog_copy(), self.measured.lock());
+        let (catalog, replicas) = (self.cluster.catalog.copy(), self.measured.lock());
         let now_ms = self.cluster.clock.state().events_ms;
         let retained =
             Timestamp::from_millis(held_after_ms(&catalog, now_ms).min(now_ms - retention_ms(&catalog)));
@@ -142,7 +143,7 @@ impl ChangeLogs {
         let mut failed_indexes = FailedIndexes::default();
         loop {
             tokio::time::sleep(ROUND_INTERVAL).await;
-            let (catalog, now_ms) = (self.cluster.catalog_copy(), clock.state().events_ms);
+            let (catalog, now_ms) = (self.cluster.catalog.copy(), clock.state().events_ms);
             let (reading, retention_ms) = ((clock.monotonic(), clock.now().millis()), retention_ms(&catalog));
             let aged_ms = events.older_than(retention_ms, reading).max(now_ms - retention_ms);
             let held_ms = held_after_ms(
@@ -184,7 +185,7 @@ impl ChangeLogs {
         let shard_bytes_max = bytes_of(catalog, CHANGE_LOG_SHARD_MIB);
         let exceeding = |(replica, logs): &(ShardHandle, Measured)| {
             let (record, placement) = catalog.placement(replica.shard())?;
-            let is_led = self.cluster.is_here(replica);
+            let is_led = self.cluster.replicas.is_leader(replica);
             let share = if replica.state().is_vacated { vacated_share } else { share };
             let share = if is_copied(replica) { self.node_bytes_max(catalog) } else { share };
             let bytes_max = if is_led && !record.is_archive() { share.min(shard_bytes_max) } else { share };
@@ -208,8 +209,8 @@ impl ChangeLogs {
         futures::stream::iter(exceeding)
             .for_each_concurrent(AT_A_TIME, |(shard_ref, limits)| self.trim_shard(shard_ref, limits))
             .await;
-        let replica = self.cluster.catalog_replica();
-        if self.cluster.is_here(&replica) && catalog.logging().must_trim(overdue) {
+        let replica = self.cluster.catalog.replica();
+        if self.cluster.replicas.is_leader(&replica) && catalog.logging().must_trim(overdue) {
             // The next round tries again.
             let _ =
                 tokio::time::timeout(TRIM_TIME_MAX, replica.write_internal(Command::TrimLog { until })).await;
@@ -223,7 +224,7 @@ impl ChangeLogs {
             let cx = OperationContext { deadline, offload, ..OperationContext::default() };
             client.attempt(&cx, &shard_ref, Operation::TrimLogs(limits)).await
         };
-        let trim = offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), trim);
+        let trim = offload::run(|task| self.cluster.spawner.spawn_query(task), base::Interrupt::new(), trim);
         if let Ok(Some(Err(error))) = tokio::time::timeout(2 * TRIM_TIME_MAX, trim).await {
             // The next round tries again.
             tracing::debug!(%error, %shard, "a change log is not trimmed yet");
@@ -248,7 +249,8 @@ impl ChangeLogs {
 
     async fn measure(&self, replica: &ShardHandle, at: (ReplicaId, LogIndex)) -> Result<Measured> {
         let (view, _) = replica.read_behind().await?;
-        let heads = self.cluster.step(replica.shard(), change_log::heads(&view).map_err(Failure::from))?;
+        let heads =
+            self.cluster.replicas.step(replica.shard(), change_log::heads(&view).map_err(Failure::from))?;
         let kept = heads.iter().filter(|(log, head)| head.bytes > 0 || *log != change_log::LogId::Own);
         Ok(Measured {
             at,

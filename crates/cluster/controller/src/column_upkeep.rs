@@ -22,14 +22,14 @@ pub async fn keep_columns(cluster: Arc<Cluster>) {
             () = tokio::time::sleep(INTERVAL), if !cluster.columns.is_idle() => {}
         }
         let (deciding, decided) = oneshot::channel();
-        cluster.spawn_query(Box::pin(round(Arc::clone(&cluster), deciding)));
+        cluster.spawner.spawn_query(Box::pin(round(Arc::clone(&cluster), deciding)));
         let _ = decided.await;
     }
 }
 
 /// Drops `deciding` before the long work, so that other replicas need not wait for it.
 async fn round(cluster: Arc<Cluster>, deciding: oneshot::Sender<()>) {
-    let (catalog, store) = (cluster.catalog_copy(), cluster.host.store());
+    let (catalog, store) = (cluster.catalog.copy(), cluster.host.store());
     let due = cluster.columns.upkeep(Upkeep {
         now: cluster.clock.monotonic(),
         unused: Duration::from_secs(catalog.settings().number(COLUMNS_UNUSED_SECONDS).unsigned_abs().into()),

@@ -46,14 +46,14 @@ impl Compactor {
         namespace: &Namespace,
         command: CompactCommand,
     ) -> Result<Compacted> {
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         let request = CompactRequest { collection: record.id, command };
         let nodes: BTreeSet<NodeId> =
             record.all_shards().flat_map(|shard| shard.members()).map(|placed| placed.node).collect();
         let answers = join_all(nodes.iter().map(|node| self.compact_on(*node, request, &cx.interrupt))).await;
         let mut compacted = Compacted::default();
         for (node, answer) in nodes.iter().zip(answers) {
-            let node = self.cluster.catalog_copy().name_of(*node);
+            let node = self.cluster.catalog.copy().name_of(*node);
             match answer {
                 Ok(bytes) => compacted.bytes = compacted.bytes.saturating_add(bytes),
                 Err(PeerFailure::Refused { error, .. }) => {
@@ -77,7 +77,7 @@ impl Compactor {
         if node == self.cluster.node {
             return self.compact_here(request, interrupt).await.map_err(refused);
         }
-        if !self.cluster.has(Feature::Compact) {
+        if !self.cluster.catalog.has(Feature::Compact) {
             return Err(PeerFailure::Unreachable("not all nodes of the cluster are upgraded".to_owned()));
         }
         let reply = tokio::select! {
@@ -94,15 +94,15 @@ impl Compactor {
     /// Compacts this node's replicas one after the other, so that the disk needs room for only one. Returns the freed bytes.
     pub async fn compact_here(&self, request: CompactRequest, interrupt: &Interrupt) -> Result<u64> {
         let CompactRequest { collection, command } = request;
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let shards = catalog.collection(collection).into_iter().flat_map(|record| record.all_shards());
         let replicas: Vec<_> =
             shards.filter_map(|placement| self.cluster.host.shard(placement.shard)).collect();
         let work = async {
             join_all(replicas.iter().map(|replica| timeout(CATCH_UP_TIMEOUT, self.catch_up(replica)))).await;
             // The compressor may just have been changed through another node. Without an answer, this node's copy must do.
-            let _ = timeout(CATCH_UP_TIMEOUT, self.cluster.catalog_now()).await;
-            self.cluster.follow_compressors();
+            let _ = timeout(CATCH_UP_TIMEOUT, self.cluster.catalog.now()).await;
+            self.cluster.replicas.follow_compressors();
             let (mut unused, mut freed) = (0, 0);
             for replica in replicas.iter().filter(|_| command.is_dry_run || command.unused_bytes_min > 0) {
                 unused += replica.unused_bytes().await?;
@@ -130,9 +130,12 @@ impl Compactor {
     /// Waits until a replica has applied what was acknowledged, if its primary answers.
     async fn catch_up(&self, replica: &ShardHandle) {
         let index = match replica.leader_node() {
-            Some(primary) if primary != self.cluster.node => {
-                self.cluster.ask_index(primary, replica.shard(), &OperationContext::default()).await.ok()
-            }
+            Some(primary) if primary != self.cluster.node => self
+                .cluster
+                .replicas
+                .ask_index(primary, replica.shard(), &OperationContext::default())
+                .await
+                .ok(),
             _ => None,
         };
         replica.applied(index.unwrap_or_else(|| replica.commit_index())).await;

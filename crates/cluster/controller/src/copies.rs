@@ -33,7 +33,7 @@ impl Copies {
 
     /// Whether all nodes understand a [`CopyRequest`].
     pub(crate) fn may_ask(&self) -> bool {
-        self.cluster.has(Feature::SelfRepair)
+        self.cluster.catalog.has(Feature::SelfRepair)
     }
 
     /// Asks a node, which may be this one. Fails with the reason why it has not answered.
@@ -46,7 +46,7 @@ impl Copies {
         if node == self.cluster.node {
             return Ok(self.serve(request).await);
         }
-        match self.cluster.ask_node_within(node, PeerRequest::Copies(request), timeout).await {
+        match self.cluster.roster.ask_within(node, PeerRequest::Copies(request), timeout).await {
             Ok(PeerReply::Copies(reply)) => Ok(*reply),
             other => Err(survey::reason(other)),
         }
@@ -57,7 +57,7 @@ impl Copies {
         let host = &self.cluster.host;
         match request {
             CopyRequest::Held => {
-                let catalog = self.cluster.catalog_replica();
+                let catalog = self.cluster.catalog.replica();
                 let shards =
                     host.shards().into_iter().map(|replica| (replica.replica(), replica.last_index()));
                 let witnesses =
@@ -85,7 +85,7 @@ impl Copies {
                 let report = match host.shard(shard) {
                     Some(replica) => digest_report(&task, &replica, Some(index), start).await,
                     None if shard == CATALOG_SHARD => {
-                        digest_report(&task, &self.cluster.catalog_replica(), Some(index), start).await
+                        digest_report(&task, &self.cluster.catalog.replica(), Some(index), start).await
                     }
                     None => None,
                 };

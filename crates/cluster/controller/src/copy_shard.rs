@@ -157,11 +157,14 @@ impl ReshardCopies {
         tracing::warn!(code = %error.code, "the reshard failed and is being aborted");
         let failure = match error.code {
             Code::OUT_OF_DISK_SPACE => Failure::new(&error),
-            _ => self.cluster.withhold(cluster::peer::FailedWork::Reshard(collection, reshard), &error),
+            _ => self
+                .cluster
+                .withheld
+                .withhold(cluster::peer::FailedWork::Reshard(collection, reshard), &error),
         };
         let step = ReshardStep::Abort { failure };
         if let Err(error) =
-            self.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await
+            self.cluster.catalog.change(Command::StepReshard { collection, reshard, step }).await
         {
             tracing::debug!(%error, "could not report to the catalog that a reshard is aborted");
         }
@@ -198,7 +201,7 @@ impl ReshardCopies {
         }
         if replica.state().noting.is_some() {
             // The shard may record its changes for a reshard that this node's copy of the catalog does not have yet.
-            let now = self.cluster.catalog_now().await?;
+            let now = self.cluster.catalog.now().await?;
             self.reopen_shard(&now, replica).await?;
         }
         Ok(())
@@ -229,7 +232,7 @@ impl<'a> Copier<'a> {
         source: ShardHandle,
     ) -> Result<Option<Copier<'a>>> {
         // This node's copy of the catalog may be old, and the targets may be gone.
-        let catalog = copies.cluster.catalog_now().await?;
+        let catalog = copies.cluster.catalog.now().await?;
         let Some(record) = catalog.collection(collection) else { return Ok(None) };
         let is_current = |now: &&Reshard| now.id == reshard.id && !now.complete.contains(&source.shard());
         let Some(now) = record.reshard.as_deref().filter(is_current) else { return Ok(None) };
@@ -237,7 +240,7 @@ impl<'a> Copier<'a> {
             return Ok(None);
         }
         let Some(reshard) = record.reshard_part(source.shard()) else { return Ok(None) };
-        let driver = Driver { term: source.term(), run: copies.cluster.next_request().sequence };
+        let driver = Driver { term: source.term(), run: copies.cluster.ids.next_request().sequence };
         // The source may still record its changes for a reshard that was aborted just before this one began.
         copies.reopen_shard(&catalog, &source).await?;
         if record.reshards_to_buckets() == Some(true) && !source.state().has_buckets() {
@@ -269,7 +272,7 @@ impl<'a> Copier<'a> {
     /// Registers with every target, and continues where the target with the least progress stopped.
     async fn ask_targets(&mut self, state: &ShardState) -> Result<()> {
         let reached = self.begin_run(state).await?;
-        let may_be_built = self.copies.cluster.has(Feature::IngestedTargets)
+        let may_be_built = self.copies.cluster.catalog.has(Feature::IngestedTargets)
             && reached.iter().any(|reached| reached.all_scanned);
         if may_be_built && !self.reshard.caught_up.contains(&self.source.shard()) {
             self.update_definitions().await?;
@@ -352,7 +355,7 @@ impl<'a> Copier<'a> {
                     tokio::time::sleep(PENDING_INTERVAL).await
                 }
                 Some(_) => {
-                    let replica = self.copies.cluster.catalog_replica();
+                    let replica = self.copies.cluster.catalog.replica();
                     let changed = replica.changed(replica.applied_index(), replica.leader());
                     self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
                     // There may be new notes, whether or not the catalog has changed.
@@ -365,7 +368,7 @@ impl<'a> Copier<'a> {
 
     /// Keeps a task of this copy ahead of the source's writers.
     fn lead(&self, task: &Task) -> CopyLead {
-        let (catalog, own) = (self.copies.cluster.catalog_copy(), self.source.state().hash_range);
+        let (catalog, own) = (self.copies.cluster.catalog.copy(), self.source.state().hash_range);
         let batches = catalog.collection(self.collection).and_then(|record| {
             // The balancer splits the other shards of this width next. Its reshards have no token.
             let all = record
@@ -388,7 +391,7 @@ impl<'a> Copier<'a> {
         // A full piece would keep a saturated node from answering its peers.
         let read = task.wait_for(self.changes()).await?;
         let (piece, is_last) =
-            self.copies.cluster.step(self.source.shard(), self.copies.compute(task, read).await?)?;
+            self.copies.cluster.replicas.step(self.source.shard(), self.copies.compute(task, read).await?)?;
         let (notes, mut sent) = (piece.examined, 0);
         let is_caught_up = notes <= TAIL_NOTES_MAX && is_last;
         if !is_caught_up || bytes_of(&piece.pairs) > TAIL_BYTES_MAX {
@@ -414,7 +417,7 @@ impl<'a> Copier<'a> {
                 target
                     .replicas
                     .iter()
-                    .map(|placed| self.copies.cluster.is_building(placed.node, target.shard)),
+                    .map(|placed| self.copies.cluster.search.is_building(placed.node, target.shard)),
             );
         }
         futures::future::join_all(asked).await.contains(&true)
@@ -436,7 +439,7 @@ impl<'a> Copier<'a> {
         self.send(last.pairs, Reached { complete: true, ..last.reached }).await?;
         let step = ReshardStep::Complete { source: self.source.shard() };
         let (collection, reshard) = (self.collection, self.reshard.id);
-        self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await?;
+        self.copies.cluster.catalog.change(Command::StepReshard { collection, reshard, step }).await?;
         let sealed = self.copies.cluster.clock.monotonic().since(sealed_at);
         self.copies.counts.sealed.record(sealed);
         self.copies.counts.shards.fetch_add(1, Ordering::Relaxed);
@@ -446,11 +449,11 @@ impl<'a> Copier<'a> {
     }
 
     async fn seal(&self) -> Result<()> {
-        if self.copies.cluster.has_bug(Bug::ServeAfterSeal) {
+        if self.copies.cluster.host.has_bug(Bug::ServeAfterSeal) {
             return Ok(());
         }
         // The targets may lack a dropped index, whose keys they would not register.
-        if let Some(record) = self.copies.cluster.catalog_copy().collection(self.collection) {
+        if let Some(record) = self.copies.cluster.catalog.copy().collection(self.collection) {
             self.copies.client.service().definitions.stop_using_dropped_indexes(record, &self.source).await?;
         }
         self.source.write(ShardCommand::Configure(ConfigChange::Seal(self.reshard.id))).await.map(drop)
@@ -458,7 +461,7 @@ impl<'a> Copier<'a> {
 
     /// Waits until all shards know the outcome of the transactions that this one takes part in. A sealed shard begins no others.
     async fn await_transactions(&self) -> Result<()> {
-        if self.copies.cluster.has_bug(Bug::CompleteWithPrepared) {
+        if self.copies.cluster.host.has_bug(Bug::CompleteWithPrepared) {
             return Ok(());
         }
         // The published state may lack the last entries before the seal, which a read waits for.
@@ -477,8 +480,8 @@ impl<'a> Copier<'a> {
     async fn last_changes(&mut self) -> Result<Piece> {
         loop {
             let read = self.changes().await?;
-            let (mut piece, is_last) = self.copies.cluster.step(self.source.shard(), read())?;
-            if self.copies.cluster.has_bug(Bug::TailNotSent) {
+            let (mut piece, is_last) = self.copies.cluster.replicas.step(self.source.shard(), read())?;
+            if self.copies.cluster.host.has_bug(Bug::TailNotSent) {
                 piece.pairs.iter_mut().for_each(Vec::clear);
             }
             if is_last {
@@ -517,7 +520,7 @@ impl<'a> Copier<'a> {
         };
         let piece = task.run(|| self.copy.scan(view.as_ref(), reached, size));
         drop(view);
-        let piece = cluster.step(self.source.shard(), piece)?;
+        let piece = cluster.replicas.step(self.source.shard(), piece)?;
         let bytes = bytes_of(&piece.pairs);
         // It goes to the Raft log and to the store.
         space.give_back(2 * bytes);
@@ -539,7 +542,7 @@ impl<'a> Copier<'a> {
         (self.copies.transfers.is_alone() || self.copies.has_tiny_pieces())
             && !is_capped
             && !state.has_buckets()
-            && self.copies.cluster.has(Feature::UnorderedScans)
+            && self.copies.cluster.catalog.has(Feature::UnorderedScans)
     }
 
     /// Scans while pieces may overlap. Returns how far, when the targets have committed all of them.
@@ -578,13 +581,13 @@ impl<'a> Copier<'a> {
             return Ok(());
         }
         let (collection, reshard) = (self.collection, self.reshard.id);
-        self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await.map(drop)
+        self.copies.cluster.catalog.change(Command::StepReshard { collection, reshard, step }).await.map(drop)
     }
 
     /// The reshard in this node's copy of the catalog. `None` if it is over, also by a drop: the source then stays until its log is
     /// archived, which waits for this copy to end.
     fn now(&self) -> Option<Reshard> {
-        let catalog = self.copies.cluster.catalog_copy();
+        let catalog = self.copies.cluster.catalog.copy();
         let record =
             catalog.collection(self.collection).filter(|record| record.state == CollectionState::Active);
         let reshard = record?.reshard.as_deref()?;

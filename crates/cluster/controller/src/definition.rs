@@ -68,15 +68,14 @@ impl Definitions {
 
     /// `create`. Fails with `NamespaceExists` (48) unless the collection exists with the same options.
     pub async fn create(&self, cx: &OperationContext, command: CreateCommand) -> Result<()> {
-        if let Some(existing) = self.cluster.collection(&command.namespace).await? {
+        if let Some(existing) = self.cluster.names.collection(&command.namespace).await? {
             return check_same_options(&existing, &command);
         }
         match self.create_collection(cx, &command.namespace, command.options.clone(), None).await {
             // Another client has created it, or this client through another node.
-            Err(error) if error.code == Code::NAMESPACE_EXISTS => check_same_options(
-                self.cluster.existing_collection(&command.namespace).await?.as_ref(),
-                &command,
-            ),
+            Err(error) if error.code == Code::NAMESPACE_EXISTS => {
+                check_same_options(self.cluster.names.existing(&command.namespace).await?.as_ref(), &command)
+            }
             Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW => {
                 let message = format!("namespace {} already exists, but is a view", command.namespace);
                 Err(Error::new(Code::NAMESPACE_EXISTS, message))
@@ -98,13 +97,13 @@ impl Definitions {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Arc<CollectionRecord>> {
-        if let Some(record) = self.cluster.collection(namespace).await? {
+        if let Some(record) = self.cluster.names.collection(namespace).await? {
             return Ok(record);
         }
         // Boxed, so that the future of an insert does not contain the reconciler's.
         match self.create_collection(cx, namespace, CollectionOptions::default(), None).boxed().await {
             Err(error) if error.code == Code::NAMESPACE_EXISTS => {
-                self.cluster.existing_collection(namespace).await
+                self.cluster.names.existing(namespace).await
             }
             other => other,
         }
@@ -121,7 +120,7 @@ impl Definitions {
         check_not_buckets(namespace)?;
         check_system_name(namespace)?;
         check_space_for_shards(&self.cluster)?;
-        let uuid = self.cluster.random_uuid();
+        let uuid = self.cluster.ids.random_uuid();
         let command = |catalog: &Catalog| {
             if options.concern_change_log() {
                 catalog.gate().check_change_logs()?;
@@ -137,11 +136,11 @@ impl Definitions {
             Ok(Command::CreateCollection { namespace, uuid, options, sharding, drops_seen }
                 .stamped(cx.stamp.as_ref()))
         };
-        let Reply::Collection(record) = self.cluster.change_seen_catalog(&command).await? else {
+        let Reply::Collection(record) = self.cluster.catalog.change_seen(&command).await? else {
             unreachable!("the reply to a creation is the collection")
         };
         // Other nodes learn of the collection by replication. This node creates its replicas at once.
-        self.cluster.catalog_now().await?;
+        self.cluster.catalog.now().await?;
         self.reconciler.reconcile_one(record.id).await?;
         Ok(Arc::from(record))
     }
@@ -149,7 +148,7 @@ impl Definitions {
     /// `drop`. Returns the number of indexes of the collection. On return, no primary answers any more.
     /// Fails with `NamespaceNotFound` (26).
     pub async fn drop_collection(&self, cx: &OperationContext, namespace: Namespace) -> Result<usize> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let Some(record) = catalog.find(&namespace).cloned() else {
             check_not_buckets(&namespace)?;
             if let Some(view) = catalog.view(&namespace) {
@@ -160,7 +159,7 @@ impl Definitions {
             return Err(Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"));
         };
         let command = Command::DropCollection { collection: record.id }.stamped(cx.stamp.as_ref());
-        let dropped = self.cluster.change_catalog(command).await?;
+        let dropped = self.cluster.catalog.change(command).await?;
         // The shards as of the drop. They may have been resharded since this node read the catalog.
         match dropped {
             Reply::Collection(dropped) => self.await_removal(cx, &dropped).await?,
@@ -171,7 +170,7 @@ impl Definitions {
 
     /// Waits for the removal of dropped collections that had this name.
     async fn await_removals(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let is_meant = |record: &&Arc<CollectionRecord>| {
             record.state == CollectionState::Dropping && record.namespace == *namespace
         };
@@ -204,10 +203,11 @@ impl Definitions {
                 })
             })
         };
-        self.cluster.await_catalog(cx, |catalog| (!is_left(catalog, true)).then_some(())).await?;
+        self.cluster.catalog.wait_for(cx, |catalog| (!is_left(catalog, true)).then_some(())).await?;
         let lease_ends = self.cluster.clock.monotonic() + replica::LEASE_MAX;
         self.cluster
-            .await_catalog(cx, |catalog| {
+            .catalog
+            .wait_for(cx, |catalog| {
                 let over = self.cluster.clock.monotonic() >= lease_ends;
                 (over || !is_left(catalog, false)).then_some(())
             })
@@ -216,7 +216,7 @@ impl Definitions {
 
     /// `dropDatabase`. Succeeds if the database does not exist.
     pub async fn drop_database(&self, cx: &OperationContext, database: &str) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         if catalog.gate().check_change_logs().is_ok() && !catalog.cluster().is_read_only {
             return self.drop_database_at_once(cx, &catalog, database).await;
         }
@@ -248,17 +248,17 @@ impl Definitions {
         if catalog.drops() == 0 && !names.into_iter().any(is_in) {
             return Ok(());
         }
-        let in_steps = self.cluster.has_bug(replica::bugs::Bug::DatabaseDroppedInSteps);
+        let in_steps = self.cluster.host.has_bug(replica::bugs::Bug::DatabaseDroppedInSteps);
         for record in catalog.active().filter(|record| in_steps && is_in(&record.namespace)) {
-            self.cluster.change_catalog(Command::DropCollection { collection: record.id }).await?;
+            self.cluster.catalog.change(Command::DropCollection { collection: record.id }).await?;
         }
         let drop = |catalog: &Catalog| {
             let command =
                 Command::DropDatabase { database: database.to_owned(), drops_seen: catalog.drops() };
             Ok(command.stamped(cx.stamp.as_ref()))
         };
-        self.cluster.change_seen_catalog(&drop).await?;
-        let catalog = self.cluster.catalog_now().await?;
+        self.cluster.catalog.change_seen(&drop).await?;
+        let catalog = self.cluster.catalog.now().await?;
         for record in catalog
             .collections()
             .filter(|record| record.state == CollectionState::Dropping && is_in(&record.namespace))
@@ -277,7 +277,7 @@ impl Definitions {
         if database == CONFIG_DATABASE {
             return Ok(config_database::collections());
         }
-        let catalog = self.cluster.catalog_to_read(cx).await?;
+        let catalog = self.cluster.cutoffs.catalog_to_read(cx).await?;
         let records = catalog.active().filter(|record| record.namespace.database == database);
         let info = |record: &Arc<CollectionRecord>| CollectionInfo {
             name: record.namespace.collection.clone(),
@@ -294,7 +294,7 @@ impl Definitions {
 
     /// `listDatabases`, sorted by name: the databases that have a collection.
     pub async fn list_databases(&self, cx: &OperationContext) -> Result<Vec<DatabaseInfo>> {
-        let catalog = self.cluster.catalog_to_read(cx).await?;
+        let catalog = self.cluster.cutoffs.catalog_to_read(cx).await?;
         let mut sizes: BTreeMap<String, u64> = BTreeMap::new();
         for record in catalog.active() {
             *sizes.entry(record.namespace.database.clone()).or_default() +=
@@ -315,7 +315,7 @@ impl Definitions {
         cx: &OperationContext,
         command: CreateIndexesCommand,
     ) -> Result<CreateIndexesReply> {
-        let created_collection = self.cluster.collection(&command.namespace).await?.is_none();
+        let created_collection = self.cluster.names.collection(&command.namespace).await?.is_none();
         self.collection_or_create(cx, &command.namespace).await?;
         Ok(CreateIndexesReply {
             created_collection,
@@ -325,7 +325,7 @@ impl Definitions {
 
     /// Gives a collection search indexes with the names and definitions of those of another one.
     pub async fn copy_search_indexes(&self, from: &Namespace, to: &Namespace) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let indexes = catalog.find(from).map(|record| record.search_indexes.clone()).unwrap_or_default();
         if !indexes.is_empty() {
             let copies =

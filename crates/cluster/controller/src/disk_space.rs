@@ -57,7 +57,9 @@ impl DiskSpace {
         let before = std::mem::replace(&mut self.memory.lock().stopped, stopped);
         self.disk_full_for();
         if stopped > before {
-            for replica in self.cluster.host.shards().iter().filter(|replica| self.cluster.is_here(replica)) {
+            for replica in
+                self.cluster.host.shards().iter().filter(|replica| self.cluster.replicas.is_leader(replica))
+            {
                 replica.wake().await;
             }
         }
@@ -76,7 +78,7 @@ impl DiskSpace {
 
     /// Sentences about the work of this node that waits for disk space.
     pub(crate) fn waiting_for_space(&self) -> Vec<String> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let of_replica = |replica: ShardHandle| {
             let (node, shard) = (name_of(&catalog, replica.node_without_space()?), replica.shard());
             let (record, _) = catalog.placement(shard)?;
@@ -86,7 +88,7 @@ impl DiskSpace {
                 record.namespace
             ))
         };
-        let is_balancer = self.cluster.is_here(&self.cluster.catalog_replica());
+        let is_balancer = self.cluster.replicas.is_leader(&self.cluster.catalog.replica());
         let postponed =
             Vec::from_iter(self.memory.lock().postponed.values().filter(|_| is_balancer).cloned());
         postponed
@@ -188,7 +190,7 @@ fn limit_splits(catalog: &Catalog, loads: &Loads, proposals: &mut Vec<Proposal>)
 /// Fails with `OutOfDiskSpace` (14031) if neither this node nor another one has room for new shards.
 pub(crate) fn check_space_for_shards(cluster: &Cluster) -> Result<()> {
     let Err(shortage) = cluster.host.disk().check(Purpose::Write) else { return Ok(()) };
-    let catalog = cluster.catalog_copy();
+    let catalog = cluster.catalog.copy();
     let mut others = catalog.nodes().filter(|node| node.id != cluster.node);
     match others.any(|node| node.takes_replicas() && !node.lacks_space) {
         true => Ok(()),
@@ -203,7 +205,7 @@ pub(crate) async fn check_space_on(
     shard: ShardId,
     needs_copy: bool,
 ) -> Result<()> {
-    let catalog = cluster.catalog_copy();
+    let catalog = cluster.catalog.copy();
     let loads = survey_loads(cluster, &catalog).await;
     let bytes = if needs_copy { stored_bytes(&loads, shard) } else { 0 };
     match shortage(&catalog, &loads, [(node, bytes)].into()) {
@@ -217,7 +219,7 @@ pub(crate) async fn mark_space(cluster: &Cluster, catalog: &Catalog, loads: &Loa
     for (&node, load) in loads.iter().filter(|_| catalog.has(Feature::FullNodes)) {
         let lacks_space = !load.has_room;
         if catalog.node(node).is_some_and(|record| record.lacks_space != lacks_space) {
-            cluster.change_catalog(Command::MarkSpace { node, lacks_space }).await?;
+            cluster.catalog.change(Command::MarkSpace { node, lacks_space }).await?;
         }
     }
     Ok(())

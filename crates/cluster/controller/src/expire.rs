@@ -87,7 +87,7 @@ impl Expiry {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             waited += LOOK_INTERVAL;
-            let catalog = self.cluster.catalog_copy();
+            let catalog = self.cluster.catalog.copy();
             let seconds = catalog.settings().number(TTL_MONITOR_SLEEP_SECS);
             let pause = Duration::from_secs(u64::try_from(seconds).unwrap_or(1)).min(pause_max);
             if waited < pause {
@@ -118,7 +118,7 @@ impl Expiry {
         let task = self.cluster.host.scheduler().begin(Kind::Expiry, None);
         while let Some(target) = targets.pop_front() {
             if self.cluster.clock.monotonic().since(begun) >= ROUND_MAX
-                || !self.cluster.catalog_copy().settings().flag(TTL_MONITOR_ENABLED)
+                || !self.cluster.catalog.copy().settings().flag(TTL_MONITOR_ENABLED)
             {
                 break;
             }
@@ -144,7 +144,9 @@ impl Expiry {
         let mut targets = VecDeque::new();
         for record in catalog.active() {
             for (rule, seconds) in ExpiryRule::all_of(record) {
-                let led = mapped_shards(record).into_iter().filter(|shard_ref| self.cluster.leads(shard_ref));
+                let led = mapped_shards(record)
+                    .into_iter()
+                    .filter(|shard_ref| self.cluster.replicas.leads(shard_ref));
                 let expire_after_ms = seconds.saturating_mul(1_000);
                 targets.extend(led.map(|shard_ref| Target {
                     shard_ref,
@@ -164,7 +166,7 @@ impl Expiry {
         let expiring = catalog.active().filter(|record| record.options.expire_after_s.is_some());
         for record in expiring.filter(|record| !catalog.uses_buckets(&record.options)) {
             let Some(series) = &record.options.time_series else { continue };
-            let is_led = mapped_shards(record).iter().any(|shard_ref| self.cluster.leads(shard_ref));
+            let is_led = mapped_shards(record).iter().any(|shard_ref| self.cluster.replicas.leads(shard_ref));
             let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));
             if is_led && !is_indexed && record.reshard.is_none() {
                 let index = index_by_time(series);

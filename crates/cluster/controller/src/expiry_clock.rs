@@ -21,7 +21,7 @@ pub(crate) async fn keep_clock_watched(cluster: &Cluster) {
     let (clock, mut next_warning) = (&cluster.clock, MonoTime::default());
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        let trusted = cluster.catalog_copy().settings().number(TRUSTED_DATE);
+        let trusted = cluster.catalog.copy().settings().number(TRUSTED_DATE);
         clock.confirm_wall_clock(|wall_ms| date_number(wall_ms) == Some(trusted));
         let state = clock.state();
         if state.agrees_with(state.expiry_ms()) {
@@ -44,11 +44,11 @@ pub(crate) async fn keep_clock_watched(cluster: &Cluster) {
 
 /// Whether at least half of the nodes that answer, with this one, have another time.
 async fn is_clock_contradicted(cluster: &Cluster) -> bool {
-    if !cluster.has(Feature::ComparedClocks) {
+    if !cluster.catalog.has(Feature::ComparedClocks) {
         return false;
     }
     let ask = |node| cluster.peers.call(node, PeerRequest::WallClock, ANSWER_TIMEOUT);
-    let answers = join_all(cluster.other_members().into_iter().map(ask)).await;
+    let answers = join_all(cluster.roster.other_members().into_iter().map(ask)).await;
     let (own, mut margin) = (cluster.clock.state(), 1);
     for answer in answers {
         if let Ok(PeerReply::WallClock(wall_ms)) = answer {

@@ -20,7 +20,7 @@ pub(crate) struct FailedIndexes(BTreeMap<(CollectionId, IndexId), MonoTime>);
 impl FailedIndexes {
     pub(crate) async fn drop_abandoned(&mut self, cluster: &Cluster, catalog: &Catalog) {
         let (before, now) = (std::mem::take(&mut self.0), cluster.clock.monotonic());
-        if !cluster.is_here(&cluster.catalog_replica()) {
+        if !cluster.replicas.is_leader(&cluster.catalog.replica()) {
             return;
         }
         for record in catalog.active() {
@@ -32,7 +32,7 @@ impl FailedIndexes {
         for (&(collection, index), since) in &self.0 {
             if now.since(*since) >= GRACE
                 && let Err(error) =
-                    cluster.change_catalog(Command::DropIndexes { collection, indexes: vec![index] }).await
+                    cluster.catalog.change(Command::DropIndexes { collection, indexes: vec![index] }).await
             {
                 // The next round tries again.
                 tracing::debug!(%error, "a failed index is not dropped yet");

@@ -212,14 +212,14 @@ impl HealthMonitor {
     async fn ask_reports(&self) -> Result<(Arc<Catalog>, Vec<survey::NodeReply>, bool)> {
         let mut is_repeated = false;
         loop {
-            let replica = self.cluster.catalog_replica();
-            let (applied, catalog) = (replica.applied_index(), self.cluster.catalog_copy());
+            let replica = self.cluster.catalog.replica();
+            let (applied, catalog) = (replica.applied_index(), self.cluster.catalog.copy());
             let here = Box::pin(async {
                 let report = tokio::time::timeout(ANSWER_TIMEOUT, self.health_report()).await;
                 report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
             });
             let replies =
-                self.cluster.ask_nodes(&survey::members(&catalog)?, PeerRequest::Health, here).await;
+                self.cluster.roster.ask_nodes(&survey::members(&catalog)?, PeerRequest::Health, here).await;
             // The second copy has all that was committed before the request.
             let Some(committed) =
                 catalog_commit(&replies).filter(|committed| *committed > applied && !is_repeated)
@@ -228,7 +228,7 @@ impl HealthMonitor {
             };
             // A snapshot may replace the replica meanwhile.
             let caught_up = async {
-                while self.cluster.catalog_replica().applied_index() < committed {
+                while self.cluster.catalog.replica().applied_index() < committed {
                     tokio::time::sleep(CATCH_UP_WAIT / 100).await;
                 }
             };
@@ -256,7 +256,7 @@ impl HealthMonitor {
             .await;
         let shards: usize = catalog.active().map(|record| record.shard_map.shards.len()).sum();
         if shards > SERVED_SHARDS_MAX {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
         let mut picture = Picture { is_outdated, ..Picture::new(&catalog, &self.cluster) };
@@ -348,7 +348,7 @@ fn catalog_commit(replies: &[survey::NodeReply]) -> Option<LogIndex> {
 impl<'c> Picture<'c> {
     fn new(catalog: &'c Catalog, cluster: &Cluster) -> Picture<'c> {
         let (nodes, primaries, damaged, groups) = Default::default();
-        let own = cluster.catalog_replica();
+        let own = cluster.catalog.replica();
         Picture {
             catalog,
             wall_ms: cluster.clock.wall_ms(),
@@ -358,7 +358,7 @@ impl<'c> Picture<'c> {
             quorums: [(CATALOG_SHARD, (own.applied_index(), Quorum::of(&own.membership())))].into(),
             groups,
             is_outdated: false,
-            relies_on_full_disks: cluster.has_bug(Bug::FullDiskCountsAsVoter),
+            relies_on_full_disks: cluster.host.has_bug(Bug::FullDiskCountsAsVoter),
             copies_wanted: catalog.replicas_wanted(),
         }
     }

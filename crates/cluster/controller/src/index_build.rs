@@ -127,7 +127,8 @@ impl IndexBuilds {
                 }
                 builds
                     .cluster
-                    .change_catalog(Command::ForgetIndexes { collection, indexes: indexes.clone() })
+                    .catalog
+                    .change(Command::ForgetIndexes { collection, indexes: indexes.clone() })
                     .await
             };
             if let Err(error) = purge.await {
@@ -186,7 +187,7 @@ struct Builder {
 impl Builder {
     async fn run(self, mut members: Vec<Member>) {
         // This node's copy of the catalog may be behind.
-        let Ok(catalog) = self.builds.cluster.catalog_now().await else { return };
+        let Ok(catalog) = self.builds.cluster.catalog.now().await else { return };
         let Some(record) = catalog.collection(self.collection) else { return };
         members.retain(|Member { spec, is_rebuilt, .. }| {
             let wanted = if *is_rebuilt { IndexState::Ready } else { IndexState::Building };
@@ -213,7 +214,7 @@ impl Builder {
             let key = (shard.shard(), self.collection, member.spec.id);
             member.checkpoint =
                 Checkpoint::load(member.spec.id, |key| view.get(key)).map_err(|fault| shard.report(fault))?;
-            member.progress = cluster.builds.begin(&cluster.catalog_copy(), key, documents);
+            member.progress = cluster.builds.begin(&cluster.catalog.copy(), key, documents);
             member.progress.add(member.checkpoint.documents);
         }
         drop(view);
@@ -253,7 +254,7 @@ impl Builder {
         let is_dropped =
             |member: &mut Member| !state.index(member.spec.id).is_some_and(ShardIndex::is_maintained);
         // Outdated sort keys drop an index from the shard alone. Its next entry fails, which tells the catalog.
-        let catalog = self.builds.cluster.catalog_copy();
+        let catalog = self.builds.cluster.catalog.copy();
         let indexes = catalog.collection(self.collection).map_or(&[][..], |record| &record.indexes[..]);
         let is_live = |member: &Member| {
             indexes.iter().any(|(spec, state)| spec.id == member.spec.id && state.is_live())
@@ -312,12 +313,12 @@ impl Builder {
             Err(error) => {
                 // The message can have values of documents. Clients see it in the reply to their command.
                 tracing::warn!(code = %error.code, index = %name, "an index could not be built");
-                let failure = cluster.withhold(FailedWork::Index(collection, index), &error);
+                let failure = cluster.withheld.withhold(FailedWork::Index(collection, index), &error);
                 Command::IndexFailed { collection, failure: IndexFailure { index, failure } }
             }
         };
         // The next leader, or the next reconciliation, continues the build.
-        if let Err(error) = cluster.change_catalog(command).await {
+        if let Err(error) = cluster.catalog.change(command).await {
             tracing::debug!(%error, "could not report the result of an index build to the catalog");
         }
         Ok(())

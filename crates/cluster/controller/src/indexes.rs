@@ -45,15 +45,15 @@ impl Indexes {
         cx: &OperationContext,
         command: CreateIndexesCommand,
     ) -> Result<CreateIndexesReply> {
-        let before = self.cluster.existing_collection(&command.namespace).await?;
+        let before = self.cluster.names.existing(&command.namespace).await?;
         let mut added = self.add_indexes(cx, before.id, &command.indexes).await?;
-        let built = self.cluster.await_catalog(cx, |catalog| match active(catalog, before.id) {
+        let built = self.cluster.catalog.wait_for(cx, |catalog| match active(catalog, before.id) {
             Some(record) => built(record, &command.indexes),
             None => Some(Err(Unbuilt::Aborted("the collection was dropped"))),
         });
         let built = built.await?;
         // By its id: another collection may have its name now.
-        let after = active(&self.cluster.catalog_copy(), before.id).cloned();
+        let after = active(&self.cluster.catalog.copy(), before.id).cloned();
         if let Err(unbuilt) = built {
             let error = self.error_of(before.id, unbuilt).await;
             if let Some(record) = &after {
@@ -80,7 +80,7 @@ impl Indexes {
         match unbuilt {
             Unbuilt::Aborted(why) => Error::new(Code::INDEX_BUILD_ABORTED, why),
             Unbuilt::Failed(IndexFailure { index, failure }) => {
-                self.cluster.disclose(FailedWork::Index(collection, index), &failure).await
+                self.cluster.withheld.disclose(FailedWork::Index(collection, index), &failure).await
             }
         }
     }
@@ -102,7 +102,7 @@ impl Indexes {
                 }
                 Ok(Command::AddIndexes { collection, drops_seen, indexes })
             };
-            match self.cluster.change_seen_catalog(&command).await {
+            match self.cluster.catalog.change_seen(&command).await {
                 Ok(Reply::Indexes(added)) => return Ok(added),
                 Ok(other) => unreachable!("the catalog replied to AddIndexes with {other:?}"),
                 Err(error) if error.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
@@ -115,7 +115,7 @@ impl Indexes {
 
     /// `listIndexes`. Fails with `NamespaceNotFound` (26).
     pub async fn list_indexes(&self, cx: &OperationContext, namespace: Namespace) -> Result<Vec<IndexSpec>> {
-        let catalog = self.cluster.catalog_to_read(cx).await?;
+        let catalog = self.cluster.cutoffs.catalog_to_read(cx).await?;
         catalog.check_no_view(&namespace)?;
         check_not_buckets(&namespace)?;
         let record = catalog.find(&namespace).ok_or_else(|| {
@@ -141,7 +141,7 @@ impl Indexes {
         namespace: Namespace,
         selector: IndexSelector,
     ) -> Result<usize> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         catalog.check_no_view(&namespace)?;
         check_not_buckets(&namespace)?;
         let record = catalog.find(&namespace);
@@ -171,7 +171,7 @@ impl Indexes {
         if indexes.is_empty() {
             return Ok(());
         }
-        self.cluster.change_catalog(Command::DropIndexes { collection: record.id, indexes }).await?;
+        self.cluster.catalog.change(Command::DropIndexes { collection: record.id, indexes }).await?;
         await_shards(&self.client, cx, record).await
     }
 }

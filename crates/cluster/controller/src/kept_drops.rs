@@ -46,7 +46,7 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             () => continue,
         };
         // The next round tries again.
-        if cluster.change_catalog(Command::ReleaseCollection { collection: record.id, dropped }).await.is_ok()
+        if cluster.catalog.change(Command::ReleaseCollection { collection: record.id, dropped }).await.is_ok()
         {
             tracing::info!(namespace = %record.namespace, reason, "a dropped collection can no longer be brought back");
         }

@@ -232,7 +232,7 @@ impl Controller {
                 packing::keep_packed(&self.cluster, &self.shards),
                 keep_clock_watched(&self.cluster),
                 self.cluster.pulse.keep(&self.cluster),
-                self.cluster.closed_ahead.keep(&self.cluster)
+                self.cluster.cutoffs.closed_ahead.keep(&self.cluster.cutoffs)
             );
         })
     }

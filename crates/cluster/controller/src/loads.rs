@@ -75,9 +75,9 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 /// From version 23 on, work ends with `same keys, same filters`, and there may be its `cpu` and `copySecondsLeft`.
 /// A node with witnesses adds their `witnessLog`, and may be `erasing` some.
 pub async fn loads_here(cluster: &Cluster) -> Document {
-    let catalog = cluster.catalog_copy();
+    let catalog = cluster.catalog.copy();
     let mut shards = Vec::new();
-    for replica in cluster.host.shards().into_iter().filter(|replica| cluster.is_here(replica)) {
+    for replica in cluster.host.shards().into_iter().filter(|replica| cluster.replicas.is_leader(replica)) {
         let Some((_, placement)) = catalog.placement(replica.shard()) else { continue };
         let membership = replica.membership();
         let is_settled = !membership.is_joint()
@@ -154,7 +154,7 @@ pub(crate) fn disks(catalog: &Catalog, loads: &Loads) -> BTreeMap<NodeId, Disk> 
 /// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
 pub(crate) async fn replica_size(cluster: &Cluster, replica: &ShardHandle) -> Option<(u64, u64)> {
     let (view, _) = replica.read_behind().await.ok()?;
-    let count = cluster.step(replica.shard(), collection_count(view.as_ref())).ok()?;
+    let count = cluster.replicas.step(replica.shard(), collection_count(view.as_ref())).ok()?;
     Some((count.documents, count.bytes))
 }
 

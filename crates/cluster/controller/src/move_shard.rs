@@ -38,13 +38,13 @@ impl ShardMoves {
         selector: &ShardSelector,
         to: &str,
     ) -> Result<()> {
-        let to = self.cluster.node_named(to).await?;
-        let record = self.cluster.existing_collection(namespace).await?;
+        let to = self.cluster.roster.node_named(to).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         let placement @ &ShardPlacement { shard, cancels, .. } = select(&record, selector)?;
-        check_home(&self.cluster.catalog_copy(), namespace, to)?;
+        check_home(&self.cluster.catalog.copy(), namespace, to)?;
         check_space_on(&self.cluster, to, shard, !is_placed_on(placement, to)).await?;
         loop {
-            let catalog = self.cluster.catalog_now().await?;
+            let catalog = self.cluster.catalog.now().await?;
             let placement = catalog.kept(shard).ok_or_else(|| replaced(shard))?;
             let is_there = is_placed_on(placement, to);
             if !is_there && placement.cancels != cancels {
@@ -53,7 +53,7 @@ impl ShardMoves {
                 let is_waiting =
                     |now: &ShardPlacement| now.cancels == placement.cancels && has_to_wait(now, to);
                 let is_over = |now: &Catalog| (!now.kept(shard).is_some_and(is_waiting)).then_some(());
-                self.cluster.await_catalog(cx, is_over).await?;
+                self.cluster.catalog.wait_for(cx, is_over).await?;
             } else if !is_there {
                 self.begin_move(cx, placement, to).await?;
             } else if self.primaries.await_primary_on(cx, shard, to).await? {
@@ -68,9 +68,9 @@ impl ShardMoves {
     async fn begin_move(&self, cx: &OperationContext, seen: &ShardPlacement, to: NodeId) -> Result<()> {
         let (shard, cancels_seen) = (seen.shard, seen.cancels);
         let from = self.primaries.confirmed_primary(cx, shard).await?;
-        let begun = self.cluster.change_catalog(Command::MoveReplica { shard, from, to, cancels_seen }).await;
+        let begun = self.cluster.catalog.change(Command::MoveReplica { shard, from, to, cancels_seen }).await;
         let Err(refusal) = begun else { return Ok(()) };
-        let is_as_seen = self.cluster.catalog_now().await?.kept(shard) == Some(seen);
+        let is_as_seen = self.cluster.catalog.now().await?.kept(shard) == Some(seen);
         if is_as_seen { Err(refusal) } else { Ok(()) }
     }
 
@@ -78,9 +78,9 @@ impl ShardMoves {
     /// Fails with `ShardNotFound` (70), and with `IllegalOperation` (20) if no replica is moving, or if the node must
     /// not keep one.
     pub async fn cancel_move(&self, namespace: &Namespace, selector: &ShardSelector) -> Result<String> {
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         let placement = select(&record, selector)?;
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let moving = placement.leaving.iter().filter(|leaving| placement.replacement_of(leaving).is_some());
         // A replica may be moving because its node is dead, while another one moves on request. Cancel the requested
         // move.
@@ -92,7 +92,7 @@ impl ShardMoves {
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         };
         let (shard, replica, cancels_seen) = (placement.shard, kept.replica, placement.cancels);
-        self.cluster.change_catalog(Command::CancelMove { shard, replica, cancels_seen }).await?;
+        self.cluster.catalog.change(Command::CancelMove { shard, replica, cancels_seen }).await?;
         Ok(name_of(&catalog, kept.node))
     }
 }

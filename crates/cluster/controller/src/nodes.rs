@@ -79,17 +79,17 @@ impl Nodes {
     }
 
     async fn record_join(&self, join: Command) -> Result<(NodeId, Arc<Catalog>)> {
-        let Reply::Node(node) = self.cluster.change_catalog(join).await? else {
+        let Reply::Node(node) = self.cluster.catalog.change(join).await? else {
             return Err(Error::new(Code::INTERNAL_ERROR, "the catalog sent an unexpected reply to a join"));
         };
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         self.cluster.unreconciled.notify_one();
         Ok((node.id, catalog))
     }
 
     /// Stores this node's facts in the catalog, if they have changed. A node that was started without a name keeps the one it has.
     pub async fn renew_node(&self, mut facts: NodeFacts) -> Result<()> {
-        let known = self.cluster.catalog_now().await?.node(self.cluster.node).map(|node| node.facts.clone());
+        let known = self.cluster.catalog.now().await?.node(self.cluster.node).map(|node| node.facts.clone());
         if let Some(known) = known.as_ref().filter(|known| known.is_named() && !facts.is_named()) {
             facts.name.clone_from(&known.name);
         }
@@ -97,7 +97,8 @@ impl Nodes {
             Some(known) if known == facts => Ok(()),
             _ => self
                 .cluster
-                .change_catalog(Command::RenewNode { node: self.cluster.node, facts })
+                .catalog
+                .change(Command::RenewNode { node: self.cluster.node, facts })
                 .await
                 .map(drop),
         }

@@ -57,7 +57,7 @@ pub(crate) async fn keep_packed(cluster: &Arc<Cluster>, service: &Arc<ShardServi
         if !std::mem::take(&mut is_converting) {
             tokio::time::sleep(INTERVAL).await;
         }
-        let catalog = cluster.catalog_copy();
+        let catalog = cluster.catalog.copy();
         if !known.replace(Arc::clone(&catalog)).is_some_and(|known| Arc::ptr_eq(&known, &catalog)) {
             series =
                 catalog.active().filter(|record| catalog.uses_buckets(&record.options)).cloned().collect();
@@ -66,7 +66,7 @@ pub(crate) async fn keep_packed(cluster: &Arc<Cluster>, service: &Arc<ShardServi
             continue;
         }
         let series = series.clone();
-        let round = cluster.on_query_threads(async move { (packing.round(&series).await, packing) });
+        let round = cluster.threads.run(async move { (packing.round(&series).await, packing) });
         let Ok(outcome) = round.await else { return };
         (is_converting, packing) = outcome;
     }
@@ -80,7 +80,9 @@ impl Packing {
             let targets = record.reshard.iter().flat_map(|reshard| &reshard.targets);
             for placement in record.shard_map.shards.iter().chain(targets) {
                 let shard = self.cluster.host.shard(placement.shard);
-                let Some(shard) = shard.filter(|shard| self.cluster.is_here(shard)) else { continue };
+                let Some(shard) = shard.filter(|shard| self.cluster.replicas.is_leader(shard)) else {
+                    continue;
+                };
                 let mut seen = before.remove(&placement.shard).unwrap_or_default();
                 match self.visit(record, &shard, &mut seen).await {
                     Ok(has_converted) => is_converting |= has_converted,
@@ -104,7 +106,7 @@ impl Packing {
             return Ok(converts);
         }
         let count = collection_count(shard.read_behind().await?.0.as_ref());
-        let documents = self.cluster.step(shard.shard(), count)?.documents;
+        let documents = self.cluster.replicas.step(shard.shard(), count)?.documents;
         if seen.due.is_some_and(|(time, enough)| now < time && documents < enough) {
             return Ok(converts);
         }

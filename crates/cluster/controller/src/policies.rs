@@ -38,7 +38,7 @@ pub async fn placement(
     balancer: &Balancer,
     request: PlacementRequest,
 ) -> Result<Document> {
-    let (database, mut catalog) = (request.database.as_deref(), cluster.catalog_now().await?);
+    let (database, mut catalog) = (request.database.as_deref(), cluster.catalog.now().await?);
     let former = catalog.policies().of_database(database);
     if let Some(policy) = &request.policy {
         if !catalog.has(Feature::Regions) {
@@ -52,7 +52,7 @@ pub async fn placement(
         let (batch, _) = catalog.evaluate(&Command::ChangeSettings { changes: changes.clone() })?;
         catalog = catalog.after(&batch)?.into();
         if !request.is_dry_run {
-            cluster.change_settings(changes).await?;
+            cluster.catalog.change_settings(changes).await?;
             catalog = release_drops(cluster, database).await?;
         }
     }
@@ -117,7 +117,7 @@ pub async fn placement(
 /// Gives up the kept drops outside of the area. Only this command does, after its preview: a wrong label must not end an undo.
 /// Returns the catalog that still has them, so that the reply names them.
 async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<Catalog>> {
-    let catalog = cluster.catalog_now().await?;
+    let catalog = cluster.catalog.now().await?;
     let kept = catalog
         .confinement()
         .abroad(database)
@@ -127,7 +127,7 @@ async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<
         kept.filter_map(|abroad| Some((abroad.record.id, abroad.record.kept_drop.as_ref()?.time))),
     );
     for (collection, dropped) in kept {
-        cluster.change_catalog(Command::ReleaseCollection { collection, dropped }).await?;
+        cluster.catalog.change(Command::ReleaseCollection { collection, dropped }).await?;
     }
     Ok(catalog)
 }

@@ -49,7 +49,7 @@ impl Primaries {
             .host
             .shard(shard)
             .ok_or_else(|| stale(format!("{shard} has no replica on this node")))?;
-        if !self.cluster.is_here(&replica) {
+        if !self.cluster.replicas.is_leader(&replica) {
             return Err(stale(format!("the primary of {shard} is not on this node")));
         }
         let membership = replica.membership();
@@ -57,9 +57,9 @@ impl Primaries {
             .voters
             .iter()
             .find(|voter| membership.nodes.get(voter) == Some(&to) && !membership.is_witness(**voter));
-        let name = self.cluster.catalog_copy().name_of(to);
+        let name = self.cluster.catalog.copy().name_of(to);
         let successor = successor.ok_or_else(|| stale(format!("{shard} has no voting replica on {name}")))?;
-        if self.cluster.is_too_early_for(to, shard).await {
+        if self.cluster.search.is_too_early_for(to, shard).await {
             return Err(stale(format!("the replica of {shard} on {name} is still building a search index")));
         }
         replica.transfer_to(*successor).await;
@@ -75,14 +75,14 @@ impl Primaries {
     /// none within the time limit for retries, and with `ShardNotFound` (70).
     pub(crate) async fn confirmed_primary(&self, cx: &OperationContext, shard: ShardId) -> Result<NodeId> {
         let attempt = || async move {
-            let catalog = self.cluster.catalog_copy();
+            let catalog = self.cluster.catalog.copy();
             match self.expected_primary(catalog.kept(shard).ok_or_else(|| replaced(shard))?) {
                 Some(node) if self.is_primary_on(cx, shard, node).await => return Ok(node),
                 _ => self.client.forget_primary(shard),
             };
             Err(no_primary(shard))
         };
-        self.cluster.retry(cx, Retries::of_write(), attempt).await
+        Retries::of_write().run(&self.cluster.catalog, cx, attempt).await
     }
 
     /// Waits until the primary of a shard is on `to`. Returns `false` if the shard has no replica there any more.
@@ -93,7 +93,7 @@ impl Primaries {
         to: NodeId,
     ) -> Result<bool> {
         for check in 0_u32.. {
-            let catalog = self.cluster.catalog_copy();
+            let catalog = self.cluster.catalog.copy();
             let placement = catalog.kept(shard).ok_or_else(|| replaced(shard))?;
             if !is_placed_on(placement, to) {
                 return Ok(false);
@@ -117,9 +117,9 @@ impl Primaries {
 
     /// Whether a node confirms that it has the primary of a shard. This wakes a quiesced group.
     async fn is_primary_on(&self, cx: &OperationContext, shard: ShardId, node: NodeId) -> bool {
-        let wait = ANSWER_TIMEOUT.min(Duration::from_millis(self.cluster.time_left_ms(cx)));
+        let wait = ANSWER_TIMEOUT.min(Duration::from_millis(cx.time_left_ms(&self.cluster.clock)));
         if node == self.cluster.node {
-            return timeout(wait, self.cluster.shard_index_here(shard))
+            return timeout(wait, self.cluster.replicas.shard_index_here(shard))
                 .await
                 .is_ok_and(|index| index.is_ok());
         }

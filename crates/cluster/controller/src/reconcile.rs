@@ -102,10 +102,10 @@ impl Reconciler {
     pub(crate) async fn follow_catalog(&self) {
         let mut backlog = Backlog { seen: None, collections: BTreeSet::new(), next_pass: Instant::now() };
         loop {
-            let replica = self.cluster.catalog_replica();
+            let replica = self.cluster.catalog.replica();
             let (applied, leader) = (replica.applied_index(), replica.leader());
             self.cluster.host.scheduler().set_limits(Limits::of(replica.state().settings()));
-            self.cluster.follow_compressors();
+            self.cluster.replicas.follow_compressors();
             let pending = match self.reconcile(&mut backlog).await {
                 Ok(pending) => pending,
                 Err(error) => {
@@ -119,7 +119,7 @@ impl Reconciler {
             tokio::select! {
                 biased;
                 shards = self.cluster.host.newly_led() => {
-                    let catalog = self.cluster.catalog_copy();
+                    let catalog = self.cluster.catalog.copy();
                     backlog.collections.extend(shards.iter().filter_map(|shard| Some(catalog.placement(*shard)?.0.id)));
                     backlog.seen.take_if(|_| shards.contains(&CATALOG_SHARD));
                 }
@@ -134,7 +134,7 @@ impl Reconciler {
     /// pending.
     async fn reconcile(&self, backlog: &mut Backlog) -> Result<bool> {
         let _one_at_a_time = self.reconciling.lock().await;
-        let (catalog, host) = (self.cluster.catalog_copy(), &self.cluster.host);
+        let (catalog, host) = (self.cluster.catalog.copy(), &self.cluster.host);
         let seen = backlog.seen.take().filter(|_| Instant::now() < backlog.next_pass);
         let mut due = std::mem::take(&mut backlog.collections);
         let (records, replicas, witnesses) =
@@ -180,9 +180,9 @@ impl Reconciler {
         };
         self.cluster.spawner.spawn(Box::pin(async move {
             tokio::time::sleep(FENCE_MAX).await;
-            if cluster.catalog_copy().active().any(|record| record.fence() == Some(token)) {
+            if cluster.catalog.copy().active().any(|record| record.fence() == Some(token)) {
                 // The next pass tries again.
-                let _ = cluster.change_catalog(Command::LiftFence { token }).await;
+                let _ = cluster.catalog.change(Command::LiftFence { token }).await;
             }
             drop(guard);
         }));
@@ -191,7 +191,7 @@ impl Reconciler {
     /// Does the same for one collection, so that other collections cannot make it fail.
     pub(crate) async fn reconcile_one(&self, collection: CollectionId) -> Result<()> {
         let _one_at_a_time = self.reconciling.lock().await;
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         match catalog.collection(collection) {
             Some(record) if record.state == CollectionState::Active => {
                 self.reconcile_collection(record).await.map(drop)
@@ -201,7 +201,7 @@ impl Reconciler {
     }
 
     async fn reconcile_collection(&self, record: &Arc<CollectionRecord>) -> Result<bool> {
-        self.cluster.host.follow_cluster_version(self.cluster.version());
+        self.cluster.host.follow_cluster_version(self.cluster.catalog.version());
         let mut pending = record.reshard.is_some();
         // First, so that the copy of a source finds its targets.
         for placement in record.kept_shards() {
@@ -217,8 +217,8 @@ impl Reconciler {
                 // The replica is created from a snapshot.
                 continue;
             };
-            if self.cluster.is_here(&replica) {
-                let catalog = self.cluster.catalog_copy();
+            if self.cluster.replicas.is_leader(&replica) {
+                let catalog = self.cluster.catalog.copy();
                 let wanted = GroupWanted {
                     shard: placement.shard,
                     placed: &placement.replicas,
@@ -242,7 +242,7 @@ impl Reconciler {
                 self.index_builds.reconcile(record, &replica).await?;
                 self.reshard_copies.reconcile(record, &replica).await?;
                 self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
-                if self.cluster.catalog_copy().confinement().is_outdated_archive(record) {
+                if self.cluster.catalog.copy().confinement().is_outdated_archive(record) {
                     self.archiver.replace_archive(record.id, replica);
                 }
             }
@@ -259,11 +259,16 @@ impl Reconciler {
                 self.archiver.archive_log(record.id, replica);
                 continue;
             }
-            self.cluster.keep_source(placement).await;
+            if self.cluster.host.has_bug(Bug::ReadWhileSealed)
+                && self.cluster.host.shard(placement.shard).is_some()
+            {
+                // The replaced shard keeps its lease, and answers nodes that do not know the new shards yet.
+                tokio::time::sleep(Duration::from_secs(3)).await;
+            }
             for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
                 self.cluster.host.drop_replica(placement.shard).await?;
                 let gone = Command::ReplicaGone { collection: record.id, replica: mine.replica };
-                self.cluster.change_catalog(gone).await?;
+                self.cluster.catalog.change(gone).await?;
             }
         }
         Ok(())
@@ -305,7 +310,7 @@ impl Reconciler {
         shard: ShardId,
         mine: &ReplicaPlacement,
     ) -> Result<Option<Arc<CollectionRecord>>> {
-        let now = self.cluster.catalog_now().await?;
+        let now = self.cluster.catalog.now().await?;
         let placed = now.placement(shard).filter(|(record, now)| {
             let is_kept = record.kept_shards().any(|kept| kept.shard == shard);
             let may_begin =
@@ -340,7 +345,7 @@ impl Reconciler {
                     }
                 };
                 self.cluster.host.drop_replica(placement.shard).await?;
-                self.cluster.change_catalog(gone).await?;
+                self.cluster.catalog.change(gone).await?;
             }
         }
         Ok(pending)
@@ -364,12 +369,12 @@ impl Reconciler {
         if !record.must_close(shard) && !record.keeps(shard) {
             self.archiver.archive_log(record.id, replica);
         } else if !record.must_close(shard) {
-            if self.cluster.is_here(&replica) {
+            if self.cluster.replicas.is_leader(&replica) {
                 self.resolver.tend_areas(&replica);
                 self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
             }
         } else if self.resolver.try_close(record, placement, &replica).await {
-            self.cluster.change_catalog(Command::ShardClosed { shard }).await?;
+            self.cluster.catalog.change(Command::ShardClosed { shard }).await?;
         } else {
             *pending = true;
         }
@@ -391,7 +396,7 @@ impl Reconciler {
             let is_forgotten = match knows(catalog) {
                 Some(true) => false,
                 // This node's copy may be older than the replica.
-                Some(false) => knows(&*self.cluster.catalog_now().await?) != Some(true),
+                Some(false) => knows(&*self.cluster.catalog.now().await?) != Some(true),
                 None => catalog.knew_shard(shard),
             };
             let is_outside = || {
@@ -400,7 +405,7 @@ impl Reconciler {
                     !catalog.policies().of(&record.namespace).allows(&node.facts)
                 })
             };
-            if self.cluster.has_bug(Bug::WitnessOutsideArea)
+            if self.cluster.host.has_bug(Bug::WitnessOutsideArea)
                 && self.cluster.host.witness(shard).is_some()
                 && is_outside()
             {
@@ -417,8 +422,8 @@ impl Reconciler {
     /// The work of the catalog's leader: the membership of the catalog's group, missing replicas, replicas on dead
     /// nodes, and nodes to be drained.
     async fn lead_catalog(&self, catalog: &Catalog, due: &[&Arc<CollectionRecord>]) -> Result<bool> {
-        let replica = self.cluster.catalog_replica();
-        if !self.cluster.is_here(&replica) {
+        let replica = self.cluster.catalog.replica();
+        if !self.cluster.replicas.is_leader(&replica) {
             return Ok(false);
         }
         let cluster = catalog.cluster();

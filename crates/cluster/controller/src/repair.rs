@@ -101,9 +101,9 @@ impl Repair {
     }
 
     async fn repair(&self, damaged: &[Damage], obstacles: &mut Obstacles) -> Result<()> {
-        let current = timeout(ANSWER_TIMEOUT, self.cluster.catalog_now()).await.ok().and_then(Result::ok);
+        let current = timeout(ANSWER_TIMEOUT, self.cluster.catalog.now()).await.ok().and_then(Result::ok);
         let is_current = current.is_some();
-        let catalog = current.unwrap_or_else(|| self.cluster.catalog_copy());
+        let catalog = current.unwrap_or_else(|| self.cluster.catalog.copy());
         let answers = self.ask_members(&catalog, damaged).await;
         let (before, now) = (std::mem::take(obstacles), self.cluster.clock.monotonic());
         let mut replaceable = Vec::new();
@@ -117,7 +117,7 @@ impl Repair {
             let placement = kept_placement(&catalog, shard);
             if let Some(rebuild) = rebuild_of_unborn(&catalog, shard) {
                 if is_current {
-                    self.cluster.change_catalog(rebuild).await?;
+                    self.cluster.catalog.change(rebuild).await?;
                 }
                 continue;
             }
@@ -134,7 +134,7 @@ impl Repair {
             }
             let is_placed = placement
                 .is_some_and(|at| at.replicas.iter().chain(&at.witness).any(|one| one.replica == replica));
-            if self.cluster.has_bug(Bug::RepairTrustsWitness)
+            if self.cluster.host.has_bug(Bug::RepairTrustsWitness)
                 && is_placed
                 && is_current
                 && placement
@@ -154,7 +154,7 @@ impl Repair {
     /// Whether the replica has a complete successor, or the current catalog wants no replica of its shard here.
     fn is_obsolete(&self, damage: &Damage, current: Option<&Catalog>) -> bool {
         let is_here = |at: &ShardPlacement| at.members().any(|placed| placed.node == self.cluster.node);
-        let (shard, replica, copy) = (damage.name.shard, damage.name.replica, self.cluster.catalog_copy());
+        let (shard, replica, copy) = (damage.name.shard, damage.name.replica, self.cluster.catalog.copy());
         // The log of a witness is needed until it has left its group. A copy on its node is not its successor.
         let placement = kept_placement(current.unwrap_or(&copy), shard);
         if placement.is_some_and(|at| at.witnesses().any(|placed| placed.replica == replica)) {
@@ -204,7 +204,7 @@ impl Repair {
     async fn replace(&self, replaceable: Vec<(NodeId, ShardId, ReplicaId)>) -> Result<()> {
         let prove = |(leader, shard, replica)| async move {
             let cx = OperationContext::default();
-            let read = timeout(ANSWER_TIMEOUT, self.cluster.ask_index(leader, shard, &cx)).await;
+            let read = timeout(ANSWER_TIMEOUT, self.cluster.replicas.ask_index(leader, shard, &cx)).await;
             matches!(read, Ok(Ok(_))).then_some((shard, replica))
         };
         let proved = Vec::from_iter(join_all(replaceable.into_iter().map(prove)).await.into_iter().flatten());
@@ -217,7 +217,7 @@ impl Repair {
     async fn set_aside(&self, damaged: Vec<(ShardId, ReplicaId)>) -> Result<()> {
         self.cluster.host.set_aside(&Vec::from_iter(damaged.iter().map(|(_, replica)| *replica))).await?;
         for (shard, replica) in damaged {
-            self.cluster.change_catalog(Command::ReplaceReplica { shard, replica }).await?;
+            self.cluster.catalog.change(Command::ReplaceReplica { shard, replica }).await?;
             tracing::warn!(%shard, %replica, "a damaged replica was set aside, and is rebuilt from the other copies");
         }
         Ok(())

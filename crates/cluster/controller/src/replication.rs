@@ -40,12 +40,12 @@ pub async fn set_replication_factor(cluster: &Cluster, factor: u32) -> Result<()
         }
         Ok(Command::SetReplicationFactor { factor, changes_seen: catalog.cluster().factor_changes })
     };
-    cluster.change_seen_catalog(&command).await.map(drop)
+    cluster.catalog.change_seen(&command).await.map(drop)
 }
 
 /// Asks the primaries how far their groups have followed the factor.
 pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgress> {
-    let catalog = cluster.catalog_now().await?;
+    let catalog = cluster.catalog.now().await?;
     let (loads, copies) = (survey_loads(cluster, &catalog).await, catalog.replicas_wanted());
     let reported: BTreeMap<_, _> =
         loads.values().flat_map(|node| &node.shards).map(|led| (led.shard, led.copies)).collect();
@@ -67,7 +67,7 @@ pub async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgre
             && (shard.witness.is_some() || !wants_witness(shard))
             && reported.get(&shard.shard) == Some(&(copies as u64))
     };
-    let membership = cluster.catalog_replica().membership();
+    let membership = cluster.catalog.replica().membership();
     let voters = voters_among(catalog.cluster().catalog.len().min(voters_max(&catalog, CATALOG_SHARD)));
     let is_catalog_pending = membership.is_joint() || membership.voters.len() != voters;
     Ok(ReplicationProgress {

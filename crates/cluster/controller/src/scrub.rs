@@ -99,7 +99,7 @@ impl Scrubber {
             let message = "a scrub cannot be requested until all nodes of the cluster are upgraded";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let scrub = async |node: &Arc<NodeRecord>| {
             let mut described = doc! { "node": &node.facts.name };
             described.extend(match self.copies.ask(node.id, CopyRequest::Scrub, Duration::MAX).await {
@@ -202,7 +202,7 @@ impl Scrubber {
         let comparison = match self.cluster.host.shard(shard) {
             Some(replica) => self.compare(task, &replica, is_retry).await,
             None if shard == CATALOG_SHARD => {
-                self.compare(task, &self.cluster.catalog_replica(), is_retry).await
+                self.compare(task, &self.cluster.catalog.replica(), is_retry).await
             }
             None => Comparison::Ended,
         };

@@ -91,7 +91,7 @@ impl ScrubState {
 
     /// The damaged replicas of this node, for its status.
     fn describe_damage(&self) -> Vec<Document> {
-        let (catalog, now) = (self.cluster.catalog_copy(), self.cluster.clock.monotonic());
+        let (catalog, now) = (self.cluster.catalog.copy(), self.cluster.clock.monotonic());
         let describe = |damage: Damage| {
             let record = catalog.placement(damage.name.shard).map(|(record, _)| record);
             doc! {

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub async fn keep_indexed(cluster: Arc<Cluster>) {
     let (mut seen, mut indexed, mut next_round) = (None::<Arc<Catalog>>, BTreeSet::new(), Instant::now());
     loop {
-        let replica = cluster.catalog_replica();
+        let replica = cluster.catalog.replica();
         let (applied, catalog) = (replica.applied_index(), replica.state());
         let changed = seen.replace(Arc::clone(&catalog)).and_then(|seen| catalog.changed_since(&seen));
         let changed = changed.unwrap_or_else(|| {
@@ -41,7 +41,7 @@ pub async fn keep_indexed(cluster: Arc<Cluster>) {
         if has_work && Instant::now() >= next_round {
             let ((running, ended), node, indexed) =
                 (oneshot::channel::<()>(), Arc::clone(&cluster), indexed.clone());
-            cluster.spawn_query(Box::pin(async move {
+            cluster.spawner.spawn_query(Box::pin(async move {
                 round(&node, &catalog, &indexed);
                 drop(running);
             }));
@@ -72,9 +72,9 @@ fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>)
             wanted.extend(shards.iter().map(|shard| (*shard, hash)));
             for replica in shards.iter().filter_map(|shard| cluster.host.shard(*shard)) {
                 let index = search.segments.index(replica.keyspace(), hash);
-                if cluster.is_here(&replica) {
+                if cluster.replicas.is_leader(&replica) {
                     let eval = eval.get_or_insert_with(|| {
-                        cluster.eval_context(&OperationContext::default(), Default::default())
+                        cluster.contexts.for_eval(&OperationContext::default(), Default::default())
                     });
                     match definition.omissions(&index, &|| store.view(replica.keyspace()), eval) {
                         Ok(omissions) if omissions.documents > 0 => omitted.push(IndexOmissions {
@@ -87,7 +87,7 @@ fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>)
                     }
                 }
                 let Some(work) = index.maintenance(&definition.kind()) else { continue };
-                cluster.spawn_query(Box::pin(async move {
+                cluster.spawner.spawn_query(Box::pin(async move {
                     if let Err(fault) = work.await {
                         replica.report(fault);
                     }

@@ -128,14 +128,14 @@ impl Resharding {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;
         self.check_supported(&request).await?;
-        if self.cluster.collection(&request.namespace).await?.is_none()
+        if self.cluster.names.collection(&request.namespace).await?.is_none()
             && self.create_sharded(cx, &request, fields.clone()).await?
             && request.unique_ids != Some(true)
         {
             return Ok(());
         }
         self.definitions.collection_or_create(cx, &request.namespace).await?;
-        let record = self.cluster.existing_collection(&request.namespace).await?;
+        let record = self.cluster.names.existing(&request.namespace).await?;
         if !record.key_pattern.is_empty() && record.key_pattern != request.key {
             let message = format!(
                 "sharding already enabled for collection {} with the key {}; reshardCollection changes it",
@@ -156,7 +156,7 @@ impl Resharding {
 
     /// Fails with `IllegalOperation` (20) while a node does not know an option of the request.
     async fn check_supported(&self, request: &ShardRequest) -> Result<()> {
-        if request.unique_ids == Some(true) && !self.cluster.catalog_now().await?.has(Feature::UniqueIds) {
+        if request.unique_ids == Some(true) && !self.cluster.catalog.now().await?.has(Feature::UniqueIds) {
             let message = "uniqueIds needs all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
@@ -209,7 +209,7 @@ impl Resharding {
         request: &ShardRequest,
         shard_key: Vec<String>,
     ) -> Result<bool> {
-        let shards = request.shards.unwrap_or_else(|| data_nodes(&self.cluster.catalog_copy()));
+        let shards = request.shards.unwrap_or_else(|| data_nodes(&self.cluster.catalog.copy()));
         let sharding = Sharding { shard_key, key_pattern: request.key.clone(), shards };
         match self
             .definitions
@@ -228,7 +228,7 @@ impl Resharding {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;
         self.check_supported(&request).await?;
-        let record = self.cluster.existing_collection(&request.namespace).await?;
+        let record = self.cluster.names.existing(&request.namespace).await?;
         check_sharded(&record)?;
         self.require_unique_ids(cx, &request, &record).await?;
         self.reshard(cx, &request.namespace, &|_, record| {
@@ -359,12 +359,13 @@ impl Resharding {
 
     /// `abortReshardCollection`: the shards stay as they were. Does nothing if no reshard is in progress.
     pub async fn abort_reshard(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         let Some(reshard) = &record.reshard else { return Ok(()) };
         let error = Error::new(Code::INTERRUPTED, "the reshard was aborted by an administrator");
         let step = ReshardStep::Abort { failure: Failure::new(&error) };
         self.cluster
-            .change_catalog(Command::StepReshard { collection: record.id, reshard: reshard.id, step })
+            .catalog
+            .change(Command::StepReshard { collection: record.id, reshard: reshard.id, step })
             .await?;
         match self.await_reshard(cx, &record, reshard.id).await {
             Err(ended) if ended == error => Ok(()),
@@ -379,11 +380,12 @@ impl Resharding {
         namespace: &Namespace,
         paused: bool,
     ) -> Result<()> {
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         let Some(reshard) = &record.reshard else { return Ok(()) };
         let step = ReshardStep::Pause { paused };
         self.cluster
-            .change_catalog(Command::StepReshard { collection: record.id, reshard: reshard.id, step })
+            .catalog
+            .change(Command::StepReshard { collection: record.id, reshard: reshard.id, step })
             .await?;
         self.cluster.unreconciled.notify_one();
         Ok(())
@@ -397,7 +399,7 @@ impl Resharding {
         plan: &(dyn Fn(&Catalog, &CollectionRecord) -> Result<ReshardPlan> + Sync),
     ) -> Result<()> {
         check_space_for_shards(&self.cluster)?;
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         let sizes = self.shard_sizes(&record).await;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(BALANCER_TOKEN + 1);
@@ -410,7 +412,7 @@ impl Resharding {
             Ok(Command::BeginReshard { collection, reshards_seen, plan }.stamped(cx.stamp.as_ref()))
         };
         loop {
-            match self.cluster.change_seen_catalog(&command).await {
+            match self.cluster.catalog.change_seen(&command).await {
                 Ok(reply) => {
                     if let Reply::Reshard(id) = reply {
                         self.await_reshard(cx, &record, id).await?;
@@ -429,7 +431,7 @@ impl Resharding {
 
     /// Waits for the end of a reshard that the balancer has started. Returns whether another one can begin.
     async fn await_balancer(&self, cx: &OperationContext, record: &Arc<CollectionRecord>) -> Result<bool> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let Some(now) = catalog.collection(record.id) else { return Ok(true) };
         match &now.reshard {
             Some(reshard) if reshard.token == BALANCER_TOKEN => {
@@ -455,7 +457,8 @@ impl Resharding {
     /// Waits until no implicit index of the collection is being built.
     async fn await_implicit_indexes(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
         self.cluster
-            .await_catalog(cx, |catalog| {
+            .catalog
+            .wait_for(cx, |catalog| {
                 let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
                 let mut indexes = now.iter().flat_map(|now| &now.indexes);
                 indexes
@@ -474,7 +477,8 @@ impl Resharding {
     ) -> Result<()> {
         let outcome = self
             .cluster
-            .await_catalog(cx, |catalog| {
+            .catalog
+            .wait_for(cx, |catalog| {
                 let Some(now) = catalog.collection(record.id) else { return Some(None) };
                 match &now.last_reshard {
                     Some(last) if last.id >= id => Some(Some(last.clone())),
@@ -485,7 +489,11 @@ impl Resharding {
         match outcome {
             Some(outcome) if outcome.id == id => {
                 let Some(failure) = outcome.failure else { return Ok(()) };
-                Err(self.cluster.disclose(cluster::peer::FailedWork::Reshard(record.id, id), &failure).await)
+                Err(self
+                    .cluster
+                    .withheld
+                    .disclose(cluster::peer::FailedWork::Reshard(record.id, id), &failure)
+                    .await)
             }
             Some(_) => Ok(()),
             None => Err(Error::new(

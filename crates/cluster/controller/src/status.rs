@@ -41,8 +41,8 @@ impl Status {
     /// the same for the `archive` of change logs, and the `reshards` in progress.
     pub async fn cluster_status(&self) -> Document {
         // If the catalog has no leader, this node's copy is better than nothing.
-        let as_of_now = tokio::time::timeout(ANSWER_TIMEOUT, self.cluster.catalog_now()).await;
-        let catalog = as_of_now.ok().and_then(Result::ok).unwrap_or_else(|| self.cluster.catalog_copy());
+        let as_of_now = tokio::time::timeout(ANSWER_TIMEOUT, self.cluster.catalog.now()).await;
+        let catalog = as_of_now.ok().and_then(Result::ok).unwrap_or_else(|| self.cluster.catalog.copy());
         let nodes: Vec<_> = catalog.nodes().filter(|node| node.is_member()).cloned().collect();
         let asked = nodes.iter().map(|node| self.ask_status(node.id));
         let answers = futures::future::join_all(asked).await;
@@ -89,8 +89,8 @@ impl Status {
     /// node: its shard, collection, role, term, and last, committed and applied index. A primary also reports the progress of the other
     /// replicas. Witnesses are listed apart, as `witnesses` with their `witnessLog`.
     pub async fn node_status(&self) -> Document {
-        let catalog = self.cluster.catalog_copy();
-        let mut replicas = vec![Bson::Document(replica_status(&self.cluster.catalog_replica(), None).await)];
+        let catalog = self.cluster.catalog.copy();
+        let mut replicas = vec![Bson::Document(replica_status(&self.cluster.catalog.replica(), None).await)];
         for replica in self.cluster.host.shards() {
             let collection =
                 catalog.placement(replica.shard()).map(|(record, _)| record.namespace.to_string());
@@ -106,7 +106,7 @@ impl Status {
             replicas.push(Bson::Document(status));
         }
         let mut status = (self.describe)();
-        status.extend(self.cluster.clients_status());
+        status.extend(self.cluster.clients.status());
         status.extend(self.scrub.describe_copies());
         status.insert(BACKGROUND, background_status::describe(&self.cluster));
         status.insert("replicas", replicas);

@@ -80,7 +80,7 @@ impl Resolver {
             }
             let is_young =
                 |open: &Prepared| resolver.cluster.clock.now().millis() - open.time.millis() < 1_000;
-            if resolver.cluster.has_bug(Bug::AgeByHybridClock) && earlier.prepared.iter().any(is_young) {
+            if resolver.cluster.host.has_bug(Bug::AgeByHybridClock) && earlier.prepared.iter().any(is_young) {
                 return;
             }
             let Some(_guard) = resolver.settling.begin(vec![replica.shard()]) else { return };
@@ -98,7 +98,7 @@ impl Resolver {
         replica: &ShardHandle,
         earlier: &ShardState,
     ) -> Result<()> {
-        if !self.cluster.is_here(replica) {
+        if !self.cluster.replicas.is_leader(replica) {
             return Ok(());
         }
         let state = replica.state();
@@ -108,11 +108,11 @@ impl Resolver {
         {
             // Other shards may take long to verify their parts of a large transaction.
             if let Some(area) = state.prepared_area(*id)
-                && self.cluster.hold_transaction(area.owner).await
+                && self.cluster.transactions.hold(area.owner).await
             {
                 continue;
             }
-            let decision = match self.cluster.has_bug(Bug::AbortPreparedAlone) {
+            let decision = match self.cluster.host.has_bug(Bug::AbortPreparedAlone) {
                 true => None,
                 false => self.commits.ask_decision(&OperationContext::default(), *id, anchor).await?,
             };
@@ -121,7 +121,7 @@ impl Resolver {
                 // A dropped anchor has told this shard of everything that it has committed.
                 Some(Decision::Aborted) | None => None,
                 // After a recovery, this shard may be older than its anchor, which has forgotten the time of the commit.
-                Some(Decision::Settled) if !self.cluster.catalog_copy().cluster().recoveries.is_empty() => {
+                Some(Decision::Settled) if !self.cluster.catalog.copy().cluster().recoveries.is_empty() => {
                     Some(self.cluster.clock.now())
                 }
                 // This shard has resolved it meanwhile.
@@ -145,8 +145,8 @@ impl Resolver {
         record: &CollectionRecord,
         placement: &ShardPlacement,
     ) -> Removal {
-        let has_transactions =
-            self.cluster.has(Feature::SnapshotReads) && !self.cluster.has_bug(Bug::RemoveWithCommitRecord);
+        let has_transactions = self.cluster.catalog.has(Feature::SnapshotReads)
+            && !self.cluster.host.has_bug(Bug::RemoveWithCommitRecord);
         let replica = self.cluster.host.shard(placement.shard);
         let must_tell = record.must_close(placement.shard) || record.must_archive(placement.shard);
         let Some(replica) = replica.filter(|_| has_transactions && must_tell) else {
@@ -175,7 +175,7 @@ impl Resolver {
         let epoch = record.served_since(placement);
         // Only a kept collection can have come back since this node's copy of the catalog.
         let epoch = if record.kept_drop.is_some() { epoch } else { epoch.max(replica.state().epoch) };
-        self.cluster.is_here(replica)
+        self.cluster.replicas.is_leader(replica)
             && matches!(tokio::time::timeout(CLOSE_MAX, close(replica, epoch)).await, Ok(Ok(true)))
     }
 }

@@ -31,15 +31,16 @@ pub(crate) struct Counts {
 pub(crate) fn counted_here(cluster: &Cluster) -> Document {
     let pair = |count: u64, sum: u64| vec![number(count), number(sum)];
     let timed = |reading: DurationReading| pair(reading.count(), reading.sum_ns / 1_000);
-    let clients = cluster.clients.get().and_then(Weak::upgrade);
+    let clients = cluster.clients.local.get().and_then(Weak::upgrade);
     let (cpu_us, latencies) = clients.map(|clients| clients.effort()).unwrap_or_default();
     let peers = &cluster.peers;
     let direct = cluster
+        .roster
         .other_members()
         .into_iter()
         .filter(|node| peers.outage(*node).is_none() && peers.relay(*node).is_none());
     doc! {
-        "boot": cluster.boot.0.cast_signed(),
+        "boot": cluster.ids.boot.0.cast_signed(),
         "fsyncs": timed(cluster.host.fsyncs()),
         "lateness": timed(cluster.pulse.lateness()),
         "cpu": number(cpu_us),

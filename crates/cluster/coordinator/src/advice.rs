@@ -140,7 +140,7 @@ impl Advisor {
     }
 
     fn first_shard(&self, namespace: &Namespace) -> Option<ShardRef> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let record = catalog.find(namespace)?;
         Some(ShardRef::of_placement(record, record.shard_map.shards.first()?))
     }

@@ -95,7 +95,7 @@ impl Coordinator {
         self.definitions.create(&now, command).await?;
         self.note_created(&chosen, &namespace).await?;
         if let (Some(writes), Some(record)) =
-            (chosen.at.writes(), self.cluster.collection_for(&chosen, &namespace).await?)
+            (chosen.at.writes(), self.cluster.names.collection_for(&chosen, &namespace).await?)
         {
             // Also if an earlier attempt has left it.
             writes.add_new(record.id);
@@ -113,7 +113,7 @@ impl Coordinator {
         let chosen = self.transactions.at_read_time(cx).await?;
         let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
         let namespace = command.namespace.clone();
-        let existing = self.cluster.collection_for(&chosen, &namespace).await?;
+        let existing = self.cluster.names.collection_for(&chosen, &namespace).await?;
         let is_old = |id| chosen.at.writes().is_some_and(|writes| !writes.is_new(id));
         let has_all = |record: &CollectionRecord| {
             command.indexes.iter().all(|wanted| live_indexes(record).any(|index| index.name == wanted.name))
@@ -141,8 +141,8 @@ impl Coordinator {
     }
 
     async fn note_created(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
-        match self.cluster.collection(namespace).await? {
-            Some(record) => self.cluster.note_new_collection(cx, &record).await,
+        match self.cluster.names.collection(namespace).await? {
+            Some(record) => self.cluster.names.note_new_collection(cx, &record).await,
             None => Ok(()),
         }
     }

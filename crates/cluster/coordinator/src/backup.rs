@@ -41,12 +41,12 @@ impl Backups {
 
     /// See `router::BackupBackend::definitions`.
     pub async fn definitions(&self, cx: &OperationContext, is_whole: bool) -> Result<CursorReply> {
-        self.cluster.catalog_copy().gate().check_backups()?;
+        self.cluster.catalog.copy().gate().check_backups()?;
         let counted = match is_whole {
             true => Some(self.transactions.at_read_time(&at_snapshot(cx)).await?),
             false => None,
         };
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let mut records = vec![doc! {
             "kind": "cluster",
             "time": bson_time(self.cluster.clock.tick()),
@@ -58,7 +58,7 @@ impl Backups {
             "placements": Vec::from_iter(placements(&catalog)),
             "layouts": Vec::from_iter(layouts(&catalog)),
         }];
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         if let Some(counted) = &counted {
             let described = catalog.active().map(|record| self.describe(counted, record).boxed());
             let described = futures::stream::iter(Vec::from_iter(described)).buffered(COUNTS_AT_A_TIME);
@@ -75,7 +75,7 @@ impl Backups {
     async fn describe(&self, cx: &OperationContext, record: &Arc<CollectionRecord>) -> Option<Document> {
         let mut described = raw::of_collection(&Definition::of(record)?);
         described.insert("shards", i64::try_from(record.shard_map.shards.len()).unwrap_or(i64::MAX));
-        let then = self.cluster.collection_for(cx, &record.namespace).await;
+        let then = self.cluster.names.collection_for(cx, &record.namespace).await;
         if then.is_ok_and(|then| then.is_some_and(|then| then.id == record.id)) {
             let command = CountCommand { namespace: record.namespace.clone(), read: ReadSpec::default() };
             let count = self.reads.count(cx, command).await.ok();
@@ -91,7 +91,7 @@ impl Backups {
         collection: CollectionId,
         after: Option<Bson>,
     ) -> Result<CursorReply> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let record = catalog.collection(collection).filter(|record| record.state == CollectionState::Active);
         let record = record.filter(|record| !record.is_archive());
         let record =
@@ -99,6 +99,7 @@ impl Backups {
         let chosen = self.transactions.at_read_time(&at_snapshot(cx)).await?;
         if self
             .cluster
+            .names
             .collection_for(&chosen, &record.namespace)
             .await?
             .is_none_or(|then| then.id != collection)
@@ -126,22 +127,22 @@ impl Backups {
 
     /// See `router::BackupBackend::hold`.
     pub async fn hold(&self, hold: Hold) -> Result<i64> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         catalog.gate().check_backups()?;
         let hold = Hold { renewed: self.cluster.clock.now(), ..hold };
-        self.cluster.change_settings(catalog.holds().renew(&hold)?).await?;
+        self.cluster.catalog.change_settings(catalog.holds().renew(&hold)?).await?;
         Ok(unlogged_version(&catalog))
     }
 
     /// See `router::BackupBackend::forget_backups`.
     pub async fn forget_backups(&self, location: &str) -> Result<()> {
-        let changes = self.cluster.catalog_now().await?.holds().forget(location);
+        let changes = self.cluster.catalog.now().await?.holds().forget(location);
         if changes.is_empty() {
             let message =
                 format!("The cluster knows no backup in {location}. Write it as 'psdb status' does");
             return Err(Error::bad_value(message));
         }
-        self.cluster.change_settings(changes).await
+        self.cluster.catalog.change_settings(changes).await
     }
 }
 

@@ -49,9 +49,9 @@ impl CatalogViews {
         namespace: &Namespace,
     ) -> Result<Vec<Document>> {
         if namespace.collection == PROFILE_COLLECTION {
-            return self.cluster.profile_entries(cx, &namespace.database).await;
+            return self.cluster.clients.profile_entries(cx, &namespace.database).await;
         }
-        let catalog = self.cluster.catalog_to_read(cx).await?;
+        let catalog = self.cluster.cutoffs.catalog_to_read(cx).await?;
         Ok(match namespace.collection.as_str() {
             "system.users" => catalog.access().users.values().map(|user| user.to_document()).collect(),
             "system.roles" => catalog.access().roles.values().map(|role| role.to_document()).collect(),

@@ -9,7 +9,7 @@
 //! 2. `route::plan` makes a `Route` of that. A lookup in the key directory would not pay on three nodes, so the route has three
 //!    targets, each with the four shards that one node leads.
 //! 3. `dispatch` sends a request to each target. If a node refuses because a primary has moved, its shards are asked one by one. If
-//!    a shard has no primary, `Cluster::retry` makes another attempt after a pause, with a new route.
+//!    a shard has no primary, `Retries::run` makes another attempt after a pause, with a new route.
 //! 4. One document comes back, and that is the answer. Had there been none or two, the key might have changed its shard meanwhile.
 //!    `Route::next` would then have asked for the key directory's word, or for the same read in a snapshot.
 //!

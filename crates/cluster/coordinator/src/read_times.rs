@@ -135,7 +135,7 @@ impl ReadTimes {
     /// A time that is later than every write acknowledged before the call.
     pub(crate) async fn choose(&self, cx: &OperationContext, purpose: Purpose<'_>) -> Result<Arc<ReadTime>> {
         let chosen = match purpose {
-            Purpose::Operation(record) if self.cluster.has(Feature::CollectionSnapshots) => {
+            Purpose::Operation(record) if self.cluster.catalog.has(Feature::CollectionSnapshots) => {
                 return self.share(cx, &self.choices_of(record.id), purpose).await;
             }
             Purpose::Read => {
@@ -192,7 +192,7 @@ impl ReadTimes {
             *known = (Arc::downgrade(catalog), ShardNodes::of(catalog.collections().map(|record| &**record)));
         }
         let mut nodes = known.1.needed(absent);
-        nodes.extend(needed_voters(self.cluster.catalog_voters(), |node| is_witness(catalog, node), absent));
+        nodes.extend(needed_voters(self.cluster.catalog.voters(), |node| is_witness(catalog, node), absent));
         nodes.retain(|node| catalog.node(*node).is_some_and(|node| node.is_member()));
         nodes
     }
@@ -205,7 +205,7 @@ impl ReadTimes {
         }
         for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
-            let catalog = self.cluster.catalog_copy();
+            let catalog = self.cluster.catalog.copy();
             if !catalog.has(Feature::SnapshotReads) {
                 let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
@@ -229,7 +229,7 @@ impl ReadTimes {
                 // As routers, the other nodes need their copies of the catalog at this time.
                 self.announce_time(
                     time,
-                    self.cluster.other_members().into_iter().filter(|node| !nodes.contains(node)),
+                    self.cluster.roster.other_members().into_iter().filter(|node| !nodes.contains(node)),
                 );
             }
             let opened = self.open_time(time, purpose, &nodes).await;
@@ -251,7 +251,7 @@ impl ReadTimes {
             let heard = self.cluster.clock.hear(time).await;
             heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
             let is_confirmed_by_voters = chosen.late.is_none() || {
-                let voters = self.cluster.catalog_voters();
+                let voters = self.cluster.catalog.voters();
                 2 * voters.iter().filter(|voter| chosen.silent.contains(voter)).count() < voters.len()
             };
             if let Purpose::Transaction(_) = purpose {
@@ -291,9 +291,9 @@ impl ReadTimes {
         cx: &OperationContext,
         at: &'t ReadTime,
     ) -> Result<Option<&'t Arc<Catalog>>> {
-        let read = self.cluster.catalog_at(cx, at);
-        match self.cluster.has(Feature::CollectionSnapshots) {
-            true => self.cluster.while_catalog_has_quorum(read).await.transpose(),
+        let read = self.cluster.snapshots.catalog_at(cx, at);
+        match self.cluster.catalog.has(Feature::CollectionSnapshots) {
+            true => self.cluster.catalog.while_reachable(read).await.transpose(),
             false => read.await.map(Some),
         }
     }
@@ -301,10 +301,11 @@ impl ReadTimes {
     /// This node's copy of the catalog at a time, if it is closed ahead, or has the whole logs of a majority that has promised the time. Whatever
     /// follows from a later entry then has a later time.
     fn complete_copy(&self, at: &ReadTime, logs: &CatalogLogs) -> Option<Arc<Catalog>> {
-        let replica = self.cluster.catalog_replica();
-        let is_closed = at.late.is_some() && self.cluster.closed_ahead.covers(at.time);
+        let replica = self.cluster.catalog.replica();
+        let is_closed = at.late.is_some() && self.cluster.cutoffs.closed_ahead.covers(at.time);
         let (applied, membership) = (replica.applied_index(), replica.membership());
-        let is_copied = |last: &&LogIndex| **last <= applied || self.cluster.has_bug(Bug::NamesOfLaggingCopy);
+        let is_copied =
+            |last: &&LogIndex| **last <= applied || self.cluster.host.has_bug(Bug::NamesOfLaggingCopy);
         let voters = membership.voters.iter().filter_map(|voter| logs.get(membership.nodes.get(voter)?));
         let is_complete = 2 * voters.filter(is_copied).count() > membership.voters.len();
         replica
@@ -324,7 +325,7 @@ impl ReadTimes {
             Purpose::Operation(_) => (Lifetime::Brief, &PeerRequest::OpenBriefTime(time)),
             _ => (Lifetime::Client, &PeerRequest::OpenReadTime(time)),
         };
-        let own = Ok(cluster.open_read_time(time, lifetime));
+        let own = Ok(cluster.snapshots.open_read_time(time, lifetime));
         opened(cluster.node, &own)?;
         let mut late = match purpose {
             Purpose::Read => Vec::new(),
@@ -348,7 +349,7 @@ impl ReadTimes {
             match opened(node, &answer) {
                 Some(opened) => chosen.note(opened),
                 None if is_silent => chosen.silent.push(node),
-                None if cluster.has_bug(Bug::ReadTimeOfOneClock) => {}
+                None if cluster.host.has_bug(Bug::ReadTimeOfOneClock) => {}
                 None => return None,
             }
             if let Ok(PeerReply::PromisedAfter(last)) = answer {
@@ -365,26 +366,27 @@ impl ReadTimes {
 
     /// The far nodes that a transaction need not wait for, if its first statement is about this collection.
     pub(crate) fn bystanders_of(&self, namespace: &Namespace) -> Vec<NodeId> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let record = catalog.find(namespace);
         let (cluster, Some(record)) = (&self.cluster, record) else { return Vec::new() };
-        let is_closed = FarNodes::may_exist(cluster)
+        let is_closed = cluster.far_nodes.may_exist()
             && cluster
+                .cutoffs
                 .closed_ahead
                 .covers(cluster.clock.ahead_by(cluster.clock.lead_ms().max(0) + CLOSED_AHEAD_MS_MIN));
         let beyond_here =
             is_closed.then(|| self.far_nodes(record, || vec![cluster.node])).filter(|far| !far.is_empty());
-        beyond_here.unwrap_or_else(|| self.far_nodes(record, || cluster.catalog_voters()))
+        beyond_here.unwrap_or_else(|| self.far_nodes(record, || cluster.catalog.voters()))
     }
 
     /// The nodes far beyond a majority of some `voters`. None if the collection needs one of them.
     fn far_nodes(&self, record: &CollectionRecord, voters: impl FnOnce() -> Vec<NodeId>) -> Vec<NodeId> {
         let cluster = &self.cluster;
         let far =
-            if FarNodes::may_exist(cluster) { FarNodes::beyond(cluster, &voters()) } else { Vec::new() };
+            if cluster.far_nodes.may_exist() { cluster.far_nodes.beyond(&voters()) } else { Vec::new() };
         // A witness is asked only if its answer is needed.
-        let are_witnesses = far.iter().all(|node| is_witness(&cluster.catalog_copy(), *node));
-        if are_witnesses || FarNodes::are_needed_for(cluster, &far, record) { Vec::new() } else { far }
+        let are_witnesses = far.iter().all(|node| is_witness(&cluster.catalog.copy(), *node));
+        if are_witnesses || cluster.far_nodes.are_needed_for(&far, record) { Vec::new() } else { far }
     }
 
     /// Opens a time on these nodes in the background.
@@ -393,7 +395,7 @@ impl ReadTimes {
         nodes: &[NodeId],
         request: &PeerRequest,
     ) -> Option<Shared<oneshot::Receiver<Vec<Opened>>>> {
-        nodes.first().filter(|_| !self.cluster.has_bug(Bug::FarNodesNotAsked))?;
+        nodes.first().filter(|_| !self.cluster.host.has_bug(Bug::FarNodesNotAsked))?;
         let (cluster, nodes, request) = (Arc::clone(&self.cluster), nodes.to_vec(), request.clone());
         let (tell, told) = oneshot::channel();
         self.cluster.spawner.spawn(Box::pin(async move {
@@ -466,7 +468,7 @@ impl ReadTimes {
         };
         if now.since(*renewed) >= RENEWAL_INTERVAL {
             *renewed = now;
-            self.announce_time(time, self.cluster.other_members().into_iter());
+            self.announce_time(time, self.cluster.roster.other_members().into_iter());
         }
         Ok(Arc::clone(known))
     }
@@ -478,7 +480,7 @@ impl ReadTimes {
         times.extend(std::iter::from_fn(due).map(|(_, time)| time));
         for time in times {
             self.cluster.host.renew_read_time(time);
-            let nodes = self.nodes_with_data(&self.cluster.catalog_copy(), &BTreeSet::new());
+            let nodes = self.nodes_with_data(&self.cluster.catalog.copy(), &BTreeSet::new());
             self.announce_time(time, nodes.into_iter().filter(|node| *node != self.cluster.node));
         }
     }

@@ -34,7 +34,8 @@ pub struct LogReader {
 impl LogReader {
     /// This node's report, when there is progress or the request's time is over.
     pub async fn report(&self, request: &ReportRequest) -> ReportReply {
-        let since = request.since.filter(|(boot, _)| *boot == self.cluster.boot).map(|(_, number)| number);
+        let since =
+            request.since.filter(|(boot, _)| *boot == self.cluster.ids.boot).map(|(_, number)| number);
         if let Some(since) = since.filter(|_| request.hold_ms > 0) {
             let hold = Duration::from_millis(request.hold_ms.into()).min(HOLD_MAX);
             let _ = tokio::time::timeout(hold, self.await_progress(since, request)).await;
@@ -52,9 +53,9 @@ impl LogReader {
             .any(|(shard, standing)| *shard == CATALOG_SHARD && standing.offer.is_some())
         {
             // The reader waits until its own replica of the catalog has applied as much.
-            self.cluster.catalog_replica().announce_commit();
+            self.cluster.catalog.replica().announce_commit();
         }
-        ReportReply { boot: self.cluster.boot, report }
+        ReportReply { boot: self.cluster.ids.boot, report }
     }
 
     async fn await_progress(&self, since: ChangeNumber, request: &ReportRequest) {
@@ -92,7 +93,8 @@ impl LogReader {
                 )
                 .await
         };
-        let pages = offload::run(|task| self.cluster.spawn_query(task), interrupt.clone(), read).await;
+        let pages =
+            offload::run(|task| self.cluster.spawner.spawn_query(task), interrupt.clone(), read).await;
         pages.ok_or_else(|| PeerFailure::Lost("the request panicked on the node".to_owned()))
     }
 
@@ -101,7 +103,7 @@ impl LogReader {
         let wanted_bytes: u64 = reads.iter().map(|one| u64::from(one.read.bytes_max)).sum();
         let may_be_long = |one: &ShardRead| one.read.takes_first || one.read.history.is_some();
         if wanted_bytes > SERVED_BYTES_MAX.into() || reads.iter().any(may_be_long) {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         let (mut pages, mut left) = (Vec::with_capacity(reads.len()), READ_BYTES_MAX);
         for one in reads {
@@ -128,7 +130,9 @@ impl LogReader {
             Some(applied) if replica.applied_index() >= *applied => replica.read_behind().await?,
             Some(_) => return Err(stale()),
         };
-        self.cluster.step(*shard, change_log::read(&view, read, !self.cluster.has_bug(Bug::TrimmedUnnoticed)))
+        self.cluster
+            .replicas
+            .step(*shard, change_log::read(&view, read, !self.cluster.host.has_bug(Bug::TrimmedUnnoticed)))
     }
 
     /// Removes the records that exceed the limits. Fails as stale if the replica does not lead.
@@ -138,12 +142,12 @@ impl LogReader {
         replica: &ShardHandle,
         limits: TrimLimits,
     ) -> Result<()> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         loop {
             cx.check(self.cluster.clock.monotonic())?;
             let (view, _) = replica.read_internal().await?;
             let planned = change_log::plan_trim(&view, limits).map_err(Failure::from);
-            let (trims, is_all) = self.cluster.step(replica.shard(), planned)?;
+            let (trims, is_all) = self.cluster.replicas.step(replica.shard(), planned)?;
             if !trims.is_empty() {
                 replica.write_internal(ShardCommand::TrimLogs(trims)).await?;
             }

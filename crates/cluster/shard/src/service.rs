@@ -12,8 +12,8 @@ use cluster::command::{
 use cluster::context::connection;
 use cluster::context::offload::{self, Offload};
 use cluster::context::read_time::{Cutoff, ReadAt};
-use cluster::leadership::{check_fresh, not_here, refused};
 use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
+use cluster::replicas::{check_fresh, not_here, refused};
 use cluster::resolve::ShardRef;
 use cluster::{Cluster, OperationContext};
 use document::filter::has_regex;
@@ -91,7 +91,7 @@ impl ShardService {
         Box::pin(async move {
             match (self.dispatch(cx, shard_ref, found, operation).await, shard_ref) {
                 (Err(error), Some(shard_ref)) if error.code == Code::INDEX_NOT_FOUND => {
-                    Err(self.cluster.confirm_missing_index(&shard_ref.record, error).boxed().await)
+                    Err(self.cluster.names.confirm_missing_index(&shard_ref.record, error).boxed().await)
                 }
                 (executed, _) => executed,
             }
@@ -196,6 +196,7 @@ impl ShardService {
             }
             Operation::NoteStrays(hashes) => {
                 self.cluster
+                    .replicas
                     .shard_of(existing()?)?
                     .write_internal(ShardCommand::NoteStrays(hashes))
                     .boxed()
@@ -212,11 +213,14 @@ impl ShardService {
                 read_stored(&self.cluster, cx, existing()?, (&after, settled)).boxed().await?,
             ),
             Operation::TrimLogs(limits) => {
-                self.logs.trim_logs_here(cx, &self.cluster.shard_of(existing()?)?, limits).boxed().await?;
+                self.logs
+                    .trim_logs_here(cx, &self.cluster.replicas.shard_of(existing()?)?, limits)
+                    .boxed()
+                    .await?;
                 OperationReply::Reconciled
             }
             Operation::Archive(batch) => {
-                self.logs.archive_here(&self.cluster.shard_of(existing()?)?, batch).boxed().await?;
+                self.logs.archive_here(&self.cluster.replicas.shard_of(existing()?)?, batch).boxed().await?;
                 OperationReply::Reconciled
             }
             Operation::Joint(command) => {
@@ -226,7 +230,7 @@ impl ShardService {
                 OperationReply::Document(self.reader.validate_here(cx, shard_ref, &namespace).boxed().await?)
             }
             Operation::Receive(batch) => {
-                let target = self.cluster.shard_of(existing()?)?;
+                let target = self.cluster.replicas.shard_of(existing()?)?;
                 target.check_space(|| crate::disk_space::of_copy(&batch))?;
                 match target.write_internal(ShardCommand::Receive(batch)).boxed().await? {
                     ShardReply::Received(source) => OperationReply::Received(source),
@@ -246,7 +250,7 @@ impl ShardService {
         let (service, stop) = (Arc::clone(self), interrupt.clone());
         let operation = |offload| async move { service.serve_operation(from, request, stop, offload).await };
         let executed =
-            offload::run(|task| self.cluster.spawn_query(task), interrupt.clone(), operation).await;
+            offload::run(|task| self.cluster.spawner.spawn_query(task), interrupt.clone(), operation).await;
         executed.unwrap_or_else(|| Err(PeerFailure::Lost("the request panicked on the node".to_owned())))
     }
 
@@ -257,7 +261,7 @@ impl ShardService {
             OperationReply::FindAndModify(reply) => reply.value.as_slice(),
             _ => return Ok(()),
         };
-        let levels = 2 * self.cluster.nesting().stored;
+        let levels = 2 * self.cluster.catalog.nesting().stored;
         match documents.iter().any(|document| is_deeper_than(document.as_raw(), levels)) {
             true => Err(Error::new(Code::OVERFLOW, format!("a result nests more than {levels} levels deep"))),
             false => Ok(()),
@@ -274,7 +278,7 @@ impl ShardService {
         let goes_by_cursor =
             matches!(request.operation, Operation::Continue { .. } | Operation::KillCursors { .. });
         let replica = self.cluster.host.shard(request.shard);
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let placed = catalog.placement(request.shard);
         let placed = placed.filter(|(record, _)| {
             record.state == CollectionState::Active || request.operation.outlives_drop()
@@ -285,7 +289,7 @@ impl ShardService {
             let replica = replica.as_ref().filter(|_| shard_ref.is_some());
             let replica = replica.ok_or_else(|| not_here(request.shard))?;
             match &request.behind {
-                None => self.cluster.check_leads(replica)?,
+                None => self.cluster.replicas.check_leads(replica)?,
                 Some(behind) => check_fresh(replica, behind, self.cluster.node)?,
             }
         }
@@ -321,7 +325,7 @@ impl ShardService {
             ..OperationContext::default()
         };
         if request.operation.has_regex() {
-            self.cluster.offload(&cx).await;
+            self.cluster.threads.offload(&cx).await;
         }
         let shard_ref = shard_ref.map(|shard_ref| ShardRef { source, ..shard_ref });
         let executed = self.execute(&cx, shard_ref.as_ref(), request.found.as_ref(), request.operation).await;
@@ -363,7 +367,7 @@ impl ShardService {
             JointWork::Seek { .. } | JointWork::Write { .. } | JointWork::Run(_) => true,
         };
         if may_take_long {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         let mut members = Members::new(shard_ref, Some(&command.others));
         let outcome = match &command.work {

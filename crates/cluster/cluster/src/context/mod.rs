@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{
-    Interrupt, InterruptReason, LogIndex, MonoTime, Namespace, RequestId, Result, SessionId, Stamp, UserId,
+    HybridClock, Interrupt, InterruptReason, LogIndex, MonoTime, Namespace, RequestId, Result, SessionId,
+    Stamp, UserId,
 };
 use bson::Bson;
 use bytes::Bytes;
@@ -117,7 +118,18 @@ pub struct OperationContext {
     pub offload: Offload,
 }
 
+/// How long an operation is retried after its first failure, unless its deadline is earlier.
+pub(crate) const RETRY_MS_MAX: u64 = 30_000;
+
 impl OperationContext {
+    /// Milliseconds until the operation's deadline. Without a deadline, the limit for waiting for events that may
+    /// never happen.
+    pub fn time_left_ms(&self, clock: &HybridClock) -> u64 {
+        let now = clock.monotonic();
+        let left = self.deadline.map(|deadline| deadline.since(now).as_millis());
+        left.map_or(RETRY_MS_MAX, |left| u64::try_from(left).unwrap_or(RETRY_MS_MAX).clamp(1, RETRY_MS_MAX))
+    }
+
     /// The same for a read with this cutoff.
     pub fn with_cutoff(&self, cutoff: Cutoff) -> OperationContext {
         let mut cx = self.clone();

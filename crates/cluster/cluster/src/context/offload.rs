@@ -64,7 +64,15 @@ pub struct CursorAccount {
     pub spent: [u64; 4],
 }
 
+/// Limit of the steps of a read on the serving threads: about half a millisecond.
+const SERVING_STEPS_MAX: u64 = 10_000;
+
 impl Offload {
+    /// The step limit for the first slice of a read. `None` on the query threads, which have no limit.
+    pub fn steps_allowed(&self) -> Option<u64> {
+        self.is_serving().then_some(SERVING_STEPS_MAX)
+    }
+
     /// The plans of the operation so far. `None` if it has none.
     pub fn plan_statistics(&self) -> Option<PlanStatistics> {
         self.shared.as_ref()?.plans.read()

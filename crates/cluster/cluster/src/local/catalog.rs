@@ -3,22 +3,21 @@
 //! Always holds: a linearizable read has every change that was acknowledged before. A change may be sent more than
 //! once, which the catalog's commands allow.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base::{Code, Error, LogIndex, NodeId, Result};
+use base::versions::{ClusterVersion, Feature, Nesting};
+use base::{Code, Entropy, Error, HybridClock, LogIndex, NodeId, Result};
 use catalog::{Catalog, Command, Reply, SettingChange};
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use replica::CatalogHandle;
 
-use super::Cluster;
-use super::resolve::name_of;
+use super::first_use::{UseCheck, check_use};
+use super::options::RouterOptions;
 use super::retry::{ADVICE, Attempt, NO_QUORUM, Retries, unavailable};
-use crate::OperationContext;
-use crate::command::ReadMode;
-use crate::context::read_time::Cutoff;
-use crate::peer::{PeerFailure, PeerReply, PeerRequest};
+use crate::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
+use crate::{Host, OperationContext};
 
 /// Timeout of a single request to another node.
 const ATTEMPT_MS_MAX: u64 = 5_000;
@@ -29,26 +28,60 @@ const QUORUM_WAIT: Duration = Duration::from_secs(10);
 /// How often a wait for the catalog checks whether the operation was cancelled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Cluster {
+/// Reads and changes the catalog.
+pub struct CatalogClient {
+    node: NodeId,
+    host: Arc<Host>,
+    peers: Arc<dyn Peers>,
+    pub(super) clock: Arc<HybridClock>,
+    entropy: Arc<dyn Entropy>,
+    /// Decides whether a new cluster may be used.
+    pub use_check: OnceLock<UseCheck>,
+}
+
+impl CatalogClient {
+    pub(super) fn new(options: &RouterOptions) -> CatalogClient {
+        CatalogClient {
+            node: options.node,
+            host: Arc::clone(&options.host),
+            peers: Arc::clone(&options.peers),
+            clock: Arc::clone(options.host.clock()),
+            entropy: Arc::clone(&options.entropy),
+            use_check: OnceLock::new(),
+        }
+    }
+
     /// This node's copy of the catalog. It may be behind.
-    pub fn catalog_copy(&self) -> Arc<Catalog> {
+    pub fn copy(&self) -> Arc<Catalog> {
         self.host.catalog_state().expect("a node has a replica of the catalog before it has a router")
     }
 
     /// This node's replica of the catalog.
-    pub fn catalog_replica(&self) -> CatalogHandle {
+    pub fn replica(&self) -> CatalogHandle {
         self.host.catalog().expect("a node has a replica of the catalog before it has a router")
+    }
+
+    /// The cluster's version, as far as this node knows.
+    pub fn version(&self) -> ClusterVersion {
+        self.copy().cluster().version
+    }
+
+    /// Whether the cluster's version has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.version().has(feature)
+    }
+
+    /// How deeply documents and commands may nest in this cluster.
+    pub fn nesting(&self) -> Nesting {
+        Nesting::of_version(self.version())
     }
 
     /// Changes the catalog with a command that depends on the current catalog. If the catalog has changed before the
     /// command arrives, the command is computed again.
-    pub async fn change_seen_catalog(
-        &self,
-        command: &(dyn Fn(&Catalog) -> Result<Command> + Sync),
-    ) -> Result<Reply> {
+    pub async fn change_seen(&self, command: &(dyn Fn(&Catalog) -> Result<Command> + Sync)) -> Result<Reply> {
         loop {
-            let command = command(self.catalog_now().await?.as_ref())?;
-            match self.change_catalog(command).await {
+            let command = command(self.now().await?.as_ref())?;
+            match self.change(command).await {
                 Err(error) if error.code == Code::WRITE_CONFLICT => {}
                 other => return other,
             }
@@ -56,7 +89,7 @@ impl Cluster {
     }
 
     /// Waits until this node's copy of the catalog contains what `find` looks for.
-    pub async fn await_catalog<T: Send>(
+    pub async fn wait_for<T: Send>(
         &self,
         cx: &OperationContext,
         find: impl Fn(&Catalog) -> Option<T> + Sync,
@@ -66,7 +99,7 @@ impl Cluster {
             found = find(catalog);
             found.is_some()
         };
-        self.catalog_now().await?;
+        self.now().await?;
         self.await_condition(cx, &mut is_there).await?;
         Ok(found.expect("the wait ends when it is found"))
     }
@@ -78,9 +111,9 @@ impl Cluster {
         holds: &mut (dyn FnMut(&Catalog) -> bool + Send),
     ) -> Result<()> {
         loop {
-            let replica = self.catalog_replica();
+            let replica = self.replica();
             let applied = replica.applied_index();
-            if holds(&self.catalog_copy()) {
+            if holds(&self.copy()) {
                 return Ok(());
             }
             cx.check(self.clock.monotonic())?;
@@ -91,45 +124,39 @@ impl Cluster {
 
     /// Changes settings. See `router::ClusterBackend::change_settings`.
     pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
-        self.catalog_copy().gate().check_settings(&changes)?;
-        self.change_catalog(Command::ChangeSettings { changes }).await?;
-        self.catalog_now().await.map(drop)
-    }
-
-    /// Makes the store compress as this node's copy of the catalog says.
-    pub fn follow_compressors(&self) {
-        let catalog = self.catalog_copy();
-        self.host.store().set_compressors(Box::new(move |shard| catalog.compressor(shard)));
+        self.copy().gate().check_settings(&changes)?;
+        self.change(Command::ChangeSettings { changes }).await?;
+        self.now().await.map(drop)
     }
 
     /// The current catalog: a linearizable read.
-    pub fn catalog_now(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
+    pub fn now(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
         let attempt = move || async move {
-            let replica = self.catalog_replica();
-            if self.is_here(&replica) {
+            let replica = self.replica();
+            if replica.leader_node() == Some(self.node) {
                 return replica.read().await.map(|(_, catalog)| catalog);
             }
-            replica.applied(self.catalog_index(&replica).await.map_err(unanswered)?).await;
+            replica.applied(self.leader_index(&replica).await.map_err(unanswered)?).await;
             match replica.is_stopped() {
                 true => Err(Error::new(Code::STALE_CONFIG, "the catalog's replica was replaced")),
                 false => Ok(replica.state()),
             }
         };
-        Box::pin(async move { self.retry_catalog(&OperationContext::default(), attempt).await })
+        Box::pin(async move { self.retry(&OperationContext::default(), attempt).await })
     }
 
     /// The current catalog, for work that can go on without it. `None` if its leader does not answer soon.
-    pub async fn catalog_if_reachable(&self) -> Option<Arc<Catalog>> {
-        if self.lacks_majority(&self.catalog_replica()) {
+    pub async fn if_reachable(&self) -> Option<Arc<Catalog>> {
+        if self.is_cut_off() {
             return None;
         }
-        tokio::time::timeout(LEADER_WAIT, self.catalog_now()).await.ok()?.ok()
+        tokio::time::timeout(LEADER_WAIT, self.now()).await.ok()?.ok()
     }
 
     /// Waits for a request to the catalog. `None` as soon as most of its voters are unreachable.
-    pub async fn while_catalog_has_quorum<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+    pub async fn while_reachable<T>(&self, request: impl Future<Output = T>) -> Option<T> {
         let mut request = std::pin::pin!(request);
-        while !self.lacks_majority(&self.catalog_replica()) {
+        while !self.is_cut_off() {
             if let Ok(outcome) = tokio::time::timeout(CHECK_INTERVAL, &mut request).await {
                 return Some(outcome);
             }
@@ -138,23 +165,22 @@ impl Cluster {
     }
 
     /// Repeats an attempt that needs the catalog's leader.
-    pub(super) fn retry_catalog<'a, A: Attempt + 'a>(
+    pub(super) fn retry<'a, A: Attempt + 'a>(
         &'a self,
         cx: &'a OperationContext,
         attempt: A,
     ) -> impl Future<Output = Result<A::Output>> + Send + 'a {
-        self.retry(cx, Retries::of_catalog(), attempt).map_err(|error| unavailable(&"the catalog", error))
+        Retries::of_catalog().run(self, cx, attempt).map_err(|error| unavailable(&"the catalog", error))
     }
 
     /// The error if most voters of the catalog have been unreachable for longer than a restart takes.
     pub(super) fn missing_quorum(&self) -> Option<Error> {
-        let voters = self.catalog_voters();
+        let voters = self.voters();
         let is_lost = |node: &&NodeId| {
             **node != self.node
                 && self.peers.outage(**node).is_some_and(|outage| outage.duration >= QUORUM_WAIT)
         };
-        let lost =
-            Vec::from_iter(voters.iter().filter(is_lost).map(|node| name_of(&self.catalog_copy(), *node)));
+        let lost = Vec::from_iter(voters.iter().filter(is_lost).map(|node| self.copy().name_of(*node)));
         (!lost.is_empty() && 2 * lost.len() >= voters.len()).then(|| {
             let message = format!(
                 "{NO_QUORUM}: of its {} voters, {} cannot be reached. {ADVICE}",
@@ -166,36 +192,21 @@ impl Cluster {
     }
 
     /// The nodes of the catalog's voters, as this node's replica knows them.
-    pub fn catalog_voters(&self) -> Vec<NodeId> {
-        let membership = self.catalog_replica().membership();
+    pub fn voters(&self) -> Vec<NodeId> {
+        let membership = self.replica().membership();
         membership.voters.iter().filter_map(|voter| membership.nodes.get(voter)).copied().collect()
     }
 
-    /// The catalog for a client's read: the current one, or this node's copy if the read may go to secondaries and the catalog's
-    /// leader does not answer soon. So a node without a quorum can still list and dump what it has.
-    pub async fn catalog_to_read(&self, cx: &OperationContext) -> Result<Arc<Catalog>> {
-        if let Cutoff::Wanted(_) = cx.reads.cutoff {
-            self.choose_cutoff(cx).await?;
-        }
-        if cx.reads.mode == ReadMode::Primary || cx.reads.causal {
-            return self.catalog_now().await;
-        }
-        Ok(self.catalog_if_reachable().await.unwrap_or_else(|| self.catalog_copy()))
-    }
-
-    /// Whether this node has lost its connections to so many voters of a group that the others are no majority.
-    pub fn lacks_majority<M: replica::StateMachine>(&self, replica: &replica::ReplicaHandle<M>) -> bool {
-        let membership = replica.membership();
-        let nodes = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter));
-        let lost = nodes.filter(|node| **node != self.node && self.peers.outage(**node).is_some());
-        lost.count() * 2 >= membership.voters.len()
+    /// Whether this node reaches no majority of the voters.
+    pub(super) fn is_cut_off(&self) -> bool {
+        lacks_majority(&*self.peers, self.node, &self.replica())
     }
 
     /// Fails with `IllegalOperation` (20) if this node only reads a copy of a data directory.
     fn check_writable(&self) -> Result<()> {
         let message =
             "This node was started with --read-only, so the cluster's definitions cannot be changed here.";
-        match self.catalog_copy().cluster().is_read_only {
+        match self.copy().cluster().is_read_only {
             true => Err(Error::new(Code::ILLEGAL_OPERATION, message)),
             false => Ok(()),
         }
@@ -203,39 +214,34 @@ impl Cluster {
 
     /// Changes the catalog. On return, the change is fsynced on a majority of the voters. This node's copy may be
     /// behind.
-    pub fn change_catalog(&self, command: Command) -> BoxFuture<'_, Result<Reply>> {
+    pub fn change(&self, command: Command) -> BoxFuture<'_, Result<Reply>> {
         Box::pin(async move {
-            self.check_use(&command).await?;
+            check_use(self.use_check.get(), &command).await?;
             self.check_writable()?;
             let command = &command;
             let attempt = || async move {
-                let replica = self.catalog_replica();
-                if self.is_here(&replica) {
+                let replica = self.replica();
+                if replica.leader_node() == Some(self.node) {
                     return replica.write(command.clone()).await;
                 }
                 let request = PeerRequest::CatalogWrite(Box::new(command.clone()));
-                match self.ask_catalog_leader(&replica, request).await.map_err(unanswered)? {
+                match self.ask_leader(&replica, request).await.map_err(unanswered)? {
                     PeerReply::CatalogWrite(reply) => Ok(*reply),
                     other => Err(unexpected(&other)),
                 }
             };
-            self.retry_catalog(&OperationContext::default(), attempt).await
+            self.retry(&OperationContext::default(), attempt).await
         })
     }
 
-    /// Whether this node's replica leads, as far as it knows.
-    pub fn is_here<M: replica::StateMachine>(&self, replica: &replica::ReplicaHandle<M>) -> bool {
-        replica.leader_node().is_some_and(|node| node == self.node)
-    }
-
-    async fn catalog_index(&self, replica: &CatalogHandle) -> Result<LogIndex, PeerFailure> {
-        match self.ask_catalog_leader(replica, PeerRequest::CatalogIndex).await? {
+    async fn leader_index(&self, replica: &CatalogHandle) -> Result<LogIndex, PeerFailure> {
+        match self.ask_leader(replica, PeerRequest::CatalogIndex).await? {
             PeerReply::Index(index) => Ok(index),
             other => Err(PeerFailure::Refused { error: unexpected(&other), primary: None }),
         }
     }
 
-    async fn ask_catalog_leader(
+    async fn ask_leader(
         &self,
         replica: &CatalogHandle,
         request: PeerRequest,
@@ -259,10 +265,22 @@ impl Cluster {
 
     /// A random voter on another node. It may know the leader.
     fn other_voter(&self) -> Option<NodeId> {
-        let others = Vec::from_iter(self.catalog_voters().into_iter().filter(|node| *node != self.node));
+        let others = Vec::from_iter(self.voters().into_iter().filter(|node| *node != self.node));
         let chosen = usize::try_from(self.entropy.below(others.len().max(1) as u64)).unwrap_or(0);
         others.get(chosen).copied()
     }
+}
+
+/// Whether this node has lost its connections to so many voters of a group that the others are no majority.
+pub fn lacks_majority<M: replica::StateMachine>(
+    peers: &dyn Peers,
+    own: NodeId,
+    replica: &replica::ReplicaHandle<M>,
+) -> bool {
+    let membership = replica.membership();
+    let nodes = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter));
+    let lost = nodes.filter(|node| **node != own && peers.outage(**node).is_some());
+    lost.count() * 2 >= membership.voters.len()
 }
 
 /// Converts a failed call to an error of its operation.
@@ -276,22 +294,4 @@ pub fn unanswered(failure: PeerFailure) -> Error {
 
 fn unexpected(reply: &PeerReply) -> Error {
     Error::new(Code::INTERNAL_ERROR, format!("another node sent an unexpected reply: {reply:?}"))
-}
-
-impl Cluster {
-    /// The name of a node, as this node's copy of the catalog has it.
-    pub fn node_name(&self, node: NodeId) -> Option<String> {
-        self.catalog_copy().node(node).map(|node| node.facts.name.clone())
-    }
-
-    /// Fails with `InvalidOptions` if the cluster's name is not `wanted`.
-    pub fn check_cluster_name(&self, wanted: &str) -> Result<()> {
-        let catalog = self.catalog_copy();
-        let name = &catalog.cluster().name;
-        if name == wanted {
-            return Ok(());
-        }
-        let message = format!("this node belongs to the cluster '{name}', not to '{wanted}'");
-        Err(Error::new(Code::INVALID_OPTIONS, message))
-    }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Weak;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use base::versions::Feature;
@@ -15,12 +15,14 @@ use base::{Code, Error, NodeId, Result};
 use bson::{Bson, Document, doc};
 use futures::future::{BoxFuture, join_all};
 
+use super::build_progress::{BuildProgress, add_progress, awaits_build, by_index};
+use super::catalog::{CatalogClient, unanswered};
+use super::members::Roster;
+use super::options::RouterOptions;
+use super::survey::{NodeAnswer, Survey, members, reason};
 use crate::OperationContext;
 use crate::command::config_database::PROFILE_FULL_COMMAND;
-use crate::local::Cluster;
-use crate::local::build_progress::{add_progress, awaits_build, by_index};
-use crate::local::catalog::unanswered;
-use crate::peer::{ClientRequest, PeerReply, PeerRequest};
+use crate::peer::{ClientRequest, PeerReply, PeerRequest, Peers};
 
 /// How long other nodes may take to reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -92,21 +94,44 @@ impl FromStr for OperationId {
     }
 }
 
-impl Cluster {
+/// Lists and cancels the operations of the clients of all nodes.
+pub struct ClusterClients {
+    node: NodeId,
+    peers: Arc<dyn Peers>,
+    catalog: Arc<CatalogClient>,
+    roster: Arc<Roster>,
+    builds: Arc<BuildProgress>,
+    /// The operations of this node's clients, while it serves any.
+    pub local: OnceLock<Weak<dyn ClientOperations>>,
+}
+
+impl ClusterClients {
+    pub(super) fn new(
+        options: &RouterOptions,
+        catalog: Arc<CatalogClient>,
+        roster: Arc<Roster>,
+        builds: Arc<BuildProgress>,
+    ) -> ClusterClients {
+        ClusterClients {
+            node: options.node,
+            peers: Arc::clone(&options.peers),
+            catalog,
+            roster,
+            builds,
+            local: OnceLock::new(),
+        }
+    }
+
     /// Executes a request on one node, or on all nodes. Nodes that do not answer are left out, unless it is the only one.
-    pub async fn client_operations(
-        &self,
-        node: Option<NodeId>,
-        request: ClientRequest,
-    ) -> Result<Vec<Document>> {
+    pub async fn execute(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>> {
         let mut replies = match node {
-            Some(node) => vec![self.client_operations_on(node, &request).await?],
-            None => self.client_operations_of_all(&request).await,
+            Some(node) => vec![self.execute_on(node, &request).await?],
+            None => self.execute_on_all(&request).await,
         };
         let mut operations = Vec::from_iter(replies.iter_mut().flat_map(take_listed));
         if matches!(request, ClientRequest::List { .. }) && operations.iter().any(awaits_build) {
             if node.is_some() {
-                replies = self.client_operations_of_all(&request).await;
+                replies = self.execute_on_all(&request).await;
             }
             let builds = by_index(&replies);
             for operation in operations.iter_mut().filter(|operation| awaits_build(operation)) {
@@ -116,28 +141,29 @@ impl Cluster {
         Ok(operations)
     }
 
-    async fn client_operations_of_all(&self, request: &ClientRequest) -> Vec<Document> {
+    async fn execute_on_all(&self, request: &ClientRequest) -> Vec<Document> {
         // A call waits for a lost connection to return. That is not worth it for a witness, which seldom has clients.
         let nodes: Vec<NodeId> = self
-            .catalog_copy()
+            .catalog
+            .copy()
             .nodes()
             .filter(|node| node.is_member())
-            .filter(|node| !(node.facts.witness && self.is_disconnected(node.id)))
+            .filter(|node| !(node.facts.witness && self.roster.is_disconnected(node.id)))
             .map(|node| node.id)
             .collect();
-        let answers = join_all(nodes.into_iter().map(|node| self.client_operations_on(node, request))).await;
+        let answers = join_all(nodes.into_iter().map(|node| self.execute_on(node, request))).await;
         answers.into_iter().flatten().collect()
     }
 
-    async fn client_operations_on(&self, node: NodeId, request: &ClientRequest) -> Result<Document> {
+    async fn execute_on(&self, node: NodeId, request: &ClientRequest) -> Result<Document> {
         if node == self.node {
-            return Ok(self.reply_with(request, self.client_operations_here(request)));
+            return Ok(self.reply_with(request, self.execute_here(request)));
         }
         let feature = match request {
             ClientRequest::RefreshSessions(_) => Feature::SelfRepair,
             _ => Feature::AccessControl,
         };
-        if !self.has(feature) {
+        if !self.catalog.has(feature) {
             let message =
                 "the clients of other nodes are not visible until all nodes of the cluster are upgraded";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
@@ -147,19 +173,47 @@ impl Cluster {
             PeerReply::Status(reply) => Ok(reply),
             other => Err(Error::new(
                 Code::INTERNAL_ERROR,
-                format!("{} sent an unexpected reply: {other:?}", self.catalog_copy().name_of(node)),
+                format!("{} sent an unexpected reply: {other:?}", self.catalog.copy().name_of(node)),
             )),
         }
     }
 
-    fn client_operations_here(&self, request: &ClientRequest) -> Vec<Document> {
-        let clients = self.clients.get().and_then(Weak::upgrade);
+    fn execute_here(&self, request: &ClientRequest) -> Vec<Document> {
+        let clients = self.local.get().and_then(Weak::upgrade);
         clients.map(|clients| clients.execute(self.node, request)).unwrap_or_default()
     }
 
+    /// Executes a request on all nodes, or on the one with this name. Fails with `NodeNotFound` (74).
+    pub async fn survey(&self, only: Option<&str>, request: ClientRequest) -> Result<Survey> {
+        let catalog = self.catalog.copy();
+        let mut nodes = members(&catalog)?;
+        if !catalog.has(request.feature()) {
+            let message = "these statistics need all nodes to run this release: upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        nodes.retain(|node| only.is_none_or(|name| node.facts.name == name));
+        if let Some(name) = only.filter(|_| nodes.is_empty()) {
+            return Err(Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node '{name}'")));
+        }
+        let here = Box::pin(async { Ok(PeerReply::Status(self.serve(&request))) });
+        let replies =
+            self.roster.ask_nodes(&nodes, PeerRequest::ClientOperations(request.clone()), here).await;
+        let mut survey = Survey::default();
+        for (node, reply) in nodes.into_iter().zip(replies) {
+            let name = node.facts.name.clone();
+            match reply {
+                Ok(PeerReply::Status(reply)) => {
+                    survey.answers.push(NodeAnswer { node: node.id, name, documents: listed(reply) })
+                }
+                other => survey.silent.push(doc! { "node": name, "reason": reason(other) }),
+            }
+        }
+        Ok(survey)
+    }
+
     /// See [`ClientOperations::status`].
-    pub fn clients_status(&self) -> Document {
-        self.clients.get().and_then(Weak::upgrade).map(|clients| clients.status()).unwrap_or_default()
+    pub fn status(&self) -> Document {
+        self.local.get().and_then(Weak::upgrade).map(|clients| clients.status()).unwrap_or_default()
     }
 
     /// See [`ClientOperations::query_statistics`].
@@ -168,15 +222,16 @@ impl Cluster {
         cx: &OperationContext,
         seconds: Option<i64>,
     ) -> Result<Vec<Document>> {
-        let Some(clients) = self.clients.get().and_then(Weak::upgrade) else { return Ok(Vec::new()) };
+        let Some(clients) = self.local.get().and_then(Weak::upgrade) else { return Ok(Vec::new()) };
         clients.query_statistics(cx, seconds).await
     }
 
     /// Executes a request of another node.
-    pub fn serve_client_operations(&self, request: &ClientRequest) -> Document {
-        let mut listed = self.client_operations_here(request);
+    pub fn serve(&self, request: &ClientRequest) -> Document {
+        let mut listed = self.execute_here(request);
         // An older node would show the field to every reader.
-        if matches!(request, ClientRequest::ListProfile(_)) && !self.has(Feature::ProfiledStatements) {
+        if matches!(request, ClientRequest::ListProfile(_)) && !self.catalog.has(Feature::ProfiledStatements)
+        {
             listed.iter_mut().for_each(|entry| drop(entry.remove(PROFILE_FULL_COMMAND)));
         }
         self.reply_with(request, listed)
@@ -185,17 +240,16 @@ impl Cluster {
     fn reply_with(&self, request: &ClientRequest, listed: Vec<Document>) -> Document {
         let mut reply = doc! { OPERATIONS: listed };
         if matches!(request, ClientRequest::List { .. }) {
-            reply.extend(self.builds.report(&self.catalog_copy()));
+            reply.extend(self.builds.report(&self.catalog.copy()));
         }
         reply
     }
 
     /// What the profilers of all nodes have recorded for a database, in the order of time, as the client of `cx` may see it.
     pub async fn profile_entries(&self, cx: &OperationContext, database: &str) -> Result<Vec<Document>> {
-        let mut entries =
-            self.client_operations(None, ClientRequest::ListProfile(database.to_owned())).await?;
+        let mut entries = self.execute(None, ClientRequest::ListProfile(database.to_owned())).await?;
         entries.sort_by_key(|entry| entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()));
-        let (clients, mut readable) = (self.clients.get().and_then(Weak::upgrade), BTreeMap::new());
+        let (clients, mut readable) = (self.local.get().and_then(Weak::upgrade), BTreeMap::new());
         let may_read =
             |namespace: &String| clients.as_ref().is_some_and(|clients| clients.may_read(cx, namespace));
         for entry in &mut entries {

@@ -12,7 +12,7 @@ use base::{NodeId, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::Cluster;
+use super::cutoff::Cutoffs;
 use super::far_nodes::MARGIN;
 use crate::OperationContext;
 
@@ -37,7 +37,7 @@ impl ClosedAhead {
     }
 
     /// Closes the catalog ahead while operations ask for it. Does not end.
-    pub async fn keep(&self, cluster: &Cluster) {
+    pub async fn keep(&self, cutoffs: &Cutoffs) {
         let (mut renewals, mut last_lead_ms, mut jumped) = (0, 0, Instant::now());
         loop {
             if renewals == 0 {
@@ -45,9 +45,9 @@ impl ClosedAhead {
                 (renewals, jumped) = (RENEWALS, Instant::now());
             }
             let pause = tokio::time::sleep(RENEWAL_INTERVAL);
-            renewals = if pays(cluster) { renewals - 1 } else { 0 };
+            renewals = if pays(cutoffs) { renewals - 1 } else { 0 };
             if renewals > 0 {
-                let lead_ms = cluster.clock.lead_ms().max(0);
+                let lead_ms = cutoffs.clock.lead_ms().max(0);
                 if lead_ms - std::mem::replace(&mut last_lead_ms, lead_ms)
                     > RENEWAL_INTERVAL.as_millis() as i64
                 {
@@ -55,9 +55,9 @@ impl ClosedAhead {
                 }
                 // A lasting lead comes from another node's wall clock. Counting from a kept promise would let the clocks run away.
                 let lasting_ms = if jumped.elapsed() > AHEAD { lead_ms } else { 0 };
-                let time = cluster.clock.ahead_by(lasting_ms + AHEAD.as_millis() as i64);
+                let time = cutoffs.clock.ahead_by(lasting_ms + AHEAD.as_millis() as i64);
                 // After a failure, operations close the catalog themselves.
-                let _ = tokio::time::timeout(AHEAD, self.renew(cluster, time)).await;
+                let _ = tokio::time::timeout(AHEAD, self.renew(cutoffs, time)).await;
             }
             pause.await;
             if renewals > 0 && futures::FutureExt::now_or_never(self.wanted.notified()).is_some() {
@@ -66,9 +66,9 @@ impl ClosedAhead {
         }
     }
 
-    async fn renew(&self, cluster: &Cluster, time: Timestamp) -> Option<()> {
-        let (replica, cx) = (cluster.catalog_replica(), OperationContext::default());
-        let index = cluster.close_by_positions(&cx, replica.leader_node()?, time, true).await?;
+    async fn renew(&self, cutoffs: &Cutoffs, time: Timestamp) -> Option<()> {
+        let (replica, cx) = (cutoffs.catalog.replica(), OperationContext::default());
+        let index = cutoffs.close_by_positions(&cx, replica.leader_node()?, time, true).await?;
         replica.applied(index).await;
         (replica.applied_index() >= index)
             .then(|| self.until.fetch_max(time.to_u64(), Ordering::SeqCst))
@@ -77,11 +77,11 @@ impl ClosedAhead {
 }
 
 /// Whether most voters of the catalog are far, while some database has most replicas near this node.
-fn pays(cluster: &Cluster) -> bool {
-    let (catalog, voters) = (cluster.catalog_copy(), cluster.catalog_voters());
-    let is_far = |node: &&NodeId| cluster.peers.round_trip(**node) > MARGIN;
+fn pays(cutoffs: &Cutoffs) -> bool {
+    let (catalog, voters) = (cutoffs.catalog.copy(), cutoffs.catalog.voters());
+    let is_far = |node: &&NodeId| cutoffs.peers.round_trip(**node) > MARGIN;
     let is_local = |policy: catalog::policy::Policy| {
-        let is_here = catalog.node(cluster.node).is_some_and(|node| policy.is_home(&node.facts));
+        let is_here = catalog.node(cutoffs.node).is_some_and(|node| policy.is_home(&node.facts));
         is_here && (policy.only.is_some() || policy.majority_site(&catalog).is_some())
     };
     2 * voters.iter().filter(is_far).count() >= voters.len()

@@ -5,15 +5,19 @@
 //! that node has stopped.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use base::Error;
 use base::versions::Feature;
+use base::{Error, NodeId};
 use catalog::Failure;
 use parking_lot::Mutex;
 use replica::bugs::Bug;
 
-use super::Cluster;
+use super::catalog::CatalogClient;
+use super::members::Roster;
+use super::options::RouterOptions;
 use super::survey::ANSWER_TIMEOUT;
+use crate::Host;
 use crate::peer::{FailedWork, PeerReply, PeerRequest};
 
 /// Most errors that a node keeps, and their total size.
@@ -21,18 +25,38 @@ const ERRORS_MAX: usize = 256;
 const BYTES_MAX: usize = 20 * 1024 * 1024;
 const WITHHELD: &str = "a document does not fit the new index or shard key. The cluster does not store which one: repeat the command to see it";
 
-/// The latest errors of this node, the oldest first.
-#[derive(Default)]
-pub struct WithheldErrors(Mutex<VecDeque<(FailedWork, Error)>>);
+/// The errors that this node has kept out of the catalog.
+pub struct WithheldErrors {
+    node: NodeId,
+    host: Arc<Host>,
+    catalog: Arc<CatalogClient>,
+    roster: Arc<Roster>,
+    /// The oldest is first.
+    errors: Mutex<VecDeque<(FailedWork, Error)>>,
+}
 
 impl WithheldErrors {
+    pub(super) fn new(
+        options: &RouterOptions,
+        catalog: Arc<CatalogClient>,
+        roster: Arc<Roster>,
+    ) -> WithheldErrors {
+        WithheldErrors {
+            node: options.node,
+            host: Arc::clone(&options.host),
+            catalog,
+            roster,
+            errors: Mutex::default(),
+        }
+    }
+
     /// The first error of that work, if this node still has it.
     pub fn get(&self, work: FailedWork) -> Option<Error> {
-        self.0.lock().iter().find(|(known, _)| *known == work).map(|(_, error)| error.clone())
+        self.errors.lock().iter().find(|(known, _)| *known == work).map(|(_, error)| error.clone())
     }
 
     fn add(&self, work: FailedWork, error: &Error) {
-        let mut errors = self.0.lock();
+        let mut errors = self.errors.lock();
         if errors.iter().all(|(known, _)| *known != work) {
             errors.push_back((work, error.clone()));
         }
@@ -43,30 +67,28 @@ impl WithheldErrors {
             errors.pop_front();
         }
     }
-}
 
-impl Cluster {
     /// What the catalog may store of an error that can quote a document.
     pub fn withhold(&self, work: FailedWork, error: &Error) -> Failure {
-        let catalog = self.catalog_copy();
+        let catalog = self.catalog.copy();
         let (FailedWork::Index(collection, _) | FailedWork::Reshard(collection, _)) = work;
         let is_confined = catalog
             .collection(collection)
             .is_some_and(|record| catalog.policies().of(&record.namespace).only.is_some());
         // A database may be confined later, but routers cannot ask for the error before the upgrade is complete.
-        if !is_confined && !catalog.has(Feature::Confinement) || self.has_bug(Bug::FailureQuotesValue) {
+        if !is_confined && !catalog.has(Feature::Confinement) || self.host.has_bug(Bug::FailureQuotesValue) {
             return Failure::new(error);
         }
-        self.withheld.add(work, error);
+        self.add(work, error);
         Failure { withheld_by: Some(self.node), ..Failure::new(&Error::new(error.code, WITHHELD)) }
     }
 
     /// The error for the client that has waited for the work.
     pub async fn disclose(&self, work: FailedWork, failure: &Failure) -> Error {
         let whole = match failure.withheld_by {
-            Some(node) if node == self.node => self.withheld.get(work),
-            Some(node) if self.has(Feature::Confinement) => {
-                match self.ask_node_within(node, PeerRequest::WithheldError(work), ANSWER_TIMEOUT).await {
+            Some(node) if node == self.node => self.get(work),
+            Some(node) if self.catalog.has(Feature::Confinement) => {
+                match self.roster.ask_within(node, PeerRequest::WithheldError(work), ANSWER_TIMEOUT).await {
                     Ok(PeerReply::WithheldError(error)) => Some(error),
                     _ => None,
                 }

@@ -7,29 +7,25 @@ use base::Result;
 use catalog::Command;
 use futures::future::BoxFuture;
 
-use super::Cluster;
-
 /// Decides whether the cluster may be used.
 pub(crate) type UseCheck = Box<dyn Fn() -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
-impl Cluster {
-    /// Fails if the command would put the cluster to use, and the check refuses that.
-    pub(super) async fn check_use(&self, command: &Command) -> Result<()> {
-        let is_use = matches!(
-            command.unstamped().0,
-            Command::CreateCollection { .. }
-                | Command::PutView { .. }
-                | Command::ChangeAccess { .. }
-                | Command::ChangeSettings { .. }
-                | Command::SetReplicationFactor { .. }
-                | Command::SetBalancer { .. }
-                | Command::ChangeBalancerSettings { .. }
-                | Command::JoinNode { .. }
-                | Command::JoinInvited { .. }
-        );
-        match self.use_check.get().filter(|_| is_use) {
-            Some(check) => check().await,
-            None => Ok(()),
-        }
+/// Fails if the command would put the cluster to use, and the check refuses that.
+pub(super) async fn check_use(check: Option<&UseCheck>, command: &Command) -> Result<()> {
+    let is_use = matches!(
+        command.unstamped().0,
+        Command::CreateCollection { .. }
+            | Command::PutView { .. }
+            | Command::ChangeAccess { .. }
+            | Command::ChangeSettings { .. }
+            | Command::SetReplicationFactor { .. }
+            | Command::SetBalancer { .. }
+            | Command::ChangeBalancerSettings { .. }
+            | Command::JoinNode { .. }
+            | Command::JoinInvited { .. }
+    );
+    match check.filter(|_| is_use) {
+        Some(check) => check().await,
+        None => Ok(()),
     }
 }

@@ -3,15 +3,18 @@
 //! Always holds: if the router of a transaction says that it does not run it, it never sends a commit for it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use base::{CollectionId, MonoTime, NodeId};
+use base::{CollectionId, HybridClock, MonoTime, NodeId};
 use futures::future::join_all;
 use query::staged::Owner;
 use tokio::sync::watch;
 
-use super::Cluster;
+use super::catalog::CatalogClient;
+use super::members::Roster;
+use super::options::RouterOptions;
+use crate::Host;
 use crate::peer::{Liveness, PeerReply, PeerRequest};
 
 /// The memory that a transaction keeps for a shard before the shard stages it.
@@ -34,36 +37,51 @@ pub trait RunningTransactions: Send + Sync {
     fn liveness(&self, owner: Owner, now: MonoTime) -> (Liveness, Option<watch::Receiver<()>>);
 }
 
-/// See the module's comment.
+/// Decides when transactions are staged, and finds out whether they still run.
 pub struct LargeTransactions {
+    node: NodeId,
+    host: Arc<Host>,
+    clock: Arc<HybridClock>,
+    catalog: Arc<CatalogClient>,
+    roster: Arc<Roster>,
     threshold_bytes: AtomicUsize,
     /// The open transactions of this node's coordinator.
     pub running: OnceLock<Weak<dyn RunningTransactions>>,
 }
 
-impl Default for LargeTransactions {
-    fn default() -> LargeTransactions {
-        LargeTransactions { threshold_bytes: AtomicUsize::new(THRESHOLD_BYTES), running: OnceLock::new() }
+impl LargeTransactions {
+    pub(super) fn new(
+        options: &RouterOptions,
+        catalog: Arc<CatalogClient>,
+        roster: Arc<Roster>,
+    ) -> LargeTransactions {
+        LargeTransactions {
+            node: options.node,
+            host: Arc::clone(&options.host),
+            clock: Arc::clone(options.host.clock()),
+            catalog,
+            roster,
+            threshold_bytes: AtomicUsize::new(THRESHOLD_BYTES),
+            running: OnceLock::new(),
+        }
     }
-}
 
-impl Cluster {
     /// Sets how many bytes a transaction keeps for a shard before the shard stages them.
     pub fn set_staging_threshold(&self, bytes: usize) {
-        self.large_transactions.threshold_bytes.store(bytes, Ordering::Relaxed);
+        self.threshold_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Whether a transaction that keeps this much memory for a shard of a collection should stage it.
     pub fn is_over_threshold(&self, collection: CollectionId, bytes: usize) -> bool {
-        let threshold = self.large_transactions.threshold_bytes.load(Ordering::Relaxed);
+        let threshold = self.threshold_bytes.load(Ordering::Relaxed);
         let shards =
-            || self.catalog_copy().collection(collection).map_or(1, |record| record.shard_map.shards.len());
+            || self.catalog.copy().collection(collection).map_or(1, |record| record.shard_map.shards.len());
         bytes > threshold / PARTS_MAX && bytes > threshold / shards().div_ceil(SHARED_FACTOR).max(1)
     }
 
     /// About the size of an entry for an area.
     pub fn piece_bytes(&self) -> usize {
-        self.large_transactions.threshold_bytes.load(Ordering::Relaxed) / PIECES
+        self.threshold_bytes.load(Ordering::Relaxed) / PIECES
     }
 
     /// Asks a router about its transactions, see [`PeerRequest::Liveness`]. They count as ended if its answer is late by `silence`.
@@ -78,7 +96,7 @@ impl Cluster {
             return self.liveness_here(owners, wait_ms).await;
         }
         let request = PeerRequest::Liveness { owners: owners.to_vec(), wait_ms };
-        match self.ask_node_within(router, request, Duration::from_millis(wait_ms.into()) + silence).await {
+        match self.roster.ask_within(router, request, Duration::from_millis(wait_ms.into()) + silence).await {
             Ok(PeerReply::Liveness(each)) if each.len() == owners.len() => each,
             _ => vec![Liveness::Ended; owners.len()],
         }
@@ -86,7 +104,7 @@ impl Cluster {
 
     /// Answers that question.
     pub async fn liveness_here(&self, owners: &[Owner], wait_ms: u16) -> Vec<Liveness> {
-        let running = self.large_transactions.running.get().and_then(Weak::upgrade);
+        let running = self.running.get().and_then(Weak::upgrade);
         let liveness = |owner: &Owner| {
             running
                 .as_ref()
@@ -107,18 +125,18 @@ impl Cluster {
     /// Keeps the snapshot of a transaction on this node. Returns whether this node runs it.
     pub fn hold_here(&self, owner: Owner) -> bool {
         self.host.hold_read_time(owner.since);
-        let running = self.large_transactions.running.get().and_then(Weak::upgrade);
+        let running = self.running.get().and_then(Weak::upgrade);
         running.is_some_and(|running| running.is_running(owner, self.clock.monotonic()))
     }
 
     /// Keeps the snapshot of a transaction on all nodes that may get a primary. Returns whether its router runs it.
-    pub async fn hold_transaction(&self, owner: Owner) -> bool {
+    pub async fn hold(&self, owner: Owner) -> bool {
         let until = self.clock.monotonic() + SILENCE_MAX;
         let hold = |node| async move {
             if node == self.node {
                 return Some(self.hold_here(owner));
             }
-            match self.ask_node_within(node, PeerRequest::HoldTransaction(owner), SILENCE_MAX).await {
+            match self.roster.ask_within(node, PeerRequest::HoldTransaction(owner), SILENCE_MAX).await {
                 Ok(PeerReply::Running(is_running)) => Some(is_running),
                 _ => None,
             }
@@ -130,7 +148,7 @@ impl Cluster {
                 _ => return false,
             }
         }
-        let catalog = self.catalog_copy();
+        let catalog = self.catalog.copy();
         let mut others = Vec::new();
         for node in
             catalog.nodes().filter(|node| node.is_member() && !node.facts.witness && node.id != owner.router)

@@ -9,46 +9,15 @@
 //! Always holds: within a second, ids have the order of their readings, also on different nodes. Two nodes of a cluster with the
 //! same reading make different ids.
 
-use base::versions::Feature;
 use base::{NodeId, Timestamp};
-use bson::Bson;
 use bson::oid::ObjectId;
-
-use super::Cluster;
-use crate::command::{UpdateStatement, WriteStatement};
 
 /// Added to the relative reading, so that one shortly before the second is still the lower one: 128 seconds.
 const READING_BIAS: u64 = 128 << 32;
 /// The multiplier of Fibonacci hashing.
 const HASH_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 
-impl Cluster {
-    /// A new `_id`.
-    pub fn new_object_id(&self) -> ObjectId {
-        object_id(self.clock.wall_ms(), self.clock.tick(), self.node, self.id_salt)
-    }
-
-    /// The `_id` for the document of an upsert, unless its filter or its update has one.
-    pub fn upsert_id(&self, statement: &UpdateStatement) -> Bson {
-        statement.new_id.clone().unwrap_or_else(|| self.new_object_id().into())
-    }
-
-    /// Gives the upserts of a command their ids in its order. Its shards may execute them at the same time.
-    pub fn assign_upsert_ids(&self, statements: &mut [WriteStatement]) {
-        if statements.len() < 2 || !self.has(Feature::RoutedUpsertIds) {
-            return;
-        }
-        for statement in statements {
-            if let WriteStatement::Update(update) = statement
-                && update.upsert
-            {
-                update.new_id = Some(self.new_object_id().into());
-            }
-        }
-    }
-}
-
-fn object_id(wall_ms: i64, reading: Timestamp, node: NodeId, salt: u64) -> ObjectId {
+pub(super) fn object_id(wall_ms: i64, reading: Timestamp, node: NodeId, salt: u64) -> ObjectId {
     let (seconds, reading) = (Timestamp::from_millis(wall_ms).seconds, reading.to_u64());
     let relative = reading.wrapping_sub(u64::from(seconds) << 32).wrapping_add(READING_BIAS);
     let mixed = ((reading ^ salt).wrapping_mul(HASH_FACTOR) >> 40) ^ u64::from(node.get());

@@ -28,11 +28,11 @@ pub fn notes_for_homes(
     shard: ShardId,
     hashes: &BTreeSet<u64>,
 ) -> Option<Vec<(ShardRef, Operation)>> {
-    let catalog = cluster.catalog_copy();
+    let catalog = cluster.catalog.copy();
     let (record, _) = catalog.placement(shard)?;
     record.shard_map.shards.iter().find(|mapped| mapped.shard == shard)?;
     let mut by_home = BTreeMap::<usize, Vec<u64>>::new();
-    for hash in hashes.iter().filter(|_| !cluster.has_bug(Bug::StrayNotNoted)) {
+    for hash in hashes.iter().filter(|_| !cluster.host.has_bug(Bug::StrayNotNoted)) {
         by_home.entry(record.shard_map.owner_position(*hash)).or_default().push(*hash);
     }
     let note = |(at, hashes)| (ShardRef::at(record, at), Operation::NoteStrays(hashes));
@@ -50,5 +50,5 @@ pub fn home_hashes(
         statement.target()?.placed.as_ref()?.first().map(|hash| (id_at(at), *hash))
     };
     let placed = statements.iter().enumerate().filter_map(hash);
-    placed.filter(|_| !cluster.has_bug(Bug::HomeIgnoresStrays)).collect()
+    placed.filter(|_| !cluster.host.has_bug(Bug::HomeIgnoresStrays)).collect()
 }

@@ -90,7 +90,7 @@ impl Counts {
         if std::mem::replace(&mut self.operations, operations) == operations {
             return (false, false);
         }
-        let (catalog, now, mut served) = (cluster.catalog_copy(), Instant::now(), Vec::new());
+        let (catalog, now, mut served) = (cluster.catalog.copy(), Instant::now(), Vec::new());
         let replicas = cluster.host.shards();
         if self.shards.len() > 2 * replicas.len() {
             self.shards.retain(|shard, _| cluster.host.shard(*shard).is_some());

@@ -1,30 +1,36 @@
 //! Decides when an operation leaves the serving threads for the query threads (`context::offload`).
 
-use base::Result;
-use futures::future::BoxFuture;
+use std::sync::Arc;
 
-use super::Cluster;
-use crate::OperationContext;
+use base::{HybridClock, Result};
+use replica::spawn::Spawner;
 
-/// Limit of the steps of a read on the serving threads: about half a millisecond.
-const SERVING_STEPS_MAX: u64 = 10_000;
+use super::options::RouterOptions;
+use crate::{Host, OperationContext};
 
 /// A slice costs at least as much as so many small operations.
 const SLICE_OPERATIONS: usize = 2;
 
-impl Cluster {
-    /// Runs a task on the query threads, where it may compute for any time between two awaits.
-    pub fn spawn_query(&self, task: BoxFuture<'static, ()>) {
-        self.spawner.spawn_query(task);
+/// Moves long work to the query threads.
+pub struct Offloader {
+    host: Arc<Host>,
+    clock: Arc<HybridClock>,
+    spawner: Arc<dyn Spawner>,
+}
+
+impl Offloader {
+    pub(super) fn new(options: &RouterOptions) -> Offloader {
+        Offloader {
+            host: Arc::clone(&options.host),
+            clock: Arc::clone(options.host.clock()),
+            spawner: Arc::clone(&options.spawner),
+        }
     }
 
     /// Runs background work there, and waits for its result. Fails if the node stops.
-    pub async fn on_query_threads<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T> {
+    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T> {
         let (done, told) = tokio::sync::oneshot::channel();
-        self.spawn_query(Box::pin(async move { drop(done.send(work.await)) }));
+        self.spawner.spawn_query(Box::pin(async move { drop(done.send(work.await)) }));
         told.await.map_err(|_| base::Error::new(base::Code::INTERRUPTED_AT_SHUTDOWN, "the node is stopping"))
     }
 
@@ -47,10 +53,5 @@ impl Cluster {
             tokio::task::yield_now().await;
         }
         cx.check(self.clock.monotonic())
-    }
-
-    /// The step limit for the first slice of a read. `None` on the query threads, which have no limit.
-    pub fn steps_allowed(&self, cx: &OperationContext) -> Option<u64> {
-        cx.offload.is_serving().then_some(SERVING_STEPS_MAX)
     }
 }

@@ -10,11 +10,10 @@ use std::time::Duration;
 use base::{Code, Error, MonoTime, Result};
 use futures::FutureExt;
 
-use super::Cluster;
+use super::catalog::CatalogClient;
 use crate::OperationContext;
+use crate::context::RETRY_MS_MAX;
 
-/// How long an operation is retried after its first failure, unless its deadline is earlier.
-pub(crate) const RETRY_MS_MAX: u64 = 30_000;
 /// No primary stays in office for so long without its majority. So the shard was available during an attempt of this length, and the
 /// time for retries begins again when that primary is replaced.
 const SERVED_MIN: Duration = Duration::from_secs(10);
@@ -112,7 +111,7 @@ pub fn ends_command(error: &Error) -> bool {
         )
 }
 
-/// Something that [`Cluster::retry`] can repeat. A closure will do, unless an attempt leaves state for the next one.
+/// Something that [`Retries::run`] can repeat. A closure will do, unless an attempt leaves state for the next one.
 pub trait Attempt: Send {
     /// The result.
     type Output: Send;
@@ -170,16 +169,38 @@ impl Retries {
         Retries { needs_catalog: true, ..Retries::of_write() }
     }
 
+    /// Repeats an attempt while it fails as stale. This is the only loop that waits for failovers, moves and reshards.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "callers cannot prove that the future is Send if they see its content"
+    )]
+    pub fn run<'a, A: Attempt + 'a>(
+        mut self,
+        catalog: &'a CatalogClient,
+        cx: &'a OperationContext,
+
+        mut attempt: A,
+    ) -> impl Future<Output = Result<A::Output>> + Send + 'a {
+        async move {
+            loop {
+                match attempt.attempt().await {
+                    Err(error) if is_worth_retrying(&error) => self.pause(catalog, cx, error).boxed().await?,
+                    done => return done,
+                }
+            }
+        }
+    }
+
     /// Returns after a pause if there should be another attempt. Otherwise it fails with the error that ends the operation.
-    async fn pause(&mut self, cluster: &Cluster, cx: &OperationContext, error: Error) -> Result<()> {
-        let now = cluster.clock.monotonic();
+    async fn pause(&mut self, catalog: &CatalogClient, cx: &OperationContext, error: Error) -> Result<()> {
+        let now = catalog.clock.monotonic();
         cx.check(now)?;
         if self.needs_catalog {
             let has_tried = self.since.is_some_and(|since| now.since(since) >= TRIAL_WITHOUT_QUORUM);
-            cluster.missing_quorum().filter(|_| has_tried).map_or(Ok(()), Err)?;
+            catalog.missing_quorum().filter(|_| has_tried).map_or(Ok(()), Err)?;
         } else if error.code == Code::STALE_CONFIG {
             // The shard may have been dropped or replaced, which this node's copy of the catalog must learn.
-            cluster.catalog_if_reachable().await;
+            catalog.if_reachable().await;
         }
         self.count(now, error)?;
         tokio::time::sleep(Duration::from_millis(self.pause_ms)).await;
@@ -236,29 +257,6 @@ pub fn unavailable(what: &dyn Display, error: Error) -> Error {
         ),
     };
     Error { message, ..error }
-}
-
-impl Cluster {
-    /// Repeats an attempt while it fails as stale. This is the only loop that waits for failovers, moves and reshards.
-    #[expect(
-        clippy::manual_async_fn,
-        reason = "callers cannot prove that the future is Send if they see its content"
-    )]
-    pub fn retry<'a, A: Attempt + 'a>(
-        &'a self,
-        cx: &'a OperationContext,
-        mut retries: Retries,
-        mut attempt: A,
-    ) -> impl Future<Output = Result<A::Output>> + Send + 'a {
-        async move {
-            loop {
-                match attempt.attempt().await {
-                    Err(error) if is_worth_retrying(&error) => retries.pause(self, cx, error).boxed().await?,
-                    done => return done,
-                }
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -18,8 +18,10 @@ use storage::derived::DerivedFolder;
 use storage::{Store, View};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Cluster;
-use crate::peer::{IndexOmissions, PeerReply, PeerRequest};
+use super::catalog::CatalogClient;
+use super::options::RouterOptions;
+use crate::Host;
+use crate::peer::{IndexOmissions, PeerReply, PeerRequest, Peers};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// At this number, all parsed definitions are discarded, and with them those of dropped indexes.
@@ -71,8 +73,12 @@ impl Definition {
     }
 }
 
-/// See the module's comment.
+/// The search indexes of this node's replicas.
 pub struct SearchIndexes {
+    node: NodeId,
+    host: Arc<Host>,
+    peers: Arc<dyn Peers>,
+    catalog: Arc<CatalogClient>,
     /// Their segments.
     pub segments: Arc<Segments>,
     /// Those that are not empty, as the last round of the upkeep has found them.
@@ -81,8 +87,16 @@ pub struct SearchIndexes {
 }
 
 impl SearchIndexes {
-    pub(crate) fn new(segments: Arc<Segments>) -> SearchIndexes {
-        SearchIndexes { segments, omissions: Mutex::default(), parsed: Mutex::default() }
+    pub(super) fn new(options: &RouterOptions, catalog: Arc<CatalogClient>) -> SearchIndexes {
+        SearchIndexes {
+            node: options.node,
+            host: Arc::clone(&options.host),
+            peers: Arc::clone(&options.peers),
+            catalog,
+            segments: Arc::clone(&options.segments),
+            omissions: Mutex::default(),
+            parsed: Mutex::default(),
+        }
     }
 
     /// The parsed definition of an index, and the key of its segments.
@@ -125,9 +139,7 @@ impl SearchIndexes {
         parsed.insert((hash, revision), definition.clone());
         Ok((hash, definition))
     }
-}
 
-impl Cluster {
     /// Whether searches would have to wait after a transfer of leadership from this node to another.
     pub async fn is_too_early_for(&self, successor: NodeId, shard: ShardId) -> bool {
         !self.is_building_here(shard) && self.is_building(successor, shard).await
@@ -135,7 +147,7 @@ impl Cluster {
 
     /// Whether a node says that its replica of a shard is building a search index.
     pub async fn is_building(&self, node: NodeId, shard: ShardId) -> bool {
-        if node == self.node || with_segments(&self.catalog_copy(), shard).is_none() {
+        if node == self.node || with_segments(&self.catalog.copy(), shard).is_none() {
             return self.is_building_here(shard);
         }
         matches!(
@@ -146,7 +158,7 @@ impl Cluster {
 
     /// A build that fails does not count, because nobody should wait for it.
     pub fn is_building_here(&self, shard: ShardId) -> bool {
-        let catalog = self.catalog_copy();
+        let catalog = self.catalog.copy();
         let Some((record, replica)) = with_segments(&catalog, shard).zip(self.host.shard(shard)) else {
             return false;
         };
@@ -154,9 +166,9 @@ impl Cluster {
             .search_indexes
             .iter()
             .flat_map(SearchIndexRecord::parts)
-            .filter_map(|index| self.search.definition(&catalog, record.id, &index).ok());
+            .filter_map(|index| self.definition(&catalog, record.id, &index).ok());
         hashes
-            .map(|(hash, _)| self.search.segments.index(replica.keyspace(), hash).status())
+            .map(|(hash, _)| self.segments.index(replica.keyspace(), hash).status())
             .any(|status| !status.is_ready && status.failure.is_none())
     }
 }

@@ -1,4 +1,4 @@
-//! Asks all nodes the same question, for the commands that monitor the cluster.
+//! The answers of all nodes to one question (`ClusterClients::survey`), for the commands that monitor the cluster.
 //!
 //! These commands matter most while nodes are down. Always holds: a survey uses this node's copy of the catalog and needs no
 //! quorum. It does not wait for nodes without a connection, waits only briefly for others, and names those that are silent.
@@ -8,14 +8,10 @@ use std::time::Duration;
 
 use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
-use bson::{Document, doc};
+use bson::Document;
 use catalog::{Catalog, NodeRecord};
-use futures::future::{BoxFuture, join_all};
 
-use crate::ClientRequest;
-use crate::local::Cluster;
-use crate::local::client_operations::listed;
-use crate::peer::{PeerFailure, PeerReply, PeerRequest};
+use crate::peer::PeerReply;
 
 /// How long a node may take to answer. A busy node is not down, and the connection to one that hangs ends earlier.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,70 +57,6 @@ pub fn members(catalog: &Catalog) -> Result<Vec<&Arc<NodeRecord>>> {
         return Err(Error::new(Code::ILLEGAL_OPERATION, message));
     }
     Ok(catalog.nodes().filter(|node| node.is_member()).collect())
-}
-
-impl Cluster {
-    /// Executes a request on all nodes, or on the one with this name. Fails with `NodeNotFound` (74).
-    pub async fn survey(&self, only: Option<&str>, request: ClientRequest) -> Result<Survey> {
-        let catalog = self.catalog_copy();
-        let mut nodes = members(&catalog)?;
-        if !catalog.has(request.feature()) {
-            let message = "these statistics need all nodes to run this release: upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        nodes.retain(|node| only.is_none_or(|name| node.facts.name == name));
-        if let Some(name) = only.filter(|_| nodes.is_empty()) {
-            return Err(Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node '{name}'")));
-        }
-        let here = Box::pin(async { Ok(PeerReply::Status(self.serve_client_operations(&request))) });
-        let replies = self.ask_nodes(&nodes, PeerRequest::ClientOperations(request.clone()), here).await;
-        let mut survey = Survey::default();
-        for (node, reply) in nodes.into_iter().zip(replies) {
-            let name = node.facts.name.clone();
-            match reply {
-                Ok(PeerReply::Status(reply)) => {
-                    survey.answers.push(NodeAnswer { node: node.id, name, documents: listed(reply) })
-                }
-                other => survey.silent.push(doc! { "node": name, "reason": reason(other) }),
-            }
-        }
-        Ok(survey)
-    }
-
-    /// The replies of these nodes, in their order. `here` makes that of this node.
-    pub async fn ask_nodes<'a>(
-        &'a self,
-        nodes: &[&Arc<NodeRecord>],
-        request: PeerRequest,
-        here: BoxFuture<'a, NodeReply>,
-    ) -> Vec<NodeReply> {
-        let (mut here, mut asked) = (Some(here), Vec::new());
-        for node in nodes {
-            let own = here.take_if(|_| node.id == self.node);
-            asked.push(
-                own.unwrap_or_else(|| {
-                    Box::pin(self.ask_node_within(node.id, request.clone(), ANSWER_TIMEOUT))
-                }),
-            );
-        }
-        join_all(asked).await
-    }
-
-    /// Whether a node is another one, to which this node has no connection.
-    pub fn is_disconnected(&self, node: NodeId) -> bool {
-        node != self.node && self.peers.outage(node).is_some()
-    }
-
-    /// The reply of another node. Does not wait for one without a connection.
-    pub async fn ask_node_within(&self, node: NodeId, request: PeerRequest, timeout: Duration) -> NodeReply {
-        if let Some(outage) = self.peers.outage(node) {
-            return Err(outage.reason);
-        }
-        self.peers.call(node, request, timeout).await.map_err(|failure| match failure {
-            PeerFailure::Unreachable(reason) | PeerFailure::Lost(reason) => reason,
-            PeerFailure::Refused { error, .. } => error.message,
-        })
-    }
 }
 
 /// Why a node has not sent the expected reply.

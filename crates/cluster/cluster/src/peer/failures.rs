@@ -1,4 +1,4 @@
-//! Names the work whose error a node keeps out of the catalog (`Cluster::withhold`).
+//! Names the work whose error a node keeps out of the catalog (`WithheldErrors::withhold`).
 
 use base::{CollectionId, IndexId, ReshardId};
 use minicbor::{Decode, Encode};

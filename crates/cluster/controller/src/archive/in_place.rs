@@ -33,10 +33,11 @@ impl Archiver {
     /// Vacates an ended shard with a large log. Returns whether the log stays there for now. Wakes no shard that is vacated already.
     pub(super) async fn leaves_in_place(&self, replica: &ShardHandle) -> Result<bool> {
         let (shard, (view, state)) = (replica.shard(), replica.read_behind().await?);
-        let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
+        let head =
+            self.cluster.replicas.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
         // It would keep the documents on the disk.
         drop(view);
-        let (catalog, is_large) = (self.cluster.catalog_copy(), head.bytes >= LOG_BYTES_MIN);
+        let (catalog, is_large) = (self.cluster.catalog.copy(), head.bytes >= LOG_BYTES_MIN);
         // A dropped collection may have been in the middle of a reshard.
         let is_replaced = catalog.placement(shard).is_some_and(|(record, _)| {
             record.state == CollectionState::Active && record.retired.iter().any(|own| own.shard == shard)

@@ -25,24 +25,24 @@ impl Archiver {
     }
 
     async fn replace(self: &Arc<Self>, archive: CollectionId, replica: &ShardHandle) -> Result<()> {
-        let before = self.cluster.catalog_now().await?;
+        let before = self.cluster.catalog.now().await?;
         for log in self.logs_in(archive).await? {
             // Only the name of a collection that was gone before the list was made cannot change any more.
             let is_gone = before.collection(log.collection).is_none();
             self.move_log(replica, log, is_gone).await?;
         }
-        self.cluster.change_catalog(Command::DropCollection { collection: archive }).await.map(drop)
+        self.cluster.catalog.change(Command::DropCollection { collection: archive }).await.map(drop)
     }
 
     async fn logs_in(&self, archive: CollectionId) -> Result<Vec<EndedLog>> {
-        let (view, catalog) = self.cluster.catalog_replica().read_behind().await?;
+        let (view, catalog) = self.cluster.catalog.replica().read_behind().await?;
         let Some(archive) = catalog.collection(archive).cloned() else { return Ok(Vec::new()) };
-        let ended = self.cluster.on_query_threads(async move {
+        let ended = self.cluster.threads.run(async move {
             let records = view
                 .scan(LogRecord::range(EventPosition::first_at(Timestamp::default())), Direction::Forward);
             ended_logs(records, |id| Some(catalog.collection(id)?.namespace.clone()))
         });
-        let mut ended = self.cluster.step(CATALOG_SHARD, ended.await?.map_err(Failure::from))?;
+        let mut ended = self.cluster.replicas.step(CATALOG_SHARD, ended.await?.map_err(Failure::from))?;
         ended.retain(|log| log.archive.as_deref() == archive.archive_key());
         Ok(ended)
     }
@@ -52,12 +52,13 @@ impl Archiver {
             (log, replica.read_internal().await?);
         let head = self
             .cluster
+            .replicas
             .step(replica.shard(), LogHead::read(&view, LogId::Archived(shard)).map_err(Failure::from))?;
         if !head.is_copied || head.bytes == 0 {
             return Ok(());
         }
         let database = is_gone.then_some(namespace.database.as_str());
         let archive = self.copy_log(replica, view, (collection, shard), database).await?.unwrap_or_default();
-        self.cluster.change_catalog(Command::LogMoved { collection, shard, newest, archive }).await.map(drop)
+        self.cluster.catalog.change(Command::LogMoved { collection, shard, newest, archive }).await.map(drop)
     }
 }

@@ -68,7 +68,8 @@ impl ReshardCopies {
         } else {
             match self
                 .cluster
-                .ask_node_within(node, PeerRequest::BirthProgress(request.clone()), ANSWER_TIMEOUT)
+                .roster
+                .ask_within(node, PeerRequest::BirthProgress(request.clone()), ANSWER_TIMEOUT)
                 .await
             {
                 Ok(PeerReply::BirthProgress(done)) => done,

@@ -125,7 +125,7 @@ impl Build {
     async fn run(&self, mut state: ShardState) -> Result<()> {
         let cluster = &self.copies.cluster;
         // After a restart, this node's copy may not know that the target was born, and its replica here removed.
-        let catalog = cluster.catalog_now().await?;
+        let catalog = cluster.catalog.now().await?;
         let record = self.record(&catalog).ok_or_else(ended)?;
         let dropped = dropped_indexes(record, &state);
         Arc::make_mut(&mut state.indexes).retain(|index| !dropped.contains(&index.spec.id));
@@ -137,7 +137,7 @@ impl Build {
             state.clone(),
             &source_key,
             &hashes.ok_or_else(ended)?,
-            SortSpace { memory_bytes: self.sort_bytes(), spill: cluster.spill },
+            SortSpace { memory_bytes: self.sort_bytes(), spill: cluster.contexts.spill },
             catalog.cluster().version,
         );
         drop(catalog);
@@ -175,7 +175,7 @@ impl Build {
         let (cluster, shard) = (&self.copies.cluster, self.target.shard);
         loop {
             tokio::time::sleep(MOVES_INTERVAL).await;
-            let catalog = cluster.catalog_copy();
+            let catalog = cluster.catalog.copy();
             let is_paused = self.record(&catalog)?.reshard.as_ref()?.paused;
             let (_, target) = catalog.placement(shard)?;
             for placed in target.leaving.iter().chain(&target.leaving_witnesses) {
@@ -187,7 +187,7 @@ impl Build {
                     // It keeps its work, and leaves after the birth.
                     continue;
                 };
-                if let Err(error) = cluster.change_catalog(command).await {
+                if let Err(error) = cluster.catalog.change(command).await {
                     tracing::debug!(%error, "a replica of a new shard has not left yet");
                 }
             }
@@ -219,7 +219,7 @@ impl Build {
         let mut nodes = Vec::new();
         loop {
             let place = pages.reserve().await.ok()?;
-            let catalog = self.copies.cluster.catalog_copy();
+            let catalog = self.copies.cluster.catalog.copy();
             self.record(&catalog)?;
             if nodes.is_empty() {
                 nodes.extend(catalog.placement(source)?.1.members().map(|placed| placed.node));
@@ -235,7 +235,7 @@ impl Build {
                     request.after = reached.scanned;
                 }
                 Ok(None) => {}
-                Err(_) if self.copies.cluster.catalog_replica().is_stopped() => return None,
+                Err(_) if self.copies.cluster.catalog.replica().is_stopped() => return None,
                 Err(reason) => {
                     nodes.pop();
                     if nodes.is_empty() {
@@ -252,7 +252,11 @@ impl Build {
         if node == cluster.node {
             return self.copies.source_page(request).await.map_err(|error| error.message);
         }
-        match cluster.ask_node_within(node, PeerRequest::SourcePage(request.clone()), ANSWER_TIMEOUT).await? {
+        match cluster
+            .roster
+            .ask_within(node, PeerRequest::SourcePage(request.clone()), ANSWER_TIMEOUT)
+            .await?
+        {
             PeerReply::SourcePage(page) => Ok(page.map(|page| *page)),
             _ => Err("the reply is not a page".to_owned()),
         }
@@ -287,7 +291,7 @@ impl Build {
         mut output: Box<Output>,
         next: impl FnOnce(&mut TargetBuilder) -> Result<Option<KvBatch>> + Send + 'static,
     ) -> Result<(Box<Output>, bool)> {
-        self.record(&self.copies.cluster.catalog_copy()).ok_or_else(ended)?;
+        self.record(&self.copies.cluster.catalog.copy()).ok_or_else(ended)?;
         let work = move || {
             let written =
                 next(&mut output.builder).map(|pairs| pairs.map(|pairs| output.keyspace.add(&pairs)));
@@ -310,10 +314,10 @@ impl Build {
         let cluster = &self.copies.cluster;
         if error.code == Code::OUT_OF_DISK_SPACE {
             tracing::warn!(%error, "a new shard has no room to sort its indexes, and gets its documents through its Raft log");
-            return cluster.change_catalog(self.rebuild(None)).await.map(drop);
+            return cluster.catalog.change(self.rebuild(None)).await.map(drop);
         }
         // After the drop of an index, the sources accept documents that it refuses. The next build leaves that index out.
-        let catalog = cluster.catalog_now().await?;
+        let catalog = cluster.catalog.now().await?;
         let has_dropped =
             |record| dropped_indexes(record, state).into_iter().any(|index| state.index(index).is_some());
         if self.record(&catalog).is_none_or(has_dropped) { Ok(()) } else { Err(error) }

@@ -10,8 +10,10 @@ use cluster::OperationContext;
 use cluster::peer::{Operation, OperationReply};
 use cluster::retry::{Attempt, Retries};
 use query::copy::Pairs;
+use query::encoding::TAG_RETRY;
 use query::evaluate::{BATCH_TOO_LARGE, Batch};
 use query::state::{Reached, ShardState};
+use replica::bugs::Bug;
 use shard::client::{ShardCall, unexpected};
 
 use super::Copier;
@@ -58,21 +60,22 @@ impl Copier<'_> {
     /// The next batch of each target.
     fn batches(
         &self,
-        pairs: Vec<Pairs>,
+        mut pairs: Vec<Pairs>,
         reached: Reached,
         is_unordered: bool,
     ) -> impl Iterator<Item = Batch> {
         self.copies.counts.bytes.fetch_add(bytes_of(&pairs), Ordering::Relaxed);
-        self.copies.cluster.pairs_to_copy(pairs).into_iter().zip(&self.numbers).map(move |(pairs, number)| {
-            Batch {
-                source: self.source.shard(),
-                driver: self.driver,
-                number: number + 1,
-                pairs,
-                reached: reached.clone(),
-                origins: Vec::new(),
-                is_unordered,
-            }
+        if self.copies.cluster.host.has_bug(Bug::RetryRecordsNotCopied) {
+            pairs.iter_mut().for_each(|pairs| pairs.retain(|(key, _)| key.first() != Some(&TAG_RETRY)));
+        }
+        pairs.into_iter().zip(&self.numbers).map(move |(pairs, number)| Batch {
+            source: self.source.shard(),
+            driver: self.driver,
+            number: number + 1,
+            pairs,
+            reached: reached.clone(),
+            origins: Vec::new(),
+            is_unordered,
         })
     }
 
@@ -82,9 +85,8 @@ impl Copier<'_> {
         let (waiting, targets) = (batches.into_iter().enumerate().collect(), self.targets.len());
         let (arrived, halves) = (vec![Default::default(); targets], vec![Vec::new(); targets]);
         let cx = &OperationContext::default();
-        self.copies
-            .cluster
-            .retry(cx, Retries::of_write(), Delivery { copier: self, cx, waiting, arrived, halves })
+        Retries::of_write()
+            .run(&self.copies.cluster.catalog, cx, Delivery { copier: self, cx, waiting, arrived, halves })
             .await
     }
 }

@@ -64,7 +64,12 @@ pub(super) struct Feeds {
 impl ReshardCopies {
     /// The next page for a builder. `None` if it is not ready after a while. Fails as stale unless this node leads the source.
     pub async fn source_page(&self, request: &SourcePageRequest) -> Result<Option<SourcePage>> {
-        if !self.cluster.host.shard(request.source).is_some_and(|source| self.cluster.is_here(&source)) {
+        if !self
+            .cluster
+            .host
+            .shard(request.source)
+            .is_some_and(|source| self.cluster.replicas.is_leader(&source))
+        {
             let message = format!("shard {} has no primary on this node", request.source);
             return Err(Error::new(Code::NOT_WRITABLE_PRIMARY, message));
         }
@@ -127,7 +132,7 @@ impl Copier<'_> {
         let seen = self.scan_until_born(&feed).await;
         copies.feeds.running.lock().remove(&shard);
         let seen = seen?;
-        if is_first || copies.cluster.has_bug(Bug::LaterScanSkipsNotes) {
+        if is_first || copies.cluster.host.has_bug(Bug::LaterScanSkipsNotes) {
             Arc::make_mut(&mut self.copy).seen = seen;
         }
         Ok(())
@@ -158,11 +163,11 @@ impl Copier<'_> {
 
     /// Takes the current targets from the catalog. Fails if this run must end.
     fn follow_targets(&mut self) -> Result<()> {
-        let catalog = self.copies.cluster.catalog_copy();
+        let catalog = self.copies.cluster.catalog.copy();
         let now = catalog
             .collection(self.collection)
             .and_then(|record| Some((record, record.reshard_part(self.source.shard())?)));
-        let leads = !self.source.is_stopped() && self.copies.cluster.is_here(&self.source);
+        let leads = !self.source.is_stopped() && self.copies.cluster.replicas.is_leader(&self.source);
         let Some((record, part)) =
             now.filter(|(_, part)| leads && part.id == self.reshard.id && self.should_continue())
         else {
@@ -191,7 +196,7 @@ impl Copier<'_> {
             Ok((piece, seen))
         };
         let (piece, seen) =
-            cluster.step(self.source.shard(), self.copies.compute(&feed.task, scan).await?)?;
+            cluster.replicas.step(self.source.shard(), self.copies.compute(&feed.task, scan).await?)?;
         lead.scanned(piece.examined, piece.reached.all_scanned);
         let bytes = feed.queues.lock().push(&after, piece.pairs, &piece.reached, Instant::now());
         feed.scanned.notify_waiters();
@@ -206,7 +211,8 @@ impl Copier<'_> {
         let builders = self
             .copies
             .cluster
-            .catalog_copy()
+            .catalog
+            .copy()
             .nodes()
             .filter(|node| node.takes_replicas())
             .take(targets)
@@ -221,7 +227,7 @@ impl Copier<'_> {
 
     /// Returns whether it has asked the catalog for any replacement.
     async fn replace_silent_builders(&self) -> bool {
-        let (cluster, catalog) = (&self.copies.cluster, self.copies.cluster.catalog_copy());
+        let (cluster, catalog) = (&self.copies.cluster, self.copies.cluster.catalog.copy());
         let outage = |node: NodeId| (node != cluster.node).then(|| cluster.peers.outage(node)).flatten();
         let is_lost = |node: NodeId| {
             catalog.node(node).is_none_or(|node| node.dead || !node.is_member())
@@ -240,7 +246,7 @@ impl Copier<'_> {
             let step = ReshardStep::Rebuild { target: target.shard, builder };
             let command =
                 Command::StepReshard { collection: self.collection, reshard: self.reshard.id, step };
-            if let Err(error) = cluster.change_catalog(command).await {
+            if let Err(error) = cluster.catalog.change(command).await {
                 tracing::debug!(%error, "the new shard is not replaced yet");
             }
             has_asked = true;
@@ -268,7 +274,7 @@ impl Copier<'_> {
 
     /// Whether an index with which the targets have begun is dropped.
     fn has_dropped_index(&self) -> Option<bool> {
-        let catalog = self.copies.cluster.catalog_copy();
+        let catalog = self.copies.cluster.catalog.copy();
         let record = catalog.collection(self.collection)?;
         Some(
             record

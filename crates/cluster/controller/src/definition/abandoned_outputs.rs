@@ -13,7 +13,7 @@ use super::Definitions;
 impl Definitions {
     /// The name of a new temporary collection.
     pub fn new_output(&self, database: &str) -> Namespace {
-        let (node, boot) = (self.cluster.node.get(), self.cluster.boot.0);
+        let (node, boot) = (self.cluster.node.get(), self.cluster.ids.boot.0);
         let collection = format!("{OUTPUT_PREFIX}{node}.{boot:x}.{:x}", self.cluster.entropy.next_u64());
         Namespace { database: database.to_owned(), collection }
     }
@@ -34,10 +34,10 @@ impl Definitions {
     fn is_abandoned(&self, catalog: &Catalog, collection: &str) -> bool {
         let Some((node, boot)) = writer_of(collection) else { return false };
         if node == self.cluster.node {
-            return boot != self.cluster.boot.0;
+            return boot != self.cluster.ids.boot.0;
         }
         let is_gone = catalog.node(node).is_none_or(|node| !node.is_member());
-        is_gone && self.cluster.is_here(&self.cluster.catalog_replica())
+        is_gone && self.cluster.replicas.is_leader(&self.cluster.catalog.replica())
     }
 }
 

@@ -21,7 +21,7 @@ impl Definitions {
         namespace: &Namespace,
         change: &OptionsChange<'_>,
     ) -> Result<()> {
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
         let command = |catalog: &Catalog| {
@@ -46,7 +46,7 @@ impl Definitions {
             return Ok(());
         }
         loop {
-            match self.cluster.change_seen_catalog(&command).await {
+            match self.cluster.catalog.change_seen(&command).await {
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
                     await_reshard_end(&self.cluster, cx, record.id).await?;
                 }

@@ -28,14 +28,14 @@ impl Definitions {
             let collections = records.map(|record| (record.id, record.revision.since)).collect();
             Ok(Command::FenceCollections { collections, token })
         };
-        self.cluster.change_seen_catalog(&fence).await?;
+        self.cluster.catalog.change_seen(&fence).await?;
         self.await_adoption(cx, collections).await
     }
 
     /// Opens the collections that are still fenced with this token.
     pub async fn lift_fence(&self, token: u64) -> Result<()> {
-        if self.cluster.catalog_now().await?.active().any(|record| record.fence() == Some(token)) {
-            self.cluster.change_catalog(Command::LiftFence { token }).await?;
+        if self.cluster.catalog.now().await?.active().any(|record| record.fence() == Some(token)) {
+            self.cluster.catalog.change(Command::LiftFence { token }).await?;
         }
         Ok(())
     }
@@ -55,7 +55,7 @@ impl Definitions {
     /// Fails like [`Command::Rearrange`].
     pub async fn rearrange(&self, cx: &OperationContext, wanted: &Rearrangement, token: u64) -> Result<()> {
         let change = |catalog: &Catalog| Ok(command(catalog, wanted, token)?.stamped(cx.stamp.as_ref()));
-        self.cluster.change_seen_catalog(&change).await?;
+        self.cluster.catalog.change_seen(&change).await?;
         self.lift_fence(token).await?;
         self.await_adoption(cx, &Vec::from_iter(wanted.collections.iter().map(|(id, _)| *id))).await?;
         for name in wanted.collections.iter().filter_map(|(_, to)| to.as_ref()) {
@@ -65,7 +65,7 @@ impl Definitions {
     }
 
     async fn await_adoption(&self, cx: &OperationContext, collections: &[CollectionId]) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         for some in collections.chunks(ASKED_MAX) {
             let records = some.iter().filter_map(|id| catalog.collection(*id));
             let waits = Vec::from_iter(records.map(|record| await_shards(&self.client, cx, record)));

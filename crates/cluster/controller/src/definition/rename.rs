@@ -32,16 +32,16 @@ impl Definitions {
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
         let change = |catalog: &Catalog| Ok(rename(catalog, &command, token)?.stamped(cx.stamp.as_ref()));
         loop {
-            match self.cluster.change_seen_catalog(&change).await {
+            match self.cluster.catalog.change_seen(&change).await {
                 Ok(_) => break,
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
-                    let record = self.cluster.existing_collection(&command.from).await?;
+                    let record = self.cluster.names.existing(&command.from).await?;
                     await_reshard_end(&self.cluster, cx, record.id).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
-        if let Some(renamed) = self.cluster.catalog_now().await?.find(&command.to) {
+        if let Some(renamed) = self.cluster.catalog.now().await?.find(&command.to) {
             await_shards(&self.client, cx, renamed).await?;
         }
         self.await_removals(cx, &command.to).await

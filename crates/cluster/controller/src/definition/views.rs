@@ -20,7 +20,7 @@ impl Definitions {
         let CreateViewCommand { namespace, view_on, pipeline, collation } = command;
         check_not_catalog_view(&namespace)?;
         check_not_buckets(&namespace)?;
-        let bytes = self.cluster.random_uuid().to_vec();
+        let bytes = self.cluster.ids.random_uuid().to_vec();
         let uuid = Binary { subtype: BinarySubtype::Uuid, bytes };
         let view = ViewRecord { namespace, uuid, revision: 0, view_on, pipeline, collation };
         let command = |catalog: &Catalog| {
@@ -34,7 +34,7 @@ impl Definitions {
             Ok(Command::PutView { view: Box::new(view), drops_seen: catalog.drops() }
                 .stamped(cx.stamp.as_ref()))
         };
-        self.cluster.change_seen_catalog(&command).await.map(drop)
+        self.cluster.catalog.change_seen(&command).await.map(drop)
     }
 
     /// `collMod` of a view. Fails with `NamespaceNotFound` (26) if there is none, and otherwise like
@@ -50,13 +50,13 @@ impl Definitions {
             view.pipeline = change.pipeline.clone().unwrap_or(view.pipeline);
             Ok(Command::PutView { view: Box::new(view), drops_seen: catalog.drops() })
         };
-        self.cluster.change_seen_catalog(&command).await.map(drop)
+        self.cluster.catalog.change_seen(&command).await.map(drop)
     }
 
     /// `drop` of a view. Returns the number of its indexes, which is zero.
     pub(crate) async fn drop_view(&self, cx: &OperationContext, view: &Arc<ViewRecord>) -> Result<usize> {
         let command = Command::DropView { view: Box::new(view.as_ref().clone()) };
-        self.cluster.change_catalog(command.stamped(cx.stamp.as_ref())).await?;
+        self.cluster.catalog.change(command.stamped(cx.stamp.as_ref())).await?;
         Ok(0)
     }
 }

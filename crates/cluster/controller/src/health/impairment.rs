@@ -63,7 +63,7 @@ impl HealthMonitor {
 
     fn is_cut_off(&self) -> bool {
         let (mut connected, mut silent) = (BTreeSet::from([self.cluster.node]), BTreeSet::new());
-        for node in self.cluster.other_members() {
+        for node in self.cluster.roster.other_members() {
             match self.cluster.peers.outage(node) {
                 None => connected.insert(node),
                 // The network works, and no node runs there to which clients could go.
@@ -81,32 +81,36 @@ impl HealthMonitor {
     /// Whether the catalog and each shard can have a majority without this node. Otherwise clients would only wait for it elsewhere.
     fn is_dispensable(&self) -> bool {
         let is_met = |quorum: Quorum| quorum.is_met(|node| node != self.cluster.node);
-        let catalog = self.cluster.catalog_copy();
-        is_met(Quorum::of(&self.cluster.catalog_replica().membership()))
+        let catalog = self.cluster.catalog.copy();
+        is_met(Quorum::of(&self.cluster.catalog.replica().membership()))
             && self.shard_quorums(&catalog).all(is_met)
     }
 
     /// Whether these nodes are a majority of the catalog or of a shard.
     fn has_any_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let is_met = |quorum: Quorum| quorum.is_met(|node| nodes.contains(&node));
-        let catalog = self.cluster.catalog_copy();
-        is_met(Quorum::of(&self.cluster.catalog_replica().membership()))
+        let catalog = self.cluster.catalog.copy();
+        is_met(Quorum::of(&self.cluster.catalog.replica().membership()))
             || self.shard_quorums(&catalog).any(is_met)
     }
 
     /// The other nodes that have begun and completed a write of their Raft log within this time.
     async fn writers_within(&self, time: Duration) -> Vec<NodeId> {
-        if !self.cluster.has(Feature::Witnesses) {
+        if !self.cluster.catalog.has(Feature::Witnesses) {
             return Vec::new();
         }
         let ask = |node: NodeId| async move {
-            match self.cluster.ask_node_within(node, PeerRequest::LogWriteAge, CHECK_INTERVAL).await {
+            match self.cluster.roster.ask_within(node, PeerRequest::LogWriteAge, CHECK_INTERVAL).await {
                 Ok(PeerReply::LogWriteAge(Some(age_ms))) if Duration::from_millis(age_ms) < time => {
                     Some(node)
                 }
                 _ => None,
             }
         };
-        join_all(self.cluster.other_members().into_iter().map(ask)).await.into_iter().flatten().collect()
+        join_all(self.cluster.roster.other_members().into_iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 }

@@ -17,15 +17,15 @@ const REJOIN_TIME: Duration = Duration::from_secs(10);
 impl HealthMonitor {
     /// Fails with the reason if this node reaches neither the catalog nor any shard.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        let (cluster, catalog) = (&self.cluster, self.cluster.catalog_copy());
+        let (cluster, catalog) = (&self.cluster, self.cluster.catalog.copy());
         if self.is_removed(&catalog) {
             return Err("this node was removed from the cluster");
         }
         let connected =
-            cluster.other_members().into_iter().filter(|node| cluster.peers.outage(*node).is_none());
+            cluster.roster.other_members().into_iter().filter(|node| cluster.peers.outage(*node).is_none());
         let connected = BTreeSet::from_iter(connected.chain([cluster.node]));
         let reaches = |quorum: Quorum| quorum.is_met(|node| connected.contains(&node));
-        let replica = cluster.catalog_replica();
+        let replica = cluster.catalog.replica();
         if replica.leader().is_some() && reaches(Quorum::of(&replica.membership())) {
             return Ok(());
         }

@@ -46,9 +46,9 @@ impl HealthMonitor {
     /// The report of this node.
     pub fn health_report(&self) -> BoxFuture<'_, Box<NodeReport>> {
         Box::pin(async move {
-            let mut primaries = Vec::from_iter(self.primary_report(&self.cluster.catalog_replica()).await);
+            let mut primaries = Vec::from_iter(self.primary_report(&self.cluster.catalog.replica()).await);
             let mut led = self.cluster.host.shards();
-            led.retain(|replica| self.cluster.is_here(replica));
+            led.retain(|replica| self.cluster.replicas.is_leader(replica));
             // Each owner loop may be busy for a moment, so all are asked at once.
             let reports =
                 futures::future::join_all(led.iter().map(|replica| self.primary_report(replica))).await;
@@ -62,10 +62,11 @@ impl HealthMonitor {
             let disk_full_s = self.disk_space.disk_full_for().map(|duration| duration.as_secs());
             let mut process = (self.describe)();
             process.extend(self.scrub.describe_copies());
-            process.extend(self.cluster.builds.report(&self.cluster.catalog_copy()));
+            process.extend(self.cluster.builds.report(&self.cluster.catalog.copy()));
             process.extend(
                 self.cluster
-                    .clients_status()
+                    .clients
+                    .status()
                     .into_iter()
                     .filter(|(name, _)| name == REFUSALS || name == REFUSES_CLIENTS),
             );
@@ -79,18 +80,19 @@ impl HealthMonitor {
             let omissions = search_indexes::report(&self.cluster);
             let relayed = self
                 .cluster
+                .roster
                 .other_members()
                 .into_iter()
                 .filter_map(|node| Some((node, self.cluster.peers.relay(node)?)));
             let relayed = Some(Vec::from_iter(relayed)).filter(|relayed| !relayed.is_empty());
-            let members = self.cluster.other_members().into_iter();
+            let members = self.cluster.roster.other_members().into_iter();
             let (unreachable, mut connected): (Vec<_>, Vec<_>) =
                 members.partition(|node| self.cluster.peers.outage(*node).is_some());
             connected.push(self.cluster.node);
             let shards = self.cluster.host.shards();
             let quorums = shards.iter().filter_map(|replica| untold_quorum(replica, &connected));
             let mut quorums =
-                Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog_replica(), &connected)));
+                Vec::from_iter(quorums.chain(untold_quorum(&self.cluster.catalog.replica(), &connected)));
             let mut witnesses = self.cluster.host.witnesses();
             witnesses
                 .retain(|own| own.leads || own.leader_node.is_none_or(|leader| !connected.contains(&leader)));
@@ -112,7 +114,7 @@ impl HealthMonitor {
 
     /// `None` if the replica does not lead.
     async fn primary_report<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Option<PrimaryReport> {
-        if !self.cluster.is_here(replica) {
+        if !self.cluster.replicas.is_leader(replica) {
             return None;
         }
         let (shard, now) = (replica.shard(), self.cluster.clock.monotonic());
@@ -126,7 +128,7 @@ impl HealthMonitor {
         let copies = membership.copies();
         // With an even number of replicas, one stays a learner, and is a copy like the others.
         let is_placed = |placed: &[catalog::ReplicaPlacement]| placed.len() == copies.len();
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let has_lasting_learner =
             membership.learners.iter().filter(|learner| copies.contains(learner)).count() == 1
                 && copies.len() <= catalog.replicas_wanted()

@@ -57,7 +57,7 @@ impl<'b> Scan<'b> {
                 Some((series, index)) => source_index::to_backfill(series, index, view.as_ref(), span),
                 None => Ok((Vec::new(), None)),
             };
-            let found = builds.cluster.on_query_threads(async move { task.run(search) }).await?;
+            let found = builds.cluster.threads.run(async move { task.run(search) }).await?;
             let (addresses, later) = found.map_err(|fault| shard.report(fault))?;
             self.task.pace(0).await;
             self.backfill(id, &addresses).await?;
@@ -105,7 +105,9 @@ impl<'b> Scan<'b> {
                 .or(joint)
                 .map(|next| Checkpoint { next, documents: start.documents.saturating_add(documents) });
             let mut indexes = Vec::from_iter(runs.iter().map(|run| run.index));
-            if let Some(end) = end.as_ref().filter(|_| builds.cluster.has_bug(Bug::CheckpointBeforeEntries)) {
+            if let Some(end) =
+                end.as_ref().filter(|_| builds.cluster.host.has_bug(Bug::CheckpointBeforeEntries))
+            {
                 self.commit_checkpoint(indexes.clone(), end).await?;
             }
             for run in &mut runs {
@@ -134,7 +136,7 @@ impl<'b> Scan<'b> {
     /// Makes the runs on the query threads.
     async fn sorted(&self, mut builder: RunBuilder) -> Result<Scanned> {
         let task = self.task.clone();
-        let sorted = self.builder.builds.cluster.on_query_threads(async move {
+        let sorted = self.builder.builds.cluster.threads.run(async move {
             while let Some(bytes) = task.run(|| builder.add_slice())? {
                 task.pace(bytes).await;
                 tokio::task::yield_now().await;
@@ -198,7 +200,7 @@ impl<'b> Scan<'b> {
 
     async fn commit_checkpoint(&self, indexes: Vec<IndexId>, checkpoint: &Checkpoint) -> Result<()> {
         // An older primary would keep it when it removes the entries of its index.
-        if self.builder.builds.cluster.has(Feature::JointBuilds) {
+        if self.builder.builds.cluster.catalog.has(Feature::JointBuilds) {
             let command = ShardCommand::Checkpoint(indexes, checkpoint.clone());
             self.task.wait_for(self.builder.shard.write(command)).await?;
         }

@@ -35,7 +35,7 @@ impl Indexes {
         command: ChangeIndexCommand,
     ) -> Result<ChangedIndex> {
         loop {
-            let record = self.cluster.existing_collection(&command.namespace).await?;
+            let record = self.cluster.names.existing(&command.namespace).await?;
             let chosen = selected(&record, &command.index)?;
             let spec =
                 chosen.first().ok_or_else(|| Error::new(Code::INDEX_NOT_FOUND, "no index is selected"))?;
@@ -56,7 +56,7 @@ impl Indexes {
             let options = IndexOptions { changes: before.changes.saturating_add(1), ..after };
             let change =
                 Command::ChangeIndex { collection: record.id, index: spec.id, options: options.clone() };
-            match self.cluster.change_catalog(change).await {
+            match self.cluster.catalog.change(change).await {
                 // Another client has changed the index.
                 Err(error) if error.code == Code::WRITE_CONFLICT => continue,
                 changed => changed?,

@@ -26,9 +26,10 @@ impl Indexes {
             SearchIndexChange::Create(indexes) => self.new_search_indexes(indexes)?,
             _ => Vec::new(),
         };
-        let record = self.cluster.existing_collection(namespace).await?;
+        let record = self.cluster.names.existing(namespace).await?;
         self.cluster
-            .change_seen_catalog(&|catalog| {
+            .catalog
+            .change_seen(&|catalog| {
                 let record = catalog.collection(record.id).unwrap_or(&record);
                 let indexes = changed(record.search_indexes.clone(), &change, &created)?;
                 catalog::check_search_indexes(catalog, record, &indexes)?;
@@ -36,7 +37,7 @@ impl Indexes {
                 Ok(Command::ChangeSearchIndexes { collection: record.id, changes_seen, indexes })
             })
             .await?;
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let stored = |name: &str| catalog.collection(record.id)?.search_index(name).cloned();
         Ok(created.into_iter().map(|index| stored(&index.name).unwrap_or(index)).collect())
     }
@@ -49,7 +50,7 @@ impl Indexes {
         for (name, kind, definition) in indexes.iter().cloned() {
             check_definition(kind, &definition)?;
             records.push(SearchIndexRecord {
-                id: self.cluster.new_object_id().to_hex(),
+                id: self.cluster.ids.new_object_id().to_hex(),
                 name,
                 kind,
                 version: 0,

@@ -20,7 +20,7 @@ impl Indexes {
         let added = self.add_indexes(cx, record.id, &[IndexSpec::unique_ids_index()]).await?;
         // An earlier command may have begun the build.
         let first = record.unique_ids_index().map_or(record.next_index, |(spec, _)| spec.id);
-        let built = self.cluster.await_catalog(cx, |catalog| match active(catalog, record.id) {
+        let built = self.cluster.catalog.wait_for(cx, |catalog| match active(catalog, record.id) {
             None => Some(Err(Unbuilt::Aborted("the collection was dropped"))),
             Some(now) if now.unique_ids_index().is_some() => now.has_unique_ids().then_some(Ok(())),
             Some(now) => {
@@ -34,7 +34,7 @@ impl Indexes {
         });
         let Err(unbuilt) = built.await? else { return Ok(()) };
         let error = self.error_of(record.id, unbuilt).await;
-        if active(&self.cluster.catalog_copy(), record.id).is_some() {
+        if active(&self.cluster.catalog.copy(), record.id).is_some() {
             self.drop_index_ids(cx, record, added).await?;
         }
         Err(error.context(format!("_id cannot be made unique over all shards of {}", record.namespace)))

@@ -43,7 +43,7 @@ impl Nodes {
         self.check_copy_stays(&nodes)?;
         if nodes.len() > 1 {
             let (catalog, all) =
-                (self.cluster.catalog_now().await?, Command::DrainNodes { nodes: nodes.clone() });
+                (self.cluster.catalog.now().await?, Command::DrainNodes { nodes: nodes.clone() });
             if catalog.has(Feature::ParallelSplits) {
                 return self.administer(all).await;
             }
@@ -58,7 +58,7 @@ impl Nodes {
 
     /// Fails if only witnesses and silent nodes would be left.
     fn check_copy_stays(&self, drained: &[NodeId]) -> Result<()> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let answers = |node: NodeId| node == self.cluster.node || self.cluster.peers.outage(node).is_none();
         let running = Vec::from_iter(
             catalog.nodes().filter(|node| node.is_in_use() && answers(node.id)).map(|node| node.id),
@@ -86,7 +86,7 @@ impl Nodes {
             let message = "a node cannot remove itself: send the command to another node";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         if let Some(record) = catalog.node(node).filter(|record| record.is_member()) {
             match record.dead {
                 true => self.check_shards_have_primaries(cx, &catalog, record).await?,
@@ -107,7 +107,7 @@ impl Nodes {
             let leaving = catalog.cluster().leaving.iter();
             leaving.into_iter().all(|placed| placed.node != node).then_some(())
         };
-        let left = self.cluster.while_catalog_has_quorum(self.cluster.await_catalog(cx, has_left)).await;
+        let left = self.cluster.catalog.while_reachable(self.cluster.catalog.wait_for(cx, has_left)).await;
         left.unwrap_or_else(|| {
             let message = "the removal is recorded, but the catalog has lost its majority. Start the nodes that are down, and the \
                            removal ends by itself";
@@ -117,7 +117,7 @@ impl Nodes {
 
     /// The progress of a node's drain or removal. Fails with `NodeNotFound` if the node never existed.
     pub async fn node_progress(&self, node: NodeId) -> Result<NodeProgress> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node #{}", node.get()));
         let record = catalog.node(node).ok_or_else(missing)?;
         let replicas = catalog.left_to_drain(record);
@@ -137,7 +137,7 @@ impl Nodes {
     }
 
     async fn administer(&self, command: Command) -> Result<()> {
-        self.cluster.change_catalog(command).await?;
+        self.cluster.catalog.change(command).await?;
         self.cluster.unreconciled.notify_one();
         Ok(())
     }
@@ -195,7 +195,7 @@ impl Nodes {
     }
 
     fn votes_in_catalog(&self, node: NodeId) -> bool {
-        let membership = self.cluster.catalog_replica().membership();
+        let membership = self.cluster.catalog.replica().membership();
         membership.voters.iter().any(|voter| membership.nodes.get(voter) == Some(&node))
     }
 }

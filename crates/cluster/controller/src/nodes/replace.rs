@@ -27,7 +27,7 @@ impl Nodes {
         token: String,
         facts: NodeFacts,
     ) -> Result<(NodeId, Arc<Catalog>)> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         if let Some(joined) = catalog.nodes().find(|node| node.token == token) {
             return Ok((joined.id, catalog.clone()));
         }
@@ -37,7 +37,7 @@ impl Nodes {
             return Err(Error::bad_value(format!("the directory belongs to {name}, not to {}", facts.name)));
         }
         catalog.gate().check_supports(facts.versions)?;
-        if !self.cluster.has_bug(Bug::RunningNodeReplaced) {
+        if !self.cluster.host.has_bug(Bug::RunningNodeReplaced) {
             self.check_silent(member).await?;
         }
         self.check_majorities(&catalog, member.id, |_| true).await?;
@@ -45,15 +45,15 @@ impl Nodes {
         let facts = NodeFacts { name, ..facts };
         // With its former labels, so that the join can refuse a node that has left the area of its data.
         let former = NodeFacts { labels: member.facts.labels.clone(), ..facts.clone() };
-        self.cluster.change_catalog(Command::RenewNode { node: member.id, facts: former }).await?;
+        self.cluster.catalog.change(Command::RenewNode { node: member.id, facts: former }).await?;
         self.record_join(Command::JoinNode { token, facts }).await
     }
 
     /// Fails if the join would replace a member whose groups do not work without it.
     pub(super) async fn check_replaceable(&self, join: &Command) -> Result<()> {
-        let current = self.cluster.catalog_now().await;
+        let current = self.cluster.catalog.now().await;
         // The catalog may be the group that lacks its majority.
-        let catalog = current.as_ref().map_or_else(|_| self.cluster.catalog_copy(), Arc::clone);
+        let catalog = current.as_ref().map_or_else(|_| self.cluster.catalog.copy(), Arc::clone);
         let Some(member) = replaced_by(&catalog, join) else { return current.map(drop) };
         let checked = match current {
             Ok(_) => self.check_majorities(&catalog, member.id, |record| !record.is_archive()).await,
@@ -95,7 +95,7 @@ impl Nodes {
     ) -> Result<()> {
         let others: Vec<_> = catalog.nodes().filter(|node| node.is_member() && node.id != without).collect();
         let here = Box::pin(async { Ok(PeerReply::Status(self.status.node_status().await)) });
-        let replies = self.cluster.ask_nodes(&others, PeerRequest::Status, here).await;
+        let replies = self.cluster.roster.ask_nodes(&others, PeerRequest::Status, here).await;
         let mut groups = Groups::default();
         for reply in &replies {
             if let Ok(PeerReply::Status(status)) = reply {

@@ -36,8 +36,8 @@ impl Reconciler {
         let is_complete = !membership.is_joint()
             && membership.voters.len() >= quorum.voters_min
             && target.replicas.iter().all(is_settled);
-        let is_premature = self.cluster.has_bug(Bug::BornWithOneVoter)
-            || target.witness.is_some() && self.cluster.has_bug(Bug::BornWithOneCopy);
+        let is_premature = self.cluster.host.has_bug(Bug::BornWithOneVoter)
+            || target.witness.is_some() && self.cluster.host.has_bug(Bug::BornWithOneCopy);
         let step = if is_complete || is_premature {
             ReshardStep::Born { target: target.shard }
         } else if let Some(error) = self.shortage(target, replica) {
@@ -48,7 +48,8 @@ impl Reconciler {
             return Ok(());
         };
         self.cluster
-            .change_catalog(Command::StepReshard { collection: record.id, reshard: reshard.id, step })
+            .catalog
+            .change(Command::StepReshard { collection: record.id, reshard: reshard.id, step })
             .await
             .map(drop)
     }
@@ -64,7 +65,7 @@ impl Reconciler {
 
     /// The error if the birth waits for disk space. A minority of nodes that are known to be full counts as absent instead.
     fn shortage(&self, target: &ShardPlacement, replica: &ShardHandle) -> Option<Error> {
-        let (node, catalog) = (replica.node_without_space()?, self.cluster.catalog_copy());
+        let (node, catalog) = (replica.node_without_space()?, self.cluster.catalog.copy());
         let is_full = |node| catalog.node(node).is_some_and(|node| node.lacks_space);
         let full = target.replicas.iter().filter(|placed| is_full(placed.node)).count();
         let is_needed = target.witness.is_some_and(|witness| witness.node != node);

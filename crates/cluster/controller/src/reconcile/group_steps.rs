@@ -82,7 +82,7 @@ impl Reconciler {
         let Some(step) = self.current_step(shard, &membership, &group).await? else { return Ok(true) };
         if let Step::HandOver(successor) = &step
             && let Some(node) = membership.nodes.get(successor)
-            && self.cluster.is_too_early_for(*node, shard).await
+            && self.cluster.search.is_too_early_for(*node, shard).await
         {
             return Ok(true);
         }
@@ -111,7 +111,7 @@ impl Reconciler {
         let voters =
             Vec::from_iter(membership.voters.iter().filter_map(|voter| membership.nodes.get(voter)).copied());
         let mut unfit = unfit_voters(catalog, shard, &voters);
-        if self.cluster.has_bug(Bug::VotersIgnoreZones) {
+        if self.cluster.host.has_bug(Bug::VotersIgnoreZones) {
             unfit.retain(|node| !voters.contains(node));
         }
         unfit
@@ -119,7 +119,7 @@ impl Reconciler {
 
     /// The quorum that a group must reach and keep.
     pub(super) fn quorum(&self, catalog: &Catalog, shard: ShardId) -> QuorumFloor {
-        if self.cluster.has_bug(Bug::DeadNodesLowerQuorum) {
+        if self.cluster.host.has_bug(Bug::DeadNodesLowerQuorum) {
             return QuorumFloor::default();
         }
         let mut quorum = QuorumFloor::of(catalog, shard);
@@ -155,7 +155,7 @@ impl Reconciler {
     /// Transfers the leadership of the catalog to a voter that is not only a witness, and not slow. A witness also yields to a slow
     /// voter. Returns whether there is one.
     pub(super) async fn leave_catalog(&self, catalog: &Catalog) -> bool {
-        let replica = self.cluster.catalog_replica();
+        let replica = self.cluster.catalog.replica();
         let membership = replica.membership();
         let is_witness = catalog.node(self.cluster.node).is_some_and(|node| node.facts.witness);
         let is_fit = |member: &ReplicaId| {
@@ -168,7 +168,8 @@ impl Reconciler {
         };
         replica.wake().await;
         let successor = self.caught_up(&replica).await.into_iter().find(is_fit);
-        let Some(successor) = successor.filter(|_| !self.cluster.has_bug(Bug::SlowNodeLeadsCatalog)) else {
+        let Some(successor) = successor.filter(|_| !self.cluster.host.has_bug(Bug::SlowNodeLeadsCatalog))
+        else {
             return false;
         };
         replica.transfer_to(successor).await;
@@ -181,7 +182,7 @@ impl Reconciler {
         membership: &Membership,
         group: &GroupNow<'_>,
     ) -> Result<Option<Step>> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let (unfit, voters_max) =
             (self.unfit_voters(&catalog, shard, membership), voters_max(&catalog, shard));
         let (placed, quorum) = (catalog.placed(shard), &self.quorum(&catalog, shard));
@@ -194,7 +195,7 @@ impl Reconciler {
     /// The members that may get a vote. A member that does not answer is not among them, even if it has all entries,
     /// because it could not vote.
     async fn caught_up<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Vec<ReplicaId> {
-        if self.cluster.has_bug(Bug::PromoteEmptyLearner) {
+        if self.cluster.host.has_bug(Bug::PromoteEmptyLearner) {
             return replica.membership().replicas();
         }
         let progress = replica.progress_of_live().await;
@@ -222,7 +223,7 @@ impl Reconciler {
         replica.read().await?;
         for gone in replicas.iter().chain(witnesses).filter(has_left) {
             let left = Command::ReplicaLeft { shard, replica: gone.replica, cancels_seen };
-            self.cluster.change_catalog(left).await?;
+            self.cluster.catalog.change(left).await?;
         }
         Ok(())
     }

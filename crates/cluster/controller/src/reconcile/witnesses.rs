@@ -17,12 +17,12 @@ impl Reconciler {
         let Action::PlaceReplica { shard, node } = *action else { return false };
         let Some((record, placement)) = catalog.placement(shard) else { return false };
         let policy = catalog.policies().of(&record.namespace);
-        self.cluster.is_disconnected(node)
+        self.cluster.roster.is_disconnected(node)
             && catalog.policies().wants_witness(&policy)
             && catalog.nodes().any(|other| {
                 other.takes_replicas()
                     && policy.allows(&other.facts)
-                    && !self.cluster.is_disconnected(other.id)
+                    && !self.cluster.roster.is_disconnected(other.id)
                     && placement.members().all(|placed| placed.node != other.id)
             })
     }
@@ -68,6 +68,6 @@ impl Reconciler {
         }
         host.drop_this_replica(shard, mine.replica).await?;
         let gone = Command::ReplicaGone { collection: record.id, replica: mine.replica };
-        self.cluster.change_catalog(gone).await.map(drop)
+        self.cluster.catalog.change(gone).await.map(drop)
     }
 }

@@ -39,11 +39,11 @@ pub struct KeyCandidates {
 impl Resharding {
     /// Empty unless this node leads the catalog, and the balancer may choose keys.
     pub fn key_candidates(&self) -> KeyCandidates {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let settings = catalog.cluster().balancer;
         if !(settings.enabled
             && settings.automatic_keys
-            && self.cluster.is_here(&self.cluster.catalog_replica()))
+            && self.cluster.replicas.is_leader(&self.cluster.catalog.replica()))
         {
             return KeyCandidates::default();
         }
@@ -56,14 +56,14 @@ impl Resharding {
         let KeyRequest { namespace, path, reason, is_pinned, judged } = request;
         let mut path = path.filter(|path| path != "_id");
         path.iter().try_for_each(|path| key_fields(&doc! { path: 1 }).map(drop))?;
-        self.cluster.catalog_now().await?.gate().check_placement_keys()?;
-        let record = self.cluster.existing_collection(&namespace).await?;
+        self.cluster.catalog.now().await?.gate().check_placement_keys()?;
+        let record = self.cluster.names.existing(&namespace).await?;
         if is_pinned {
             check_space_for_shards(&self.cluster)?;
             self.await_balancer(cx, &record).await?;
         }
         let record = loop {
-            let record = self.cluster.existing_collection(&namespace).await?;
+            let record = self.cluster.names.existing(&namespace).await?;
             let last = record.key_choice.as_ref().map_or(0, |last| last.number);
             if judged.is_some_and(|judged| judged != last || !is_open(&record)) {
                 return Ok(());
@@ -87,7 +87,7 @@ impl Resharding {
                 choice,
                 key_seen: Some(record.shard_key.clone()),
             };
-            match self.cluster.change_catalog(command).await {
+            match self.cluster.catalog.change(command).await {
                 // Another choice, or the end of a reshard, has come between.
                 Err(error) if error.code == Code::WRITE_CONFLICT => {
                     cx.check(self.cluster.clock.monotonic())?
@@ -107,19 +107,19 @@ impl Resharding {
         path: Option<&str>,
     ) -> Result<()> {
         let namespace = &record.namespace;
-        self.cluster.catalog_now().await?;
+        self.cluster.catalog.now().await?;
         let is_built = |catalog: &Catalog| {
             let mut indexes = catalog.find(namespace).into_iter().flat_map(|now| &now.indexes);
             indexes.all(|(_, state)| *state != IndexState::Building).then_some(())
         };
-        self.cluster.await_catalog(cx, is_built).await?;
+        self.cluster.catalog.wait_for(cx, is_built).await?;
         let plan = |_: &Catalog, now: &CollectionRecord| {
             let first = now.shard_map.owner(0);
             Ok(ReshardPlan::of_pending_key(now)
                 .unwrap_or_else(|| ReshardPlan::of_key(now, vec![first.shard], vec![first.hashes])))
         };
         self.reshard(cx, namespace, &plan).await?;
-        let now = self.cluster.existing_collection(namespace).await?;
+        let now = self.cluster.names.existing(namespace).await?;
         if now.placement_key() == path && now.pending_key().is_none() {
             return Ok(());
         }

@@ -36,7 +36,8 @@ impl Resharding {
     /// Asks other nodes only if this one lacks a replica of some shard.
     pub(super) async fn shard_sizes(&self, record: &CollectionRecord) -> ShardSizes {
         let (cluster, mut sizes) = (&self.cluster, BTreeMap::new());
-        if !cluster.has(Feature::IngestedTargets) || self.builds_small_targets.load(Ordering::Relaxed) {
+        if !cluster.catalog.has(Feature::IngestedTargets) || self.builds_small_targets.load(Ordering::Relaxed)
+        {
             return ShardSizes(sizes);
         }
         for placement in &record.shard_map.shards {
@@ -46,7 +47,7 @@ impl Resharding {
             }
         }
         if sizes.len() < record.shard_map.shards.len() {
-            let loads = survey_loads(cluster, &cluster.catalog_copy()).await;
+            let loads = survey_loads(cluster, &cluster.catalog.copy()).await;
             sizes.extend(loads.values().flat_map(|node| &node.shards).map(|led| (led.shard, led.load.bytes)));
         }
         ShardSizes(sizes)

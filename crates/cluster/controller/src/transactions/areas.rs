@@ -17,7 +17,7 @@ impl Resolver {
     pub(crate) fn tend_areas(self: &Arc<Self>, replica: &ShardHandle) {
         let state = replica.state();
         // A read-only node would keep all changes in memory. Its reads see the committed areas.
-        if state.staged.is_empty() || self.cluster.catalog_copy().cluster().is_read_only {
+        if state.staged.is_empty() || self.cluster.catalog.copy().cluster().is_read_only {
             return;
         }
         if state.staged.iter().any(Area::is_unprepared)
@@ -46,7 +46,7 @@ impl Resolver {
     }
 
     async fn discard_if_abandoned(&self, replica: &ShardHandle, area: &Area) {
-        if !area.is_unprepared() || self.cluster.hold_transaction(area.owner).await {
+        if !area.is_unprepared() || self.cluster.transactions.hold(area.owner).await {
             return;
         }
         let discard = ShardCommand::Area(Box::new(AreaCommand::Discard(area.layer.area)));

@@ -188,10 +188,10 @@ impl Feed {
     async fn run(self: Arc<Self>) {
         let (mut followed, mut following) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
-            let replica = self.cluster.catalog_replica();
+            let replica = self.cluster.catalog.replica();
             let applied = replica.applied_index();
             for node in
-                self.cluster.catalog_copy().nodes().filter(|node| node.is_member()).map(|node| node.id)
+                self.cluster.catalog.copy().nodes().filter(|node| node.is_member()).map(|node| node.id)
             {
                 if followed.insert(node) {
                     following.push(self.follow(node));
@@ -225,7 +225,7 @@ impl Feed {
         let (mut demand, mut interest) = (self.demand.listen(), self.interest.listen());
         // Not that of other requests: if these took a change from this one, a stream that has missed them would not be woken.
         let mut since = None;
-        while self.cluster.catalog_copy().node(node).is_some_and(|record| record.is_member()) {
+        while self.cluster.catalog.copy().node(node).is_some_and(|record| record.is_member()) {
             demand.see();
             interest.see();
             let collections = Some(&self.subscribers.lock().collections)
@@ -281,7 +281,7 @@ impl Feed {
             true => self.shards.logs.report(&request).await,
             false => {
                 let timeout = ANSWER_TIMEOUT + Duration::from_millis(request.hold_ms.into());
-                match self.cluster.ask_node_within(node, PeerRequest::Report(request), timeout).await {
+                match self.cluster.roster.ask_within(node, PeerRequest::Report(request), timeout).await {
                     Ok(PeerReply::Report(reply)) => *reply,
                     _ => return None,
                 }

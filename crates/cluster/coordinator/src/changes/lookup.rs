@@ -57,7 +57,7 @@ async fn find_by_key(
     let equal = |(name, value): (String, Bson)| (name, Bson::Document(doc! { "$eq": value }));
     let filter = DocBuf::encode(&key.to_document().into_iter().map(equal).collect())?;
     let name = || {
-        let catalog = cluster.catalog_copy();
+        let catalog = cluster.catalog.copy();
         let record = catalog.collection(collection).filter(|record| record.state == CollectionState::Active);
         record.map(|record| record.namespace.clone())
     };

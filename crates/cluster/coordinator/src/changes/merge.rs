@@ -132,12 +132,12 @@ impl Merge {
     /// The next events. Fails with `ChangeStreamHistoryLost` (286).
     pub(super) async fn step(&mut self, cx: &OperationContext) -> Result<Step> {
         let streams = Arc::clone(&self.streams);
-        let replica = streams.cluster.catalog_replica();
+        let replica = streams.cluster.catalog.replica();
         let start = if self.timeline.is_none() { self.next.time } else { Timestamp::default() };
         let Some(catalog) = streams.feed.reports().closed(CATALOG_SHARD) else {
             return Ok(Step::waiting(start));
         };
-        let is_unchecked = streams.cluster.has_bug(Bug::CatalogNotClosed) && self.timeline.is_some();
+        let is_unchecked = streams.cluster.host.has_bug(Bug::CatalogNotClosed) && self.timeline.is_some();
         let mut until =
             EventPosition::first_after(if is_unchecked { streams.cluster.clock.now() } else { catalog.time });
         if until < self.next || replica.applied_index() < catalog.applied && !is_unchecked {
@@ -149,7 +149,7 @@ impl Merge {
                 timeline.follow(&CatalogCopy::read(replica.clone()).await?, self.next).map(|()| timeline)?
             }
             none => {
-                streams.cluster.offload(cx).await;
+                streams.cluster.threads.offload(cx).await;
                 let copy = CatalogCopy::read(replica.clone()).await?;
                 none.insert(Timeline::begin(self.scope.clone(), self.next, &copy, &mut self.subscription)?)
             }
@@ -157,7 +157,7 @@ impl Merge {
         let record = timeline.next_record().filter(|record| *record < until);
         if record == Some(self.next) {
             let kept =
-                streams.cluster.has_bug(Bug::WriteAfterDropShown).then(|| timeline.collections.clone());
+                streams.cluster.host.has_bug(Bug::WriteAfterDropShown).then(|| timeline.collections.clone());
             let (changes, next) =
                 timeline.pass(&CatalogCopy::read(replica).await?, &mut self.subscription)?;
             timeline.collections.extend(kept.into_iter().flatten());
@@ -314,7 +314,7 @@ fn sources(
         }
     }
     for (shard, (collection, last, area)) in &timeline.ended {
-        let is_read = *last >= from.time && !streams.cluster.has_bug(Bug::EndedShardSkipped);
+        let is_read = *last >= from.time && !streams.cluster.host.has_bug(Bug::EndedShardSkipped);
         let Some(collection) =
             timeline.collections.get(collection).filter(|own| is_read && is_wanted(&history, own))
         else {
@@ -351,7 +351,7 @@ pub(super) async fn ask(
     if node == streams.cluster.node {
         return streams.shards.logs.read_logs(cx, &reads).await.0;
     }
-    match streams.cluster.ask_node_within(node, PeerRequest::ReadLogs(reads), READ_TIMEOUT).await {
+    match streams.cluster.roster.ask_within(node, PeerRequest::ReadLogs(reads), READ_TIMEOUT).await {
         Ok(PeerReply::LogPages(LogPages(pages))) => pages,
         _ => Vec::new(),
     }

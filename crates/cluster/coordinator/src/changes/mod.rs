@@ -96,14 +96,14 @@ impl ChangeStreams {
         command: AggregateCommand,
     ) -> Result<OpenedStream> {
         let arrival = self.start_at_arrival();
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         self.open_stream(finder, cx, self.parse_stream(cx, &command)?, &command, arrival).boxed().await
     }
 
     /// The present time, if a stream can start there. The clock of a single node is past all acknowledged writes without a question to
     /// anybody. Programs write right after `watch()` without waiting for its reply, and a later start would miss that write.
     fn start_at_arrival(&self) -> Option<Timestamp> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let is_possible = catalog.nodes().count() == 1
             && catalog.log_head().is_some()
             && !catalog.active().any(|record| catalog.logging().is_switching(record));
@@ -117,7 +117,7 @@ impl ChangeStreams {
         cx: &OperationContext,
         after: Option<String>,
     ) -> Result<OpenedStream> {
-        self.cluster.catalog_copy().gate().check_backups()?;
+        self.cluster.catalog.copy().gate().check_backups()?;
         let start = after.as_deref().map(Place::parse).transpose()?;
         let start = start.map_or(Start::Now, |(place, history)| Start::After(place, history));
         let options = Options {
@@ -134,7 +134,7 @@ impl ChangeStreams {
             read: ReadSpec::default(),
             batch_size: Some(0),
         };
-        let context = self.cluster.read_context(cx, None, &command.read);
+        let context = self.cluster.contexts.for_read(cx, None, &command.read);
         self.open_stream(finder, cx, (options, Vec::new(), context), &command, None).boxed().await
     }
 
@@ -146,7 +146,7 @@ impl ChangeStreams {
         command: &AggregateCommand,
         arrival: Option<Timestamp>,
     ) -> Result<OpenedStream> {
-        let limit = Duration::from_millis(self.cluster.time_left_ms(cx));
+        let limit = Duration::from_millis(cx.time_left_ms(&self.cluster.clock));
         let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, &options.scope)).await;
         let (head, now) = prepared.map_err(|_| self.not_available(cx, &options.scope))??;
         let reached = match options.start {
@@ -160,7 +160,7 @@ impl ChangeStreams {
         let is_new = matches!(options.start, Start::Now);
         let mut stream = Box::new(Stream::new(self, options, &stages, context, (reached, head.history)));
         let (mut batch, mut more) = (Vec::new(), true);
-        if !(is_new && self.cluster.has_bug(Bug::StartNotClosed)) {
+        if !(is_new && self.cluster.host.has_bug(Bug::StartNotClosed)) {
             let (goal, until) = (EventPosition::first_after(now), self.cluster.clock.monotonic() + limit);
             // For an old start, the first step finds out whether the history is there.
             let first_step =
@@ -189,7 +189,7 @@ impl ChangeStreams {
         }
         let options = Options::parse(&command.namespace, &command.pipeline)?;
         // The default collation of a collection does not apply to its events.
-        let mut context = self.cluster.read_context(cx, None, &command.read);
+        let mut context = self.cluster.contexts.for_read(cx, None, &command.read);
         context.variables.scripts = document::script::Scripts::Forbidden;
         let pipeline = Pipeline::parse(&options.stages, &context.variables)?;
         if pipeline
@@ -222,11 +222,11 @@ impl ChangeStreams {
             Ok(()) => catalog.log_head().map(Ok),
             Err(error) => Some(Err(error)),
         };
-        let head = self.cluster.await_catalog(cx, ready).await??;
+        let head = self.cluster.catalog.wait_for(cx, ready).await??;
         let (feed, asked) = (&self.feed, self.cluster.clock.tick());
         let _running = feed.subscribe();
         loop {
-            let (mut changes, catalog) = (feed.changes(), self.cluster.catalog_copy());
+            let (mut changes, catalog) = (feed.changes(), self.cluster.catalog.copy());
             let have_answered = {
                 let reports = feed.reports();
                 shards_of(&catalog, scope).into_iter().all(|shard| reports.has_answered(shard, asked))

@@ -57,11 +57,11 @@ pub(crate) struct Losses {
 impl ChangeStreams {
     /// A time after all acknowledged writes to the databases of a scope.
     pub(crate) async fn present(&self, cx: &OperationContext, scope: &Scope) -> Result<Timestamp> {
-        self.cluster.catalog_now().await?.gate().check_history()?;
+        self.cluster.catalog.now().await?.gate().check_history()?;
         // Unlike a collection, a database may have time series.
         let scope =
             if let Scope::Collection(name) = scope { &Scope::Database(name.database.clone()) } else { scope };
-        let limit = Duration::from_millis(self.cluster.time_left_ms(cx));
+        let limit = Duration::from_millis(cx.time_left_ms(&self.cluster.clock));
         let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, scope)).await;
         Ok(prepared.map_err(|_| unavailable())??.1)
     }
@@ -73,7 +73,7 @@ impl ChangeStreams {
         read: HistoryRead,
         is_wanted: impl Fn(&Watched) -> bool + Send + Sync + 'static,
     ) -> PastReader {
-        let trimmed = self.cluster.catalog_copy().log_head().map(|head| head.trimmed).unwrap_or_default();
+        let trimmed = self.cluster.catalog.copy().log_head().map(|head| head.trimmed).unwrap_or_default();
         let from = EventPosition::first_at(from.min(now)).max(EventPosition::first_after(trimmed));
         let mut merge = Merge::new(Arc::clone(self), Scope::Everything, from);
         merge.history = Some(HistoryMerge { read, is_wanted: Box::new(is_wanted), lost: BTreeMap::new() });
@@ -82,7 +82,7 @@ impl ChangeStreams {
 
     /// The logs of the shards that have ended.
     pub(crate) async fn ended_logs(&self) -> Result<Vec<EndedLog>> {
-        CatalogCopy::read(self.cluster.catalog_replica()).await?.ended_logs()
+        CatalogCopy::read(self.cluster.catalog.replica()).await?.ended_logs()
     }
 
     /// For each of some logs on a node, the time of the newest event that it has lost, or zero. `None` if its replica does not answer. This
@@ -124,7 +124,7 @@ impl ChangeStreams {
         from: EventPosition,
         visit: &mut (dyn FnMut(EventPosition, LogRecord) + Send),
     ) -> Result<Arc<Catalog>> {
-        CatalogCopy::read(self.cluster.catalog_replica()).await?.visit(from, visit)
+        CatalogCopy::read(self.cluster.catalog.replica()).await?.visit(from, visit)
     }
 
     /// Leaves out the collections whose shards are known to have no entry from the start of a period on. This needs no change log.
@@ -158,7 +158,7 @@ impl PastReader {
             (&*self.streams, EventPosition::first_after(self.now));
         let (mut reached, mut since) = (self.merge.next, cluster.clock.monotonic());
         while self.merge.next < goal {
-            cluster.yield_and_check_deadline(cx).await?;
+            cluster.threads.yield_and_check_deadline(cx).await?;
             let mut reports = feed.changes();
             let Step { changes, wait } = self.merge.step(cx).await?;
             let events = changes.into_iter().filter(|change| change.position < goal).filter_map(into_event);
@@ -169,7 +169,7 @@ impl PastReader {
             if self.merge.next > reached {
                 (reached, since) = (self.merge.next, cluster.clock.monotonic());
             } else if cluster.clock.monotonic().since(since)
-                >= Duration::from_millis(cluster.time_left_ms(cx))
+                >= Duration::from_millis(cx.time_left_ms(&cluster.clock))
             {
                 return Err(unavailable());
             }

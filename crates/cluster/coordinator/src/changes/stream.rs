@@ -223,7 +223,7 @@ impl Stream {
         };
         *taken_bytes += changes.iter().map(|change| change.size_bytes()).sum::<usize>();
         if *taken_bytes > SERVED_BYTES_MAX || self.stages.is_some() && !changes.is_empty() {
-            self.streams.cluster.offload(cx).await;
+            self.streams.cluster.threads.offload(cx).await;
         }
         let looked_up = match self.shown.after {
             Image::Lookup => {
@@ -234,7 +234,7 @@ impl Stream {
             }
             _ => Vec::new(),
         };
-        let (mut made_bytes, catalog) = (0, self.streams.cluster.catalog_copy());
+        let (mut made_bytes, catalog) = (0, self.streams.cluster.catalog.copy());
         for (at, change) in changes.iter().enumerate() {
             self.next = change.position;
             if made_bytes > DOCUMENT_BYTES_MAX {

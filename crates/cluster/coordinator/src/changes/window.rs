@@ -176,7 +176,7 @@ impl Window {
         self.pause(until).await;
         while !is_done() {
             let (mut reports, catalog) =
-                (self.streams.feed.changes(), self.streams.cluster.catalog_replica());
+                (self.streams.feed.changes(), self.streams.cluster.catalog.replica());
             let applied = catalog.applied_index();
             let step = tokio::select! {
                 biased;

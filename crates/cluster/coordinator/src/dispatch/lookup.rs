@@ -102,7 +102,8 @@ impl Dispatcher {
     pub(crate) async fn is_unchanged(&self, cx: &OperationContext, located: &Located) -> bool {
         let directory = &self.local().directory;
         let again = directory.locations(cx, &located.record, &located.hashes, Intent::Read).await;
-        again.is_ok_and(|again| again == located.locations) || self.cluster().has_bug(Bug::MissNotConfirmed)
+        again.is_ok_and(|again| again == located.locations)
+            || self.cluster().host.has_bug(Bug::MissNotConfirmed)
     }
 
     /// Whether the reply of all shards to a read of one key counts, which `began` without a lookup and has `found` this much.
@@ -121,7 +122,7 @@ impl Dispatcher {
             // The key was absent at the lookup.
             0 if found == Some(0) => true,
             0 | 1 => was_complete,
-            _ => self.cluster().has_bug(Bug::MovingKeyNotRepeated),
+            _ => self.cluster().host.has_bug(Bug::MovingKeyNotRepeated),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Runs routes: looks keys up, sends the requests, takes detours after refusals, and repeats what must be repeated.
 //!
 //! An attempt at an operation is [`Dispatcher::route`], [`Dispatcher::send`] and [`Dispatcher::next`]. Attempts that fail as stale are
-//! repeated by `Cluster::retry`. Always holds:
+//! repeated by `Retries::run`. Always holds:
 //! - Every operation for a shard passes through here. No other module of the coordinator has the `ShardClient`.
 //! - A result for one unique key is linearizable (`docs/decisions/070-checking-unique-keys.md`).
 
@@ -220,7 +220,7 @@ impl Dispatcher {
     pub(crate) async fn next(&self, cx: &OperationContext, routed: &Routed, found: Option<usize>) -> Next {
         let Routed { route, located, began, .. } = routed;
         let is_confirmed = match route.next(located.as_deref().map(Located::listed), found) {
-            Next::Snapshot if self.cluster().has_bug(Bug::MovingKeyNotRepeated) => true,
+            Next::Snapshot if self.cluster().host.has_bug(Bug::MovingKeyNotRepeated) => true,
             Next::LookUp => match located {
                 Some(located) => self.is_unchanged(cx, located).await,
                 None => self.has_not_moved(cx, route, *began, found).await,
@@ -276,15 +276,18 @@ impl Dispatcher {
     ) -> Result<Option<T>> {
         let (cluster, attempt) = (self.cluster(), &attempt);
         let attempt = || async move {
-            let Some(record) = cluster.collection_for(cx, namespace).await? else { return Ok(None) };
+            let Some(record) = cluster.names.collection_for(cx, namespace).await? else { return Ok(None) };
             let error = match attempt(Arc::clone(&record)).await {
                 Ok(done) => return Ok(Some(done)),
                 Err(error) => error,
             };
-            cluster.after_refusal(cx, &record, &error).boxed().await;
+            cluster.names.after_refusal(cx, &record, &error).boxed().await;
             Err(error)
         };
-        cluster.retry(cx, Retries::of_read(), attempt).await.map_err(|error| unavailable(namespace, error))
+        Retries::of_read()
+            .run(&cluster.catalog, cx, attempt)
+            .await
+            .map_err(|error| unavailable(namespace, error))
     }
 
     /// Executes an operation in each shard of a collection. Without a collection, returns this node's own reply.
@@ -312,7 +315,7 @@ impl Dispatcher {
         namespace: &Namespace,
         operation: Operation,
     ) -> Result<OperationReply> {
-        self.cluster().catalog_for(cx).check_no_view(namespace)?;
+        self.cluster().names.catalog_for(cx).check_no_view(namespace)?;
         check_not_buckets(namespace)?;
         self.local().execute(cx, None, None, operation).await
     }

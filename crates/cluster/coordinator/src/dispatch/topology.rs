@@ -22,11 +22,11 @@ impl Topology for Live<'_> {
     }
 
     fn node_count(&self) -> usize {
-        self.client.cluster().catalog_copy().nodes().filter(|node| !node.facts.witness).count()
+        self.client.cluster().catalog.copy().nodes().filter(|node| !node.facts.witness).count()
     }
 
     fn has(&self, feature: Feature) -> bool {
-        self.client.cluster().has(feature)
+        self.client.cluster().catalog.has(feature)
     }
 
     fn guarantee(&self) -> Guarantee {
@@ -44,19 +44,19 @@ impl Topology for Live<'_> {
         let placement = shard.placement();
         match &placement.replicas[..] {
             [only] if placement.leaving.is_empty() => Some(only.node),
-            _ => self.client.cluster().known_primary(shard.shard),
+            _ => self.client.cluster().replicas.known_primary(shard.shard),
         }
     }
 
     fn has_lease(&self, shard: &ShardRef) -> Option<bool> {
         let cluster = self.client.cluster();
         cluster.host.with_shard(shard.shard, |replica| {
-            !cluster.is_here(replica) && replica.has_read_lease(cluster.clock.monotonic())
+            !cluster.replicas.is_leader(replica) && replica.has_read_lease(cluster.clock.monotonic())
         })
     }
 
     fn has_snapshot(&self, shard: &ShardRef) -> bool {
-        self.client.cluster().has_snapshot_here(self.cx, shard)
+        self.client.cluster().snapshots.has_snapshot_here(self.cx, shard)
     }
 
     fn has_written(&self, shard: base::ShardId) -> bool {

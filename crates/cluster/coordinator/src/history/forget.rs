@@ -49,13 +49,11 @@ impl History {
         // It may be dropped meanwhile.
         loop {
             self.with_retries(cx, name, || self.trim_own_logs(cx, name, limits)).await?;
-            for record in named(self.cluster.catalog_now().await?.as_ref(), name) {
+            for record in named(self.cluster.catalog.now().await?.as_ref(), name) {
                 if let Some(kept) = &record.kept_drop {
                     self.cluster
-                        .change_catalog(Command::ReleaseCollection {
-                            collection: record.id,
-                            dropped: kept.time,
-                        })
+                        .catalog
+                        .change(Command::ReleaseCollection { collection: record.id, dropped: kept.time })
                         .await?;
                     released += 1;
                 }
@@ -68,9 +66,9 @@ impl History {
                     .all(|record| is_archived(record) || record.kept_drop.is_some())
                     .then(|| lasting_archives(catalog, name))?
             };
-            let archives = self.cluster.await_catalog(cx, is_settled).await?;
+            let archives = self.cluster.catalog.wait_for(cx, is_settled).await?;
             self.with_retries(cx, name, || self.trim_archives(cx, name, limits)).await?;
-            let catalog = self.cluster.catalog_now().await?;
+            let catalog = self.cluster.catalog.now().await?;
             if named(&catalog, name).all(|record| record.kept_drop.is_none())
                 && lasting_archives(&catalog, name) == Some(archives)
             {
@@ -82,7 +80,7 @@ impl History {
 
     /// Stores in the catalog when statements have written the events that are about to be removed.
     async fn remember(&self, cx: &OperationContext, name: &Namespace, until: Timestamp) -> Result<()> {
-        let (catalog, ended) = (self.cluster.catalog_now().await?, self.changes.ended_logs().await?);
+        let (catalog, ended) = (self.cluster.catalog.now().await?, self.changes.ended_logs().await?);
         let dropped = ended
             .iter()
             .filter(|log| belongs_to(name, log.collection, &log.namespace))
@@ -119,10 +117,11 @@ impl History {
                 known.written.add(known.until, *lost);
                 known.shared.add(known.until, *lost);
             }
-            let catalog = self.cluster.catalog_now().await?;
+            let catalog = self.cluster.catalog.now().await?;
             // A concurrent command may have gone further.
             if !catalog.forgotten().covers(id, until) {
                 self.cluster
+                    .catalog
                     .change_settings(catalog.forgotten().remember(id, &Forgotten { until, ..known })?)
                     .await?;
             }
@@ -132,12 +131,13 @@ impl History {
 
     /// Waits until the other nodes have the current catalog. Returns the names of those that have not confirmed it.
     async fn inform_nodes(&self) -> Vec<String> {
-        let catalog = &self.cluster.catalog_copy();
+        let catalog = &self.cluster.catalog.copy();
         let inform = |node| async move {
             let has_confirmed = catalog.has(Feature::WholeUndos)
                 && self
                     .cluster
-                    .ask_node_within(node, PeerRequest::RefreshCatalog, NODE_TIMEOUT)
+                    .roster
+                    .ask_within(node, PeerRequest::RefreshCatalog, NODE_TIMEOUT)
                     .await
                     .is_ok();
             (!has_confirmed).then(|| catalog.name_of(node))
@@ -170,11 +170,14 @@ impl History {
         name: &Namespace,
         attempt: impl FnMut() -> F + Send,
     ) -> Result<()> {
-        self.cluster.retry(cx, Retries::of_write(), attempt).await.map_err(|error| unavailable(name, error))
+        Retries::of_write()
+            .run(&self.cluster.catalog, cx, attempt)
+            .await
+            .map_err(|error| unavailable(name, error))
     }
 
     async fn trim_own_logs(&self, cx: &OperationContext, name: &Namespace, limits: TrimLimits) -> Result<()> {
-        let (catalog, mut shards) = (self.cluster.catalog_now().await?, Vec::new());
+        let (catalog, mut shards) = (self.cluster.catalog.now().await?, Vec::new());
         for record in named(&catalog, name) {
             let logging = record.all_shards().filter(|placement| record.must_archive(placement.shard));
             shards.extend(logging.map(|placement| ShardRef::of_placement(record, placement)));
@@ -184,7 +187,7 @@ impl History {
     }
 
     async fn trim_archives(&self, cx: &OperationContext, name: &Namespace, limits: TrimLimits) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         for log in self.changes.ended_logs().await? {
             if belongs_to(name, log.collection, &log.namespace)
                 && let Some(archive) = catalog.archive(log.archive.as_deref()).and_then(sole_shard)

@@ -36,7 +36,7 @@ impl History {
         let mut reader =
             self.changes.read_past(period, read, move |collection| own.sees(&collection.namespace));
         let mut loops = Folder::default();
-        let memory = self.cluster.memory_of(cx).reservation();
+        let memory = self.cluster.contexts.memory_of(cx).reservation();
         while let Some(events) = reader.next(cx).await? {
             for past in &events {
                 past.logged.event.stamp.iter().for_each(|stamp| loops.add(past, stamp));
@@ -45,7 +45,7 @@ impl History {
         }
         let reach = self.reach(cx, &sight).await?;
         let definitions = self.list_definitions(&sight, &selection).await?;
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let describe = |(record, kept): (&Arc<CollectionRecord>, &KeptDrop)| {
             let mut described = dates.statement(&kept.stamp, kept.stamp.began);
             described.insert("collection", record.namespace.full_name());

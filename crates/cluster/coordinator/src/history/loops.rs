@@ -212,7 +212,7 @@ impl History {
         let mut reader = self
             .changes
             .read_past((events_from(since), now), read, move |collection| own.may_see(&collection.namespace));
-        let memory = self.cluster.memory_of(cx).reservation();
+        let memory = self.cluster.contexts.memory_of(cx).reservation();
         let mut members =
             Members { statements: BTreeSet::new(), period: (since, until), missing: Vec::new(), memory };
         let (mut found, mut count) = (vec![BTreeSet::new(); loops.len()], 0);

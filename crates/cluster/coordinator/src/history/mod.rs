@@ -65,7 +65,7 @@ impl History {
         command: HistoryCommand,
         authority: Option<Arc<Authority>>,
     ) -> Result<HistoryReply> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let fields = match command {
             HistoryCommand::Statements(choice, limit) => self.list(cx, &choice, limit, authority).await,
             HistoryCommand::Versions { namespace, id, choice, limit } => {

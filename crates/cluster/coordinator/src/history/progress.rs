@@ -66,7 +66,8 @@ impl History {
 
     pub(super) fn record_of(&self, id: StatementId) -> Option<RunningUndo> {
         self.cluster
-            .catalog_copy()
+            .catalog
+            .copy()
             .undos()
             .running(self.cluster.clock.state().events_ms)
             .find(|undo| undo.id == id)
@@ -78,7 +79,7 @@ impl History {
         cx: &OperationContext,
         ids: &[(StatementId, StatementId)],
     ) -> Result<Vec<StatementId>> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let all = catalog.undos().running(self.cluster.clock.state().events_ms).map(|undo| undo.id);
         let chosen =
             Vec::from_iter(all.filter(|id| ids.iter().any(|(first, last)| (first..=last).contains(&id))));
@@ -90,11 +91,11 @@ impl History {
 
     /// Removes the records of undos, so that nobody resumes them.
     pub(super) async fn abandon(&self, ids: Vec<StatementId>) -> Result<()> {
-        self.cluster.change_settings(ids.into_iter().map(RunningUndo::removal).collect()).await
+        self.cluster.catalog.change_settings(ids.into_iter().map(RunningUndo::removal).collect()).await
     }
 
     async fn await_other_run(&self, cx: &OperationContext, id: StatementId) -> Result<()> {
-        self.cluster.catalog_now().await?;
+        self.cluster.catalog.now().await?;
         let (clock, mut seen) = (&self.cluster.clock, None);
         while let Some(other) = self.record_of(id).filter(|other| self.is_running(other)) {
             // The cluster's clock stands still while it is ahead of the wall clock.
@@ -115,7 +116,7 @@ impl History {
     }
 
     async fn store(&self, record: &RunningUndo) -> Result<()> {
-        self.cluster.change_settings(self.cluster.catalog_copy().undos().renew(record)?).await
+        self.cluster.catalog.change_settings(self.cluster.catalog.copy().undos().renew(record)?).await
     }
 
     /// Ends only when another run has taken the record.
@@ -135,7 +136,7 @@ impl History {
     }
 
     pub(super) async fn list_unfinished(&self, authority: Option<Arc<Authority>>) -> Result<Document> {
-        let (catalog, dates) = (self.cluster.catalog_now().await?, Dates::of(&self.cluster));
+        let (catalog, dates) = (self.cluster.catalog.now().await?, Dates::of(&self.cluster));
         let sight = Sight::new(&Scope::Everything, authority)?;
         let is_visible = |undo: &RunningUndo| {
             let mut records = catalog

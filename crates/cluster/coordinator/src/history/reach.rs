@@ -30,7 +30,7 @@ struct Log {
 impl History {
     /// The `reach` of a listing. It names a `collection` if that has lost events within the retention. Empty if the history is off.
     pub(super) async fn reach(&self, cx: &OperationContext, sight: &Sight) -> Result<Document> {
-        let (catalog, now) = (self.cluster.catalog_copy(), self.cluster.clock.now());
+        let (catalog, now) = (self.cluster.catalog.copy(), self.cluster.clock.now());
         if !catalog.logging().keeps_history() {
             return Ok(Document::new());
         }

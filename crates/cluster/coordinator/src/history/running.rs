@@ -76,7 +76,8 @@ impl History {
         };
         let started = clock.monotonic();
         loop {
-            let answers = self.cluster.survey(None, ClientRequest::List { idle: false }).await?.answers;
+            let answers =
+                self.cluster.clients.survey(None, ClientRequest::List { idle: false }).await?.answers;
             let operations = answers.into_iter().flat_map(|answer| answer.documents);
             let running =
                 Vec::from_iter(operations.filter_map(|operation| RunningStatement::read(&operation)));

@@ -35,7 +35,7 @@ pub(super) struct Spool<T> {
 
 impl<T: Spooled> Spool<T> {
     pub(super) fn new(cluster: &Cluster, cx: &OperationContext) -> Spool<T> {
-        let context = cluster.read_context(cx, None, &ReadSpec::default());
+        let context = cluster.contexts.for_read(cx, None, &ReadSpec::default());
         Spool { sort: ExternalSort::new("psdbUndo", None), kept: None, context, count: 0 }
     }
 
@@ -47,7 +47,7 @@ impl<T: Spooled> Spool<T> {
     /// Ends the input.
     pub(super) async fn finish(&mut self, cluster: &Cluster, cx: &OperationContext) -> Result<()> {
         while self.sort.finish(&self.context)? != Flow::Done {
-            cluster.yield_and_check_deadline(cx).await?;
+            cluster.threads.yield_and_check_deadline(cx).await?;
         }
         Ok(())
     }

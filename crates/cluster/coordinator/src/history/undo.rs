@@ -45,7 +45,7 @@ impl History {
         authority: Option<Arc<Authority>>,
     ) -> Result<Document> {
         check_merge(&command)?;
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let (sight, dates) = (Sight::new(&command.choice.scope, authority)?, Dates::of(&self.cluster));
         let unfinished = self.await_undos(cx, &command.choice.ids).boxed().await?;
         let Choice { ids, loops, until, .. } = &command.choice;
@@ -63,7 +63,7 @@ impl History {
         let (mut chooser, mut journal, mut survey) =
             self.find_statements(cx, (sight.clone(), dates), &command.choice, (as_of, now)).boxed().await?;
         let earlier_end = repeats::earlier_end(
-            &self.cluster.catalog_copy(),
+            &self.cluster.catalog.copy(),
             (&command.choice, &chooser.selection),
             &survey,
         )
@@ -78,7 +78,7 @@ impl History {
             .keys()
             .chain(&chooser.sight.followed)
             .for_each(|id| cx.offload.note_collection(*id));
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         survey.check_rights(&chooser.sight, &catalog, (command.is_forced, cx.bypasses_validator))?;
         survey.check_ids(&chooser.selection, &catalog)?;
 
@@ -90,7 +90,7 @@ impl History {
             let run =
                 OpenRun::new(&command.choice, [chooser.selection.since, as_of, began], cx.stamp.as_ref());
             // A catalog that has no room for the record must not prevent the undo.
-            let _ = self.cluster.change_settings(run.changes(&catalog)?).boxed().await;
+            let _ = self.cluster.catalog.change_settings(run.changes(&catalog)?).boxed().await;
         }
         let mut fields = command.fields.to_document();
         fields.insert("asOf", timestamp(as_of));

@@ -42,11 +42,11 @@ impl History {
         authority: Option<Arc<Authority>>,
     ) -> Result<HistoryReply> {
         let sight = Sight::new(&choice.scope, authority)?;
-        let (dates, memory) = (Dates::of(&self.cluster), self.cluster.memory_of(cx).reservation());
+        let (dates, memory) = (Dates::of(&self.cluster), self.cluster.contexts.memory_of(cx).reservation());
         dates.check_period(choice)?;
         let read = HistoryRead::Document(query::encoding::document_key(&Value::from(&id)).into());
         // Before the events, so that these lead to it.
-        let record = self.cluster.collection(namespace).await?;
+        let record = self.cluster.names.collection(namespace).await?;
         let current = self.find_one(cx, namespace, doc! { "_id": { "$eq": id } }).await?;
         let mut working_bytes = COPIES * size_of_version(current.as_ref());
         memory.set(working_bytes)?;
@@ -85,7 +85,7 @@ impl History {
         reply.fields.insert("more", is_cut || selected > limit);
         reply.fields.insert(
             "gaps",
-            gaps(&reader.into_losses(), &self.cluster.catalog_copy(), selection.since, dates),
+            gaps(&reader.into_losses(), &self.cluster.catalog.copy(), selection.since, dates),
         );
         Ok(reply)
     }
@@ -97,7 +97,7 @@ impl History {
         filter: Document,
     ) -> Result<Option<DocBuf>> {
         let filter = Some(DocBuf::encode(&filter)?);
-        self.cluster.catalog_copy().check_no_view(namespace)?;
+        self.cluster.catalog.copy().check_no_view(namespace)?;
         let read =
             ReadSpec { filter, limit: Some(1), collation: Some(Collation::default()), ..ReadSpec::default() };
         let find = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };

@@ -27,7 +27,7 @@ pub(super) async fn cluster_catalog_rows(
         }
         _ => vec![database.to_owned()],
     };
-    let catalog = reads.cluster.catalog_now().await?;
+    let catalog = reads.cluster.catalog.now().await?;
     let mut rows = Vec::new();
     for database in databases {
         for collection in reads.definitions.list_collections(cx, &database).await? {

@@ -51,7 +51,7 @@ impl RouterContext {
         let turn = if self.operation.offload.is_serving() { SERVED_BATCHES_MAX } else { BATCHES_PER_TURN };
         self.batches = (self.batches + 1) % turn;
         match self.batches {
-            0 => self.reads.cluster.yield_and_check_deadline(&self.operation).await,
+            0 => self.reads.cluster.threads.yield_and_check_deadline(&self.operation).await,
             _ => Ok(()),
         }
     }
@@ -60,13 +60,13 @@ impl RouterContext {
     pub(super) async fn admit(&mut self, bytes: usize) {
         match self.quota_bytes.checked_sub(bytes) {
             Some(left) => self.quota_bytes = left,
-            None => self.reads.cluster.offload(&self.operation).await,
+            None => self.reads.cluster.threads.offload(&self.operation).await,
         }
     }
 
     /// These variables, for parsing within the limits of the operation.
     pub(super) fn for_parsing(&self, variables: Variables) -> Variables {
-        self.reads.cluster.parse_context(&self.operation, variables)
+        self.reads.cluster.contexts.for_parse(&self.operation, variables)
     }
 }
 

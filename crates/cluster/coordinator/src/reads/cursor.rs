@@ -56,7 +56,7 @@ pub(super) async fn first_reply(
     tree: Tree<RouterContext>,
     delivery: Delivery,
 ) -> Result<CursorReply> {
-    let bytes_max = cx.reads.cluster.batch_bytes_max(!delivery.single_batch);
+    let bytes_max = cx.reads.cluster.contexts.batch_bytes_max(!delivery.single_batch);
     let mut results =
         Results { root: Input::new(tree), ready: VecDeque::new(), computes: delivery.computes, bytes_max };
     let (at, mut batch) = (cx.operation.at.for_cursor(), Vec::new());
@@ -85,9 +85,9 @@ impl QueryCursor {
         exchange: Tree<RouterContext>,
         began: Timestamp,
     ) -> Box<QueryCursor> {
-        let (mut root, bytes_max) = (Input::new(exchange), cluster.batch_bytes_max(true));
+        let (mut root, bytes_max) = (Input::new(exchange), cluster.contexts.batch_bytes_max(true));
         root.suspend();
-        let eval = cluster.eval_context(cx, Variables::default());
+        let eval = cluster.contexts.for_eval(cx, Variables::default());
         Box::new(QueryCursor {
             results: Results { root, ready: VecDeque::new(), computes: false, bytes_max },
             memory: eval.memory.clone(),
@@ -114,7 +114,7 @@ impl QueryCursor {
             cx.operation.at = self.at.clone();
         }
         if self.results.computes {
-            reads.cluster.offload(&cx.operation).await;
+            reads.cluster.threads.offload(&cx.operation).await;
         }
         let more = self.results.fill(&mut cx, size, batch).await?;
         self.collections.extend(cx.operation.offload.collections());
@@ -123,13 +123,13 @@ impl QueryCursor {
 
     /// Fails if its read views or its buffers may have values that `psdb history --forget` has removed.
     fn check_not_forgotten(&self, cluster: &Cluster) -> Result<()> {
-        let (catalog, time) = (cluster.catalog_copy(), self.at.time().unwrap_or(self.began));
+        let (catalog, time) = (cluster.catalog.copy(), self.at.time().unwrap_or(self.began));
         if !self.collections.iter().any(|id| catalog.forgotten().refuses_snapshot(*id, time)) {
             return Ok(());
         }
         let reason = "the history of a collection was removed since";
         Err(match self.read_time() {
-            Some(time) => cluster.not_kept(time, reason),
+            Some(time) => cluster.snapshots.not_kept(time, reason),
             None => Error::new(
                 Code::QUERY_PLAN_KILLED,
                 format!("The cursor has ended: {reason} it was opened. Repeat the query"),

@@ -165,7 +165,7 @@ impl Cursors {
 
     /// Reserves the memory of the documents in a reply. Fails with `ExceededMemoryLimit` (146).
     fn reserve(&self, cx: &OperationContext, batch: &[DocBuf]) -> Result<Reservation> {
-        let memory = self.cluster.memory_of(cx).reservation();
+        let memory = self.cluster.contexts.memory_of(cx).reservation();
         memory.grow(batch.iter().map(|document| document.bytes().len()).sum())?;
         Ok(memory)
     }

@@ -52,7 +52,7 @@ pub(super) fn explain<'a>(
             }
             aggregate.read.explained = execution.as_ref().and_then(Execution::rows_taken);
         }
-        let command = legacy::explainable(reads.cluster.version(), command);
+        let command = legacy::explainable(reads.cluster.catalog.version(), command);
         let operation = Operation::Explain(command.clone(), verbosity);
         let attempt = |record| explain_on_shards(reads, cx, record, operation.clone());
         let explained = match reads.dispatcher.on_collection(cx, command.namespace(), attempt).await? {
@@ -90,7 +90,7 @@ async fn execute(
     let relation = Relation::named(&reads.cluster, cx, &command.namespace).await?;
     let is_needless = stages_in_read(&command.pipeline) == command.pipeline.len()
         || matches!(relation, Relation::View)
-        || !reads.cluster.version().has(Feature::ShardParts);
+        || !reads.cluster.catalog.version().has(Feature::ShardParts);
     if asks_shards && is_needless {
         return Ok(None);
     }
@@ -107,6 +107,7 @@ async fn explain_without_shards(reads: &Reads, command: &AggregateCommand) -> Re
             Some(collation) => collation.clone(),
             None => reads
                 .cluster
+                .names
                 .collection(&command.namespace)
                 .await?
                 .map_or_else(Collation::default, |record| record.collation().clone()),
@@ -136,7 +137,7 @@ fn without_view(reads: &Reads, cx: &OperationContext, command: ExplainCommand) -
         command.namespace = collection;
         command.pipeline.splice(0..0, pipeline);
         let mut variables = command.read.parse_variables();
-        variables.define_system(&reads.cluster.eval_context(cx, variables.clone()), cx.role_names());
+        variables.define_system(&reads.cluster.contexts.for_eval(cx, variables.clone()), cx.role_names());
         command.read.variables = variables.encode()?;
     }
     Ok(command)
@@ -194,7 +195,7 @@ async fn explain_on_shards(
     let operation = Operation::Explain(part_of(command.clone()), verbosity);
     let request = Request { placed: hashes_of(&route), ..Request::of_shards(Kind::Each, route.shards()) };
     let replies = dispatcher.scatter(cx, request, &|_| operation.clone()).await?;
-    let (catalog, mut shards) = (reads.cluster.catalog_copy(), Vec::new());
+    let (catalog, mut shards) = (reads.cluster.catalog.copy(), Vec::new());
     // Requests to the primaries of one node share a call.
     let calls = match route.guarantee {
         Guarantee::ReadPreference => replies.len(),

@@ -57,7 +57,7 @@ impl Searches {
     ) -> Result<()> {
         let name = search.argument.get_str("index").unwrap_or("default");
         let mut plan = doc! { "stage": "EOF", "namespace": namespace.full_name(), "indexName": name, "status": "DOES_NOT_EXIST" };
-        let record = reads.cluster.collection_for(cx, namespace).await?;
+        let record = reads.cluster.names.collection_for(cx, namespace).await?;
         if let Some(record) = &record
             && let Some(index) = find_index(reads, record, name, search.kind).await?
         {
@@ -71,7 +71,7 @@ impl Searches {
             plan.extend(facts);
             plan.extend(doc! { "stage": "SEARCH_INDEX", "shards": record.shard_map.shards.len() as i64 });
             if search.kind.is_vector() {
-                let catalog = reads.cluster.catalog_copy();
+                let catalog = reads.cluster.catalog.copy();
                 let is_exact = search.argument.get_bool("exact").unwrap_or(false)
                     || !catalog.settings().is_approximate(&index);
                 let limit = search

@@ -78,7 +78,7 @@ impl Execution {
             "totalDocsExamined": (after.docs_examined - before.docs_examined).cast_signed(),
         };
         if let Err(error) = &outcome {
-            reads.cluster.yield_and_check_deadline(cx).await?;
+            reads.cluster.threads.yield_and_check_deadline(cx).await?;
             totals.extend(doc! { "errorCode": error.code.0, "errorMessage": &error.message });
         }
         Ok(Execution { totals, trace: outcome.is_ok().then_some(trace), opening })

@@ -191,7 +191,7 @@ impl Gather {
             losses: 0,
             lacks_keys: routed.route.keys.is_none(),
             by_keys: routed.route.keys.is_some().then(|| Box::new(routed)),
-            memory: dispatcher.cluster().memory_of(cx).reservation(),
+            memory: dispatcher.cluster().contexts.memory_of(cx).reservation(),
         }
     }
 
@@ -245,7 +245,7 @@ impl Gather {
             Next::Done | Next::LookUp => {}
             next => {
                 let again = Again { gather: self, cx, wanted, in_snapshot: next == Next::Snapshot };
-                let asked = dispatcher.cluster().retry(cx, Retries::of_read(), again).await;
+                let asked = Retries::of_read().run(&dispatcher.cluster().catalog, cx, again).await;
                 asked.map_err(|error| unavailable(&self.record.namespace, error))?;
             }
         }
@@ -346,7 +346,7 @@ impl Gather {
         let layout = |gather: &Gather| (gather.record.id, gather.record.shard_map.epoch);
         let planned = (self.lacks_keys && !self.has_begun && !self.is_chunk).then(|| layout(self));
         let (retries, refill) = (Retries::of_read_after(self.losses), Refill { gather: self, cx, documents });
-        let mut asked = dispatcher.cluster().retry(cx, retries, refill).await;
+        let mut asked = retries.run(&dispatcher.cluster().catalog, cx, refill).await;
         if asked.is_ok() && planned.is_some_and(|planned| planned != layout(self)) {
             asked = self.confirm_after_reshard(cx, documents).boxed().await;
         }
@@ -362,7 +362,7 @@ impl Gather {
             return Ok(());
         }
         let again = Again { gather: self, cx, wanted, in_snapshot: true };
-        dispatcher.cluster().retry(cx, Retries::of_read(), again).await
+        Retries::of_read().run(&dispatcher.cluster().catalog, cx, again).await
     }
 
     /// One attempt at that. Parts that have failed are lost.
@@ -403,7 +403,7 @@ impl Gather {
                 self.begin_again(targets);
             }
             if self.must_spill()? {
-                self.dispatcher.cluster().offload(cx).await;
+                self.dispatcher.cluster().threads.offload(cx).await;
                 self.spill()?;
             }
             self.count_memory()?;
@@ -427,20 +427,20 @@ impl Gather {
         let find = |catalog: &Catalog| {
             catalog.find(&self.record.namespace).filter(|found| found.id == self.record.id).cloned()
         };
-        let mut catalog = self.dispatcher.cluster().catalog_copy();
+        let mut catalog = self.dispatcher.cluster().catalog.copy();
         if find(&catalog).is_none() {
             // Another collection may have the name by now.
-            catalog = self.dispatcher.cluster().catalog_now().await?;
+            catalog = self.dispatcher.cluster().catalog.now().await?;
         }
         let record = &find(&catalog);
         let Some(record) = record else {
             if let Some(time) = self.at.time() {
                 let reason = format!("{} was dropped or renamed since", self.record.namespace);
-                return Err(self.dispatcher.cluster().not_kept(time, &reason));
+                return Err(self.dispatcher.cluster().snapshots.not_kept(time, &reason));
             }
             return self.restart(catalog.find(&self.record.namespace));
         };
-        let record = &self.dispatcher.cluster().after_seal(cx, Arc::clone(record)).await;
+        let record = &self.dispatcher.cluster().names.after_seal(cx, Arc::clone(record)).await;
         // Under another key, each part would be divided among all shards. And a part cannot tell that there are no strays.
         let has_new_key = !self.has_replies && !self.is_chunk && record.shard_key != self.record.shard_key;
         self.record = Arc::clone(record);
@@ -494,7 +494,7 @@ impl Gather {
 
     /// The most bytes that are asked for or passed on at a time.
     fn batch_bytes_max(&self) -> usize {
-        self.dispatcher.cluster().batch_bytes_max(self.scan.keep)
+        self.dispatcher.cluster().contexts.batch_bytes_max(self.scan.keep)
     }
 
     fn buffered_bytes(&self) -> usize {
@@ -515,7 +515,9 @@ impl Gather {
 
     /// Moves the groups of incomplete parts to disk, if the read may use it.
     fn spill(&mut self) -> Result<()> {
-        let Some(area) = self.dispatcher.cluster().spill_area(&self.scan.read) else { return Ok(()) };
+        let Some(area) = self.dispatcher.cluster().contexts.spill_area(&self.scan.read) else {
+            return Ok(());
+        };
         self.parts.iter_mut().filter(|part| !part.is_done).try_for_each(|part| part.buffer.spill(area))
     }
 
@@ -643,7 +645,7 @@ impl Attempt for Refill<'_> {
     async fn attempt(&mut self) -> Result<()> {
         let Err(error) = self.gather.refill(self.cx, self.documents).await else { return Ok(()) };
         let Gather { dispatcher, record, .. } = &*self.gather;
-        dispatcher.cluster().after_refusal(self.cx, record, &error).boxed().await;
+        dispatcher.cluster().names.after_refusal(self.cx, record, &error).boxed().await;
         Err(error)
     }
 }
@@ -662,7 +664,7 @@ impl Attempt for Again<'_> {
     async fn attempt(&mut self) -> Result<()> {
         let Again { gather, cx, wanted, in_snapshot } = self;
         (gather.has_begun, gather.skip, gather.at) = (false, gather.scan.read.skip, cx.at.clone());
-        let record = gather.dispatcher.cluster().collection_for(cx, &gather.record.namespace).await?;
+        let record = gather.dispatcher.cluster().names.collection_for(cx, &gather.record.namespace).await?;
         gather.restart(record.as_ref())?;
         if *in_snapshot {
             gather.at = gather.dispatcher.snapshot(cx, &gather.record).await?;

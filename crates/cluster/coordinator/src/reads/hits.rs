@@ -180,7 +180,7 @@ impl Hits {
             .filter(|page| page.has_more)
             .filter_map(|page| page.hits.last())
             .map(|hit| &hit.rank);
-        let end = if cx.reads.cluster.has_bug(Bug::PageEndsTooLate) { ends.max() } else { ends.min() };
+        let end = if cx.reads.cluster.host.has_bug(Bug::PageEndsTooLate) { ends.max() } else { ends.min() };
         self.after = end.map(|rank| Bytes::copy_from_slice(rank));
         let (mut totals, mut hits) = (Totals::default(), Vec::new());
         for page in pages {
@@ -194,7 +194,7 @@ impl Hits {
         }
         hits.sort_by(|one, other| one.rank.cmp(&other.rank));
         self.page_hits = (hits.len() as u64 * GROWTH).min(PAGE_HITS_MAX);
-        if cx.reads.cluster.has_bug(Bug::ChangedHitRepeated) && matches!(self.wanted, Wanted::Text(..)) {
+        if cx.reads.cluster.host.has_bug(Bug::ChangedHitRepeated) && matches!(self.wanted, Wanted::Text(..)) {
             self.seen.clear();
         }
         self.accept(hits).map(|()| Some(totals))

@@ -124,7 +124,7 @@ impl HashJoin {
         cx.eval.memory.set(0)?;
         let (values, value_bytes) = self.begin_batch(&cx.eval)?;
         let must_fit = self.table.rows.len() == 1 && self.unwinder.is_none();
-        let batch_bytes_max = cx.reads.cluster.batch_bytes_max(true);
+        let batch_bytes_max = cx.reads.cluster.contexts.batch_bytes_max(true);
         let bytes_max = if must_fit { SORT_MEMORY_BYTES_MAX } else { batch_bytes_max };
         let memory = self.memory.get_or_insert_with(|| cx.eval.memory.clone());
         memory.set(row_bytes + value_bytes)?;
@@ -138,7 +138,7 @@ impl HashJoin {
             found => found.map(|(documents, reserved)| (documents, reserved.used()))?,
         };
         memory.grow(bytes)?;
-        if is_random(&self.lookup, &self.other.scope, &cx.reads.cluster.catalog_for(&cx.operation))? {
+        if is_random(&self.lookup, &self.other.scope, &cx.reads.cluster.names.catalog_for(&cx.operation))? {
             self.table.rows.truncate(1);
             self.batch_rows = 1;
         } else if bytes < batch_bytes_max / 8 {

@@ -112,7 +112,7 @@ impl Inner {
             .for_each(cx, &mut |row| found.add(row, &|limit| too_many_documents(name, limit)))
             .await?;
         self.is_cacheable = self.is_cacheable
-            && !is_random(&self.lookup, &self.scope, &cx.reads.cluster.catalog_for(&cx.operation))?;
+            && !is_random(&self.lookup, &self.scope, &cx.reads.cluster.names.catalog_for(&cx.operation))?;
         let found = Arc::new(found);
         self.cached = self.is_cacheable.then(|| Arc::clone(&found));
         Ok(found)

@@ -96,14 +96,14 @@ pub(super) async fn on_fields(
     merge: &Merge,
     collation: &Collation,
 ) -> Result<OnFields> {
-    let record = reads.cluster.collection(into).await?;
+    let record = reads.cluster.names.collection(into).await?;
     if record.is_none() {
-        reads.cluster.catalog_copy().check_no_view(into)?;
+        reads.cluster.catalog.copy().check_no_view(into)?;
     }
     match unique_fields(record.as_deref(), merge, collation) {
         // This node's copy of the catalog may lack a new index.
         Err(_) if record.is_some() => {
-            let catalog = reads.cluster.catalog_now().await?;
+            let catalog = reads.cluster.catalog.now().await?;
             unique_fields(catalog.find(into).map(AsRef::as_ref), merge, collation)
         }
         known => known,
@@ -250,13 +250,13 @@ pub(super) fn insert(reads: &Reads, row: Document) -> Result<WriteStatement> {
             format!("object to insert too large. size in bytes: {bytes}, max size: {DOCUMENT_BYTES_MAX}");
         return Err(Error::new(Code::BSON_OBJECT_TOO_LARGE, message));
     }
-    document::validate::check_inserted_nesting(document.as_raw(), reads.cluster.nesting().stored)?;
+    document::validate::check_inserted_nesting(document.as_raw(), reads.cluster.catalog.nesting().stored)?;
     Ok(WriteStatement::Insert(document))
 }
 
 /// A document with `_id` as its first field, as it is stored. Generates it if it is missing.
 fn with_id_first(reads: &Reads, mut row: Document) -> Document {
-    let id = row.remove("_id").unwrap_or_else(|| reads.cluster.new_object_id().into());
+    let id = row.remove("_id").unwrap_or_else(|| reads.cluster.ids.new_object_id().into());
     let mut document = doc! { "_id": id };
     document.extend(row);
     document

@@ -184,7 +184,8 @@ impl Reads {
         documents: Vec<Document>,
         batch_size: Option<u64>,
     ) -> Result<CursorReply> {
-        let cx = RouterContext::new(self, cx.clone(), self.cluster.eval_context(cx, Variables::default()));
+        let cx =
+            RouterContext::new(self, cx.clone(), self.cluster.contexts.for_eval(cx, Variables::default()));
         let delivery = Delivery {
             namespace: namespace.full_name(),
             batch_size: batch_size.or(Some(u64::MAX)),
@@ -192,7 +193,7 @@ impl Reads {
             computes: true,
             began: self.cluster.clock.now(),
         };
-        self.cluster.offload(&cx.operation).await;
+        self.cluster.threads.offload(&cx.operation).await;
         first_reply(cx, Values::tree(documents.into_iter().map(Row::Tree)), delivery).await
     }
 
@@ -241,15 +242,21 @@ impl Reads {
     ) -> Result<(RouterContext, Tree<RouterContext>)> {
         let quota_bytes = query.quota_bytes(&relation);
         if quota_bytes.is_none() {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         // The collation of the input applies to all collections of the pipeline.
         relation.fill_in_collation(&self.cluster, cx, &query.namespace, &mut query.read)?;
         if let Some(pipeline) = &query.pipeline {
-            check_views(&self.cluster.catalog_for(cx), &query.namespace.database, pipeline, &query.read)?;
+            check_views(
+                &self.cluster.names.catalog_for(cx),
+                &query.namespace.database,
+                pipeline,
+                &query.read,
+            )?;
         }
         let scope = Arc::new(Scope::of_command(&query.namespace, &query.read));
-        let mut cx = RouterContext::new(self, cx.clone(), self.cluster.read_context(cx, None, &query.read));
+        let mut cx =
+            RouterContext::new(self, cx.clone(), self.cluster.contexts.for_read(cx, None, &query.read));
         cx.quota_bytes = quota_bytes.unwrap_or(0);
         let tree = open::open(&mut cx, &scope, query, Some(relation)).await?;
         Ok((cx, tree))

@@ -173,7 +173,7 @@ impl Opening<'_> {
             self.parsed.check_metadata()?;
         }
         if matches!(relation, Relation::View | Relation::Catalog) {
-            self.cx.reads.cluster.offload(&self.cx.operation).await;
+            self.cx.reads.cluster.threads.offload(&self.cx.operation).await;
         }
         match relation {
             Relation::Collection(record)
@@ -197,13 +197,13 @@ impl Opening<'_> {
         let (reads, cx) = (&self.cx.reads, &self.cx.operation);
         let old_version = pipeline
             .as_ref()
-            .map(|_| reads.cluster.version())
+            .map(|_| reads.cluster.catalog.version())
             .filter(|version| !version.has(Feature::ShardParts));
         let given = pipeline.as_deref().unwrap_or_default();
         let mut plan = match old_version {
             Some(version) => legacy::plan(version, read, self.parsed, summary),
             None => LogicalPlan::new(Some(read), given, self.parsed, summary)
-                .for_version(reads.cluster.version())
+                .for_version(reads.cluster.catalog.version())
                 .optimized(self.variables)?,
         };
         let mut exchange = plan.exchange.take().expect("the plan has a read");

@@ -109,14 +109,14 @@ async fn create_temporary(
     time_series: Option<&TimeSeries>,
     temporary: &Namespace,
 ) -> Result<()> {
-    let record = reads.cluster.collection(into).await?;
+    let record = reads.cluster.names.collection(into).await?;
     let options = match &record {
         Some(record) => {
             check_target(record, time_series)?;
             record.options.clone()
         }
         None => {
-            let is_view = reads.cluster.catalog_copy().check_no_view(into);
+            let is_view = reads.cluster.catalog.copy().check_no_view(into);
             is_view.map_err(|error| if time_series.is_some() { no_time_series(into) } else { error })?;
             CollectionOptions { time_series: time_series.cloned(), ..CollectionOptions::default() }
         }

@@ -37,12 +37,13 @@ impl Relation {
         }
         Ok(
             match cluster
+                .names
                 .collection_for(cx, namespace)
                 .await
                 .map_err(|error| unavailable(namespace, error))?
             {
                 Some(record) => Relation::Collection(record),
-                None if cluster.catalog_for(cx).view(namespace).is_some() || is_buckets(namespace) => {
+                None if cluster.names.catalog_for(cx).view(namespace).is_some() || is_buckets(namespace) => {
                     Relation::View
                 }
                 None => Relation::Missing,
@@ -61,6 +62,7 @@ impl Relation {
         match self {
             Relation::Collection(record) => use_default(read, record),
             Relation::View => cluster
+                .names
                 .catalog_for(cx)
                 .view(namespace)
                 .map_or(Ok(()), |view| use_collation_of_view(read, view))?,
@@ -76,7 +78,7 @@ pub(super) fn resolve_view(
     cx: &OperationContext,
     namespace: &Namespace,
 ) -> Result<Option<ResolvedView>> {
-    let catalog = cluster.catalog_for(cx);
+    let catalog = cluster.names.catalog_for(cx);
     match series_of(namespace) {
         Some(series) => buckets::view(&catalog, series).map(Some),
         None => catalog.resolve_view(namespace),

@@ -37,10 +37,10 @@ pub(super) async fn find_index(
     kind: SearchIndexKind,
 ) -> Result<Option<SearchIndexRecord>> {
     let in_catalog = |catalog: &catalog::Catalog| catalog.collection(record.id)?.search_index(name).cloned();
-    let index = match in_catalog(&reads.cluster.catalog_copy()) {
+    let index = match in_catalog(&reads.cluster.catalog.copy()) {
         Some(index) => Some(index),
         // This node's copy of the catalog may be older than the index.
-        None => in_catalog(&*reads.cluster.catalog_now().await?),
+        None => in_catalog(&*reads.cluster.catalog.now().await?),
     };
     let Some(index) = index else { return Ok(None) };
     if index.kind == kind {
@@ -66,7 +66,8 @@ pub(super) async fn is_outdated(
     Ok(error.code == Code::QUERY_PLAN_KILLED
         && reads
             .cluster
-            .catalog_now()
+            .catalog
+            .now()
             .await?
             .collection(record.id)
             .and_then(|record| record.search_index(&index.name))
@@ -83,10 +84,10 @@ pub(super) async fn text_rows(
 ) -> Result<(Tree<RouterContext>, Option<Document>)> {
     let cluster = &cx.reads.cluster;
     if !fulltext::is_light_index(DocRef::Tree(&index.definition)) {
-        cluster.offload(&cx.operation).await;
+        cluster.threads.offload(&cx.operation).await;
     }
     let (_, Definition::Text(definition)) =
-        cluster.search.definition(&cluster.catalog_copy(), record.id, index)?
+        cluster.search.definition(&cluster.catalog.copy(), record.id, index)?
     else {
         unreachable!("the index was found by its kind")
     };
@@ -143,7 +144,7 @@ async fn synonyms(
 fn check_may_read(cx: &RouterContext, mapping: &str, source: &Namespace) -> Result<()> {
     const FIND: ActionSet = actions("find");
     let Some(roles) = &cx.operation.roles else { return Ok(()) };
-    let privileges = access::roles::privileges(cx.reads.cluster.catalog_copy().access(), &**roles);
+    let privileges = access::roles::privileges(cx.reads.cluster.catalog.copy().access(), &**roles);
     if privileges.allow(Target::Collection(&source.database, &source.collection), FIND) {
         return Ok(());
     }
@@ -187,7 +188,7 @@ pub(super) async fn vector_rows(
     (record, index): (&Arc<CollectionRecord>, &SearchIndexRecord),
     (search, resolved): (&VectorSearch, &DocBuf),
 ) -> Result<Option<Tree<RouterContext>>> {
-    let catalog = cx.reads.cluster.catalog_copy();
+    let catalog = cx.reads.cluster.catalog.copy();
     let is_exact = search.candidates().is_none() || !catalog.settings().is_approximate(index);
     if !uses_segments(&catalog, record, query.read.hint.is_some(), is_exact, search.limit()) {
         return Ok(None);
@@ -211,7 +212,7 @@ pub(super) async fn fuse(
     query: &Query,
     fusion: &Fusion,
 ) -> Result<Tree<RouterContext>> {
-    if let Some(record) = cx.reads.cluster.collection_for(&cx.operation, &query.namespace).await? {
+    if let Some(record) = cx.reads.cluster.names.collection_for(&cx.operation, &query.namespace).await? {
         check_no_time_series(&record)?;
     }
     let inputs = fusion.inputs.iter().enumerate().map(|(number, input)| Query {

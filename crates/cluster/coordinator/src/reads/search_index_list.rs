@@ -32,7 +32,7 @@ pub(super) async fn search_index_rows(
     wants_details: bool,
 ) -> Result<Vec<Document>> {
     check_not_buckets(namespace)?;
-    let catalog = &reads.cluster.catalog_now().await?;
+    let catalog = &reads.cluster.catalog.now().await?;
     let Some(record) = catalog.find(namespace) else { return Ok(Vec::new()) };
     let is_wanted = |index: &&SearchIndexRecord| {
         wanted.is_none_or(|(option, value)| value == if option == "id" { &index.id } else { &index.name })

@@ -28,7 +28,9 @@ pub(super) async fn source_rows(
         (Source::Sessions { local, users }, _) => session_rows(reads, cx, *local, users).await?,
         (Source::DataDistribution, _) => reads.statistics.data_distribution(cx).await?,
         (Source::QuerySettings { with_shapes }, _) => query_settings_rows(reads, *with_shapes),
-        (Source::QueryStatistics { seconds }, _) => reads.cluster.query_statistics(cx, *seconds).await?,
+        (Source::QueryStatistics { seconds }, _) => {
+            reads.cluster.clients.query_statistics(cx, *seconds).await?
+        }
         (Source::CollectionStatistics(parts), Some(namespace)) => {
             reads.statistics.statistics_rows(cx, namespace, parts).await?
         }
@@ -56,7 +58,7 @@ pub(super) async fn source_rows(
 
 /// `$querySettings`: a row for each query shape that has settings.
 fn query_settings_rows(reads: &Reads, with_shapes: bool) -> Vec<Document> {
-    let catalog = reads.cluster.catalog_copy();
+    let catalog = reads.cluster.catalog.copy();
     let row = |(hash, stored): (&str, &Bson)| {
         let mut row = doc! { "queryShapeHash": hash };
         let stored = stored.as_document().into_iter().flatten();
@@ -81,7 +83,7 @@ async fn operation_rows(reads: &Reads, cx: &OperationContext, options: &Document
     }
     let node = is_set("localOps").then_some(reads.cluster.node);
     let request = ClientRequest::List { idle: is_set("idleConnections") };
-    let mut operations = reads.cluster.client_operations(node, request).await?;
+    let mut operations = reads.cluster.clients.execute(node, request).await?;
     if matches!(options.get_bool("idleSessions"), Ok(false)) {
         operations.retain(|operation| !operation.contains_key("transaction"));
     }
@@ -102,7 +104,7 @@ async fn session_rows(
     users: &SessionUsers,
 ) -> Result<Vec<Document>> {
     let node = local.then_some(reads.cluster.node);
-    let operations = reads.cluster.client_operations(node, ClientRequest::List { idle: false }).await?;
+    let operations = reads.cluster.clients.execute(node, ClientRequest::List { idle: false }).await?;
     let wanted = match users {
         SessionUsers::All => None,
         SessionUsers::Listed(users) => Some(users.clone()),
@@ -136,8 +138,8 @@ fn own_user(cx: &OperationContext) -> Option<Bson> {
 /// `$planCacheStats`: nothing, because plans are chosen for each command. Fails with 50933 if the collection does not
 /// exist.
 async fn plan_cache_rows(reads: &Reads, namespace: &Namespace) -> Result<Vec<Document>> {
-    let exists = reads.cluster.collection(namespace).await?.is_some()
-        || reads.cluster.catalog_copy().view(namespace).is_some();
+    let exists = reads.cluster.names.collection(namespace).await?.is_some()
+        || reads.cluster.catalog.copy().view(namespace).is_some();
     if exists {
         return Ok(Vec::new());
     }
@@ -146,7 +148,7 @@ async fn plan_cache_rows(reads: &Reads, namespace: &Namespace) -> Result<Vec<Doc
 
 /// `$indexStats`. Nothing if the collection does not exist.
 async fn index_rows(reads: &Reads, cx: &OperationContext, namespace: &Namespace) -> Result<Vec<Document>> {
-    reads.cluster.catalog_copy().check_no_view(namespace)?;
+    reads.cluster.catalog.copy().check_no_view(namespace)?;
     reads.statistics.index_statistics_rows(cx, namespace).await
 }
 

@@ -127,7 +127,7 @@ impl ShardSummary {
             return Ok(Bson::Array(std::mem::take(values)));
         }
         let mut distinct = Distinct::new(Path::parse_bounded(key)?);
-        let context = cx.reads.cluster.eval_context(&cx.operation, self.read.parse_variables());
+        let context = cx.reads.cluster.contexts.for_eval(&cx.operation, self.read.parse_variables());
         for reply in replies {
             let OperationReply::Values(found) = reply else { return Err(unexpected(&reply)) };
             found.iter().try_for_each(|value| distinct.add_value(value, &context))?;

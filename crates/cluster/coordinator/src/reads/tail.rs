@@ -53,9 +53,9 @@ pub(crate) async fn find_tailable(
 ) -> Result<CursorReply> {
     let namespace = command.namespace.full_name();
     let size = first_batch(command.batch_size);
-    let Some(record) = reads.cluster.collection(&command.namespace).await? else {
+    let Some(record) = reads.cluster.names.collection(&command.namespace).await? else {
         check_not_oplog(&command.namespace)?;
-        if reads.cluster.catalog_copy().view(&command.namespace).is_some() {
+        if reads.cluster.catalog.copy().view(&command.namespace).is_some() {
             return Err(not_in_pipelines());
         }
         let scan = ScanCommand::new(command.namespace, command.read);

@@ -27,8 +27,8 @@ impl Statistics {
         if !needs_collection {
             return Ok(vec![self.statistics_row(namespace, None, None, latencies.as_ref(), parts)]);
         }
-        if self.cluster.collection(namespace).await?.is_none() {
-            self.cluster.catalog_copy().check_no_view(namespace)?;
+        if self.cluster.names.collection(namespace).await?.is_none() {
+            self.cluster.catalog.copy().check_no_view(namespace)?;
             let message = format!("Collection [{namespace}] not found.");
             return Err(Error::new(Code::NAMESPACE_NOT_FOUND, message));
         }
@@ -50,7 +50,7 @@ impl Statistics {
     /// when somebody asks for them.
     async fn latencies(&self, namespace: &Namespace, histograms: bool) -> Result<Document> {
         let name = namespace.full_name();
-        let mut usages = self.cluster.client_operations(None, ClientRequest::ListUsage).await?;
+        let mut usages = self.cluster.clients.execute(None, ClientRequest::ListUsage).await?;
         usages.retain(|usage| usage.get_str("ns").ok() == Some(name.as_str()));
         let names =
             [("reads", "readLock"), ("writes", "writeLock"), ("commands", "commands"), ("transactions", "")];
@@ -72,7 +72,7 @@ impl Statistics {
         if let Some(node) = node {
             row.insert("shard", node);
         }
-        row.insert("host", self.cluster.host_name());
+        row.insert("host", self.cluster.roster.host_name());
         row.insert("localTime", bson::DateTime::from_millis(self.cluster.clock.wall_ms()));
         if let Some(latencies) = latencies {
             row.insert("latencyStats", latencies.clone());

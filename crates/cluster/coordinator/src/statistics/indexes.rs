@@ -21,8 +21,8 @@ impl Statistics {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Vec<Document>> {
-        let Some(record) = self.cluster.collection(namespace).await? else { return Ok(Vec::new()) };
-        let catalog = self.cluster.catalog_copy();
+        let Some(record) = self.cluster.names.collection(namespace).await? else { return Ok(Vec::new()) };
+        let catalog = self.cluster.catalog.copy();
         let mut by_node: Vec<(String, CollectionStats)> = match self.statistics_by_node(cx, namespace).await?
         {
             Some(by_node) => by_node.into_iter().collect(),
@@ -68,7 +68,9 @@ impl Statistics {
         let here = Box::pin(async {
             Ok(PeerReply::IndexUses(self.dispatcher.local().executor.follower_index_uses(record.id)))
         });
-        for reply in self.cluster.ask_nodes(&nodes, PeerRequest::FollowerIndexUses(record.id), here).await {
+        for reply in
+            self.cluster.roster.ask_nodes(&nodes, PeerRequest::FollowerIndexUses(record.id), here).await
+        {
             let Ok(PeerReply::IndexUses(uses)) = reply else { continue };
             for (shard, uses) in uses {
                 let primary = catalog

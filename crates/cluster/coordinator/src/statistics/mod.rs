@@ -70,12 +70,12 @@ impl Statistics {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Option<BTreeMap<String, CollectionStats>>> {
-        let record = self.cluster.collection(namespace).await?;
+        let record = self.cluster.names.collection(namespace).await?;
         if !record.is_some_and(|record| record.is_sharded()) {
             return Ok(None);
         }
         let mut by_node: BTreeMap<String, CollectionStats> = BTreeMap::new();
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         for (node, stats) in self.statistics_by_shard(cx, namespace).await? {
             by_node.entry(name_of(&catalog, node)).or_default().add(stats);
         }
@@ -84,7 +84,7 @@ impl Statistics {
 
     /// The rows of `$shardedDataDistribution`: one for each sharded collection.
     pub(crate) async fn data_distribution(&self, cx: &OperationContext) -> Result<Vec<Document>> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let mut rows = Vec::new();
         for record in catalog.active().filter(|record| record.is_sharded()) {
             // A collection that was dropped meanwhile has no row.

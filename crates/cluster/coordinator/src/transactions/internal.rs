@@ -45,7 +45,7 @@ impl Transactions {
             Ok(snapshot) => Ok(Some(self.internal(
                 cx,
                 &snapshot,
-                WriteBuffer::new(self.cluster.memory_of(cx).reservation()),
+                WriteBuffer::new(self.cluster.contexts.memory_of(cx).reservation()),
             ))),
             Err(error) if aborts_transaction(&error) => Ok(None),
             Err(error) => Err(error),
@@ -58,7 +58,7 @@ impl Transactions {
         cx: &'a OperationContext,
         record: &CollectionRecord,
     ) -> InternalTransaction<'a> {
-        let writes = WriteBuffer::of_inserts(record, self.cluster.memory_of(cx).reservation());
+        let writes = WriteBuffer::of_inserts(record, self.cluster.contexts.memory_of(cx).reservation());
         self.internal(cx, &ReadTime::new(self.cluster.clock.tick(), Vec::new()), writes)
     }
 
@@ -86,7 +86,8 @@ impl InternalTransaction<'_> {
         let (session, number) =
             self.command.retry_identity().expect("the coordinator has given the write an identity");
         self.writes().set_retried(Retried { session, number, statements, outcome });
-        let id = TransactionId { session: self.transactions.cluster.next_request().as_session(), number: 0 };
+        let id =
+            TransactionId { session: self.transactions.cluster.ids.next_request().as_session(), number: 0 };
         let at = self.cx.at.chosen().expect("a transaction has a time");
         match self.transactions.commit_shards(&self.cx, id, at).boxed().await {
             Ok(()) => Ok(Outcome::Committed),

@@ -40,7 +40,8 @@ impl Transactions {
     async fn stage_due(&self, cx: &OperationContext, at: &Arc<ReadTime>, at_end: bool) -> Result<()> {
         let Some(writes) = &at.writes else { return Ok(()) };
         let Some(owner) = writes.owner() else { return Ok(()) };
-        let due = writes.due(at_end, &|collection, bytes| self.cluster.is_over_threshold(collection, bytes));
+        let due = writes
+            .due(at_end, &|collection, bytes| self.cluster.transactions.is_over_threshold(collection, bytes));
         if !due.is_empty() {
             self.step_all(cx, owner.id, &due, TransactionStep::Stage, at).boxed().await?;
         }

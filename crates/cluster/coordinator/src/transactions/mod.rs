@@ -114,7 +114,7 @@ impl Transactions {
     ) -> Transactions {
         let registry = Arc::new(TransactionRegistry::new(close_cursor, cluster.memory.reservation()));
         let running = Arc::downgrade(&registry);
-        assert!(cluster.large_transactions.running.set(running).is_ok(), "a node has one coordinator");
+        assert!(cluster.transactions.running.set(running).is_ok(), "a node has one coordinator");
         let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
         Transactions { cluster, commits, read_times, registry, claims, settled: Arc::default() }
     }
@@ -175,7 +175,7 @@ impl Transactions {
     /// The same for a command about a collection. A transaction that it starts may then do without far nodes.
     async fn at_read_time_for(&self, cx: &OperationContext, namespace: Option<&Namespace>) -> Result<Chosen> {
         if let Cutoff::Wanted(_) = cx.reads.cutoff {
-            Box::pin(self.cluster.reach_wanted_time(cx)).await?;
+            Box::pin(self.cluster.cutoffs.reach_wanted_time(cx)).await?;
         }
         let at = match &cx.at {
             ReadAt::Transaction(statement) => {
@@ -259,12 +259,12 @@ impl Transactions {
         let far = namespace.map(|namespace| self.read_times.bystanders_of(namespace)).unwrap_or_default();
         let chosen = self.read_times.choose(cx, Purpose::Transaction(&far)).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
-        let may_stage = self.cluster.has(Feature::LargeTransactions);
+        let may_stage = self.cluster.catalog.has(Feature::LargeTransactions);
         let owner = may_stage.then_some(Owner { id, since: chosen.time, router: self.cluster.node });
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(
             shown,
             owner,
-            (!self.cluster.has(Feature::TransactionLocks)).then_some(&self.claims),
+            (!self.cluster.catalog.has(Feature::TransactionLocks)).then_some(&self.claims),
         ));
         let at = Arc::new(chosen.with_writes(Some(writes)));
         self.registry.open(id, Arc::clone(&at))?;
@@ -456,7 +456,7 @@ impl Transactions {
             let shard = self.find_written(id, shard, at).await?;
             self.commits.step_transaction(cx, id, &shard, step.clone(), Some(at)).await.map(drop)
         };
-        self.cluster.retry(cx, Retries::of_write(), attempt).await
+        Retries::of_write().run(&self.cluster.catalog, cx, attempt).await
     }
 
     /// Lets the anchor commit the transaction. After an attempt that may have been executed, only the anchor's answer counts.
@@ -475,7 +475,7 @@ impl Transactions {
             let (shard, step) =
                 (self.find_written(id, anchor, at).await?, TransactionStep::Commit(others.to_vec()));
             match self.commits.step_transaction(cx, id, &shard, step, Some(at)).await {
-                Err(error) if is_lost(&error) && self.cluster.has_bug(Bug::AnswerBeforeCommitRecord) => {
+                Err(error) if is_lost(&error) && self.cluster.host.has_bug(Bug::AnswerBeforeCommitRecord) => {
                     Ok(Some(Decision::Settled))
                 }
                 sent => {
@@ -483,7 +483,7 @@ impl Transactions {
                 }
             }
         };
-        let sent = self.cluster.retry(cx, Retries::of_write(), attempt).await;
+        let sent = Retries::of_write().run(&self.cluster.catalog, cx, attempt).await;
         let may_be_executed = may_be_executed.load(Ordering::Relaxed);
         let error = match sent {
             Ok(Some(decision)) => {
@@ -531,7 +531,7 @@ impl Transactions {
             return;
         }
         let (commits, waiting) = (self.commits.clone(), Arc::clone(&self.settled));
-        let shares_entry = self.cluster.has(Feature::TransactionLocks);
+        let shares_entry = self.cluster.catalog.has(Feature::TransactionLocks);
         self.cluster.spawner.spawn(Box::pin(async move {
             let settled = async {
                 commits.resolve_all(id, &others, committed).await?;
@@ -554,7 +554,7 @@ impl Transactions {
             let message = "The transaction is committed on a majority. Only the node that has executed it can wait for more nodes.";
             Error::new(Code::WRITE_CONCERN_FAILED, message)
         })?;
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let records = collections.into_iter().filter_map(|collection| catalog.collection(collection));
         Ok(records.map(|record| record.namespace.clone()).collect())
     }

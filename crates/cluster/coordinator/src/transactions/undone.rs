@@ -14,7 +14,7 @@ pub(super) async fn is_renamed_by_undo(
     collection: CollectionId,
     after: Timestamp,
 ) -> Result<bool> {
-    let replica = cluster.catalog_replica();
+    let replica = cluster.catalog.replica();
     let (view, _) = replica.read_behind().await?;
     let is_rename = |change: &DefinitionChange| match change {
         DefinitionChange::Collection { before, after: Some(new), .. } if new.id == collection => {

@@ -45,7 +45,7 @@ impl Rivals {
     ) -> Result<Rivals> {
         let mut rivals = Rivals::default();
         if statements.len() > SERVING_THREAD_MAX && record.global_indexes().next().is_some() {
-            cluster.offload(cx).await;
+            cluster.threads.offload(cx).await;
         }
         for index in record.global_indexes() {
             rivals.add_index(cluster, cx, index, command, statements)?;
@@ -71,7 +71,7 @@ impl Rivals {
         command: &WriteCommand,
         statements: &[(usize, ShardRef)],
     ) -> Result<()> {
-        let (memory, mut hashes) = (cluster.memory_of(cx).reservation(), Vec::new());
+        let (memory, mut hashes) = (cluster.contexts.memory_of(cx).reservation(), Vec::new());
         for (at, _) in statements {
             let Some(WriteStatement::Insert(document)) = command.statements.get(*at) else { continue };
             // The shard reports a document that cannot be indexed.

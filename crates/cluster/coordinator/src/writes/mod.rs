@@ -78,7 +78,7 @@ impl Writes {
     pub async fn write(&self, cx: &OperationContext, mut command: WriteCommand) -> Result<WriteReply> {
         let cx = &self.identified(cx, command.statements.len());
         let mut tried = None;
-        if let Some(shard_ref) = self.cluster.led(&command.namespace) {
+        if let Some(shard_ref) = self.cluster.replicas.led(&command.namespace) {
             command.use_default_collation(&shard_ref.record);
             sort_sources(cx, &mut command, &shard_ref.record);
             let first = command.statements.first().and_then(WriteStatement::target);
@@ -89,7 +89,7 @@ impl Writes {
             }
             tried = may_be_done(&outcome).then_some(shard_ref.record);
         }
-        self.cluster.assign_upsert_ids(&mut command.statements);
+        self.cluster.ids.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let namespace = command.namespace.clone();
         let is_update = |statement: &WriteStatement| matches!(statement, WriteStatement::Update(_));
@@ -112,7 +112,7 @@ impl Writes {
     ) -> Result<FindAndModifyReply> {
         let cx = &self.identified(cx, 1);
         let mut tried = None;
-        if let Some(shard_ref) = self.cluster.led(&command.namespace) {
+        if let Some(shard_ref) = self.cluster.replicas.led(&command.namespace) {
             let target = command.statement.target_mut();
             target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
             self.cluster.work.count(&shard_ref.record, command.statement.target(), 1);
@@ -142,7 +142,7 @@ impl Writes {
         cx: &OperationContext,
         mut command: WriteCommand,
     ) -> Result<WriteReply> {
-        self.cluster.assign_upsert_ids(&mut command.statements);
+        self.cluster.ids.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let (namespace, is_tolerant) = (command.namespace.clone(), command.tolerance.is_some());
         match self.execute_in_transaction(cx, &namespace, create, Operation::Write(command)).await? {
@@ -214,7 +214,9 @@ impl Writes {
         match cx.session.zip(cx.txn_number) {
             Some((session, number)) => self.transactions.supersede(session, number),
             // One attempt at a longer command may send a statement twice.
-            None => (cx.identity, cx.is_first_attempt) = (Some(self.cluster.next_request()), statements == 1),
+            None => {
+                (cx.identity, cx.is_first_attempt) = (Some(self.cluster.ids.next_request()), statements == 1)
+            }
         }
         cx
     }
@@ -230,13 +232,13 @@ impl Writes {
         write: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         let mut own = cx.clone();
-        own.identity.get_or_insert_with(|| self.cluster.next_request());
+        own.identity.get_or_insert_with(|| self.cluster.ids.next_request());
         own.is_first_attempt &= tried.is_none();
         let finished = FinishedStatements::of(cx, &write);
         let attempts = WriteAttempts { writes: self, cx: own, namespace, create, tried, write, finished };
         Box::pin(
-            self.cluster
-                .retry(cx, Retries::of_write(), attempts)
+            Retries::of_write()
+                .run(&self.cluster.catalog, cx, attempts)
                 .map_err(move |error| unavailable(namespace, error)),
         )
     }
@@ -342,13 +344,16 @@ impl Attempt for WriteAttempts<'_> {
         let tried = self.tried.as_deref();
         let (cluster, in_transaction) = (&writes.cluster, cx.at.writes().is_some());
         if create && in_transaction {
-            cluster.check_not_gone(cx, namespace).boxed().await?;
+            cluster.names.check_not_gone(cx, namespace).boxed().await?;
         }
         let record = match create && tried.is_none() {
             true => Some(
-                cluster.after_seal(cx, writes.definitions.collection_or_create(cx, namespace).await?).await,
+                cluster
+                    .names
+                    .after_seal(cx, writes.definitions.collection_or_create(cx, namespace).await?)
+                    .await,
             ),
-            false => cluster.collection_for(cx, namespace).await?,
+            false => cluster.names.collection_for(cx, namespace).await?,
         };
         if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried.id)) {
             return Err(dropped_meanwhile(namespace));
@@ -358,7 +363,7 @@ impl Attempt for WriteAttempts<'_> {
             return writes.dispatcher.without_collection(cx, namespace, write).await;
         };
         if create && in_transaction {
-            cluster.note_new_collection(cx, &record).boxed().await?;
+            cluster.names.note_new_collection(cx, &record).boxed().await?;
         }
         write.use_default_collation(&record);
         if let Operation::Write(command) = &mut write {
@@ -382,13 +387,13 @@ impl Attempt for WriteAttempts<'_> {
             return executed;
         };
         match savepoint {
-            Some(_) if cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
+            Some(_) if cluster.host.has_bug(Bug::StatementEvaluatedTwice) => {}
             // The shards keep nothing of a statement in a transaction.
             Some((writes, savepoint)) => writes.roll_back(savepoint),
             None if is_refusal(&error) || tried.is_some() => {}
             None => *self.tried = Some(Arc::clone(&record)),
         }
-        cluster.after_refusal(cx, &record, &error).boxed().await;
+        cluster.names.after_refusal(cx, &record, &error).boxed().await;
         self.cx.is_first_attempt = false;
         Err(error)
     }

@@ -87,7 +87,7 @@ impl Writes {
         loop {
             retries.begin_attempt(&self.cluster).await;
             cx.check(self.cluster.clock.monotonic())?;
-            let transaction = match self.cluster.collection(&record.namespace).await? {
+            let transaction = match self.cluster.names.collection(&record.namespace).await? {
                 Some(current) => self.transactions.begin_internal(cx, &current).await?,
                 None => None,
             };
@@ -114,7 +114,8 @@ impl Writes {
         operation: &Operation,
         moved: Result<OperationReply>,
     ) -> Result<OperationReply> {
-        let is_refused = |error: &&Error| !ends_command(error) && self.cluster.has(Feature::FinalRefusals);
+        let is_refused =
+            |error: &&Error| !ends_command(error) && self.cluster.catalog.has(Feature::FinalRefusals);
         let Some(code) = error_of(&moved).filter(is_refused).map(|error| error.code) else { return moved };
         let mut operation = operation.clone();
         if let Some(update) = first_update(&mut operation) {
@@ -192,7 +193,7 @@ impl Writes {
     /// What a retry of a statement that has moved a document is answered with.
     fn outcome_of_move(&self, upserted: Option<&Bson>, returned: Option<DocBuf>) -> Result<RetriedOutcome> {
         let Some(id) = upserted else { return Ok(RetriedOutcome::Updated(returned)) };
-        if !self.cluster.has(Feature::MovedUpserts) {
+        if !self.cluster.catalog.has(Feature::MovedUpserts) {
             let message = "An upsert whose document has another shard key than its filter needs all nodes to run this release: \
                            upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));

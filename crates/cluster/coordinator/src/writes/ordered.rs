@@ -89,7 +89,7 @@ impl OrderedWrite<'_> {
         let (cluster, count) = (dispatcher.cluster(), command.statements.len());
         let inserts = command.statements.iter().all(|statement| statement.target().is_none());
         if !inserts || count > SERVING_THREAD_MAX {
-            cluster.offload(cx).await;
+            cluster.threads.offload(cx).await;
         }
         let mut length_max = match inserts {
             true => INSERTS_MAX.min(INSERTS_PER_SHARD_MAX * self.routed.shard_map.shards.len()),
@@ -148,7 +148,7 @@ impl OrderedWrite<'_> {
 
     /// The collection with its current shards and options. A long command outlasts splits.
     fn current_record(&self) -> Arc<CollectionRecord> {
-        let (catalog, routed) = (self.sender.dispatcher.cluster().catalog_copy(), self.routed);
+        let (catalog, routed) = (self.sender.dispatcher.cluster().catalog.copy(), self.routed);
         let is_same = |record: &&Arc<CollectionRecord>| {
             record.state == CollectionState::Active && record.namespace == routed.namespace
         };

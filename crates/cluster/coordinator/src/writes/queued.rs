@@ -14,8 +14,8 @@ use base::{Code, Error, Interrupt, LogIndex, Result};
 use catalog::{CollectionRecord, CollectionState};
 use cluster::OperationContext;
 use cluster::context::offload;
-use cluster::leadership::not_here;
 use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
+use cluster::replicas::not_here;
 use cluster::resolve::{ShardRef, owner_of};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -61,7 +61,7 @@ impl Writes {
             let first = owner_of(record, 0);
             let here = self.cluster.host.shard(first.shard);
             match self.dispatcher.primary_node(first.placement(), here.as_ref()) {
-                Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteQueues) => {
+                Some(node) if node != self.cluster.node && self.cluster.catalog.has(Feature::WriteQueues) => {
                     self.dispatcher.delegate(cx, node, &first, write).await
                 }
                 _ => self.attempt_exclusively(cx, record, write, queue).await,
@@ -97,7 +97,7 @@ impl Writes {
         request: RemoteOperation,
         interrupt: Interrupt,
     ) -> Result<Executed, PeerFailure> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let shard_ref = catalog
             .placement(request.shard)
             .map(|(record, placement)| ShardRef::of_placement(record, placement));
@@ -129,7 +129,7 @@ impl Writes {
             let (cluster, shards) = (&writes.cluster, writes.dispatcher.local());
             request.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));
             if write.has_regex() {
-                cluster.offload(&cx).await;
+                cluster.threads.offload(&cx).await;
             }
             let queue = writes
                 .queue_key(&record, &write)
@@ -146,7 +146,7 @@ impl Writes {
                 event_time,
             })
         };
-        match offload::run(|task| self.cluster.spawn_query(task), interrupt, serve).await {
+        match offload::run(|task| self.cluster.spawner.spawn_query(task), interrupt, serve).await {
             Some(served) => {
                 served.map_err(|error| PeerFailure::Refused { error: for_sender(error), primary: None })
             }

@@ -147,7 +147,7 @@ impl Sender<'_> {
             self.send_runs(parts.into_values().collect(), reply).await?;
             rivals.note_results(record, reply.write_errors.get(errors..).unwrap_or_default());
         }
-        if alone.len() > 1 && is_plain && self.dispatcher.cluster().has(Feature::JointCommands) {
+        if alone.len() > 1 && is_plain && self.dispatcher.cluster().catalog.has(Feature::JointCommands) {
             return self.run_jointly(alone, reply).boxed().await;
         }
         for (at, request) in alone {
@@ -172,7 +172,7 @@ impl Sender<'_> {
 
     /// The same for statements that no home has executed. Consecutive ones share their search if they can (`seek::batch`).
     async fn run_in_batches(&self, statements: Vec<(usize, Request)>, reply: &mut WriteReply) -> Result<()> {
-        self.dispatcher.cluster().offload(self.cx).await;
+        self.dispatcher.cluster().threads.offload(self.cx).await;
         let mut statements = statements.into_iter().peekable();
         while let Some((at, request)) = statements.next() {
             self.cx.check(self.dispatcher.cluster().clock.monotonic())?;
@@ -302,7 +302,7 @@ impl Sender<'_> {
             }
             Some(_) => {}
             None => {
-                let catalog = self.dispatcher.cluster().catalog_if_reachable().await;
+                let catalog = self.dispatcher.cluster().catalog.if_reachable().await;
                 let current = catalog.as_ref().and_then(|catalog| catalog.collection(record.id));
                 if current.is_none_or(|current| current.indexes != record.indexes) {
                     return Ok(None);

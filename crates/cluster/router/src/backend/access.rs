@@ -29,11 +29,11 @@ pub trait AccessBackend: Send + Sync + 'static {
 
 impl AccessBackend for Router {
     fn access(&self) -> Arc<Access> {
-        self.cluster.catalog_copy().access().clone()
+        self.cluster.catalog.copy().access().clone()
     }
 
     fn current_access(&self) -> BoxFuture<'_, Result<Arc<Access>>> {
-        Box::pin(async move { Ok(self.cluster.catalog_now().await?.access().clone()) })
+        Box::pin(async move { Ok(self.cluster.catalog.now().await?.access().clone()) })
     }
 
     fn change_access<'a>(
@@ -44,7 +44,7 @@ impl AccessBackend for Router {
     }
 
     fn current_trust(&self) -> BoxFuture<'_, Result<Trust>> {
-        Box::pin(async move { Ok(self.cluster.catalog_now().await?.trust().clone()) })
+        Box::pin(async move { Ok(self.cluster.catalog.now().await?.trust().clone()) })
     }
 
     fn change_trust(&self, change: TrustChange) -> BoxFuture<'_, Result<()>> {

@@ -85,28 +85,28 @@ impl ClusterBackend for Router {
         Box::pin(async move {
             let mut ids = Vec::new();
             for name in std::collections::BTreeSet::from_iter(nodes) {
-                ids.push(self.cluster.node_named(name).await?);
+                ids.push(self.cluster.roster.node_named(name).await?);
             }
             self.controller.nodes.drain_nodes(ids).await
         })
     }
 
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(
-            async move { self.controller.nodes.cancel_drain(self.cluster.node_named(node).await?).await },
-        )
+        Box::pin(async move {
+            self.controller.nodes.cancel_drain(self.cluster.roster.node_named(node).await?).await
+        })
     }
 
     fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(
-            async move { self.controller.nodes.remove_node(cx, self.cluster.node_named(node).await?).await },
-        )
+        Box::pin(async move {
+            self.controller.nodes.remove_node(cx, self.cluster.roster.node_named(node).await?).await
+        })
     }
 
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>> {
-        Box::pin(
-            async move { self.controller.nodes.node_progress(self.cluster.node_named(node).await?).await },
-        )
+        Box::pin(async move {
+            self.controller.nodes.node_progress(self.cluster.roster.node_named(node).await?).await
+        })
     }
 
     fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>> {
@@ -122,31 +122,31 @@ impl ClusterBackend for Router {
     }
 
     fn is_removed(&self) -> bool {
-        self.controller.monitor.is_removed(&self.cluster.catalog_copy())
+        self.controller.monitor.is_removed(&self.cluster.catalog.copy())
     }
 
     fn members(&self) -> Members {
-        self.cluster.members()
+        self.cluster.roster.members()
     }
 
     fn members_changed<'a>(&'a self, known: &'a Members) -> BoxFuture<'a, ()> {
-        Box::pin(self.cluster.members_changed(known))
+        Box::pin(self.cluster.roster.members_changed(known))
     }
 
     fn settings(&self) -> Arc<Settings> {
-        self.cluster.catalog_copy().settings().clone()
+        self.cluster.catalog.copy().settings().clone()
     }
 
     fn known_collections(&self) -> Vec<Arc<CollectionRecord>> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         catalog.collections().filter(|record| record.state == CollectionState::Active).cloned().collect()
     }
 
     fn known_view(&self, name: &Namespace) -> Option<Arc<ViewRecord>> {
-        self.cluster.catalog_copy().view(name).cloned()
+        self.cluster.catalog.copy().view(name).cloned()
     }
 
     fn change_settings(&self, changes: Vec<SettingChange>) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.cluster.change_settings(changes))
+        Box::pin(self.cluster.catalog.change_settings(changes))
     }
 }

@@ -131,7 +131,7 @@ impl DefinitionBackend for Router {
         Box::pin(async move {
             if namespace.collection == PROFILE_COLLECTION {
                 let request = ClientRequest::ForgetProfile(namespace.database);
-                return self.cluster.client_operations(None, request).await.map(|_| 1);
+                return self.cluster.clients.execute(None, request).await.map(|_| 1);
             }
             self.coordinator.cursors.registry().end_namespaces(|name| name == namespace.to_string());
             self.controller.definitions.drop_collection(cx, namespace).await
@@ -169,7 +169,7 @@ impl DefinitionBackend for Router {
         namespace: &'a Namespace,
     ) -> BoxFuture<'a, Result<Option<CollectionOptions>>> {
         Box::pin(async move {
-            let catalog = self.cluster.catalog_now().await?;
+            let catalog = self.cluster.catalog.now().await?;
             catalog.check_no_view(namespace)?;
             check_not_buckets(namespace)?;
             Ok(catalog.find(namespace).map(|record| record.options.clone()))

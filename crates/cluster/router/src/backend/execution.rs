@@ -32,21 +32,21 @@ pub trait ExecutionBackend: Send + Sync + 'static {
 
 impl ExecutionBackend for Router {
     fn scripts(&self, cx: &OperationContext) -> Scripts {
-        self.cluster.scripts(cx)
+        self.cluster.contexts.scripts(cx)
     }
 
     fn spawn_query(&self, task: BoxFuture<'static, ()>) {
-        self.cluster.spawn_query(task);
+        self.cluster.spawner.spawn_query(task);
     }
 
     fn offload<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         })
     }
 
     fn nesting(&self) -> base::versions::Nesting {
-        self.cluster.nesting()
+        self.cluster.catalog.nesting()
     }
 
     fn operation_time(&self) -> Timestamp {
@@ -54,7 +54,7 @@ impl ExecutionBackend for Router {
     }
 
     fn new_object_id(&self) -> ObjectId {
-        self.cluster.new_object_id()
+        self.cluster.ids.new_object_id()
     }
 
     fn observe_cluster_time(&self, time: Timestamp) {

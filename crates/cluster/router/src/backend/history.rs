@@ -33,7 +33,7 @@ pub trait HistoryBackend: Send + Sync + 'static {
 
 impl HistoryBackend for Router {
     fn new_stamp(&self, cx: &OperationContext, author: &dyn Fn() -> Author) -> Option<Stamp> {
-        self.cluster.new_stamp(cx, author)
+        self.cluster.ids.new_stamp(cx, author)
     }
 
     fn history<'a>(

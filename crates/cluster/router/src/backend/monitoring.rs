@@ -112,7 +112,7 @@ impl MonitoringBackend for Router {
         &'a self,
         namespace: &'a Namespace,
     ) -> BoxFuture<'a, Result<Arc<CollectionRecord>>> {
-        Box::pin(self.cluster.existing_collection(namespace))
+        Box::pin(self.cluster.names.existing(namespace))
     }
 
     fn cluster_status(&self) -> BoxFuture<'_, Document> {
@@ -140,7 +140,7 @@ impl MonitoringBackend for Router {
     }
 
     fn survey<'a>(&'a self, node: Option<&'a str>, request: ClientRequest) -> BoxFuture<'a, Result<Survey>> {
-        Box::pin(self.cluster.survey(node, request))
+        Box::pin(self.cluster.clients.survey(node, request))
     }
 
     fn advise<'a>(
@@ -157,7 +157,7 @@ impl MonitoringBackend for Router {
         node: Option<NodeId>,
         request: ClientRequest,
     ) -> BoxFuture<'_, Result<Vec<Document>>> {
-        Box::pin(self.cluster.client_operations(node, request))
+        Box::pin(self.cluster.clients.execute(node, request))
     }
 
     fn open_cursors(&self) -> usize {
@@ -198,7 +198,7 @@ impl MonitoringBackend for Router {
     }
 
     fn namespace_of(&self, shard: ShardId) -> Option<Namespace> {
-        self.cluster.catalog_copy().placement(shard).map(|(record, _)| record.namespace.clone())
+        self.cluster.catalog.copy().placement(shard).map(|(record, _)| record.namespace.clone())
     }
 
     fn unused_indexes(&self, period: Duration) -> Vec<UnusedIndex> {

@@ -51,7 +51,7 @@ impl ReadBackend for Router {
             ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
                 let command = &command;
                 let find = |cx| async move { self.find(&cx, command.clone()).await };
-                self.cluster.read_with_cutoff(cx, find, |reply| self.discard(&reply)).await
+                self.cluster.cutoffs.read(cx, find, |reply| self.discard(&reply)).await
             }),
             ReadAt::Now => self.coordinator.reads.find(cx, command),
             _ => Box::pin(self.coordinator.find_at(cx, command)),
@@ -63,7 +63,7 @@ impl ReadBackend for Router {
             return Box::pin(async move {
                 let command = &command;
                 let count = |cx| async move { self.count(&cx, command.clone()).await };
-                self.cluster.read_with_cutoff(cx, count, drop).await
+                self.cluster.cutoffs.read(cx, count, drop).await
             });
         }
         Box::pin(self.coordinator.reads.count(cx, command))
@@ -79,7 +79,7 @@ impl ReadBackend for Router {
                 ReadAt::Now if wants_cutoff(cx) => {
                     let command = &command;
                     let distinct = |cx| async move { self.distinct(&cx, command.clone()).await };
-                    self.cluster.read_with_cutoff(cx, distinct, drop).await
+                    self.cluster.cutoffs.read(cx, distinct, drop).await
                 }
                 ReadAt::Now => {
                     let values = self.coordinator.reads.distinct(cx, command).await?;
@@ -98,12 +98,12 @@ impl ReadBackend for Router {
         Box::pin(async move {
             match cx.at {
                 ReadAt::Now if wants_cutoff(cx) && command.writes() => {
-                    self.aggregate(&self.cluster.choose_cutoff(cx).await?, command).await
+                    self.aggregate(&self.cluster.cutoffs.choose(cx).await?, command).await
                 }
                 ReadAt::Now if wants_cutoff(cx) && !is_change_stream(&command.pipeline) => {
                     let command = &command;
                     let aggregate = |cx| async move { self.aggregate(&cx, command.clone()).await };
-                    self.cluster.read_with_cutoff(cx, aggregate, |reply| self.discard(&reply)).await
+                    self.cluster.cutoffs.read(cx, aggregate, |reply| self.discard(&reply)).await
                 }
                 ReadAt::Now => self.coordinator.aggregate(cx, command).await,
                 _ => self.coordinator.aggregate_at(cx, command).boxed().await,

@@ -92,7 +92,7 @@ impl ShardingBackend for Router {
     }
 
     fn explain_keys(&self) -> Vec<String> {
-        self.cluster.catalog_copy().active().filter_map(|record| record.explain_key()).collect()
+        self.cluster.catalog.copy().active().filter_map(|record| record.explain_key()).collect()
     }
 
     fn shard_collection<'a>(

@@ -77,7 +77,7 @@ impl WriteBackend for Router {
     }
 
     fn has_witness(&self, namespace: Option<&Namespace>) -> bool {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let has_one = |record: &catalog::CollectionRecord| {
             record.all_shards().any(|shard| shard.witnesses().next().is_some())
         };
@@ -88,7 +88,7 @@ impl WriteBackend for Router {
     }
 
     fn copies_max(&self) -> usize {
-        self.cluster.copies_max()
+        self.cluster.roster.copies_max()
     }
 
     fn await_listed_nodes<'a>(
@@ -97,6 +97,6 @@ impl WriteBackend for Router {
         copies: usize,
         listed: usize,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(self.cluster.await_listed_nodes(cx, copies, listed))
+        Box::pin(self.cluster.roster.await_listed_nodes(cx, copies, listed))
     }
 }

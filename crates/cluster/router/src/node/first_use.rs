@@ -12,13 +12,13 @@ impl Router {
     pub fn is_unused(&self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async {
             // A copy that shows no use may be outdated. A cluster of one node can always be asked.
-            Ok(is_unused(&self.cluster.catalog_copy()) && is_unused(&*self.cluster.catalog_now().await?))
+            Ok(is_unused(&self.cluster.catalog.copy()) && is_unused(&*self.cluster.catalog.now().await?))
         })
     }
 
     /// Runs `check` before each change that would end [`Router::is_unused`]. The change fails with its error.
     pub fn set_use_check(&self, check: impl Fn() -> BoxFuture<'static, Result<()>> + Send + Sync + 'static) {
-        assert!(self.cluster.use_check.set(Box::new(check)).is_ok(), "a node has one check");
+        assert!(self.cluster.catalog.use_check.set(Box::new(check)).is_ok(), "a node has one check");
     }
 }
 

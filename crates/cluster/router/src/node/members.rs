@@ -53,12 +53,12 @@ impl Router {
 
     /// Fails with `InvalidOptions` if the cluster's name is not `wanted`.
     pub fn check_cluster_name(&self, wanted: &str) -> Result<()> {
-        self.cluster.check_cluster_name(wanted)
+        self.cluster.roster.check_cluster_name(wanted)
     }
 
     /// Fails with `InvalidOptions` if this program does not support the cluster's version.
     pub fn check_version(&self) -> Result<()> {
-        self.cluster.catalog_copy().gate().check_supports(SUPPORTED)
+        self.cluster.catalog.copy().gate().check_supports(SUPPORTED)
     }
 
     /// Fails with the reason if this node reaches nothing that it could serve to clients.
@@ -81,7 +81,7 @@ impl Router {
 
     /// The name of a node, as this node's copy of the catalog has it.
     pub fn node_name(&self, node: NodeId) -> Option<String> {
-        self.cluster.node_name(node)
+        self.cluster.roster.node_name(node)
     }
 
     /// Starts to move a node's replicas to other nodes, and returns before they have moved. Fails with `NodeNotFound`

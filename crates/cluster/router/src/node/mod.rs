@@ -73,7 +73,7 @@ impl Router {
 
     /// Sets how much memory a transaction keeps for a shard before the shard stages it. Tests make it small.
     pub fn set_staging_threshold(&self, bytes: usize) {
-        self.cluster.set_staging_threshold(bytes);
+        self.cluster.transactions.set_staging_threshold(bytes);
     }
 
     /// Lets reads use the key directory even where it does not pay, and builds small tables again too. For tests.
@@ -104,12 +104,12 @@ impl Router {
 
     /// Whether this node relies on a promise that the catalog gets no further entry up to a time. For tests.
     pub fn has_closed_catalog_ahead(&self, time: base::Timestamp) -> bool {
-        self.cluster.closed_ahead.covers(time)
+        self.cluster.cutoffs.closed_ahead.covers(time)
     }
 
     /// Sets where the operations of this node's clients are found. Call it before clients are served.
     pub fn set_client_operations(&self, clients: Weak<dyn ClientOperations>) {
-        assert!(self.cluster.clients.set(clients).is_ok(), "a node has one list of clients");
+        assert!(self.cluster.clients.local.set(clients).is_ok(), "a node has one list of clients");
     }
 
     /// Closes cursors that have been idle for too long, forgets dropped shards, and dates the uses of indexes. Call it about once a minute.

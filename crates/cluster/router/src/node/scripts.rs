@@ -8,11 +8,11 @@ use super::Router;
 impl Router {
     /// Allows scripts, which this host runs.
     pub fn set_script_host(&self, host: &'static dyn ScriptHost) {
-        assert!(self.cluster.script_host.set(host).is_ok(), "a node has one host");
+        assert!(self.cluster.contexts.script_host.set(host).is_ok(), "a node has one host");
     }
 
     /// Whether the cluster's version has scripts.
     pub fn knows_scripts(&self) -> bool {
-        self.cluster.has(Feature::Scripts)
+        self.cluster.catalog.has(Feature::Scripts)
     }
 }

@@ -5,8 +5,8 @@
 
 use base::{Interrupt, NodeId};
 use cluster::context::connection;
-use cluster::leadership::refused;
 use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
+use cluster::replicas::refused;
 use controller::loads::loads_here;
 use futures::future::{BoxFuture, join_all};
 use replica::Lifetime;
@@ -39,21 +39,24 @@ impl Router {
                     Ok(PeerReply::Operation(Box::new(executed)))
                 }
                 PeerRequest::CatalogWrite(command) => {
-                    let replica = self.cluster.catalog_replica();
-                    self.cluster.check_leads(&replica)?;
+                    let replica = self.cluster.catalog.replica();
+                    self.cluster.replicas.check_leads(&replica)?;
                     let reply = replica.write(*command).await;
                     let reply = reply.map_err(|error| refused(&replica, self.cluster.node, error))?;
                     Ok(PeerReply::CatalogWrite(Box::new(reply)))
                 }
-                PeerRequest::CatalogIndex => {
-                    self.cluster.committed_index(&self.cluster.catalog_replica()).await.map(PeerReply::Index)
-                }
+                PeerRequest::CatalogIndex => self
+                    .cluster
+                    .replicas
+                    .committed_index(&self.cluster.catalog.replica())
+                    .await
+                    .map(PeerReply::Index),
                 PeerRequest::ShardIndex(shard) => {
-                    self.cluster.shard_index_here(shard).await.map(PeerReply::Index)
+                    self.cluster.replicas.shard_index_here(shard).await.map(PeerReply::Index)
                 }
                 PeerRequest::ReadLeases { shards, entries_max } => {
                     // Commits wait for the holders of leases.
-                    let is_fit = !self.cluster.catalog_copy().is_slow(from);
+                    let is_fit = !self.cluster.catalog.copy().is_slow(from);
                     let grant = |shard| async move {
                         self.cluster
                             .host
@@ -76,29 +79,35 @@ impl Router {
                         .map(PeerReply::Index)
                         .map_err(failed)
                 }
-                PeerRequest::OpenReadTime(time) if self.cluster.has_bug(Bug::ReadTimeOpenedLate) => {
+                PeerRequest::OpenReadTime(time) if self.cluster.host.has_bug(Bug::ReadTimeOpenedLate) => {
                     Ok(PeerReply::Opened(self.cluster.clock.now() < time))
                 }
-                PeerRequest::OpenReadTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Client)),
-                PeerRequest::OpenBriefTime(time) => Ok(self.cluster.open_read_time(time, Lifetime::Brief)),
+                PeerRequest::OpenReadTime(time) => {
+                    Ok(self.cluster.snapshots.open_read_time(time, Lifetime::Client))
+                }
+                PeerRequest::OpenBriefTime(time) => {
+                    Ok(self.cluster.snapshots.open_read_time(time, Lifetime::Brief))
+                }
                 PeerRequest::CatalogPosition(time) => {
-                    let position = self.cluster.catalog_replica().position_after(time).await;
+                    let position = self.cluster.catalog.replica().position_after(time).await;
                     position
                         .map(PeerReply::Position)
                         .map_err(|error| PeerFailure::Refused { error, primary: None })
                 }
                 PeerRequest::CatalogPromise(time) => {
-                    let position = self.cluster.catalog_replica().position_before(time).await;
+                    let position = self.cluster.catalog.replica().position_before(time).await;
                     position
                         .map(PeerReply::Position)
                         .map_err(|error| PeerFailure::Refused { error, primary: None })
                 }
                 PeerRequest::CloseShard { shard, at } => {
-                    self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
+                    self.cluster.snapshots.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }
-                PeerRequest::HoldTransaction(owner) => Ok(PeerReply::Running(self.cluster.hold_here(owner))),
+                PeerRequest::HoldTransaction(owner) => {
+                    Ok(PeerReply::Running(self.cluster.transactions.hold_here(owner)))
+                }
                 PeerRequest::Liveness { owners, wait_ms } => {
-                    Ok(PeerReply::Liveness(self.cluster.liveness_here(&owners, wait_ms).await))
+                    Ok(PeerReply::Liveness(self.cluster.transactions.liveness_here(&owners, wait_ms).await))
                 }
                 PeerRequest::SourcePage(request) => {
                     match self.controller.reshard_copies.source_page(&request).await {
@@ -113,7 +122,7 @@ impl Router {
                     self.controller.reshard_copies.birth_progress(&request).await,
                 )),
                 PeerRequest::IsBuilding(shard) => {
-                    Ok(PeerReply::Running(self.cluster.is_building_here(shard)))
+                    Ok(PeerReply::Running(self.cluster.search.is_building_here(shard)))
                 }
                 PeerRequest::WithheldError(work) => {
                     self.cluster.withheld.get(work).map(PeerReply::WithheldError).ok_or_else(|| {
@@ -123,8 +132,8 @@ impl Router {
                         }
                     })
                 }
-                PeerRequest::RefreshCatalog => match self.cluster.catalog_now().await {
-                    Ok(_) => Ok(PeerReply::Index(self.cluster.catalog_replica().applied_index())),
+                PeerRequest::RefreshCatalog => match self.cluster.catalog.now().await {
+                    Ok(_) => Ok(PeerReply::Index(self.cluster.catalog.replica().applied_index())),
                     Err(error) => Err(PeerFailure::Refused { error, primary: None }),
                 },
                 PeerRequest::LogWriteAge => {
@@ -160,7 +169,7 @@ impl Router {
                 }
                 PeerRequest::Loads => Ok(PeerReply::Status(loads_here(&self.cluster).await)),
                 PeerRequest::ClientOperations(request) => {
-                    Ok(PeerReply::Status(self.cluster.serve_client_operations(&request)))
+                    Ok(PeerReply::Status(self.cluster.clients.serve(&request)))
                 }
             }
         })

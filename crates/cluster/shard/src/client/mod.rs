@@ -74,6 +74,7 @@ impl ShardClient {
     pub fn likely_primary(&self, catalog: &Catalog, placement: &ShardPlacement) -> String {
         let first = || placement.replicas.first().map(|replica| replica.node);
         self.cluster
+            .replicas
             .known_primary(placement.shard)
             .or_else(first)
             .map_or_else(String::new, |node| name_of(catalog, node))
@@ -81,15 +82,15 @@ impl ShardClient {
 
     /// Forgets the node of a shard's primary, because the primary is no longer there.
     pub fn forget_primary(&self, shard: ShardId) {
-        self.cluster.reported_primaries.lock().remove(&shard);
+        self.cluster.replicas.reported_primaries.lock().remove(&shard);
     }
 
     /// Forgets what is known of shards that were dropped.
     pub fn forget_dropped(&self) {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         // This node's copy of the catalog may not have a new shard yet.
         let exists = |shard: ShardId| catalog.placement(shard).is_some() || !catalog.knew_shard(shard);
-        self.cluster.reported_primaries.lock().retain(|shard, _| exists(*shard));
+        self.cluster.replicas.reported_primaries.lock().retain(|shard, _| exists(*shard));
         self.seen.lock().retain(|shard, _| exists(*shard));
         self.lease_demand.forget_dropped(&catalog);
     }
@@ -112,7 +113,7 @@ impl ShardClient {
         asked: ShardCall,
     ) -> Result<(NodeId, OperationReply)> {
         let ShardCall { shard_ref, node, found, operation } = asked;
-        if shard_ref.placement().replicas.is_empty() && self.cluster.catalog_copy().cluster().is_read_only {
+        if shard_ref.placement().replicas.is_empty() && self.cluster.catalog.copy().cluster().is_read_only {
             let message = format!(
                 "This read-only node has no copy of shard {} of {}. Read the directory of another node.",
                 shard_ref.shard, shard_ref.record.namespace
@@ -249,10 +250,10 @@ impl ShardClient {
     ) -> RemoteOperation {
         RemoteOperation {
             shard,
-            timeout_ms: cx.deadline.map(|_| self.cluster.time_left_ms(cx)),
+            timeout_ms: cx.deadline.map(|_| cx.time_left_ms(&self.cluster.clock)),
             session: cx.session,
             txn_number: cx.txn_number,
-            identity: cx.identity.unwrap_or_else(|| self.cluster.next_request()),
+            identity: cx.identity.unwrap_or_else(|| self.cluster.ids.next_request()),
             connection: cx.connection,
             found: None,
             behind: None,
@@ -263,7 +264,7 @@ impl ShardClient {
             at: cx.at.chosen().map(|at| at.as_known().into_owned()),
             written: None,
             lock_wait_us: cx.offload.lock_wait_us(),
-            cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.has(Feature::ReadCutoffs)),
+            cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.catalog.has(Feature::ReadCutoffs)),
         }
     }
 
@@ -273,7 +274,7 @@ impl ShardClient {
         if let Some(replica) = here {
             return replica.leader_node();
         }
-        if let Some(known) = self.cluster.reported_primaries.lock().get(&placement.shard) {
+        if let Some(known) = self.cluster.replicas.reported_primaries.lock().get(&placement.shard) {
             return Some(*known);
         }
         let others =
@@ -284,7 +285,7 @@ impl ShardClient {
     }
 
     async fn await_primary(&self, cx: &OperationContext, replica: &ShardHandle) -> Result<NodeId> {
-        let wait = Duration::from_millis(self.cluster.time_left_ms(cx).min(1_000));
+        let wait = Duration::from_millis(cx.time_left_ms(&self.cluster.clock).min(1_000));
         // Without a result, the next attempt looks for the primary again.
         let _ = tokio::time::timeout(wait, replica.leader_changed(None)).await;
         replica.leader_node().ok_or_else(|| no_primary(replica.shard()))
@@ -372,7 +373,7 @@ impl ShardClient {
         };
         // A failure does not tell how long the write has waited for locks, so all of its time counts.
         if let Some((before, began)) =
-            waited.filter(|_| has_failure(&answer) && self.cluster.has(Feature::TransactionLocks))
+            waited.filter(|_| has_failure(&answer) && self.cluster.catalog.has(Feature::TransactionLocks))
         {
             cx.offload.note_lock_wait(before + self.cluster.clock.monotonic().since(began));
         }
@@ -436,7 +437,7 @@ impl ShardClient {
     /// Remembers the node that replied for a shard without a replica on this node.
     fn note_answer(&self, shard: ShardId, node: NodeId, has_replica: bool) {
         if !has_replica {
-            self.cluster.reported_primaries.lock().insert(shard, node);
+            self.cluster.replicas.reported_primaries.lock().insert(shard, node);
         }
     }
 
@@ -444,7 +445,7 @@ impl ShardClient {
         if matches!(failure, PeerFailure::Unreachable(_) | PeerFailure::Lost(_)) {
             self.silent.lock().insert(asked, self.cluster.clock.monotonic());
         }
-        let mut primaries = self.cluster.reported_primaries.lock();
+        let mut primaries = self.cluster.replicas.reported_primaries.lock();
         match failure {
             PeerFailure::Refused { primary: Some(primary), .. } => {
                 primaries.insert(shard, *primary);

@@ -36,7 +36,7 @@ pub(super) fn written(
         && !events
         && (unique || documents.is_none())
         && writes.owner().is_some()
-        && cluster.has(Feature::CachedTransactions);
+        && cluster.catalog.has(Feature::CachedTransactions);
     writes.message_for(&shard_ref.record, shard_ref.shard, Needed { documents, unique, events, is_cached })
 }
 

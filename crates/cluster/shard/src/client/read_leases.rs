@@ -129,6 +129,7 @@ async fn estimated_documents(cluster: &Cluster, record: &CollectionRecord) -> Op
     let (view, _) = cluster.host.shard(shard)?.read_behind().await.ok()?;
     Some(
         cluster
+            .replicas
             .step(shard, collection_count(view.as_ref()))
             .ok()?
             .documents
@@ -164,7 +165,7 @@ async fn request(
 ) -> Option<Duration> {
     let (shards, asked) = (replicas.iter().map(ShardHandle::shard).collect(), cluster.clock.monotonic());
     let reply =
-        cluster.ask_node_within(node, PeerRequest::ReadLeases { shards, entries_max }, READ_LEASE_MAX);
+        cluster.roster.ask_within(node, PeerRequest::ReadLeases { shards, entries_max }, READ_LEASE_MAX);
     let Ok(PeerReply::ReadLeases(leases)) = reply.await else { return None };
     let accept = |(replica, lease): (&ShardHandle, Option<replica::ReadLease>)| {
         replica.accept_read_lease(lease?, asked);

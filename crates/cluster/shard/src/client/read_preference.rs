@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use base::{Code, Error, LogIndex, NodeId, Result, ShardId, Timestamp};
 use catalog::ShardPlacement;
 use cluster::OperationContext;
-use cluster::catalog::unanswered;
+use cluster::catalog::{lacks_majority, unanswered};
 use cluster::command::{ReadMode, ReadPreference, ReadSource};
 use cluster::cutoff::NO_CUTOFF;
-use cluster::leadership::check_fresh;
 use cluster::peer::{Behind, Operation, OperationReply, RemoteOperation};
+use cluster::replicas::check_fresh;
 use cluster::resolve::ShardRef;
 use cluster::retry::is_stale;
 use futures::FutureExt;
@@ -80,7 +80,8 @@ impl ShardClient {
         let primary = self.primary_node(placement, here.as_ref());
         // A quiesced primary does not notice that it has lost its majority. Its replica is then the only one to read.
         let primary = primary.filter(|node| {
-            *node != self.cluster.node || !here.as_ref().is_some_and(|here| self.cluster.lacks_majority(here))
+            *node != self.cluster.node
+                || !here.as_ref().is_some_and(|here| lacks_majority(&*self.cluster.peers, *node, here))
         });
         let allowed = self.allowed_nodes(&cx.reads.tags, placement);
         let others = allowed.iter().copied().filter(|node| Some(*node) != primary);
@@ -104,7 +105,7 @@ impl ShardClient {
     /// The nodes of a shard's replicas that have the preferred labels. This node comes first, and slow and far ones
     /// last. Equals start at a random one.
     fn allowed_nodes(&self, tags: &[BTreeMap<String, String>], placement: &ShardPlacement) -> Vec<NodeId> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let mut nodes: Vec<NodeId> = placement.replicas.iter().map(|replica| replica.node).collect();
         let turn = usize::try_from(self.cluster.entropy.below(nodes.len().max(1) as u64)).unwrap_or(0);
         nodes.rotate_left(turn);
@@ -162,7 +163,7 @@ impl ShardClient {
         let others = placement.members().map(|replica| replica.node).filter(|node| Some(*node) != primary);
         let mut error = no_primary(placement.shard);
         for node in Vec::from_iter(primary.into_iter().chain(others)) {
-            match self.cluster.close_on(cx, node, placement.shard, time).await {
+            match self.cluster.cutoffs.close_on(cx, node, placement.shard, time).await {
                 Ok(index) => {
                     self.note_answer(
                         placement.shard,
@@ -197,7 +198,7 @@ impl ShardClient {
                 replica.announce_commit();
                 Ok(replica.applied_index())
             }
-            None => self.cluster.ask_index(primary, placement.shard, cx).await.map_err(unanswered),
+            None => self.cluster.replicas.ask_index(primary, placement.shard, cx).await.map_err(unanswered),
         }
     }
 

@@ -48,13 +48,13 @@ impl CommitClient {
 
     /// Finds a shard that took part in a transaction.
     pub async fn find_shard(&self, address: &ShardAddress) -> Result<ShardFate> {
-        let mut catalog = self.0.cluster.catalog_copy();
+        let mut catalog = self.0.cluster.catalog.copy();
         let is_known = |catalog: &catalog::Catalog| {
             let placed = catalog.placement(address.shard);
             placed.is_some_and(|(record, _)| record.state == CollectionState::Active)
         };
         if !is_known(&catalog) {
-            catalog = self.0.cluster.catalog_now().await?;
+            catalog = self.0.cluster.catalog.now().await?;
         }
         let Some(record) = catalog.collection(address.collection) else { return Ok(ShardFate::Gone) };
         if record.state != CollectionState::Active {
@@ -115,7 +115,7 @@ impl CommitClient {
                 }
             }
         };
-        self.0.cluster.retry(cx, Retries::of_write(), attempt).await
+        Retries::of_write().run(&self.0.cluster.catalog, cx, attempt).await
     }
 
     /// Asks every shard as if it were the anchor. If none has committed the transaction, none ever will. This costs an entry in each
@@ -127,7 +127,7 @@ impl CommitClient {
     ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             // The anchor had the transaction's writes before this call, so it is in the current catalog, or its successors are.
-            let first = self.0.cluster.catalog_now().await?;
+            let first = self.0.cluster.catalog.now().await?;
             let mut catalog = Arc::clone(&first);
             loop {
                 // A dropped anchor answers only after it has told the others what it has committed. So those are asked after it.
@@ -138,7 +138,7 @@ impl CommitClient {
                 {
                     return Ok(true);
                 }
-                let asked = std::mem::replace(&mut catalog, self.0.cluster.catalog_now().await?);
+                let asked = std::mem::replace(&mut catalog, self.0.cluster.catalog.now().await?);
                 let is_active = |catalog: &catalog::Catalog, id| {
                     catalog.collection(id).is_some_and(|record| record.state == CollectionState::Active)
                 };
@@ -197,7 +197,7 @@ impl CommitClient {
                 ShardFate::Successor(_) | ShardFate::Closing | ShardFate::Gone => Ok(()),
             }
         };
-        self.0.cluster.retry(cx, Retries::of_write(), attempt).await
+        Retries::of_write().run(&self.0.cluster.catalog, cx, attempt).await
     }
 
     /// Tells all other shards that the anchor has committed a transaction.

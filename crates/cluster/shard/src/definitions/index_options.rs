@@ -14,9 +14,9 @@ use crate::views::undecided::Footprint;
 impl ShardDefinitions {
     /// On return, the shard has the current options of its indexes. Fails as stale if this node's replica does not lead.
     pub(crate) async fn apply_index_options(&self, shard_ref: &ShardRef) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let Some(record) = catalog.collection(shard_ref.record.id) else { return Ok(()) };
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         self.adopt_index_options(record, &replica).await?;
         // The read proves that this replica still leads.
         let (_, state) = replica.read().await?;
@@ -46,12 +46,12 @@ impl ShardDefinitions {
         shard_ref: &ShardRef,
         index: IndexId,
     ) -> Result<Vec<Bson>> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let Some((view, _)) = self.views.view(cx, shard_ref, Footprint::Everything).await? else {
             return Ok(Vec::new());
         };
         let steps = StepCounter::new(cx.interrupt.clone());
-        self.cluster.step(shard_ref.shard, query::execute::duplicates(view.as_ref(), index, &steps))
+        self.cluster.replicas.step(shard_ref.shard, query::execute::duplicates(view.as_ref(), index, &steps))
     }
 }
 

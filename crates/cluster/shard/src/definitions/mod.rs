@@ -26,9 +26,9 @@ impl ShardDefinitions {
     /// On return, the shard has adopted the collection's current revision, and uses none of the indexes that the catalog has
     /// dropped before. A fenced shard has no prepared transaction. Fails as stale if this node's replica does not lead.
     pub(crate) async fn apply_definition(&self, shard_ref: &ShardRef) -> Result<()> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog.now().await?;
         let Some(record) = catalog.collection(shard_ref.record.id) else { return Ok(()) };
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         self.adopt_revision(record, &replica).await?;
         self.stop_using_dropped_indexes(record, &replica).await?;
         // The read proves that this replica still leads. A new leader may still use an index that this replica has

@@ -34,14 +34,14 @@ impl Directory {
         shard_ref: &ShardRef,
         lookup: &KeyLookup,
     ) -> Result<Option<Listing>> {
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         if lookup.hashes.len() > SERVING_KEYS_MAX {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         // Positions mean something only in the sender's shard map.
         let (mut own, mut shards) = (shard_ref.clone(), Layout::shards_of(&shard_ref.record));
         if shards < lookup.layout.shards
-            && let Some(catalog) = self.cluster.catalog_if_reachable().boxed().await
+            && let Some(catalog) = self.cluster.catalog.if_reachable().boxed().await
             && let Some((record, placement)) = catalog.placement(own.shard)
         {
             (own, shards) = (ShardRef::of_placement(record, placement), Layout::shards_of(record));
@@ -51,9 +51,9 @@ impl Directory {
         }
         // Once the directory shard is closed, keys that it or its successors register are written after the time of the read.
         if let Some(at) = cx.at.chosen() {
-            self.cluster.read_at(cx, &replica, at).boxed().await?;
+            self.cluster.snapshots.read_at(cx, &replica, at).boxed().await?;
         } else if let Some(time) = cx.reads.cutoff.time() {
-            self.cluster.close_on(cx, self.cluster.node, own.shard, time).boxed().await?;
+            self.cluster.cutoffs.close_on(cx, self.cluster.node, own.shard, time).boxed().await?;
         }
         // With many shards, operations that ask all of them would take the CPU from a build. But a build waits for prepared
         // transactions, which may be registering. And its table is too new for a snapshot.
@@ -97,7 +97,8 @@ impl Directory {
     ) -> Option<Listing> {
         let table = partition.tables.get_mut(&lookup.index)?;
         let is_old_enough = |(_, since)| {
-            cx.at.time().is_none_or(|time| since <= time) || self.cluster.has_bug(Bug::TableNewerThanSnapshot)
+            cx.at.time().is_none_or(|time| since <= time)
+                || self.cluster.host.has_bug(Bug::TableNewerThanSnapshot)
         };
         let fits = table.layout.indexes == lookup.layout.indexes;
         let answers = fits && table.built.is_some_and(is_old_enough);
@@ -119,7 +120,7 @@ impl Directory {
             }
             Intent::Claim(attempt) => listing.filter(|_| {
                 partition.first_ballots.claim(attempt, self.cluster.clock.monotonic())
-                    || self.cluster.has_bug(Bug::FirstBallotForRetry)
+                    || self.cluster.host.has_bug(Bug::FirstBallotForRetry)
             }),
         }
     }

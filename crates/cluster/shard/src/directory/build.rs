@@ -120,14 +120,14 @@ impl Directory {
         if let Some(running) = building.get(&(collection, index, job)) {
             return Some(running.clone());
         }
-        let record = Arc::clone(self.cluster.catalog_copy().collection(collection)?);
+        let record = Arc::clone(self.cluster.catalog.copy().collection(collection)?);
         let (awaited, ended) = oneshot::channel();
         let ended = tokio::time::timeout(AWAITED, ended).map(drop).boxed().shared();
         building.insert((collection, index, job), ended.clone());
         drop(building);
         let directory = Arc::clone(self);
-        self.cluster.spawn_query(Box::pin(async move {
-            let (id, namespace) = (directory.cluster.next_request(), record.namespace.clone());
+        self.cluster.spawner.spawn_query(Box::pin(async move {
+            let (id, namespace) = (directory.cluster.ids.next_request(), record.namespace.clone());
             let (partitions, awaited) = (Vec::new(), Mutex::new(Some(awaited)));
             let task = directory.cluster.host.scheduler().begin(Kind::KeyDirectory, None);
             let built = Build { directory: &directory, id, job, record, index, partitions, task, awaited }
@@ -161,7 +161,7 @@ impl Build<'_> {
         let (replaced, successors) = self.replaced();
         if self.job != Job::Refine {
             self.fill(&layout).await?;
-        } else if !self.directory.cluster.has_bug(Bug::SourceForgottenUnscanned) {
+        } else if !self.directory.cluster.host.has_bug(Bug::SourceForgottenUnscanned) {
             self.scan_keys(successors).await?;
         }
         for partition in &self.partitions {
@@ -181,11 +181,11 @@ impl Build<'_> {
         let Directory { cluster, table_memory, .. } = self.directory;
         for own in mapped_shards(&self.record) {
             let is_other = matches!(self.job, Job::Inherit(heir) if heir != own.shard);
-            if is_other || !layout.indexes.contains(&self.index) || !cluster.leads(&own) {
+            if is_other || !layout.indexes.contains(&self.index) || !cluster.replicas.leads(&own) {
                 continue;
             }
             // A shard that is changing its leader must not hold up the others.
-            let Ok((term, _)) = serving(&cluster.shard_of(&own)?).await else { continue };
+            let Ok((term, _)) = serving(&cluster.replicas.shard_of(&own)?).await else { continue };
             let Ok(mut partition) = self.directory.partition(&own, term) else { continue };
             if self.directory.needed_job(own.shard, partition.tables.get(&self.index), layout)
                 != Some(self.job)
@@ -222,13 +222,13 @@ impl Build<'_> {
 
     async fn fill(&self, layout: &Layout) -> Result<()> {
         let cluster = &self.directory.cluster;
-        cluster.catalog_now().await?;
+        cluster.catalog.now().await?;
         self.ask(&to_all(&self.record, &DirectoryCommand::Revoke(layout.clone()))).await?;
         // Each on its own: writes would starve if one shard's failures made the others repeat theirs.
         let barriers = to_all(&self.record, &DirectoryCommand::Barrier);
         try_join_all(Vec::from_iter(barriers.chunks(1).map(|barrier| self.ask(barrier)))).await?;
         self.scan_keys(mapped_shards(&self.record)).await?;
-        if cluster.has_bug(Bug::BuildWithoutSessions) {
+        if cluster.host.has_bug(Bug::BuildWithoutSessions) {
             return Ok(());
         }
         self.scan(mapped_shards(&self.record), &|from, _| DirectoryCommand::Sessions(from)).await
@@ -293,7 +293,7 @@ impl Build<'_> {
             return self.directory.hand_over(request);
         }
         let request = PeerRequest::DirectoryTable(Box::new(request.clone()));
-        match cluster.ask_node_within(predecessor.node, request, PREDECESSOR_WAIT).await {
+        match cluster.roster.ask_within(predecessor.node, request, PREDECESSOR_WAIT).await {
             Ok(PeerReply::DirectoryTable(page)) => page.map(|page| *page),
             _ => None,
         }
@@ -332,8 +332,9 @@ impl Build<'_> {
     /// Fails if the layout has changed, or no table is left.
     fn check_wanted(&self) -> Result<()> {
         let cluster = &self.directory.cluster;
-        let layout = cluster.catalog_copy().collection(self.record.id).map(|record| Layout::of(record));
-        let is_wanted = |own: &ShardRef| cluster.leads(own) && self.with_table(own, |_| ()).is_some();
+        let layout = cluster.catalog.copy().collection(self.record.id).map(|record| Layout::of(record));
+        let is_wanted =
+            |own: &ShardRef| cluster.replicas.leads(own) && self.with_table(own, |_| ()).is_some();
         match layout == Some(Layout::of(&self.record)) && self.partitions.iter().any(is_wanted) {
             true => Ok(()),
             false => Err(Error::new(Code::STALE_CONFIG, "the collection or its primaries have changed")),

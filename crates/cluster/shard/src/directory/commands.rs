@@ -40,7 +40,7 @@ impl Directory {
                 return self.sessions(cx, shard_ref, from).boxed().await.map(DirectoryReply::Page);
             }
             DirectoryCommand::Revoke(layout) => {
-                let replica = self.cluster.shard_of(shard_ref)?;
+                let replica = self.cluster.replicas.shard_of(shard_ref)?;
                 let term = replica.term();
                 replica.read_internal().await?;
                 (replica.term() == term).then_some(()).ok_or_else(|| changed(shard_ref.shard))?;
@@ -66,8 +66,8 @@ impl Directory {
         ranges: &[(u64, u64)],
         priority: Priority,
     ) -> Result<DirectoryPage> {
-        self.cluster.offload(cx).await;
-        let (shard, replica) = (shard_ref.shard, self.cluster.shard_of(shard_ref)?);
+        self.cluster.threads.offload(cx).await;
+        let (shard, replica) = (shard_ref.shard, self.cluster.replicas.shard_of(shard_ref)?);
         let term = serving(&replica).await?.0;
         let shared = self.pages.at((shard, term, index), &from);
         let task = self.cluster.host.scheduler().begin(Kind::KeyDirectory, Some(shard));
@@ -76,7 +76,7 @@ impl Directory {
             // The first view may be older than a barrier that has not met this page.
             let ((_, view), mut hashes) = (serving(&replica).await?, Vec::new());
             let rest = task.run(|| scan_keys(view, index, from, &mut |hash| hashes.push(hash)));
-            let rest = self.cluster.step(shard, rest.map_err(Failure::from))?.unwrap_or_default();
+            let rest = self.cluster.replicas.step(shard, rest.map_err(Failure::from))?.unwrap_or_default();
             task.run(|| hashes.sort_unstable());
             Ok::<_, Error>(DirectoryPage { hashes, sessions: Vec::new(), rest })
         };
@@ -97,27 +97,29 @@ impl Directory {
         shard_ref: &ShardRef,
         from: Bytes,
     ) -> Result<DirectoryPage> {
-        self.cluster.offload(cx).await;
-        let ((_, view), mut sessions) = (serving(&self.cluster.shard_of(shard_ref)?).await?, Vec::new());
+        self.cluster.threads.offload(cx).await;
+        let ((_, view), mut sessions) =
+            (serving(&self.cluster.replicas.shard_of(shard_ref)?).await?, Vec::new());
         let rest = scan_sessions(view, from, &mut |session, txn| {
             sessions.extend((txn > 0).then_some((session, txn)))
         });
-        let rest = self.cluster.step(shard_ref.shard, rest.map_err(Failure::from))?.unwrap_or_default();
+        let rest =
+            self.cluster.replicas.step(shard_ref.shard, rest.map_err(Failure::from))?.unwrap_or_default();
         Ok(DirectoryPage { hashes: Vec::new(), sessions, rest })
     }
 
     /// See [`DirectoryCommand::Barrier`]. Fails with `LockBusy` (46) while a large transaction is being committed.
     async fn barrier(&self, cx: &OperationContext, shard_ref: &ShardRef) -> Result<()> {
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         // A barrier that fails should not make other writes begin again.
         check_no_area(&replica.state())?;
-        if !self.cluster.has_bug(Bug::ReservationOutlivesBarrier) {
+        if !self.cluster.host.has_bug(Bug::ReservationOutlivesBarrier) {
             replica.write_internal(ShardCommand::CancelReservations).await?;
         }
         // The reply waits for everything that was proposed before.
         replica.write_internal(ShardCommand::RenewFences).await?;
         let state = replica.read_internal().await?.1;
-        if self.cluster.has_bug(Bug::BuildWithoutPrepared) {
+        if self.cluster.host.has_bug(Bug::BuildWithoutPrepared) {
             return Ok(());
         }
         check_no_area(&state)?;

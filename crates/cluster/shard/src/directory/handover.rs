@@ -29,10 +29,11 @@ impl Directory {
     /// Tells the targets of a sealed source where its tables are. Call it before their last batch. A target that it does not reach
     /// scans all shards instead.
     pub async fn announce_seal(&self, collection: CollectionId, reshard: ReshardId, source: &ShardHandle) {
-        let (catalog, shard) = (self.cluster.catalog_copy(), source.shard());
+        let (catalog, shard) = (self.cluster.catalog.copy(), source.shard());
         let announce = async {
-            let record =
-                catalog.collection(collection).filter(|_| self.cluster.has(Feature::SmoothSwitches))?;
+            let record = catalog
+                .collection(collection)
+                .filter(|_| self.cluster.catalog.has(Feature::SmoothSwitches))?;
             let running = record.reshard.as_ref().filter(|running| {
                 running.id == reshard && running.shard_key == record.shard_key && running.options.is_none()
             })?;
@@ -52,7 +53,7 @@ impl Directory {
 
     /// See [`DirectoryCommand::Succeed`].
     pub(super) async fn succeed(&self, own: &ShardRef, predecessor: Predecessor) -> Result<()> {
-        let replica = self.cluster.shard_of(own)?;
+        let replica = self.cluster.replicas.shard_of(own)?;
         let term = replica.term();
         replica.read_internal().await?;
         let mut partition = self.partition(own, term)?;
@@ -69,7 +70,7 @@ impl Directory {
     /// Closes a partition, and returns a page of one of its tables. `None` if it has no such table, or is still filling it.
     pub fn hand_over(&self, request: &TableRequest) -> Option<TablePage> {
         let mut partitions = self.partitions.lock();
-        let is_wanted = |term| term == request.term || self.cluster.has_bug(Bug::HeirSkipsTerm);
+        let is_wanted = |term| term == request.term || self.cluster.host.has_bug(Bug::HeirSkipsTerm);
         let partition = partitions.get_mut(&request.shard).filter(|partition| is_wanted(partition.term))?;
         (partition.is_closed, partition.was_former) = (true, false);
         let table = partition.tables.get(&request.index)?;
@@ -77,7 +78,7 @@ impl Directory {
         let size = if self.is_eager() { EAGER_PAGE_ENTRIES } else { PAGE_ENTRIES };
         let page = request.hashes.map(|hashes| table.page(hashes, size)).unwrap_or_default();
         let marks = partition.first_ballots.marks_after(request.sessions_after)?;
-        let sessions = marks.take(if self.cluster.has_bug(Bug::HeirWithoutSessions) { 0 } else { size });
+        let sessions = marks.take(if self.cluster.host.has_bug(Bug::HeirWithoutSessions) { 0 } else { size });
         let earlier = table.is_heir.then(|| partition.predecessors.values().copied().collect());
         Some(TablePage { sessions: sessions.collect(), earlier, ..page })
     }

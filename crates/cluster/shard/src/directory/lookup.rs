@@ -106,7 +106,9 @@ impl Directory {
 
     /// On return, no directory shard answers for an index that the record has dropped. Only then may a shard stop registering its keys.
     pub(crate) async fn revoke(&self, record: &Arc<CollectionRecord>) -> Result<()> {
-        if !self.cluster.has(Feature::KeyDirectory) || self.cluster.has_bug(Bug::DroppedIndexNotRevoked) {
+        if !self.cluster.catalog.has(Feature::KeyDirectory)
+            || self.cluster.host.has_bug(Bug::DroppedIndexNotRevoked)
+        {
             return Ok(());
         }
         self.ask(&OperationContext::default(), &to_all(record, &DirectoryCommand::Revoke(Layout::of(record))))

@@ -68,7 +68,7 @@ impl Directory {
         let mut partitions = self.partitions.lock();
         match partitions.get_mut(&own.shard) {
             Some(known) if known.term >= term => {}
-            Some(known) if self.cluster.has_bug(Bug::TableOfEarlierTerm) => {
+            Some(known) if self.cluster.host.has_bug(Bug::TableOfEarlierTerm) => {
                 (known.term, known.is_closed) = (term, false);
             }
             _ => drop(partitions.insert(own.shard, self.new_partition(own, term)?)),
@@ -80,7 +80,7 @@ impl Directory {
     }
 
     fn new_partition(&self, own: &ShardRef, term: Term) -> Result<Partition> {
-        let replica = self.cluster.shard_of(own)?;
+        let replica = self.cluster.replicas.shard_of(own)?;
         // A sweep may have removed the partition of an earlier term.
         if replica.term() != term {
             return Err(changed(own.shard));
@@ -95,7 +95,7 @@ impl Directory {
             misses: 0,
         };
         if let Some((term, node)) = replica.transferred_from(term)
-            && self.cluster.has(Feature::SmoothSwitches)
+            && self.cluster.catalog.has(Feature::SmoothSwitches)
         {
             let predecessor = Predecessor { location: Location::of(own.placement()), term, node };
             partition.add_predecessor(own, predecessor, &self.table_memory);
@@ -170,7 +170,7 @@ impl Directory {
         };
         let (attempt, now) =
             (Attempt { session, txn, statements, router: ballot.boot }, self.cluster.clock.monotonic());
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         let term = replica.term();
         let exists = self.partitions.lock().get(&shard_ref.shard).is_some_and(|known| known.term == term);
         // Any other table is opened later, and its build invalidates the fence of this probe.

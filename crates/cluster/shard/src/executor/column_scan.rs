@@ -30,7 +30,7 @@ impl Executor {
         if !ColumnPlan::is_possible(plan, request) || state.options.time_series.is_some() {
             return Ok(None);
         }
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         if !catalog.settings().flag(COLUMNS_ENABLED) {
             return Ok(None);
         }
@@ -60,8 +60,8 @@ impl Executor {
         let Some(mut scanned) = self.with_columns(members, &view, &plan) else {
             return read.offer_columns(None);
         };
-        self.cluster.offload(cx).await;
-        for one in scanned.iter_mut().filter(|_| self.cluster.has_bug(Bug::ColumnsOfNewestView)) {
+        self.cluster.threads.offload(cx).await;
+        for one in scanned.iter_mut().filter(|_| self.cluster.host.has_bug(Bug::ColumnsOfNewestView)) {
             if let Ok(newest) = self.cluster.host.store().view(one.keyspace) {
                 one.view = newest;
             }

@@ -64,7 +64,7 @@ impl Executor {
         let plan = self.plan_on(cx, members, view, &request, false)?;
         output.columns = self.plan_columns(members, view, (&plan, &request, &output))?.map(Arc::new);
         let read = ShardRead::new(plan, request, output, Arc::clone(&view.0));
-        read.pause_after(self.cluster.steps_allowed(cx));
+        read.pause_after(cx.offload.steps_allowed());
         Ok(read)
     }
 
@@ -77,12 +77,12 @@ impl Executor {
         request: &ReadRequest,
         is_export: bool,
     ) -> Result<Plan> {
-        let plan = self.views.step_of(members, plan(state, view, request, self.cluster.version()))?;
+        let plan = self.views.step_of(members, plan(state, view, request, self.cluster.catalog.version()))?;
         // The primaries share a long scan, and its calls do not matter, unless they carry every document.
         if members.first.source == ReadSource::Leased
             && !(is_export && self.cluster.host.has_spare_cache())
             && self.is_large_scan(members, &plan, request, view)?
-            && !members.shard_refs()?.iter().all(|shard_ref| self.cluster.leads(shard_ref))
+            && !members.shard_refs()?.iter().all(|shard_ref| self.cluster.replicas.leads(shard_ref))
         {
             return Err(for_primaries());
         }
@@ -102,7 +102,7 @@ impl Executor {
         slice: RunSlice<'_>,
     ) -> Result<Progress> {
         if storage::misses::is_crowded() {
-            self.cluster.offload(cx).boxed().await;
+            self.cluster.threads.offload(cx).boxed().await;
         }
         loop {
             if read.wanted_columns().is_some() {
@@ -113,7 +113,7 @@ impl Executor {
             match self.views.step_of(members, outcome)? {
                 Progress::Paused => {
                     self.cluster.work.count_slice(&members.first.record);
-                    self.cluster.yield_and_check_deadline(cx).await?;
+                    self.cluster.threads.yield_and_check_deadline(cx).await?;
                 }
                 progress => {
                     self.count_missed_columns(members, read);

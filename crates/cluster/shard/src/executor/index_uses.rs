@@ -135,7 +135,7 @@ impl Executor {
     /// Notes which indexes are new or were read since the last call.
     pub fn date_index_uses(&self) {
         let (uses, mut dated) = (&self.index_uses, self.index_uses.dated.lock());
-        let (catalog, now) = (self.cluster.catalog_copy(), self.cluster.clock.monotonic());
+        let (catalog, now) = (self.cluster.catalog.copy(), self.cluster.clock.monotonic());
         let mut earlier = std::mem::take(&mut *dated);
         for record in catalog.active() {
             for spec in optional_indexes(record) {
@@ -155,7 +155,7 @@ impl Executor {
     /// The indexes that this process has never read, or not in the last `period`.
     pub fn unused_indexes(&self, period: Duration) -> Vec<UnusedIndex> {
         self.date_index_uses();
-        let (catalog, now) = (self.cluster.catalog_copy(), self.cluster.clock.monotonic());
+        let (catalog, now) = (self.cluster.catalog.copy(), self.cluster.clock.monotonic());
         let unused = |((collection, index), count): (&(CollectionId, IndexId), &DatedCount)| {
             let idle =
                 Some(now.since(count.unchanged_since)).filter(|idle| !count.was_read || *idle >= period)?;
@@ -173,10 +173,12 @@ impl Executor {
 
     /// The uses of a collection's indexes on those replicas of this node that do not lead.
     pub fn follower_index_uses(&self, collection: CollectionId) -> Vec<(ShardId, IndexUse)> {
-        let (catalog, mut all) = (self.cluster.catalog_copy(), Vec::new());
+        let (catalog, mut all) = (self.cluster.catalog.copy(), Vec::new());
         let Some(record) = catalog.collection(collection) else { return all };
         for shard in record.shard_map.shards.iter().map(|placement| placement.shard) {
-            if self.cluster.host.with_shard(shard, |replica| self.cluster.is_here(replica)) == Some(false) {
+            if self.cluster.host.with_shard(shard, |replica| self.cluster.replicas.is_leader(replica))
+                == Some(false)
+            {
                 let uses = self.index_uses.of(shard, live_indexes(record)).into_iter();
                 all.extend(uses.filter(|uses| uses.reads > 0).map(|uses| (shard, uses)));
             }

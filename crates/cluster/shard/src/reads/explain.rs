@@ -50,7 +50,7 @@ impl Reader {
                 self.explain_aggregate(cx, shard_ref, command, verbosity).await
             }
             ExplainCommand::Read { namespace, read } => {
-                let mut request = self.cluster.parse_read(cx, shard_ref, read)?;
+                let mut request = self.cluster.contexts.parse_read(cx, shard_ref, read)?;
                 let projection = read.parse_projection(&request.context.variables).ok().flatten();
                 let distinct =
                     request.demand.path().map(|path| path.split('.').take(1).map(str::to_owned).collect());
@@ -82,10 +82,10 @@ impl Reader {
         command: &AggregateCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
-        let variables = self.cluster.read_context(cx, shard_ref, &command.read).variables;
+        let variables = self.cluster.contexts.for_read(cx, shard_ref, &command.read).variables;
         let pipeline = Pipeline::parse(&command.pipeline, &variables)?;
         let tree = LogicalPlan::new(Some(Box::new(command.read.clone())), &command.pipeline, pipeline, None)
-            .for_version(self.cluster.version())
+            .for_version(self.cluster.catalog.version())
             .optimized(&variables)?;
         let exchange = tree.exchange.as_ref().expect("the plan has a read");
         let mut read = exchange.read.clone();
@@ -94,7 +94,7 @@ impl Reader {
             read.explained = read.explained.map(|rows| rows.saturating_add(read.skip));
             (read.skip, read.limit) = (0, read.limit.map(|limit| limit.saturating_add(read.skip)));
         }
-        let mut request = self.cluster.parse_read(cx, shard_ref, &read)?;
+        let mut request = self.cluster.contexts.parse_read(cx, shard_ref, &read)?;
         let mut part = ShardStages::parse(&exchange.stages, &variables)?;
         choose_key(&mut part.stages, shard_ref)?;
         part.direct(&mut request);
@@ -119,7 +119,7 @@ impl Reader {
         verbosity: Verbosity,
         observe: Observe<'_>,
     ) -> Result<Document> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let shard = match shard_ref {
             Some(shard_ref) => self
                 .views
@@ -133,8 +133,9 @@ impl Reader {
         let recorder = (!part.stages.is_empty()).then(|| StepRecorder::new(&self.cluster.clock));
         let (running, unusable) = match shard {
             Some((members, view, state)) => {
-                let plan =
-                    self.views.step_of(&members, plan(&state, &view, &request, self.cluster.version()))?;
+                let plan = self
+                    .views
+                    .step_of(&members, plan(&state, &view, &request, self.cluster.catalog.version()))?;
                 let unusable = unusable_indexes(&state, &request, &plan);
                 let is_counted = request.demand == Demand::Number;
                 let observer = recorder.clone().map(|recorder| recorder as _);

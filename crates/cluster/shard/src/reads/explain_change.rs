@@ -25,7 +25,7 @@ impl Reader {
         verbosity: Verbosity,
     ) -> Result<Document> {
         let CountCommand { namespace, read } = command;
-        let request = self.cluster.parse_read(cx, shard_ref, read)?;
+        let request = self.cluster.contexts.parse_read(cx, shard_ref, read)?;
         // Without a filter, a count reads the number of documents and scans nothing.
         let scans = !matches!(request.filter.root(), Node::True) || request.hint.is_some();
         let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
@@ -60,7 +60,7 @@ impl Reader {
         let Some(read) = statement.target() else {
             return Err(Error::new(Code::ILLEGAL_OPERATION, "an insert cannot be explained"));
         };
-        let request = self.cluster.parse_read(cx, target.0, read)?;
+        let request = self.cluster.contexts.parse_read(cx, target.0, read)?;
         let (filter, context) = (Arc::clone(&request.filter).for_recheck(), request.context.clone());
         let (update, upsert) = match statement {
             WriteStatement::Update(update) => (Some(update.parse_update(&context.variables)?), update.upsert),

@@ -29,7 +29,7 @@ impl Reader {
         scan: &mut ScanCursor,
         output: Box<Output>,
     ) -> Result<()> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         self.executor.offer_columns(cx, &scan.members, &mut scan.read).await;
         let parts = PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads());
         let pieces = scan.read.divided(&output, parts, (DOCUMENTS_MIN, PIECE_ROWS_MIN));
@@ -39,7 +39,7 @@ impl Reader {
         let mut grouped = Vec::with_capacity(scan.pieces.len());
         for mut piece in scan.pieces.drain(..) {
             let ((mut done, told), cluster, cx) = (oneshot::channel(), Arc::clone(&self.cluster), cx.clone());
-            self.cluster.spawn_query(Box::pin(async move {
+            self.cluster.spawner.spawn_query(Box::pin(async move {
                 tokio::select! {
                     biased;
                     () = done.closed() => {}
@@ -63,7 +63,7 @@ impl Reader {
 
 async fn group(cluster: &Cluster, cx: &OperationContext, piece: &mut ShardRead) -> Result<(), Failure> {
     while piece.prefetch(&Slice::DEFAULT)? == Progress::Paused {
-        cluster.yield_and_check_deadline(cx).await?;
+        cluster.threads.yield_and_check_deadline(cx).await?;
     }
     Ok(())
 }

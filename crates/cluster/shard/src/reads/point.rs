@@ -78,7 +78,7 @@ impl Reader {
             return loaded.await.unwrap_or_default();
         }
         if misses::is_crowded() {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         misses.load();
         misses

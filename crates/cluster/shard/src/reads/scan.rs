@@ -113,13 +113,13 @@ impl Reader {
             .as_ref()
             .and_then(|stages| {
                 Some(Quota {
-                    steps: self.cluster.steps_allowed(cx)?,
+                    steps: cx.offload.steps_allowed()?,
                     input_bytes: ShardStages::light_input_bytes(stages)?,
                 })
             })
             .filter(|_| is_small(&command.read));
         if !command.pipeline.is_empty() || command.stages.is_some() && quota.is_none() {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();
         let mut members = shard_ref.map(|shard_ref| Members::new(shard_ref, command.others.as_deref()));
@@ -153,7 +153,7 @@ impl Reader {
         shard_ref: Option<&ShardRef>,
         command: &ScanCommand,
     ) -> Result<(Box<ReadRequest>, Output)> {
-        let mut request = self.cluster.parse_read(cx, shard_ref, &command.read)?;
+        let mut request = self.cluster.contexts.parse_read(cx, shard_ref, &command.read)?;
         if let Some(after) = &command.after {
             request.after = Position::decode(after)?;
         }
@@ -243,7 +243,7 @@ impl Reader {
         }
         if scan.read.is_metered() {
             // Its stages may hold any number of rows by now.
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         let more = match self.renew_view(cx, scan).await {
             Ok(()) => self.fill(cx, scan, size, &mut reply).await,
@@ -265,7 +265,7 @@ impl Reader {
             // The view is the only one at this time. It ends when the store needs the space.
             return match scan.read.is_ready() && self.cluster.host.renew_read_time(time) {
                 true => Ok(()),
-                false => Err(self.cluster.not_kept(time, "the node no longer keeps it")),
+                false => Err(self.cluster.snapshots.not_kept(time, "the node no longer keeps it")),
             };
         }
         let now = self.cluster.clock.monotonic();
@@ -310,9 +310,9 @@ impl Reader {
         reply: &mut ScanReply,
     ) -> Result<bool> {
         if scan.read.computes() {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
-        scan.read.pause_after(self.cluster.steps_allowed(cx));
+        scan.read.pause_after(cx.offload.steps_allowed());
         let documents_max = usize::try_from(size.documents_max).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(size.bytes_max).unwrap_or(usize::MAX);
         let (mut bytes, ranked) = (0, scan.ranked);

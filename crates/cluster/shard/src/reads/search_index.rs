@@ -59,8 +59,10 @@ impl Reader {
         let (hash, definition) = self.definition_for(cx, shard_ref, command).await?;
         let footprint = match command.work {
             SearchWork::Progress => Footprint::OWN,
-            SearchWork::Page(..) if self.cluster.has_bug(Bug::SearchWithoutPrepared) => Footprint::OWN,
-            SearchWork::Statistics(_) if self.cluster.has_bug(Bug::TermsWithoutPrepared) => Footprint::OWN,
+            SearchWork::Page(..) if self.cluster.host.has_bug(Bug::SearchWithoutPrepared) => Footprint::OWN,
+            SearchWork::Statistics(_) if self.cluster.host.has_bug(Bug::TermsWithoutPrepared) => {
+                Footprint::OWN
+            }
             // Statistics have the terms that a fuzzy one stands for, so they too decide what matches.
             SearchWork::Page(..) | SearchWork::Statistics(_) => Footprint::Everything,
         };
@@ -75,11 +77,14 @@ impl Reader {
         }
         let (mut shards, mut repairs) = (Vec::new(), 0);
         for (shard_ref, (view, _)) in members.shard_refs()?.iter().zip(views) {
-            let index =
-                self.cluster.search.segments.index(self.cluster.shard_of(shard_ref)?.keyspace(), hash);
+            let index = self
+                .cluster
+                .search
+                .segments
+                .index(self.cluster.replicas.shard_of(shard_ref)?.keyspace(), hash);
             // The primary may be further with the build.
             if shard_ref.source == ReadSource::Leased
-                && !self.cluster.leads(shard_ref)
+                && !self.cluster.replicas.leads(shard_ref)
                 && !index.status().is_ready
             {
                 return Err(for_primaries());
@@ -106,7 +111,7 @@ impl Reader {
                 }
                 Err(Failure::Damage(message)) => Err(Error::new(Code::OPERATION_FAILED, message)),
                 Err(Failure::Error(Error { code: Code::STEP_LIMIT_EXCEEDED, .. })) if was_serving => {
-                    self.cluster.offload(cx).await;
+                    self.cluster.threads.offload(cx).await;
                     continue;
                 }
                 Err(Failure::Error(error)) => Err(error),
@@ -121,9 +126,9 @@ impl Reader {
         shard_ref: &ShardRef,
         command: &SearchCommand,
     ) -> Result<(DefinitionHash, Definition)> {
-        let mut catalog = self.cluster.catalog_copy();
+        let mut catalog = self.cluster.catalog.copy();
         if index_in(&catalog, shard_ref, command).is_err() {
-            catalog = self.cluster.catalog_now().await?;
+            catalog = self.cluster.catalog.now().await?;
         }
         let index = &index_in(&catalog, shard_ref, command)?;
         let is_light = match &command.work {
@@ -135,7 +140,7 @@ impl Reader {
             SearchWork::Progress => false,
         };
         if !is_light {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         self.cluster.search.definition(&catalog, shard_ref.record.id, index)
     }
@@ -166,9 +171,9 @@ impl Reader {
                 return Ok(SearchReply::NeedsScan);
             }
         }
-        let eval = self.cluster.read_context(cx, None, &query.read);
+        let eval = self.cluster.contexts.for_read(cx, None, &query.read);
         let snapshot = self.union_of(cx, shards).await;
-        eval.steps.set_limit(self.cluster.steps_allowed(cx).map(|steps| steps * POSTINGS_PER_STEP));
+        eval.steps.set_limit(cx.offload.steps_allowed().map(|steps| steps * POSTINGS_PER_STEP));
         let outcome = snapshot.and_then(|snapshot| match (definition, request) {
             (Definition::Text(definition), _) => search_text(definition, &snapshot, query, request, &eval),
             (Definition::Vector(definition), Some(request)) => {
@@ -208,7 +213,7 @@ impl Reader {
         if let Some(snapshot) = index.current(view)? {
             return Ok(snapshot);
         }
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let clock = &self.cluster.clock;
         tokio::select! {
             biased;
@@ -255,7 +260,7 @@ impl Reader {
             return Err(fault);
         }
         let progress = self.progress(cx, opened).await?;
-        let eval = self.cluster.eval_context(cx, Default::default());
+        let eval = self.cluster.contexts.for_eval(cx, Default::default());
         let omissions = match definition.omissions(index, &|| Ok(Arc::clone(view)), &eval) {
             Err(fault @ Failure::Store(_)) => return Err(fault),
             // The background work replaces a damaged segment.

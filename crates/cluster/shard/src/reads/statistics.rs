@@ -33,12 +33,13 @@ impl Reader {
         let Some((view, state)) = self.views.view(&now, shard_ref, Footprint::Everything).await? else {
             return Ok(CollectionStats::default());
         };
-        let count = self.cluster.step(shard_ref.shard, collection_count(view.as_ref()))?;
-        self.cluster.offload(cx).await;
+        let count = self.cluster.replicas.step(shard_ref.shard, collection_count(view.as_ref()))?;
+        self.cluster.threads.offload(cx).await;
         let mut series = None;
         if state.options.time_series.is_some() {
             series = Some(
                 self.cluster
+                    .replicas
                     .step(shard_ref.shard, Statistics::of(&state, view.as_ref()).map_err(Into::into))?,
             );
         }
@@ -48,20 +49,24 @@ impl Reader {
                 false if spec.id == IndexId(0) => id_index_bytes(view.as_ref(), count),
                 false => view.size_bytes(&index_range(spec.id)),
             };
-            Ok((spec.name.clone(), self.cluster.step(shard_ref.shard, bytes.map_err(Into::into))?))
+            Ok((spec.name.clone(), self.cluster.replicas.step(shard_ref.shard, bytes.map_err(Into::into))?))
         });
         let log_bytes =
-            self.cluster.step(shard_ref.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
-        let compressor = CompressorName::from(self.cluster.catalog_copy().compressor(shard_ref.shard));
+            self.cluster.replicas.step(shard_ref.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
+        let compressor = CompressorName::from(self.cluster.catalog.copy().compressor(shard_ref.shard));
         Ok(CollectionStats {
             documents: count.documents,
             data_bytes: count.bytes,
-            storage_bytes: self.cluster.shard_of(shard_ref)?.size_bytes()?.saturating_sub(log_bytes),
+            storage_bytes: self.cluster.replicas.shard_of(shard_ref)?.size_bytes()?.saturating_sub(log_bytes),
             log_bytes: Some(log_bytes).filter(|bytes| *bytes > 0),
             indexes: indexes.collect::<Result<_>>()?,
             shards: 1,
-            columns: self.cluster.columns.stats(self.cluster.shard_of(shard_ref)?.keyspace()),
-            compressor: self.cluster.has(Feature::Compressors).then(|| compressor.as_str().to_owned()),
+            columns: self.cluster.columns.stats(self.cluster.replicas.shard_of(shard_ref)?.keyspace()),
+            compressor: self
+                .cluster
+                .catalog
+                .has(Feature::Compressors)
+                .then(|| compressor.as_str().to_owned()),
             series,
             index_uses: self.executor.index_uses.of(shard_ref.shard, live_indexes(&shard_ref.record)),
             capped: shard_ref.record.options.capped,
@@ -80,16 +85,20 @@ impl Reader {
             Error::new(Code::NAMESPACE_NOT_FOUND, message)
         };
         let shard_ref = shard_ref.ok_or_else(missing)?;
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let (view, state) =
             self.views.view(cx, shard_ref, Footprint::Everything).await?.ok_or_else(missing)?;
         let steps = StepCounter::new(cx.interrupt.clone());
-        let report =
-            self.cluster.step(shard_ref.shard, query::execute::validate(&state, view.as_ref(), &steps))?;
+        let report = self
+            .cluster
+            .replicas
+            .step(shard_ref.shard, query::execute::validate(&state, view.as_ref(), &steps))?;
         let variables = Variables::default().with_collation(state.options.collation.clone());
-        let context = self.cluster.eval_context(cx, variables);
-        let non_compliant =
-            self.cluster.step(shard_ref.shard, count_non_compliant(&state, view.as_ref(), &context))?;
+        let context = self.cluster.contexts.for_eval(cx, variables);
+        let non_compliant = self
+            .cluster
+            .replicas
+            .step(shard_ref.shard, count_non_compliant(&state, view.as_ref(), &context))?;
         Ok(validation_reply(&shard_ref.record, &report, non_compliant))
     }
 

@@ -20,8 +20,8 @@ pub(crate) async fn read_stored(
     shard_ref: &ShardRef,
     (after, settled): (&[u8], bool),
 ) -> Result<Vec<DocBuf>> {
-    cluster.offload(cx).await;
-    let (view, state) = cluster.shard_of(shard_ref)?.read_internal().await?;
+    cluster.threads.offload(cx).await;
+    let (view, state) = cluster.replicas.shard_of(shard_ref)?.read_internal().await?;
     // An empty page would tell an undo that it has seen all documents.
     if state.is_vacated {
         return Err(Error::new(Code::STALE_CONFIG, "a reshard has replaced the shard"));
@@ -31,7 +31,7 @@ pub(crate) async fn read_stored(
     if settled && is_pending {
         return Err(Error::new(Code::STALE_CONFIG, "the shard is completing a transaction"));
     }
-    cluster.step(shard_ref.shard, page(view.as_ref(), after).map_err(Failure::from))
+    cluster.replicas.step(shard_ref.shard, page(view.as_ref(), after).map_err(Failure::from))
 }
 
 fn page(view: &dyn View, after: &[u8]) -> storage::Result<Vec<DocBuf>> {

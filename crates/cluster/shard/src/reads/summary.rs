@@ -33,8 +33,11 @@ impl Reader {
         members: Option<&mut Members>,
         command: &CountCommand,
     ) -> Result<u64> {
-        let mut request =
-            self.cluster.parse_read(cx, members.as_ref().map(|members| &members.first), &command.read)?;
+        let mut request = self.cluster.contexts.parse_read(
+            cx,
+            members.as_ref().map(|members| &members.first),
+            &command.read,
+        )?;
         request.demand = Demand::Number;
         let Some(members) = members else { return Ok(0) };
         let Some(view) = self.views.view_for(cx, members, (&command.read, Footprint::Read(&request))).await?
@@ -76,8 +79,11 @@ impl Reader {
         members: Option<&mut Members>,
         command: &DistinctCommand,
     ) -> Result<Vec<Bson>> {
-        let mut request =
-            self.cluster.parse_read(cx, members.as_ref().map(|members| &members.first), &command.read)?;
+        let mut request = self.cluster.contexts.parse_read(
+            cx,
+            members.as_ref().map(|members| &members.first),
+            &command.read,
+        )?;
         request.demand = Demand::Values(command.key.clone());
         let path = Path::parse_bounded(&command.key)?;
         request.need_only(None, Some([path.first().to_owned()].into()));

@@ -27,7 +27,7 @@ impl Reader {
         let until = self.cluster.clock.monotonic() + wait;
         let mut after = command.after.clone();
         loop {
-            let replica = self.cluster.shard_of(shard_ref)?;
+            let replica = self.cluster.replicas.shard_of(shard_ref)?;
             let (applied, leader) = (replica.applied_index(), replica.leader());
             let command = &ScanCommand { after: after.clone(), ..command.clone() };
             let mut reply = self.read_after(cx, shard_ref, command).await?;
@@ -56,7 +56,7 @@ impl Reader {
         let mut reply = ScanReply::default();
         let more = self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if !more {
-            let end = self.cluster.step(shard_ref.shard, scan.read.end_of_insertions())?;
+            let end = self.cluster.replicas.step(shard_ref.shard, scan.read.end_of_insertions())?;
             reply.position =
                 end.map_or_else(|| command.after.clone().unwrap_or_default(), |end| end.encode());
         }

@@ -33,8 +33,9 @@ impl Participant {
         shard_ref: &ShardRef,
         writes: &WriteBuffer,
     ) -> Result<()> {
-        let (replica, owner) = (self.cluster.shard_of(shard_ref)?, writes.owner().ok_or_else(discarded)?);
-        self.cluster.offload(cx).await;
+        let (replica, owner) =
+            (self.cluster.replicas.shard_of(shard_ref)?, writes.owner().ok_or_else(discarded)?);
+        self.cluster.threads.offload(cx).await;
         let (target, items) = writes.unstaged(shard_ref.shard)?;
         if let Target::After(staging) = self.add_pieces(cx, &replica, owner, target, &items).await? {
             writes.set_staged(address_of(shard_ref), staging);
@@ -57,7 +58,7 @@ impl Participant {
             let piece = Piece {
                 owner,
                 target: target.clone(),
-                items: first_items(items, self.cluster.piece_bytes()),
+                items: first_items(items, self.cluster.transactions.piece_bytes()),
             };
             let ShardReply::Staged(staging, taken) = send(replica, AreaCommand::Stage(piece)).await? else {
                 unreachable!("a shard replies to a piece with what it has staged")
@@ -79,11 +80,11 @@ impl Participant {
         at: &ReadTime,
         anchor: ShardAddress,
     ) -> Result<()> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let writes = at.writes.as_ref().ok_or_else(discarded)?;
         let (owner, staging) =
             writes.owner().zip(writes.staging_of(shard_ref.shard)).ok_or_else(discarded)?;
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         let Snapshot { view: snapshot, state: seen, .. } =
             self.views.snapshot(cx, shard_ref, at, Footprint::Everything).await?;
         let seen = self.views.state_with(
@@ -104,16 +105,16 @@ impl Participant {
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
         let verifier =
             Verifier::new(shard_ref.record.namespace.clone(), layer, (view, &state), (snapshot, &seen));
-        let mut verifier = self.cluster.step(shard_ref.shard, verifier)?;
-        while let Some(missing) = self.cluster.step(shard_ref.shard, verifier.check_documents())? {
+        let mut verifier = self.cluster.replicas.step(shard_ref.shard, verifier)?;
+        while let Some(missing) = self.cluster.replicas.step(shard_ref.shard, verifier.check_documents())? {
             self.add_pieces(cx, &replica, owner, Target::Locked(staging.layer.area), &missing).await?;
-            self.cluster.yield_and_check_deadline(cx).await?;
+            self.cluster.threads.yield_and_check_deadline(cx).await?;
         }
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
-        self.cluster.step(shard_ref.shard, verifier.begin_keys((view, &state), layer))?;
+        self.cluster.replicas.step(shard_ref.shard, verifier.begin_keys((view, &state), layer))?;
         // Its locks take the place of a reservation.
         let age = ReservationAge { time: self.cluster.clock.tick(), hash: state.hash_range.first };
-        while let Some(keys) = self.cluster.step(shard_ref.shard, verifier.check_keys())? {
+        while let Some(keys) = self.cluster.replicas.step(shard_ref.shard, verifier.check_keys())? {
             if !keys.is_empty() {
                 match self.taken_elsewhere(cx, ReadAt::Now, &replica, age, keys).await {
                     Ok(taken) if taken.is_empty() => {}
@@ -121,7 +122,7 @@ impl Participant {
                     _ => return Err(conflict()),
                 }
             }
-            self.cluster.yield_and_check_deadline(cx).await?;
+            self.cluster.threads.yield_and_check_deadline(cx).await?;
         }
         let verified = verifier.finish(shard_ref.since, anchor, writes.shown());
         send(&replica, AreaCommand::Prepare(Box::new(verified))).await.map(drop)
@@ -130,7 +131,7 @@ impl Participant {
     /// Fails with `NoSuchTransaction` (251) if a reshard takes the shard to be ready for its seal, and has other sources. These would
     /// be sealed, and refuse their clients for as long as the commit takes.
     fn check_not_awaiting_seal(&self, shard_ref: &ShardRef) -> Result<()> {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let reshard = catalog.collection(shard_ref.record.id).and_then(|record| record.reshard.as_deref());
         if reshard
             .is_some_and(|reshard| reshard.sources.len() > 1 && reshard.caught_up.contains(&shard_ref.shard))
@@ -151,7 +152,7 @@ impl Participant {
         shard_ref: &ShardRef,
         id: TransactionId,
     ) -> Result<()> {
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         let mut prepared = replica.read_internal().await?.1.prepared.clone();
         prepared.retain(|prepared| prepared.id == id);
         tokio::time::timeout(DECISION_WAIT, self.views.await_decisions(cx, &replica, &prepared))
@@ -176,7 +177,8 @@ impl Participant {
             let next =
                 state.staged.iter().filter(|area| is_wanted(area)).min_by_key(|area| !area.is_locking());
             let Some(area) = next.map(|area| area.layer.area) else { return Ok(()) };
-            send(replica, AreaCommand::Advance { area, bytes_max: self.cluster.piece_bytes() }).await?;
+            send(replica, AreaCommand::Advance { area, bytes_max: self.cluster.transactions.piece_bytes() })
+                .await?;
         }
     }
 }

@@ -42,7 +42,10 @@ impl Participant {
     ) -> Result<Vec<StatementResult>> {
         if !writes.only_inserts() {
             check_collection(shard_ref)?;
-            self.cluster.shard_of(shard_ref)?.check_space(|| crate::disk_space::of_request(&request))?;
+            self.cluster
+                .replicas
+                .shard_of(shard_ref)?
+                .check_space(|| crate::disk_space::of_request(&request))?;
         }
         let mut request = WriteRequest { session: None, fence: None, ..request };
         let mut results = self.write_part(cx, shard_ref, &request, writes).await?;
@@ -50,7 +53,7 @@ impl Participant {
         if let Some(last) = results.last_mut() {
             let mut statement = last.statement;
             while let Some(position) = last.paused_at {
-                self.cluster.yield_and_check_deadline(cx).await?;
+                self.cluster.threads.yield_and_check_deadline(cx).await?;
                 request = rest_of(request, std::mem::take(&mut statement), position);
                 let rest = self.write_part(cx, shard_ref, &request, writes).boxed().await?.pop();
                 let rest = rest.expect("a shard replies for the first statement");
@@ -96,7 +99,7 @@ impl Participant {
                 cx.check(self.cluster.clock.monotonic())?;
             }
             if is_limited && results.iter().any(exceeded_step_limit) {
-                self.cluster.offload(cx).await;
+                self.cluster.threads.offload(cx).await;
                 is_limited = false;
             } else if undecided.is_some() && results.iter().any(is_locked) {
                 footprint = Footprint::Everything;
@@ -117,7 +120,7 @@ impl Participant {
             batch.ops.splice(..0, state.initial_batch().ops);
         }
         if writes.owner().is_some() {
-            self.cluster.step(
+            self.cluster.replicas.step(
                 shard_ref.shard,
                 count_relative_to(snapshot.as_ref(), &mut batch).map_err(Failure::from),
             )?;
@@ -135,12 +138,15 @@ impl Participant {
             let Some(Statement { stmt_id, .. }) = request.statements.get(result.statement) else { continue };
             events.extend(result.events.drain(..).map(|event| (u64::from(stmt_id.unsigned_abs()), event)));
         }
-        if !self.cluster.has_bug(Bug::EventsOfNetChanges) {
+        if !self.cluster.host.has_bug(Bug::EventsOfNetChanges) {
             writes.add_events(shard_ref.shard, events)?;
         }
         writes.add_moved(results.iter_mut().flat_map(|result| std::mem::take(&mut result.moved)).collect());
         if writes.owner().is_some()
-            && self.cluster.is_over_threshold(shard_ref.record.id, writes.kept_bytes(shard_ref.shard))
+            && self
+                .cluster
+                .transactions
+                .is_over_threshold(shard_ref.record.id, writes.kept_bytes(shard_ref.shard))
         {
             self.stage(cx, shard_ref, writes).boxed().await?;
         }
@@ -165,7 +171,8 @@ impl Participant {
                 let undecided = undecided.map(|state| Undecided { state, changes_of });
                 evaluate_apart(&context, view, state, undecided, &command)
             };
-            let (batch, reply) = self.cluster.step(shard_ref.shard, evaluated.map_err(Failure::from))?;
+            let (batch, reply) =
+                self.cluster.replicas.step(shard_ref.shard, evaluated.map_err(Failure::from))?;
             let mut reserved = match reply? {
                 ShardReply::Write(results) => return Ok((batch, results)),
                 ShardReply::Reserved(reserved) => reserved,
@@ -173,7 +180,7 @@ impl Participant {
             };
             cx.check(self.cluster.clock.monotonic())?;
             let snapshot = cx.at.chosen().expect("a transaction has a snapshot").with_writes(None);
-            let (at, shard) = (ReadAt::Time(Arc::new(snapshot)), self.cluster.shard_of(shard_ref)?);
+            let (at, shard) = (ReadAt::Time(Arc::new(snapshot)), self.cluster.replicas.shard_of(shard_ref)?);
             self.find_taken(cx, at, &shard, &mut reserved).boxed().await?;
             command = ShardCommand::Reserved(reserved);
         }
@@ -190,12 +197,12 @@ impl Participant {
             now: bson::DateTime::from_millis(self.cluster.clock.wall_ms()),
             commit_timestamp: time,
             command_timestamp: time,
-            bug: cluster::shard_machine::evaluation_bug(|bug| self.cluster.has_bug(bug)),
+            bug: cluster::shard_machine::evaluation_bug(|bug| self.cluster.host.has_bug(bug)),
             interrupt,
             moves_documents: true,
             apart_on: Some(self.cluster.node),
             allows_rich_entries: false,
-            cluster_version: self.cluster.version(),
+            cluster_version: self.cluster.catalog.version(),
         }
     }
 
@@ -218,9 +225,11 @@ impl Participant {
         if keys.is_empty() {
             return Ok(());
         }
-        let replica = self.cluster.shard_of(shard_ref)?;
-        let locker =
-            writes.owner().zip(writes.locking()).filter(|_| !self.cluster.has_bug(Bug::VersionsNotCompared));
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
+        let locker = writes
+            .owner()
+            .zip(writes.locking())
+            .filter(|_| !self.cluster.host.has_bug(Bug::VersionsNotCompared));
         if let Some((owner, locking)) = locker {
             let contended = self.open.try_lock(owner, shard_ref.shard, &keys);
             if !contended.is_empty() {
@@ -257,7 +266,7 @@ impl Participant {
         let (now, _) = self.views.with_committed(now);
         for key in &keys {
             let differs = || Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
-            if self.cluster.step(shard_ref.shard, differs())? {
+            if self.cluster.replicas.step(shard_ref.shard, differs())? {
                 return Err(conflict());
             }
         }
@@ -320,14 +329,14 @@ impl Participant {
             id,
             step,
             changes,
-            stores_apart: self.cluster.has(Feature::TransactionsRecord),
+            stores_apart: self.cluster.catalog.has(Feature::TransactionsRecord),
             settled: cx.at.writes().map(|writes| writes.settled()).unwrap_or_default(),
         };
-        let shard = self.cluster.shard_of(shard_ref)?;
+        let shard = self.cluster.replicas.shard_of(shard_ref)?;
         if let Some(changes) = &command.changes {
             shard.check_space(|| crate::disk_space::of_changes(changes))?;
         }
-        if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
+        if self.cluster.host.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
             shard.write(ShardCommand::ExpireSessions { until: self.cluster.clock.now() }).await?;
         }
         let reply = self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await;
@@ -358,17 +367,21 @@ impl Participant {
             }
             Err(error) => return Err(error),
         };
-        let snapshot = match self.cluster.has_bug(Bug::VersionsNotCompared) {
-            true => self.cluster.shard_of(shard_ref)?.read().await?.0,
+        let snapshot = match self.cluster.host.has_bug(Bug::VersionsNotCompared) {
+            true => self.cluster.replicas.shard_of(shard_ref)?.read().await?.0,
             false => snapshot,
         };
         let documents = written.iter().filter(|(key, _)| key.first() == Some(&TAG_DOCUMENT));
         let documents: storage::Result<Vec<_>> = documents
             .map(|(key, value)| DocumentChange::new(snapshot.as_ref(), key, value.as_ref()))
             .collect();
-        let documents = Arc::new(self.cluster.step(shard_ref.shard, documents.map_err(Failure::from))?);
-        let since =
-            if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
+        let documents =
+            Arc::new(self.cluster.replicas.step(shard_ref.shard, documents.map_err(Failure::from))?);
+        let since = if self.cluster.host.has_bug(Bug::LatePrepareApplied) {
+            self.cluster.clock.tick()
+        } else {
+            at.time
+        };
         let options = self.views.state_with(shard_ref, state, &written)?.options.clone();
         let stamped = |events| Arc::new(TransactionEvents { stamp: cx.stamp.clone(), ..events });
         let events = writes.events_for(&shard_ref.record, shard_ref.shard).map(stamped);

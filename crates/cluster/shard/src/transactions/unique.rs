@@ -89,7 +89,7 @@ impl Participant {
             self.note_strays(cx, shard, reserved.reservation.strays()).boxed().await?;
         }
         if reserved.reservation.keys().is_empty()
-            || self.cluster.has_bug(Bug::UniqueCheckedAtSnapshot)
+            || self.cluster.host.has_bug(Bug::UniqueCheckedAtSnapshot)
                 && matches!(reserved.command, ShardCommand::Transaction(_))
         {
             return Ok(());
@@ -123,7 +123,7 @@ impl Participant {
         keys: Vec<Bytes>,
     ) -> Result<Vec<Bytes>> {
         // If this copy is old, each shard that was replaced refuses the check.
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let (record, placement) =
             catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;
         let written = cx.at.writes().map(|writes| writes.unique_entries(record, shard.shard(), &keys));
@@ -139,7 +139,7 @@ impl Participant {
             at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
         }
         let cx = OperationContext { at, reads: Default::default(), ..cx.clone() };
-        let has_directory = self.cluster.has(Feature::KeyDirectory);
+        let has_directory = self.cluster.catalog.has(Feature::KeyDirectory);
         let mut asked = match has_directory && new.is_none() {
             true => self.keys_by_location(&cx, &ShardRef::of_placement(record, placement), &keys).await?,
             false if new.is_some() => BTreeMap::new(),
@@ -216,6 +216,7 @@ impl Participant {
                 }
                 // It does not count as load, which a split would not reduce.
                 self.cluster
+                    .replicas
                     .shard_of(shard_ref)?
                     .write_internal(ShardCommand::CheckKeys(Arc::new(check)))
                     .await?
@@ -232,7 +233,7 @@ impl Participant {
                 let (context, command) =
                     (self.context_apart(shard_ref.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
                 let evaluated = evaluate_apart(&context, &view, &state, None, &command);
-                self.cluster.step(shard_ref.shard, evaluated.map_err(Failure::from))?.1?
+                self.cluster.replicas.step(shard_ref.shard, evaluated.map_err(Failure::from))?.1?
             }
         };
         match reply {

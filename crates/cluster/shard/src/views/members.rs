@@ -137,9 +137,10 @@ impl Views {
                 .ok_or_else(not_together)?
                 .seen_with(Some(*since));
             let (view, state) = self.view(cx, &shard_ref, footprint).await?.ok_or_else(not_together)?;
-            members
-                .applied
-                .push((*shard, self.cluster.step(*shard, view.applied_index().map_err(Failure::from))?));
+            members.applied.push((
+                *shard,
+                self.cluster.replicas.step(*shard, view.applied_index().map_err(Failure::from))?,
+            ));
             views.push((view, state));
         }
         Ok(views)
@@ -171,7 +172,7 @@ impl Views {
     pub(crate) fn step_of<T>(&self, members: &Members, outcome: Result<T, Failure>) -> Result<T> {
         match outcome {
             Err(Failure::Fault(_)) if !members.others.is_empty() => Err(not_together()),
-            outcome => self.cluster.step(members.first.shard, outcome),
+            outcome => self.cluster.replicas.step(members.first.shard, outcome),
         }
     }
 }

@@ -17,6 +17,7 @@ use query::layered::{Changes, EmptyView, LayeredView};
 use query::staged::{Layer, discarded};
 use query::state::ShardState;
 use replica::ReadView;
+use replica::bugs::Bug;
 use storage::View;
 
 use super::Views;
@@ -35,12 +36,12 @@ impl Views {
         footprint: Footprint<'_>,
     ) -> Result<Option<(Arc<dyn View>, Arc<ShardState>)>> {
         if storage::misses::is_crowded() {
-            self.cluster.offload(cx).boxed().await;
+            self.cluster.threads.offload(cx).boxed().await;
         }
         if let Some(at) = cx.at.chosen() {
             return self.view_at(cx, shard_ref, at, footprint).boxed().await.map(Some);
         }
-        let read = match (self.cluster.shard_of(shard_ref), shard_ref.source) {
+        let read = match (self.cluster.replicas.shard_of(shard_ref), shard_ref.source) {
             (Ok(shard), ReadSource::Primary) if cx.reads.cutoff.time().is_some() => {
                 async {
                     self.close_at_cutoff(cx, shard_ref.shard).await?;
@@ -49,7 +50,7 @@ impl Views {
                 .boxed()
                 .await
             }
-            (Ok(shard), ReadSource::Leased) if !self.cluster.is_here(&shard) => {
+            (Ok(shard), ReadSource::Leased) if !self.cluster.replicas.is_leader(&shard) => {
                 // Only the primary is sure to learn the outcomes of prepared transactions.
                 Ok(shard.read_leased()?.filter(|(_, state)| state.is_settled()).ok_or_else(for_primaries)?)
             }
@@ -74,8 +75,13 @@ impl Views {
 
     /// Waits until a shard that this node leads has committed all writes up to the cutoff of a read.
     pub(crate) async fn close_at_cutoff(&self, cx: &OperationContext, shard: base::ShardId) -> Result<()> {
-        match cx.reads.cutoff.time().filter(|_| !self.cluster.has_bug(replica::bugs::Bug::CutoffNotClosed)) {
-            Some(time) => self.cluster.close_on(cx, self.cluster.node, shard, time).await.map(drop),
+        match cx
+            .reads
+            .cutoff
+            .time()
+            .filter(|_| !self.cluster.host.has_bug(replica::bugs::Bug::CutoffNotClosed))
+        {
+            Some(time) => self.cluster.cutoffs.close_on(cx, self.cluster.node, shard, time).await.map(drop),
             None => Ok(()),
         }
     }
@@ -124,7 +130,9 @@ impl Views {
         written: &Changes,
     ) -> Result<Arc<ShardState>> {
         let changed = state.after(|key| written.get(key).map(Option::as_ref));
-        let Some(mut changed) = self.cluster.step(shard_ref.shard, changed.map_err(Failure::from))? else {
+        let Some(mut changed) =
+            self.cluster.replicas.step(shard_ref.shard, changed.map_err(Failure::from))?
+        else {
             return Ok(state);
         };
         // The snapshot may have a prepared transaction now that it lacked for the earlier statements.
@@ -151,14 +159,14 @@ impl Views {
             }
             return Ok(empty(state));
         }
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         if at.writes.as_ref().is_some_and(|writes| writes.is_new(shard_ref.record.id)) {
             return Ok(empty(replica.read().await?.1.without_transactions()));
         }
-        let (view, state) = self.cluster.read_at(cx, &replica, at).await?;
+        let (view, state) = self.cluster.snapshots.read_at(cx, &replica, at).await?;
         if !state.serves() {
             let reason = format!("{} was resharded since", shard_ref.record.namespace);
-            return Err(self.cluster.not_kept(at.time, &reason));
+            return Err(self.cluster.snapshots.not_kept(at.time, &reason));
         }
         // The shard may have got other options since. The router's copy of the catalog is newer than the time.
         if state.epoch > shard_ref.since {
@@ -167,10 +175,10 @@ impl Views {
         if let Some(writes) = &at.writes
             && writes.owner().is_some()
             && writes.is_received()
-            && self.cluster.has(Feature::CachedTransactions)
+            && self.cluster.catalog.has(Feature::CachedTransactions)
         {
             writes.reply_closed(
-                self.cluster.step(shard_ref.shard, view.applied_index().map_err(Failure::from))?,
+                self.cluster.replicas.step(shard_ref.shard, view.applied_index().map_err(Failure::from))?,
             );
         }
         match state.is_settled() {
@@ -183,7 +191,7 @@ impl Views {
 
     /// Whether a shard in this state serves reads.
     fn answers_reads(&self, state: &ShardState) -> bool {
-        if self.cluster.reads_wrongly(state) {
+        if state.sealed && state.receiving.is_empty() && self.cluster.host.has_bug(Bug::ReadWhileSealed) {
             return true;
         }
         state.serves()
@@ -191,7 +199,7 @@ impl Views {
 
     /// Returns `None` if the collection was dropped, and the error otherwise.
     async fn dropped_or<T>(&self, shard_ref: &ShardRef, error: Error) -> Result<Option<T>> {
-        let Some(current) = self.cluster.catalog_if_reachable().await else { return Err(error) };
+        let Some(current) = self.cluster.catalog.if_reachable().await else { return Err(error) };
         let record = &shard_ref.record;
         match current.find(&record.namespace).is_some_and(|found| found.id == record.id) {
             true => Err(error),
@@ -207,7 +215,7 @@ impl Views {
         shard: &ShardHandle,
         at_least: LogIndex,
     ) -> Result<ReadView<ShardState>> {
-        let limit = Duration::from_millis(self.cluster.time_left_ms(cx).min(CATCH_UP_MS_MAX));
+        let limit = Duration::from_millis(cx.time_left_ms(&self.cluster.clock).min(CATCH_UP_MS_MAX));
         let caught_up = async {
             tokio::select! {
                 biased;
@@ -221,7 +229,7 @@ impl Views {
             let message = format!(
                 "the replica of {} on {} is behind earlier reads",
                 shard.shard(),
-                self.cluster.catalog_copy().name_of(self.cluster.node)
+                self.cluster.catalog.copy().name_of(self.cluster.node)
             );
             return Err(Error::new(Code::STALE_CONFIG, message));
         }
@@ -237,7 +245,7 @@ impl Views {
         shard: &ShardHandle,
     ) {
         if let Some(primary) = shard.leader_node().filter(|primary| *primary != self.cluster.node)
-            && let Err(failure) = self.cluster.ask_index(primary, placement.shard, cx).await
+            && let Err(failure) = self.cluster.replicas.ask_index(primary, placement.shard, cx).await
         {
             tracing::debug!(shard = %placement.shard, %primary, ?failure, "could not request the commit index");
         }
@@ -252,8 +260,8 @@ impl Views {
         layer: &Layer,
     ) -> Result<Arc<dyn View>> {
         // One step of a scan may pass over a million deleted keys.
-        self.cluster.offload(cx).await;
-        let (store, state) = self.cluster.shard_of(shard_ref)?.read_internal().await?;
+        self.cluster.threads.offload(cx).await;
+        let (store, state) = self.cluster.replicas.shard_of(shard_ref)?.read_internal().await?;
         state.area(layer).ok_or_else(discarded)?;
         Ok(layer.over(snapshot, store, None))
     }

@@ -136,11 +136,11 @@ impl Views {
     ) -> Result<ReadView<ShardState>> {
         let read = self.for_client(cx, read).await;
         let met = self.met(cx, shard_ref, &read, footprint).await?;
-        if met.is_empty() || self.cluster.has_bug(Bug::ReadWithoutPrepared) {
+        if met.is_empty() || self.cluster.host.has_bug(Bug::ReadWithoutPrepared) {
             return Ok(read);
         }
         drop(read);
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         self.await_decisions(cx, &replica, &met).await?;
         // Transactions that were prepared since do not matter: nobody knew that they were committed when this read began.
         let read = match shard_ref.source {
@@ -164,7 +164,7 @@ impl Views {
         read: ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<Snapshot> {
-        let (read, replica) = (self.for_client(cx, read).await, self.cluster.shard_of(shard_ref)?);
+        let (read, replica) = (self.for_client(cx, read).await, self.cluster.replicas.shard_of(shard_ref)?);
         let met = self.met(cx, shard_ref, &read, footprint).await?;
         let mut committed = Vec::new();
         for prepared in &met {
@@ -173,6 +173,7 @@ impl Views {
         }
         let (view, state) = self
             .cluster
+            .replicas
             .step(shard_ref.shard, resolve_apart(&read.0, &read.1, &committed).map_err(Failure::from))??;
         let prepared =
             Vec::from_iter(read.1.prepared.iter().filter(|prepared| !met.contains(prepared)).copied());
@@ -186,7 +187,7 @@ impl Views {
 
     /// A view of the store with the large transactions that are committed and not copied yet.
     pub(crate) fn with_committed(&self, (view, state): ReadView<ShardState>) -> ReadView<ShardState> {
-        match self.cluster.has_bug(Bug::CommittedAreaNotRead) {
+        match self.cluster.host.has_bug(Bug::CommittedAreaNotRead) {
             true => (view, state),
             false => (with_committed(view, &state.staged), state),
         }
@@ -195,7 +196,7 @@ impl Views {
     /// The same for a client's operation. It leaves its connection's thread, because one step may pass over a million deleted keys.
     async fn for_client(&self, cx: &OperationContext, read: ReadView<ShardState>) -> ReadView<ShardState> {
         if read.1.staged.iter().any(|area| area.committed().is_some()) {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         self.with_committed(read)
     }
@@ -236,8 +237,9 @@ impl Views {
                 prepared,
                 pending: self.pending(shard_ref.shard, read, prepared)?,
             };
-            let mut is_met = self.cluster.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
-                || self.cluster.step(shard_ref.shard, undecided.overlaps(&own))?;
+            let mut is_met =
+                self.cluster.replicas.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
+                    || self.cluster.replicas.step(shard_ref.shard, undecided.overlaps(&own))?;
             if let (Pending::Documents(changes), [_, _, ..]) = (&undecided.pending, requests) {
                 is_met |= changes.len().saturating_mul(requests.len()) > TESTS_MAX;
             }
@@ -266,7 +268,10 @@ impl Views {
                 pending: self.pending(shard_ref.shard, read, prepared)?,
             };
             writers.extend(
-                self.cluster.step(shard_ref.shard, undecided.writes_any(keys.iter()))?.then_some(*prepared),
+                self.cluster
+                    .replicas
+                    .step(shard_ref.shard, undecided.writes_any(keys.iter()))?
+                    .then_some(*prepared),
             );
         }
         Ok(writers)
@@ -282,7 +287,7 @@ impl Views {
             return Ok(Pending::Staged(&area.layer));
         }
         let changes = self.prepared_changes(shard, view.as_ref(), prepared);
-        self.cluster.step(shard, changes.map_err(Failure::from)).map(Pending::Documents)
+        self.cluster.replicas.step(shard, changes.map_err(Failure::from)).map(Pending::Documents)
     }
 
     /// The documents of a prepared transaction. Each statement needs those of all, so they are decoded only once.
@@ -324,7 +329,7 @@ impl Views {
         let ids =
             target::document_keys(&request.filter).filter(|_| undecided.read.1.options.time_series.is_none());
         if let Some(keys) = ids {
-            return self.cluster.step(undecided.shard_ref.shard, undecided.writes_any(keys.iter()));
+            return self.cluster.replicas.step(undecided.shard_ref.shard, undecided.writes_any(keys.iter()));
         }
         let (filter, has_range) = (request.filter.root(), request.index_range != IndexRange::default());
         if may_vary(filter) || matches!(filter, Node::True) && !has_range {
@@ -347,15 +352,16 @@ impl Views {
         request: &ReadRequest,
     ) -> Result<bool> {
         if are_many(changes) {
-            self.cluster.offload(cx).await;
+            self.cluster.threads.offload(cx).await;
         }
         let context = request.context.clone();
-        context.steps.set_limit(self.cluster.steps_allowed(cx));
+        context.steps.set_limit(cx.offload.steps_allowed());
         for DocumentChange { key, version, document: new, .. } in changes {
             let stored = || view.get(key)?.map(|value| decode_document(key, &value)).transpose();
-            let old = match version.is_some() && !self.cluster.has_bug(Bug::OldVersionNotMet) {
+            let old = match version.is_some() && !self.cluster.host.has_bug(Bug::OldVersionNotMet) {
                 true => self
                     .cluster
+                    .replicas
                     .step(shard_ref.shard, stored().map_err(Failure::from))?
                     .map(|stored| stored.document),
                 false => None,
@@ -363,7 +369,7 @@ impl Views {
             for document in old.iter().chain(new) {
                 let mut matches = request.filter.matches(document.as_doc(), &context);
                 if matches.as_ref().is_err_and(|error| error.code == Code::STEP_LIMIT_EXCEEDED) {
-                    self.cluster.offload(cx).await;
+                    self.cluster.threads.offload(cx).await;
                     context.steps.set_limit(None);
                     matches = request.filter.matches(document.as_doc(), &context);
                 }
@@ -383,11 +389,13 @@ impl Views {
         undecided: &PreparedInView<'_>,
         request: &ReadRequest,
     ) -> Result<bool> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let PreparedInView { shard_ref, read: (view, state), prepared, .. } = *undecided;
         let after = resolve_apart(view, state, &[(*prepared, prepared.time)]).map_err(Failure::from);
-        let (after, replica) =
-            (self.cluster.step(shard_ref.shard, after)??, self.cluster.shard_of(shard_ref)?);
+        let (after, replica) = (
+            self.cluster.replicas.step(shard_ref.shard, after)??,
+            self.cluster.replicas.shard_of(shard_ref)?,
+        );
         let (start, demand) = (Position::default(), Demand::Documents);
         let all = ReadRequest {
             sort: None,
@@ -400,8 +408,10 @@ impl Views {
         };
         let mut slices = 0;
         for (view, state) in [(view, state.as_ref()), (&after.0, &after.1)] {
-            let Ok(plan) =
-                self.cluster.step(shard_ref.shard, plan(state, view, &all, self.cluster.version()))
+            let Ok(plan) = self
+                .cluster
+                .replicas
+                .step(shard_ref.shard, plan(state, view, &all, self.cluster.catalog.version()))
             else {
                 return Ok(true);
             };
@@ -413,15 +423,15 @@ impl Views {
                     keys.push(Bytes::copy_from_slice(query::series::place::document_key(found.document_key)));
                     Ok(())
                 });
-                let Ok(next) = self.cluster.step(shard_ref.shard, outcome) else { return Ok(true) };
-                if self.cluster.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
+                let Ok(next) = self.cluster.replicas.step(shard_ref.shard, outcome) else { return Ok(true) };
+                if self.cluster.replicas.step(shard_ref.shard, undecided.writes_any(keys.iter()))?
                     || !replica.state().prepared.contains(prepared)
                     || slices == SLICES_MAX
                 {
                     return Ok(true);
                 }
                 (progress, slices) = (next, slices + 1);
-                self.cluster.yield_and_check_deadline(cx).await?;
+                self.cluster.threads.yield_and_check_deadline(cx).await?;
             }
         }
         Ok(false)
@@ -429,7 +439,7 @@ impl Views {
 
     /// Waits until a write that has met the locks of a transaction should be sent again.
     pub(crate) async fn await_locks(&self, cx: &OperationContext, shard_ref: &ShardRef) -> Result<()> {
-        let replica = self.cluster.shard_of(shard_ref)?;
+        let replica = self.cluster.replicas.shard_of(shard_ref)?;
         let state = replica.state();
         // A large transaction takes long, and may not be the one that is in the way. So only sending the write again tells.
         let is_small = |prepared: &&Prepared| state.prepared_area(prepared.id).is_none();
@@ -501,16 +511,16 @@ impl Views {
         loop {
             let next = replica.applied_index().next();
             let (view, _) = replica.read_behind().await?;
-            match self.cluster.step(
+            match self.cluster.replicas.step(
                 replica.shard(),
                 PreparedRecord::read(&view, prepared.since, prepared.id).map_err(Failure::from),
             )? {
                 Some(PreparedRecord::Waiting(..)) => self.await_entry(cx, replica, next, until).await?,
-                Some(_) if self.cluster.has_bug(Bug::ResolvedTakenForAborted) => return Ok(None),
+                Some(_) if self.cluster.host.has_bug(Bug::ResolvedTakenForAborted) => return Ok(None),
                 Some(PreparedRecord::Resolved { committed, .. }) => return Ok(committed),
                 None => {
                     let reason = format!("{} has forgotten the outcome of a transaction", replica.shard());
-                    return Err(self.cluster.not_kept(at.time, &reason));
+                    return Err(self.cluster.snapshots.not_kept(at.time, &reason));
                 }
             }
         }

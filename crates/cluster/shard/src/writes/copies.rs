@@ -22,16 +22,16 @@ impl Writer {
         shard_ref: &ShardRef,
         copies: usize,
     ) -> Result<()> {
-        let shard = self.cluster.shard_of(shard_ref)?;
+        let shard = self.cluster.replicas.shard_of(shard_ref)?;
         let (written, mut pause) = (shard.commit_index(), PAUSE_MIN);
         loop {
             cx.check(self.cluster.clock.monotonic())?;
-            if !self.cluster.is_here(&shard) {
+            if !self.cluster.replicas.is_leader(&shard) {
                 let message = format!("the replica of {} on this node is not the primary", shard_ref.shard);
                 return Err(Error::new(Code::NOT_WRITABLE_PRIMARY, message));
             }
             let (mut progress, membership) = (shard.progress().await, shard.membership());
-            if !self.cluster.has_bug(Bug::WitnessCountsAsCopy) {
+            if !self.cluster.host.has_bug(Bug::WitnessCountsAsCopy) {
                 progress.retain(|replica, _| {
                     membership.nodes.contains_key(replica) && !membership.is_witness(*replica)
                 });

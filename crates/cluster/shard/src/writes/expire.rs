@@ -92,7 +92,7 @@ impl Writer {
         span: Span,
     ) -> Result<ExpiredBatch> {
         let (view, state) =
-            self.views.with_committed(self.cluster.shard_of(shard_ref)?.read_internal().await?);
+            self.views.with_committed(self.cluster.replicas.shard_of(shard_ref)?.read_internal().await?);
         let Some(index) = &rule.index(&state)? else {
             return Ok(ExpiredBatch { deleted: 0, rest: None });
         };
@@ -101,13 +101,16 @@ impl Writer {
             let search = async move {
                 Expiry { index: &spec, until_ms, after_ms }.search(&state, view.as_ref(), span)
             };
-            let found = self.cluster.step(shard_ref.shard, self.cluster.on_query_threads(search).await?)?;
+            let found =
+                self.cluster.replicas.step(shard_ref.shard, self.cluster.threads.run(search).await?)?;
             let dropped = self.drop_buckets(shard_ref, found.buckets).await?;
             let single = self.delete_expired(shard_ref, found.addresses, index, until_ms).await?;
             return Ok(ExpiredBatch { deleted: single + dropped, rest: found.rest });
         }
-        let keys =
-            self.cluster.step(shard_ref.shard, expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
+        let keys = self
+            .cluster
+            .replicas
+            .step(shard_ref.shard, expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
         // The view would keep deleted documents on the disk.
         drop(view);
         let deleted = self.delete_expired(shard_ref, keys, index, until_ms).await?;
@@ -119,7 +122,7 @@ impl Writer {
         if buckets.is_empty() {
             return Ok(0);
         }
-        let shard = self.cluster.shard_of(shard_ref)?;
+        let shard = self.cluster.replicas.shard_of(shard_ref)?;
         shard.check_space(|| Purpose::Delete)?;
         match shard.write_internal(ShardCommand::Series(Box::new(SeriesCommand::Expire(buckets)))).await? {
             ShardReply::Dropped(measurements) => Ok(measurements),
@@ -138,9 +141,11 @@ impl Writer {
             return Ok(0);
         }
         // With an identity, the shard can spread the deletes over several entries.
-        let mut cx =
-            OperationContext { identity: Some(self.cluster.next_request()), ..OperationContext::default() };
-        cx.stamp = self.cluster.new_stamp(&cx, &|| base::Author::new("", "psdb expiry", "expiry"));
+        let mut cx = OperationContext {
+            identity: Some(self.cluster.ids.next_request()),
+            ..OperationContext::default()
+        };
+        cx.stamp = self.cluster.ids.new_stamp(&cx, &|| base::Author::new("", "psdb expiry", "expiry"));
         let op = WriteOp::Delete {
             candidates: Candidates { keys, exact: true, more: false },
             filter: Arc::new(expiry_filter(index, until_ms)),

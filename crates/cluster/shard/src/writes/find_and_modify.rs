@@ -38,9 +38,9 @@ impl Writer {
         let mut reply = reply(result)?;
         if let (Some(projection), Some(value)) = (projection, &reply.value) {
             if projection.computes() || filter.has_expression() {
-                self.cluster.offload(cx).await;
+                self.cluster.threads.offload(cx).await;
             }
-            let cx = self.cluster.eval_context(cx, context.variables);
+            let cx = self.cluster.contexts.for_eval(cx, context.variables);
             let filter = filter.for_recheck();
             let details = match projection.is_positional() {
                 true => filter.matches_positional(value.as_doc(), &cx)?,

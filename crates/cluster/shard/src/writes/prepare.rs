@@ -30,7 +30,7 @@ impl Writer {
         context: &WriteContext<'_>,
         Statement { stmt_id, mut op }: Statement,
     ) -> Result<StatementResult> {
-        self.cluster.offload(context.cx).await;
+        self.cluster.threads.offload(context.cx).await;
         if let WriteOp::Insert { document } = &op {
             let (conditions, eval) = self.conditions(context).await?;
             let check = conditions.for_request(context.namespace, context.cx.bypasses_validator);
@@ -66,7 +66,7 @@ impl Writer {
                 None => {}
                 // A document was changed since it was evaluated.
                 Some(PutOff::TooManySteps) => {
-                    self.cluster.yield_and_check_deadline(context.cx).await?;
+                    self.cluster.threads.yield_and_check_deadline(context.cx).await?;
                     continue;
                 }
                 Some(PutOff::Locked) => {
@@ -90,7 +90,7 @@ impl Writer {
     async fn conditions(&self, context: &WriteContext<'_>) -> Result<(DocumentCheck, EvalContext)> {
         let shard_ref = context.shard_ref.ok_or_else(gone)?;
         let (_, state) = self.views.view(context.cx, shard_ref, Footprint::OWN).await?.ok_or_else(gone)?;
-        let eval = self.cluster.eval_context(context.cx, context.variables.clone());
+        let eval = self.cluster.contexts.for_eval(context.cx, context.variables.clone());
         Ok((DocumentCheck::new(&state.options), eval))
     }
 
@@ -107,7 +107,7 @@ impl Writer {
         let conditions = DocumentCheck::new(&state.options);
         let check = conditions.for_request(context.namespace, context.cx.bypasses_validator);
         let variables = context.variables.clone().with_collation(op.collation());
-        let eval = self.cluster.eval_context(context.cx, variables);
+        let eval = self.cluster.contexts.for_eval(context.cx, variables);
         let is_multi =
             matches!(op, WriteOp::Update { multi: true, .. } | WriteOp::Delete { multi: true, .. });
         let mut prepared = PreparedChanges::default();
@@ -115,6 +115,7 @@ impl Writer {
         for key in keys {
             let change = self
                 .cluster
+                .replicas
                 .step(shard_ref.shard, PreparedChange::new(op, key, view.as_ref(), &check, &eval))?;
             matches |= change.as_ref().is_some_and(PreparedChange::matches);
             bytes += change.as_ref().map_or(0, PreparedChange::bytes);
@@ -125,7 +126,7 @@ impl Writer {
             if matches && !is_multi {
                 break;
             }
-            self.cluster.yield_and_check_deadline(context.cx).await?;
+            self.cluster.threads.yield_and_check_deadline(context.cx).await?;
         }
         // A single-document statement is sent with all of its candidates.
         prepared.changes.resize(keys.len(), None);

@@ -85,9 +85,10 @@ impl Writer {
             let room = usize::try_from(*bytes_max)
                 .unwrap_or(usize::MAX)
                 .saturating_sub(events.iter().map(|(_, event)| event.size_bytes()).sum());
-            let tested = if self.cluster.has_bug(Bug::RunReadsNotChecked) { &[] } else { &statements[..] };
+            let tested =
+                if self.cluster.host.has_bug(Bug::RunReadsNotChecked) { &[] } else { &statements[..] };
             let fits = add_tested(&mut batch, read.0.as_ref(), tested, room);
-            if !self.cluster.step(shard_ref.shard, fits.map_err(Failure::from))?
+            if !self.cluster.replicas.step(shard_ref.shard, fits.map_err(Failure::from))?
                 || !keeps_all(&batch, &new_keys)
             {
                 return Ok(RunReply::EndsBefore(statements.len() / 4));
@@ -160,7 +161,8 @@ impl Writer {
         loop {
             context.cx.check(self.cluster.clock.monotonic())?;
             let evaluated = evaluate_apart(&apart, view, state, None, &command);
-            let (batch, reply) = self.cluster.step(shard_ref.shard, evaluated.map_err(Failure::from))?;
+            let (batch, reply) =
+                self.cluster.replicas.step(shard_ref.shard, evaluated.map_err(Failure::from))?;
             match reply? {
                 ShardReply::Write(results) => return Ok(Evaluated { batch, results, new_keys }),
                 ShardReply::Reserved(reserved) => {

@@ -220,8 +220,8 @@ impl Writer {
         else {
             return Some(candidates(update).to_vec());
         };
-        self.cluster.offload(context.cx).await;
-        let eval = self.cluster.eval_context(context.cx, context.variables.clone());
+        self.cluster.threads.offload(context.cx).await;
+        let eval = self.cluster.contexts.for_eval(context.cx, context.variables.clone());
         Some(vec![upserted_key(filter, update, id, &eval)?])
     }
 
@@ -237,11 +237,11 @@ impl Writer {
         let (view, _) = Box::pin(self.views.view(context.cx, shard_ref, Footprint::Documents(&keys)))
             .await?
             .ok_or_else(|| gone(shard_ref))?;
-        self.cluster.offload(context.cx).await;
+        self.cluster.threads.offload(context.cx).await;
         let mut lookup = query::series::Lookup::default();
         for key in &keys {
             let mut read = || lookup.get(&view, key)?.map(|value| decode_document(key, &value)).transpose();
-            let stored = self.cluster.step(shard_ref.shard, read().map_err(Failure::from))?;
+            let stored = self.cluster.replicas.step(shard_ref.shard, read().map_err(Failure::from))?;
             if stored.is_some_and(|stored| paths.iter().any(|path| has_array(stored.document.as_doc(), path)))
             {
                 statements.truncate(

@@ -70,7 +70,7 @@ impl Writer {
         members: &mut Members,
         target: &ReadSpec,
     ) -> Result<Option<(bytes::Bytes, bytes::Bytes)>> {
-        let request = self.cluster.parse_read(cx, Some(&members.first), target)?;
+        let request = self.cluster.contexts.parse_read(cx, Some(&members.first), target)?;
         let output = Output { is_ranked: true, ..Output::default() };
         let Some(mut read) = self.executor.start_read(cx, members, request, output).await? else {
             return Ok(None);

@@ -61,7 +61,7 @@ impl Writer {
         })?;
         let probe = Probe { session, txn, stmt_ids: Arc::clone(stmt_ids), ballot };
         loop {
-            let replica = self.cluster.shard_of(shard_ref)?;
+            let replica = self.cluster.replicas.shard_of(shard_ref)?;
             let term = replica.term();
             self.directory.note_probe(shard_ref, &probe).await?;
             match replica.write(ShardCommand::Probe(probe.clone())).await {
@@ -89,7 +89,7 @@ impl Writer {
         let parse = || {
             targets
                 .iter()
-                .map(|(_, target)| Ok(*self.cluster.parse_read(cx, Some(&first), target)?))
+                .map(|(_, target)| Ok(*self.cluster.contexts.parse_read(cx, Some(&first), target)?))
                 .collect()
         };
         let view = self
@@ -97,9 +97,9 @@ impl Writer {
             .view_of(cx, members, Footprint::Reads(&parse))
             .await?
             .ok_or_else(|| gone(&members.first))?;
-        let (mut matches, memory) = (Vec::new(), self.cluster.memory_of(cx).reservation());
+        let (mut matches, memory) = (Vec::new(), self.cluster.contexts.memory_of(cx).reservation());
         for (_, target) in targets {
-            let request = self.cluster.parse_read(cx, Some(&members.first), target)?;
+            let request = self.cluster.contexts.parse_read(cx, Some(&members.first), target)?;
             let mut read = self.executor.start_on(cx, members, &view, request, Output::default())?;
             let key = self.executor.first_keys(cx, members, &mut read).await?.map(|(_, key)| key);
             memory.grow(size_of::<Match>() + key.as_ref().map_or(0, |key| key.len()))?;
@@ -111,7 +111,7 @@ impl Writer {
             }
             matches.push(Match { key });
             if matches.len().is_multiple_of(SEARCHES_PER_SLICE) {
-                self.cluster.yield_and_check_deadline(cx).await?;
+                self.cluster.threads.yield_and_check_deadline(cx).await?;
             }
         }
         Ok(matches)

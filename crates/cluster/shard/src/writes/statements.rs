@@ -90,7 +90,7 @@ impl<'a> WriteContext<'a> {
         statements: &[WriteStatement],
     ) -> WriteContext<'a> {
         let target = statements.iter().find_map(WriteStatement::target);
-        let variables = target.map(|target| cluster.parse_context(cx, target.parse_variables()));
+        let variables = target.map(|target| cluster.contexts.for_parse(cx, target.parse_variables()));
         let mut variables = variables.unwrap_or_default();
         if target.is_some() {
             // A new primary has the index before its node's copy of the catalog may have it.
@@ -242,7 +242,7 @@ impl Writer {
                 (Candidates { keys, exact, more: false }, None)
             }
             None => {
-                let context = self.cluster.eval_context(context.cx, variables.clone());
+                let context = self.cluster.contexts.for_eval(context.cx, variables.clone());
                 (Candidates::default(), Some(Box::new(target.parse_with(Arc::clone(&filter), context)?)))
             }
         };
@@ -259,7 +259,7 @@ impl Writer {
                 if let Some(series) = series {
                     time_series::check_update(series, statement, &update, multi)?;
                 }
-                let upsert = statement.upsert.then(|| self.cluster.upsert_id(statement));
+                let upsert = statement.upsert.then(|| self.cluster.ids.upsert_id(statement));
                 WriteOp::Update { candidates, filter, update, upsert, multi, return_document }
             }
             _ => WriteOp::Delete { candidates, filter, multi, return_document },
@@ -617,7 +617,7 @@ impl Writer {
             lacks_space: crate::disk_space::is_full(&self.cluster),
         };
         let _writing = context.cx.at.writes().is_none().then(|| self.begin_write(shard_ref.shard, &request));
-        let written = match (self.cluster.shard_of(shard_ref), context.cx.at.writes()) {
+        let written = match (self.cluster.replicas.shard_of(shard_ref), context.cx.at.writes()) {
             (_, Some(writes)) => self
                 .participant
                 .write_apart(context.cx, shard_ref, request, writes)

@@ -73,9 +73,9 @@ impl Writer {
         shard_ref: &ShardRef,
         candidates: &[Bytes],
     ) -> Result<Option<Arc<ShardId>>> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let Some(addresses) = query::series::to_unpack(candidates) else { return Ok(None) };
-        let (shard, hold) = (self.cluster.shard_of(shard_ref)?, Arc::new(shard_ref.shard));
+        let (shard, hold) = (self.cluster.replicas.shard_of(shard_ref)?, Arc::new(shard_ref.shard));
         self.unpacking.0.lock().push(Arc::downgrade(&hold));
         let mut rest = &addresses[..];
         while let Some(next) = rest.chunks(MULTI_WRITE_BATCH).next() {

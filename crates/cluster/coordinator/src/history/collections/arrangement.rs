@@ -78,7 +78,7 @@ impl<'a> Arrangement<'a> {
 
     /// Plans with all that was acknowledged before.
     pub(in crate::history) async fn refresh(&mut self) -> Result<()> {
-        self.history.cluster.catalog_now().await?;
+        self.history.cluster.catalog.now().await?;
         self.journal.follow(&self.history.changes).await?;
         let traces = self.concerned_traces()?;
         let watched = traces.iter().filter(|(_, trace)| trace.needs_usage(self.command.merges));

@@ -28,7 +28,7 @@ impl Arrangement<'_> {
             BTreeSet::from_iter(self.plan.gone.iter().filter(|object| self.has_staying_successor(**object)));
         let units = survey.units.iter().filter(|(id, _)| superseded.contains(&Object::Collection(*id)));
         let mut units = BTreeSet::from_iter(units.map(|(_, unit)| *unit));
-        let catalog = self.history.cluster.catalog_copy();
+        let catalog = self.history.cluster.catalog.copy();
         let record = |object: &Object| catalog.collection(object.collection()?);
         for (source, (target, _)) in &self.plan.merges {
             if let (Some(source), Some(target), Some(first)) = (record(source), record(target), survey.first)
@@ -63,7 +63,7 @@ impl Arrangement<'_> {
         first: Timestamp,
     ) -> Result<BTreeSet<UnitId>> {
         let (history, cx, forecast) = (self.history, self.cx, &Forecast::default());
-        let (memory, mut bytes) = (history.cluster.memory_of(cx).reservation(), 0);
+        let (memory, mut bytes) = (history.cluster.contexts.memory_of(cx).reservation(), 0);
         let (mut written, mut units) = (BTreeMap::<Vec<u8>, Vec<UnitId>>::new(), BTreeSet::new());
         let mut visit = |past: &PastEvent| {
             let unit = UnitId::of(&past.logged).filter(|_| self.chooser.has(past));

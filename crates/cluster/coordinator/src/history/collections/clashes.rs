@@ -211,7 +211,7 @@ impl<'a> Claims<'a> {
         for number in 0_u64.. {
             let Some(Keyed { mut key, value }) = self.spool.next()? else { break };
             if number.is_multiple_of(4_096) {
-                cluster.yield_and_check_deadline(cx).await?;
+                cluster.threads.yield_and_check_deadline(cx).await?;
             }
             key.truncate(CLAIMED_BYTES);
             if key != claimed {

@@ -147,7 +147,7 @@ impl Search<'_> {
         if drops.is_empty() {
             return Ok(None);
         }
-        let memory = history.cluster.memory_of(cx).reservation();
+        let memory = history.cluster.contexts.memory_of(cx).reservation();
         for (copy, since) in self.removed.iter().chain(&self.filled) {
             let copies = match self.removed.contains_key(copy) {
                 true => self.stored(*copy, *since).await?,
@@ -194,7 +194,7 @@ impl Search<'_> {
                     .map(|past| (past.collection.id, past.collection)),
             );
         }
-        let memory = history.cluster.memory_of(cx).reservation();
+        let memory = history.cluster.contexts.memory_of(cx).reservation();
         for (id, place) in places {
             let (mut deleted, mut restored) = (Sample::default(), Sample::default());
             let mut visit = |past: &PastEvent| match (&past.logged.event.change, past.logged.event.old()) {

@@ -84,7 +84,7 @@ impl Arrangement<'_> {
         };
         let mut previewed = BTreeMap::new();
         for (source, (target, name)) in &self.plan.merges {
-            let catalog = history.cluster.catalog_now().await?;
+            let catalog = history.cluster.catalog.now().await?;
             let record = |object: &Object| object.collection().and_then(|id| catalog.collection(id)).cloned();
             let gone =
                 || Error::new(Code::NAMESPACE_NOT_FOUND, format!("{name} was dropped during the undo"));
@@ -131,7 +131,7 @@ impl Arrangement<'_> {
         let (history, watched) =
             (self.history, BTreeMap::from_iter(removals.iter().map(|(id, (_, since))| (*id, *since))));
         history.definitions.fence(self.cx, &Vec::from_iter(watched.keys().copied()), token).await?;
-        let catalog = history.cluster.catalog_now().await?;
+        let catalog = history.cluster.catalog.now().await?;
         if removals.iter().any(|(id, (name, _))| catalog.find(name).is_none_or(|record| record.id != *id)) {
             return Err(Error::new(Code::NAMESPACE_NOT_FOUND, "a collection was renamed during the undo"));
         }

@@ -132,7 +132,7 @@ impl Merge<'_> {
 
     /// The indexes that the target lacks or is still building, as far as the catalog would accept them.
     fn missing_indexes<'s>(&mut self, source: &'s CollectionRecord) -> Vec<&'s IndexSpec> {
-        let (catalog, target) = (self.history.cluster.catalog_copy(), Arc::clone(&self.target.0));
+        let (catalog, target) = (self.history.cluster.catalog.copy(), Arc::clone(&self.target.0));
         let is_missing = |spec: &&IndexSpec| {
             let add = Command::AddIndexes {
                 collection: target.id,
@@ -167,7 +167,7 @@ impl Merge<'_> {
     /// Fails if another collection has the target's name by now.
     fn target_name(&self) -> Result<Namespace> {
         let (record, name) = &self.target;
-        match self.history.cluster.catalog_copy().find(name) {
+        match self.history.cluster.catalog.copy().find(name) {
             Some(now) if now.id == record.id => Ok(name.clone()),
             _ => Err(Error::new(
                 Code::NAMESPACE_NOT_FOUND,
@@ -193,7 +193,7 @@ impl Merge<'_> {
         let mut pages = Pages::of_source(source, self.forecast);
         while let Some(page) = pages.next(self.history, self.cx).await? {
             let expiry = Expiry::of(&self.history.cluster, &self.target.0);
-            let context = self.history.cluster.read_context(self.cx, None, &ReadSpec::default());
+            let context = self.history.cluster.contexts.for_read(self.cx, None, &ReadSpec::default());
             let mut documents = Vec::with_capacity(page.len());
             for (place, document) in page {
                 match clashes.at(&place)? {

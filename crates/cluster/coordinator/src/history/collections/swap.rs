@@ -30,7 +30,7 @@ impl Arrangement<'_> {
         if !fenced.is_empty() {
             self.check()?;
             history.definitions.fence(self.cx, &fenced, token).await?;
-            if !history.cluster.has_bug(Bug::SwapUnchecked) {
+            if !history.cluster.host.has_bug(Bug::SwapUnchecked) {
                 self.refresh().await?;
             }
         }

@@ -136,7 +136,7 @@ impl PlanApplier<'_> {
         while let Some(mut decision) = plan.next()? {
             self.report.withholds |= std::mem::take(&mut plan.found).has_loss;
             if (decision.ordinal.0 + 1).is_multiple_of(READ_BATCH.0 as u64) {
-                self.history.cluster.yield_and_check_deadline(self.cx).await?;
+                self.history.cluster.threads.yield_and_check_deadline(self.cx).await?;
             }
             for conflict in decision.outcome.conflicts.drain(..) {
                 if conflict.reason == WITHHELD && conflict.message.is_none() {
@@ -166,7 +166,7 @@ impl PlanApplier<'_> {
 
     async fn write_deferred(&mut self, groups: &Groups, writer: &mut Writer<'_>) -> Result<()> {
         self.deferred.finish(&self.history.cluster, self.cx).await?;
-        let memory = self.history.cluster.memory_of(self.cx).reservation();
+        let memory = self.history.cluster.contexts.memory_of(self.cx).reservation();
         memory.set(groups.size_bytes())?;
         let (mut next, group) =
             (self.deferred.next()?, |step: &Step| groups.slot(step.ordinal).map(|slot| slot.group));
@@ -200,7 +200,7 @@ impl PlanApplier<'_> {
         pack.steps.finish(&self.history.cluster, self.cx).await?;
         match self.mode {
             _ if removes && self.report.withholds => pack.reason = Some(WITHHELD),
-            Mode::Preview => self.history.cluster.yield_and_check_deadline(self.cx).await?,
+            Mode::Preview => self.history.cluster.threads.yield_and_check_deadline(self.cx).await?,
             Mode::Atomic => pack.write(writer).await?,
             Mode::Batches => pack.commit(removes && self.goal.restores()).await?,
         }

@@ -125,7 +125,7 @@ pub(super) fn has_validator(record: &CollectionRecord, cx: &OperationContext) ->
 
 /// For the collections in which expired documents do not come back.
 pub(super) fn expiries(History { cluster, .. }: &History, goal: &Goal) -> BTreeMap<CollectionId, Expiry> {
-    let (catalog, applies) = (cluster.catalog_copy(), goal.restores() && !goal.rulings.is_forced);
+    let (catalog, applies) = (cluster.catalog.copy(), goal.restores() && !goal.rulings.is_forced);
     let records = goal.collections.iter().filter(|_| applies).filter_map(|id| catalog.collection(*id));
     records
         .map(|record| (record.id, Expiry::of(cluster, record)))
@@ -142,7 +142,7 @@ fn touches(edits: &[Edit], index: &IndexSpec) -> bool {
 
 impl<'a> Constraints<'a> {
     pub(super) fn new(history: &'a History, cx: &'a OperationContext, goal: &'a Goal) -> Constraints<'a> {
-        let (catalog, keys) = (history.cluster.catalog_copy(), Spool::new(&history.cluster, cx));
+        let (catalog, keys) = (history.cluster.catalog.copy(), Spool::new(&history.cluster, cx));
         Constraints {
             history,
             cx,
@@ -244,7 +244,7 @@ impl<'a> Constraints<'a> {
         let batch = self.batcher.take();
         self.check(&batch).await?;
         self.keys.finish(&self.history.cluster, self.cx).await?;
-        let memory = self.history.cluster.memory_of(self.cx).reservation();
+        let memory = self.history.cluster.contexts.memory_of(self.cx).reservation();
         let (mut previous, mut open, mut bytes) =
             (None::<(Bytes, Ordinal, bool)>, Vec::<(Bytes, KeyUse)>::new(), 0);
         while let Some(Keyed { mut key, value: own }) = self.keys.next()? {
@@ -328,7 +328,7 @@ impl<'a> Constraints<'a> {
         });
         // In a snapshot, the question cancels no reservation of another write.
         let attempt = || async move {
-            let catalog = cluster.catalog_now().await?;
+            let catalog = cluster.catalog.now().await?;
             let record = super::step::active(&catalog, record.id)?;
             let again = || Error::new(Code::STALE_CONFIG, "there is no snapshot of the collection");
             let snapshot = transactions.begin_internal(cx, record).await?.ok_or_else(again)?;
@@ -339,8 +339,8 @@ impl<'a> Constraints<'a> {
                 .await
                 .map_err(|error| if aborts_transaction(&error) { again() } else { error })
         };
-        let replies = cluster
-            .retry(cx, Retries::of_write(), attempt)
+        let replies = Retries::of_write()
+            .run(&cluster.catalog, cx, attempt)
             .await
             .map_err(|error| unavailable(&record.namespace, error))?;
         let keys = |reply| if let OperationReply::Taken(keys) = reply { keys } else { Vec::new() };

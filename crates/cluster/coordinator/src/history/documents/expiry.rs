@@ -18,7 +18,7 @@ pub(in crate::history) struct Expiry(Vec<(IndexSpec, Filter)>);
 
 impl Expiry {
     pub(in crate::history) fn of(cluster: &Cluster, record: &CollectionRecord) -> Expiry {
-        let is_on = cluster.catalog_copy().settings().flag(TTL_MONITOR_ENABLED);
+        let is_on = cluster.catalog.copy().settings().flag(TTL_MONITOR_ENABLED);
         let with_filter = |(rule, seconds): (ExpiryRule, i64)| {
             let spec = match rule {
                 ExpiryRule::Index(id) => record.indexes.iter().find(|(spec, _)| spec.id == id)?.0.clone(),

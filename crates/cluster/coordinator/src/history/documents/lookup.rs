@@ -32,7 +32,7 @@ impl History {
                 Remedy::Revert(_) => {}
             }
         }
-        let context = self.cluster.read_context(cx, None, &ReadSpec::default());
+        let context = self.cluster.contexts.for_read(cx, None, &ReadSpec::default());
         let mut found = |step: &Step, current: &DocBuf| {
             reverted(step, current, &context).map_or(Ok(()), |old| visit(step, Some(current), Some(&old)))
         };
@@ -43,7 +43,7 @@ impl History {
     pub(super) async fn misfits(&self, cx: &OperationContext, steps: &[Step]) -> Result<BTreeSet<Ordinal>> {
         let expected = steps.iter().filter(|step| !matches!(step.remedy, Remedy::Insert(_)));
         let mut misfits = BTreeSet::from_iter(expected.map(|step| step.ordinal));
-        let context = self.cluster.read_context(cx, None, &ReadSpec::default());
+        let context = self.cluster.contexts.for_read(cx, None, &ReadSpec::default());
         let mut found = |step: &Step, current: &DocBuf| {
             let fits = matches!(&step.remedy, Remedy::Remove(own) if own == current)
                 || reverted(step, current, &context).is_some();
@@ -70,7 +70,7 @@ impl History {
             let Some(own) = missing.get_mut(&id_key(current)?) else { return Ok(()) };
             own.extract_if(.., |step| step.may_concern(current)).try_for_each(|step| found(step, current))
         };
-        let (catalog, forecast) = (self.cluster.catalog_copy(), Forecast::default());
+        let (catalog, forecast) = (self.cluster.catalog.copy(), Forecast::default());
         let record = steps.first().and_then(|first| catalog.collection(first.collection));
         if let Some(dropped) = record.filter(|record| record.state != CollectionState::Active) {
             let mut pages = Pages::of_source(dropped, &forecast);
@@ -83,7 +83,7 @@ impl History {
         while let Some(first) = steps.first().filter(|_| !missing.is_empty()) {
             let filter = Some(with_ids(Vec::from_iter(missing.values().flatten().copied()))?);
             let read = ReadSpec { filter, collation: Some(Collation::default()), ..ReadSpec::default() };
-            let namespace = active(&self.cluster.catalog_copy(), first.collection)?.namespace.clone();
+            let namespace = active(&self.cluster.catalog.copy(), first.collection)?.namespace.clone();
             let find = FindCommand {
                 single_batch: true,
                 batch_size: Some(u32::MAX.into()),

@@ -26,7 +26,7 @@ impl History {
         goal: &Goal,
         now: Timestamp,
     ) -> Result<BTreeSet<CollectionId>> {
-        let (catalog, mut places) = (self.cluster.catalog_copy(), BTreeSet::new());
+        let (catalog, mut places) = (self.cluster.catalog.copy(), BTreeSet::new());
         if goal.filled.is_empty() {
             return Ok(places);
         }

@@ -68,13 +68,12 @@ impl<'a> Pages<'a> {
         cx: &OperationContext,
     ) -> Result<Option<Vec<(Vec<u8>, DocBuf)>>> {
         while self.position < self.record.shard_map.shards.len() {
-            history.cluster.yield_and_check_deadline(cx).await?;
+            history.cluster.threads.yield_and_check_deadline(cx).await?;
             let shard_ref = ShardRef::at(self.record, self.position);
             let read =
                 Operation::ReadStored { after: std::mem::take(&mut self.after), settled: self.settled };
-            let reply = history
-                .cluster
-                .retry(cx, Retries::of_write(), || {
+            let reply = Retries::of_write()
+                .run(&history.cluster.catalog, cx, || {
                     history.dispatcher.call_shard(cx, &shard_ref, read.clone())
                 })
                 .await;
@@ -85,7 +84,7 @@ impl<'a> Pages<'a> {
             };
             if let Some(last) = documents.last() {
                 self.after = id_key(last)?;
-                let context = history.cluster.read_context(cx, None, &ReadSpec::default());
+                let context = history.cluster.contexts.for_read(cx, None, &ReadSpec::default());
                 let version = |stored| self.forecast.version(self.record.id, stored, &context);
                 return self.placed(documents.into_iter().filter_map(version)).map(Some);
             }

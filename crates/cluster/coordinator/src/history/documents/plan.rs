@@ -81,7 +81,7 @@ impl History {
         let mut reader =
             self.changes.read_past(period, HistoryRead::Everything, move |own| collections.contains(&own.id));
         let (mut entries, mut touched) = (Spool::new(&self.cluster, cx), KeyFilter::new(goal.counts.total()));
-        let memory = self.cluster.memory_of(cx).reservation();
+        let memory = self.cluster.contexts.memory_of(cx).reservation();
         memory.set(size_of_val(&touched.0[..]))?;
         let (mut has_units, mut may_conflict, mut rulings) = (false, false, goal.rulings.clone());
         while let Some(events) = reader.next(cx).await? {
@@ -128,7 +128,7 @@ impl History {
         }
         entries.finish(&self.cluster, cx).await?;
         let plan = Plan {
-            catalog: self.cluster.catalog_copy(),
+            catalog: self.cluster.catalog.copy(),
             entries,
             ahead: None,
             ready: VecDeque::new(),

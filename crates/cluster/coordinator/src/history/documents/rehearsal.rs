@@ -35,7 +35,7 @@ impl History {
         (goal, plan): (&Goal, &Plan),
         is_preview: bool,
     ) -> bool {
-        let catalog = self.cluster.catalog_copy();
+        let catalog = self.cluster.catalog.copy();
         let records = || goal.collections.iter().filter_map(|id| catalog.collection(*id));
         let has_keys = records().any(|record| unique_indexes(record).next().is_some());
         let may_refuse = goal.restores() && (has_keys || records().any(|record| has_validator(record, cx)));
@@ -51,7 +51,7 @@ impl History {
 
     /// Completes the rulings and the groups of a plan, which is then at its beginning again.
     pub(super) async fn rehearse(&self, cx: &OperationContext, goal: &Goal, plan: &mut Plan) -> Result<()> {
-        let memory = self.cluster.memory_of(cx).reservation();
+        let memory = self.cluster.contexts.memory_of(cx).reservation();
         for _ in 0..PASSES_MAX {
             let (mut groups, mut constraints) = (Groups::default(), Constraints::new(self, cx, goal));
             plan.entries.keep();
@@ -67,7 +67,7 @@ impl History {
                 }
                 if document.0.is_multiple_of(READ_BATCH.0 as u64) {
                     memory.set(groups.size_bytes() + constraints.checked.size_bytes())?;
-                    self.cluster.yield_and_check_deadline(cx).await?;
+                    self.cluster.threads.yield_and_check_deadline(cx).await?;
                 }
             }
             let mut found = plan.rewind(&self.cluster, cx).await?;

@@ -29,7 +29,7 @@ impl<'a> Writer<'a> {
         let mut cx =
             OperationContext { session: None, txn_number: None, reads: Default::default(), ..cx.clone() };
         if is_transaction {
-            cx.session = Some(history.cluster.next_request().as_session());
+            cx.session = Some(history.cluster.ids.next_request().as_session());
             cx.at = ReadAt::Transaction(TransactionStatement { number: 1, starts: true });
         }
         Writer { history, cx }
@@ -78,7 +78,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn send(&mut self, collection: CollectionId, steps: &[Step]) -> Result<WriteReply> {
-        let (catalog, writes) = (self.history.cluster.catalog_copy(), &self.history.writes);
+        let (catalog, writes) = (self.history.cluster.catalog.copy(), &self.history.writes);
         let record = active(&catalog, collection)?;
         let collation = (!record.collation().is_simple()).then(Collation::default);
         let statements =

@@ -113,12 +113,12 @@ impl Seeker {
     ) -> Option<(Equalities, usize)> {
         let statement = command.statements.get(at)?;
         let target = statement.target().filter(|target| target.sort.is_none())?;
-        let variables = self.cluster.parse_context(cx, target.parse_variables());
+        let variables = self.cluster.contexts.for_parse(cx, target.parse_variables());
         let update = match statement {
             // A shard of an earlier release finds no key in a pipeline, and so would not check that key for arrays.
             WriteStatement::Update(statement)
                 if matches!(statement.update, UpdateSpec::Pipeline(_))
-                    && !self.cluster.has(Feature::BatchedPipelines) =>
+                    && !self.cluster.catalog.has(Feature::BatchedPipelines) =>
             {
                 return None;
             }
@@ -236,7 +236,7 @@ impl Seeker {
     /// The key of the document that an upsert inserts, if it gets this `_id` unless it has one.
     fn upserted_key(&self, cx: &OperationContext, statement: &WriteStatement, id: &Bson) -> Option<Bytes> {
         let WriteStatement::Update(statement) = statement else { return None };
-        let context = self.cluster.eval_context(cx, statement.target.parse_variables());
+        let context = self.cluster.contexts.for_eval(cx, statement.target.parse_variables());
         let filter = statement.target.parse_filter(&context.variables).ok()?;
         upserted_key(&filter, &statement.parse_update(&context.variables).ok()?, id, &context)
     }

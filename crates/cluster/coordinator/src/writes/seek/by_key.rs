@@ -57,7 +57,7 @@ impl Seeker {
                 session,
                 txn,
                 statements: (wanted.id, wanted.id),
-                router: self.cluster.boot,
+                router: self.cluster.ids.boot,
             }),
             // Only this router repeats such a write.
             None => cx.is_first_attempt.then_some(Intent::Read)?,
@@ -128,7 +128,7 @@ impl Seeker {
             return self.upsert_first(cx, claim, wanted).await;
         }
         // A shard records the miss, and reports it if the statement is invalid.
-        let is_recorded = cx.at.writes().is_none() && self.cluster.has(Feature::FinalRefusals);
+        let is_recorded = cx.at.writes().is_none() && self.cluster.catalog.has(Feature::FinalRefusals);
         let shard = match missed {
             Some((_, reply)) if !is_recorded => return Ok(Some(reply)),
             Some((location, _)) => location.clone(),
@@ -144,7 +144,7 @@ impl Seeker {
         wanted: &Wanted<'_>,
     ) -> Result<Option<OperationReply>> {
         // The document of the upsert is evaluated here, which may take long.
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let Some((target, id)) = self.upsert_shard(cx, &wanted.route.record, wanted.statement)? else {
             return Ok(None);
         };

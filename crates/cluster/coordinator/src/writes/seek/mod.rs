@@ -181,7 +181,7 @@ impl Seeker {
                 Some(Best { shard_ref, found, .. }) => (shard_ref, found),
                 None => {
                     // The document of the upsert is evaluated here, which may take long.
-                    self.cluster.offload(cx).await;
+                    self.cluster.threads.offload(cx).await;
                     let (shard_ref, upsert_id) = match self.upsert_shard(cx, record, statement)? {
                         Some((shard_ref, id)) => (shard_ref, Some(id)),
                         // Nothing matches, so any shard can reply.
@@ -294,8 +294,8 @@ impl Seeker {
         probe: &Operation,
     ) -> Result<bool> {
         let may_move = route.record.moves_documents()
-            || route.is_by_unique_key() && !self.cluster.has_bug(Bug::MovingKeyNotRepeated);
-        if !may_move || cx.at.writes().is_some() || !self.cluster.has(Feature::SnapshotReads) {
+            || route.is_by_unique_key() && !self.cluster.host.has_bug(Bug::MovingKeyNotRepeated);
+        if !may_move || cx.at.writes().is_some() || !self.cluster.catalog.has(Feature::SnapshotReads) {
             return Ok(true);
         }
         if let Some(snapshot) = self.transactions.begin_internal(cx, &route.record).await? {
@@ -319,7 +319,7 @@ impl Seeker {
         lost: &mut LostUpserts,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        self.cluster.offload(cx).await;
+        self.cluster.threads.offload(cx).await;
         let statement = alone.statements.first().expect("the statement that upserts");
         let Some((shard_ref, id)) = self.upsert_shard(cx, record, statement)? else { return Ok(()) };
         let found = Found { fence: None, key: None, upsert_id: Some(id), tentative: lost.tentative() };
@@ -343,10 +343,10 @@ impl Seeker {
         if !statement.upsert {
             return Ok(None);
         }
-        let context = self.cluster.eval_context(cx, statement.target.parse_variables());
+        let context = self.cluster.contexts.for_eval(cx, statement.target.parse_variables());
         let filter = statement.target.parse_filter(&context.variables)?;
         let update = statement.parse_update(&context.variables)?;
-        let id = self.cluster.upsert_id(statement);
+        let id = self.cluster.ids.upsert_id(statement);
         let document = update.upsert_document(&filter, id.clone(), &context)?;
         let hash = shard_key(record).hash(document.as_doc())?;
         let former = cx.at.writes().and_then(|writes| former_shard(record, writes, &document));
@@ -362,7 +362,7 @@ impl Seeker {
             true => now.max(above),
             false => self.ballots.fetch_add(1, Ordering::Relaxed) + 1,
         };
-        Ballot { round, boot: self.cluster.boot }
+        Ballot { round, boot: self.cluster.ids.boot }
     }
 }
 

@@ -229,7 +229,7 @@ impl OpenTransactions {
             let found =
                 written.large.as_ref().and_then(|large| self.held.lock().take_cached(large.owner, shard));
             cached = found.filter(|found| found.version == since);
-            if cached.is_none() && !self.cluster.has_bug(Bug::CacheMissIgnored) {
+            if cached.is_none() && !self.cluster.host.has_bug(Bug::CacheMissIgnored) {
                 return Err(Error::new(
                     Code::STALE_CONFIG,
                     format!("the primary of {shard} needs all writes of the transaction"),
@@ -311,7 +311,7 @@ impl OpenTransactions {
         seen.intersection(earlier).for_each(|owner| by_router.entry(owner.router).or_default().push(*owner));
         let ask = |(router, owners): (NodeId, Vec<Owner>)| async move {
             for owners in owners.chunks(SWEPT_MAX) {
-                let answers = self.cluster.ask_liveness(router, owners, 0, SILENCE_MAX).await;
+                let answers = self.cluster.transactions.ask_liveness(router, owners, 0, SILENCE_MAX).await;
                 owners.iter().zip(answers).for_each(|(owner, liveness)| self.note(*owner, liveness));
             }
         };
@@ -323,6 +323,7 @@ impl OpenTransactions {
     async fn ask(&self, owner: Owner, wait_ms: u16) -> Liveness {
         let liveness = self
             .cluster
+            .transactions
             .ask_liveness(owner.router, &[owner], wait_ms, ANSWER_MAX)
             .await
             .pop()

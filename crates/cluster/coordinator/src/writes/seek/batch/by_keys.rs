@@ -93,7 +93,7 @@ impl Seeker {
         }
         let ids = || requests.keys().map(|at| command.statement_id(*at));
         let attempt =
-            Attempt { session, txn, statements: (ids().min()?, ids().max()?), router: self.cluster.boot };
+            Attempt { session, txn, statements: (ids().min()?, ids().max()?), router: self.cluster.ids.boot };
         Some((
             self.dispatcher
                 .look_up_keys(cx, &route.record, &Keys { index, keys }, Intent::Claim(attempt))
