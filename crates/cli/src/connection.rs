@@ -32,7 +32,7 @@ pub(crate) const SERVING_PORT_VARIABLE: &str = "PSDB_INITDB_SERVING_PORT";
 
 /// The options for the address, the user and TLS, shared by all subcommands that need a server.
 #[derive(clap::Args, Clone)]
-pub struct Target {
+pub struct ServerArgs {
     #[command(flatten)]
     address: AddressArguments,
     #[command(flatten)]
@@ -62,7 +62,7 @@ struct SignInArguments {
     oidc_token_file: Option<PathBuf>,
 }
 
-impl Target {
+impl ServerArgs {
     /// Creates a client for the servers. Its first command connects.
     pub fn connect(&self) -> Result<Client, Failure> {
         Ok(Client::new(self.options()?))

@@ -38,7 +38,7 @@ pub(crate) fn empty_histogram() -> Histogram<u64> {
 }
 
 /// The combined measurements of the clients.
-pub(super) struct Run {
+pub(super) struct Measurements {
     /// Latencies in microseconds.
     pub(super) latencies: BTreeMap<Operation, Histogram<u64>>,
     /// Operations that failed.
@@ -55,9 +55,9 @@ pub(super) struct Run {
     pub(super) loaded: u64,
 }
 
-impl Run {
-    fn new() -> Run {
-        Run {
+impl Measurements {
+    fn new() -> Measurements {
+        Measurements {
             latencies: BTreeMap::new(),
             errors: 0,
             messages: Vec::new(),
@@ -91,7 +91,7 @@ impl Run {
         }
     }
 
-    fn add(&mut self, other: Run) -> Result<(), Failure> {
+    fn add(&mut self, other: Measurements) -> Result<(), Failure> {
         for (operation, histogram) in other.latencies {
             match self.latencies.get_mut(&operation) {
                 Some(sum) => sum.add(&histogram).map_err(Failure::refused)?,
@@ -115,14 +115,14 @@ impl Run {
 
 /// The running clients.
 pub(super) struct Clients {
-    tasks: Vec<JoinHandle<Run>>,
+    tasks: Vec<JoinHandle<Measurements>>,
     duration: Duration,
 }
 
 impl Clients {
     /// Waits for all clients.
-    pub(super) async fn finish(self) -> Result<Run, Failure> {
-        let mut sum = Run::new();
+    pub(super) async fn finish(self) -> Result<Measurements, Failure> {
+        let mut sum = Measurements::new();
         for task in self.tasks {
             sum.add(task.await.map_err(Failure::refused)?)?;
         }
@@ -160,7 +160,7 @@ pub(super) fn start(options: &Options, collection: &Collection, documents: u64) 
 }
 
 /// Inserts all documents in batches, as fast as possible.
-pub(super) async fn load(options: &Options, collection: &Collection) -> Result<Run, Failure> {
+pub(super) async fn load(options: &Options, collection: &Collection) -> Result<Measurements, Failure> {
     let values = Arc::new(Values::new(options.value_bytes, &mut StdRng::seed_from_u64(options.seed)));
     let next_number = Arc::new(AtomicU64::new(0));
     let bar = output::progress(Some(options.documents), "{bar:40} {pos}/{len} documents, {rate}, {eta} left");
@@ -174,7 +174,7 @@ pub(super) async fn load(options: &Options, collection: &Collection) -> Result<R
         let (collection, options) = (collection.clone(), options.clone());
         handles.push(tokio::spawn(async move {
             let mut random = client_random(&options, number);
-            let mut run = Run::new();
+            let mut run = Measurements::new();
             loop {
                 let first = next_number.fetch_add(batch_documents, Ordering::Relaxed);
                 let end = options.documents.min(first.saturating_add(batch_documents));
@@ -251,9 +251,9 @@ struct Client {
 }
 
 impl Client {
-    async fn run(&mut self, measure_from: Instant, until: Instant) -> Run {
+    async fn run(&mut self, measure_from: Instant, until: Instant) -> Measurements {
         let mut distribution = self.workload.distribution(self.documents);
-        let mut run = Run::new();
+        let mut run = Measurements::new();
         let mut sent = 0;
         loop {
             let started = Instant::now();

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use client::{Client, ConnectionString};
-use clients::Run;
+use clients::Measurements;
 pub(crate) use clients::empty_histogram;
 use endless::EndlessQueries;
 use process::{Process, Usage};
@@ -133,7 +133,7 @@ async fn finish(
     client: &Client,
     processes: &[Process],
     before: Snapshot,
-    run: Run,
+    run: Measurements,
     endless: Option<EndlessQueries>,
 ) -> Result<(), Failure> {
     let after = Snapshot::take(client, processes).await;

@@ -4,7 +4,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::Options;
-use super::clients::Run;
+use super::clients::Measurements;
 use super::endless::{self, Cancelled};
 use super::process::{Process, Usage};
 use super::workload::{Operation, Workload};
@@ -37,7 +37,7 @@ impl ProcessReport {
 /// All results of the benchmark.
 pub(super) struct Report<'o> {
     pub(super) options: &'o Options,
-    pub(super) run: Run,
+    pub(super) run: Measurements,
     pub(super) processes: Vec<ProcessReport>,
     /// Fsyncs of the server's Raft log during the measurement.
     pub(super) fsyncs: Option<FsyncReport>,

@@ -3,7 +3,7 @@
 use bson::{Bson, Document, doc};
 
 use super::outlook;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute;
 use crate::failure::Failure;
 use crate::output;
@@ -22,10 +22,10 @@ enum Action {
     Status(Shown),
     /// Switch the balancer on.
     #[command(after_help = "Examples:\n  psdb balancer start")]
-    Start(Target),
+    Start(ServerArgs),
     /// Switch the balancer off. Lost replicas are still rebuilt, and nodes are still drained.
     #[command(after_help = "Examples:\n  psdb balancer stop")]
-    Stop(Target),
+    Stop(ServerArgs),
     /// Show what the balancer would do, and why.
     #[command(after_help = "Examples:\n  psdb balancer explain")]
     Explain(Shown),
@@ -33,7 +33,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb balancer automatic-keys on")]
     AutomaticKeys {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// With off, collections keep the keys that they have.
         #[arg(value_parser = ["on", "off"])]
         switch: String,
@@ -43,7 +43,7 @@ enum Action {
 #[derive(clap::Args)]
 struct Shown {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Print one JSON document.
     #[arg(long)]
     json: bool,
@@ -77,7 +77,7 @@ async fn show(shown: &Shown, command: Document, page: fn(&Document) -> String) -
     }
 }
 
-async fn ask(target: &Target, command: Document) -> Result<Document, Failure> {
+async fn ask(target: &ServerArgs, command: Document) -> Result<Document, Failure> {
     Ok(target.connect()?.run_command("admin", command).await?)
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::bench::{self, Options, Workload};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 
 /// Measure a server with the YCSB workloads, or with only reads, updates, inserts, scans, transactions or new collections.
@@ -18,7 +18,7 @@ use crate::failure::Failure;
     of their processes, which are found by their port.")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The workload.
     #[arg(long, value_enum)]
     workload: Workload,

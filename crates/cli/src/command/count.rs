@@ -3,7 +3,7 @@
 use bson::Document;
 
 use super::input;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::request;
 
@@ -12,7 +12,7 @@ use crate::request;
 #[command(after_help = "Examples:\n  psdb count shop.users\n  psdb count shop.users '{age: {$gt: 30}}'")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The filter [default: all documents].

@@ -3,7 +3,7 @@
 use bson::Document;
 
 use super::input;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::request;
 
@@ -14,7 +14,7 @@ use crate::request;
     psdb delete shop.sessions '{seen: {$lt: ISODate(\"2024-01-01\")}}' --multi")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The filter.

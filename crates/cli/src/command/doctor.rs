@@ -4,7 +4,7 @@ use bson::{Document, doc};
 use client::ClientError;
 
 use super::status::{documents, text};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::output;
 
@@ -20,7 +20,7 @@ const INDENT: usize = 26;
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Print one JSON document.
     #[arg(long)]
     json: bool,

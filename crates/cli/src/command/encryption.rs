@@ -8,7 +8,7 @@ use bson::{Bson, Document, doc};
 use client::Client;
 
 use super::availability::documents;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute::number;
 use crate::failure::Failure;
 use crate::output;
@@ -46,7 +46,7 @@ enum Action {
 #[derive(clap::Args)]
 struct Shown {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Print one JSON document.
     #[arg(long)]
     json: bool,

@@ -12,7 +12,7 @@ use super::input;
 use super::output_file::OutputFile;
 use super::snapshot_cursor::SnapshotCursor;
 use crate::collection::Collection;
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::output;
 
@@ -28,7 +28,7 @@ const BATCH_DOCUMENTS: u32 = 1000;
     psdb export shop.orders --canonical > orders.jsonl   # keeps the width of every number")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The file to write, which is compressed if its name ends with .gz or .zst; "-" is standard output.

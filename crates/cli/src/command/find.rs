@@ -3,7 +3,7 @@
 use bson::Document;
 
 use super::input;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::request;
 
@@ -15,7 +15,7 @@ use crate::request;
     psdb find shop.users --projection '{name: 1, _id: 0}' | jq .name")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The filter [default: all documents].

@@ -15,7 +15,7 @@ use super::load::{self, LoadOptions};
 use super::load_check::{KeyCheck, check_id};
 use super::load_mode::{LoadMode, RecordKey};
 use crate::collection::Collection;
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::output;
 
@@ -35,7 +35,7 @@ const PREVIEW_DOCUMENTS: u64 = 10;
     number (for JSON lines: their line), and the exit code is then 1.")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The file to read, which may be compressed with gzip, zstd or ZIP; "-" is standard input.

@@ -3,7 +3,7 @@
 use bson::{Bson, Document};
 use client::DocumentCursor;
 
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::execute::{Outcome, execute};
 use crate::failure::Failure;
 use crate::literal;
@@ -44,7 +44,7 @@ pub(super) fn stages(arguments: &[String]) -> Result<Vec<Bson>, Failure> {
 /// Sends the request that `build` creates for the collection of `namespace`, and prints the result as JSON lines. The
 /// outcome of a write goes to standard error, so that standard output contains only documents.
 pub(super) async fn send(
-    target: &Target,
+    target: &ServerArgs,
     namespace: &str,
     build: impl FnOnce(&str) -> Request,
 ) -> Result<(), Failure> {

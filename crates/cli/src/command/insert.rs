@@ -6,7 +6,7 @@ use interchange::{Encoding, FileName, Format, ReadOptions, Reader, Source};
 use super::input;
 use super::load::{LoadOptions, load};
 use crate::collection::Collection;
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::request;
 
@@ -18,7 +18,7 @@ use crate::request;
     jq -c '.items[]' big.json | psdb insert shop.items")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The documents [default: read JSON lines from standard input].

@@ -3,7 +3,7 @@
 use bson::{Bson, Document};
 use client::{Client, DocumentCursor};
 
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::request::Request;
 
@@ -11,7 +11,7 @@ use crate::request::Request;
 #[derive(clap::Args)]
 pub(super) struct KvTarget {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The collection of the keys, as DATABASE.COLLECTION.
     #[arg(long, default_value = "kv.default", value_name = "NAMESPACE")]
     namespace: String,

@@ -33,7 +33,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     from: Source,
     #[command(flatten)]
-    to: Target,
+    to: DestinationArgs,
     /// Only say what the target would refuse.
     #[arg(long)]
     check: bool,
@@ -58,12 +58,12 @@ enum Action {
         #[command(flatten)]
         from: Source,
         #[command(flatten)]
-        to: Target,
+        to: DestinationArgs,
     },
     /// Show how far a migration is. Exits with 1 until a cutover may begin.
     Status {
         #[command(flatten)]
-        to: Target,
+        to: DestinationArgs,
     },
 }
 
@@ -75,7 +75,7 @@ struct Source {
 }
 
 #[derive(clap::Args)]
-struct Target {
+struct DestinationArgs {
     /// The connection string of PSDB.
     #[arg(long, env = "PSDB_MIGRATE_TO", hide_env_values = true, value_name = "URI", required = true)]
     to: Option<String>,
@@ -88,7 +88,7 @@ fn options(name: &str, uri: Option<&str>) -> Result<ConnectionString, Failure> {
     prompted_options(uri.unwrap_or_default()).map_err(|failure| failure.context(name))
 }
 
-impl Target {
+impl DestinationArgs {
     fn options(&self) -> Result<ConnectionString, Failure> {
         options("--to", self.to.as_deref())
     }

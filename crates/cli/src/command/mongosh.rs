@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 
 use super::shell::Inputs;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::literal::json::Form;
 use crate::output;
@@ -85,7 +85,7 @@ pub(super) fn main(arguments: Vec<OsString>) -> ExitCode {
 
 fn run(Arguments { inputs, json, retry_writes }: Arguments) -> Result<(), Failure> {
     let json = json.map(|form| if form == "relaxed" { Form::Relaxed } else { Form::Canonical });
-    let options = move |target: &Target, argument: Option<&str>| {
+    let options = move |target: &ServerArgs, argument: Option<&str>| {
         let mut options = target.clone().options_for_mongosh(argument)?;
         options.retry_writes = retry_writes.unwrap_or(options.retry_writes);
         Ok(options)

@@ -10,7 +10,7 @@ use client::{Client, ClientError};
 use super::availability::{Copies, Outage};
 use super::status::{documents, nodes_table, text};
 use super::{availability, invite};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute;
 use crate::failure::Failure;
 use crate::output;
@@ -37,7 +37,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb node list\n  psdb node list --json")]
     List {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// Print one line of JSON for each node.
         #[arg(long)]
         json: bool,
@@ -48,7 +48,7 @@ enum Action {
     )]
     Invite {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// How long the command works: a number with s, m, h or d.
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = invite::parse_duration)]
         expires: Duration,
@@ -63,7 +63,7 @@ enum Action {
         Each node also has them in the file authorities.pem of its data directory.")]
     Ca {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// Replace the authority first. The old one is trusted until the next replacement.
         #[arg(long)]
         replace: bool,
@@ -77,7 +77,7 @@ enum Action {
     )]
     Drain {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// The names of the nodes.
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
@@ -93,7 +93,7 @@ enum Action {
         A change waits until all shards have their replicas. It goes on if the command is interrupted.")]
     Replication {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// The new factor, from 1 to 7. It takes 3 to keep serving without a node, or 2 and a third node for witnesses.
         factor: Option<u32>,
     },
@@ -101,7 +101,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb node remove n3 --uri 127.0.0.1:27017")]
     Remove {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// The names of the nodes.
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,

@@ -9,7 +9,7 @@ use client::Client;
 use super::node::Stall;
 use super::recover::is_confirmed;
 use super::status::{documents, text};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute::number;
 use crate::failure::Failure;
 use crate::output;
@@ -31,7 +31,7 @@ const TEMPLATE: &str = "{bar:30} {pos} of {len} shards are in place";
     the command is interrupted.")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The database [default: the cluster, whose setting holds for all databases without their own].
     database: Option<String>,
     /// The region or zone that has the primaries whenever it can.

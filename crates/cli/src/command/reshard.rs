@@ -5,7 +5,7 @@ use client::Client;
 
 use super::{input, reshard_progress, reshard_suggestion};
 use crate::collection::Collection;
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::output;
 use crate::table;
@@ -21,7 +21,7 @@ use crate::table;
     psdb reshard shop.orders --abort")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The new shard key, as in {customer: 1} [default: the current one].

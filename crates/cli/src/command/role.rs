@@ -8,7 +8,7 @@ use bson::{Bson, Document, doc};
 use client::Client;
 
 use super::status::{documents, text};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::output;
 use crate::table;
@@ -30,7 +30,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb role list\n  psdb role list --builtin")]
     List {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// Show the built-in roles.
         #[arg(long)]
         builtin: bool,
@@ -56,7 +56,7 @@ enum Action {
 #[derive(clap::Args)]
 struct Role {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The role, as ROLE@DATABASE. Without a database, it is one of admin.
     name: RoleName,
 }

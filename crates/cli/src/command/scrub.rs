@@ -5,7 +5,7 @@
 use bson::{Bson, Document, doc};
 
 use super::status::{documents, text};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute;
 use crate::failure::Failure;
 use crate::output;
@@ -18,7 +18,7 @@ use crate::output;
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Print one JSON document.
     #[arg(long)]
     json: bool,

@@ -5,7 +5,7 @@ use client::Client;
 
 use super::status::{documents, node_name, primary_of, text};
 use super::{input, reshard_progress};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute;
 use crate::failure::Failure;
 use crate::output;
@@ -30,7 +30,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb shard list\n  psdb shard list shop.orders --json")]
     List {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// DATABASE.COLLECTION [default: all collections].
         namespace: Option<String>,
         /// Print one line of JSON for each shard.
@@ -42,7 +42,7 @@ enum Action {
         psdb shard split shop.orders --find '{customer: 7}'")]
     Split {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// DATABASE.COLLECTION.
         namespace: String,
         /// The shard, as `psdb shard list` names it.
@@ -56,7 +56,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb shard merge shop.orders s12 s13")]
     Merge {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// DATABASE.COLLECTION.
         namespace: String,
         /// The first of the shards, in the order of `psdb shard list`.
@@ -68,7 +68,7 @@ enum Action {
     #[command(after_help = MOVE_EXAMPLES)]
     Move {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// DATABASE.COLLECTION.
         namespace: String,
         /// The shard, as `psdb shard list` names it.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use client::{Client, ConnectionString};
 
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::literal::json::Form;
 use crate::shell::session::{Flow, Origin, Session, View, on_own_thread, read_script};
@@ -44,7 +44,7 @@ pub(super) struct Inputs {
     #[arg(value_name = "FILE")]
     scripts: Vec<PathBuf>,
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Run these statements and exit. Can be given several times, and runs before the files.
     #[arg(long, value_name = "STATEMENTS", allow_hyphen_values = true)]
     eval: Vec<String>,
@@ -67,7 +67,7 @@ pub(super) struct Inputs {
 
 pub(super) async fn run(Arguments { inputs, json, keep_going }: Arguments) -> Result<(), Failure> {
     on_own_thread(move || {
-        inputs.run(Dialect::Psdb, json.then_some(Form::Relaxed), keep_going, Target::options_for)
+        inputs.run(Dialect::Psdb, json.then_some(Form::Relaxed), keep_going, ServerArgs::options_for)
     })
     .await
 }
@@ -79,7 +79,7 @@ impl Inputs {
         dialect: Dialect,
         json: Option<Form>,
         keeps_going: bool,
-        options: impl FnOnce(&Target, Option<&str>) -> Result<ConnectionString, Failure>,
+        options: impl FnOnce(&ServerArgs, Option<&str>) -> Result<ConnectionString, Failure>,
     ) -> Result<(), Failure> {
         let is_mongosh = dialect == Dialect::Mongosh;
         let first_script = self

@@ -10,7 +10,7 @@ use client::Client;
 pub(super) use super::availability::documents;
 use super::availability::{self, Copies, Outage};
 use super::{background_status, encryption, outlook, reshard_progress, stream_status};
-use crate::connection::{Target, database_names};
+use crate::connection::{ServerArgs, database_names};
 use crate::execute;
 use crate::failure::Failure;
 use crate::literal::print::printable;
@@ -37,7 +37,7 @@ const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
     psdb status --check > /dev/null || echo 'some data is unavailable'")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Print one JSON document.
     #[arg(long)]
     json: bool,

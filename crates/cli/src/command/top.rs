@@ -9,7 +9,7 @@ use std::time::Duration;
 use bson::{Bson, Document, doc};
 use client::{Client, ClientError};
 
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::execute::number;
 use crate::failure::Failure;
 use crate::literal::time::age_ms;
@@ -28,7 +28,7 @@ pub(super) struct Arguments {
     /// Show only this collection, as DATABASE.COLLECTION.
     namespace: Option<String>,
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The period, such as 30s, 10m or 2h. At most 1d.
     #[arg(long, value_name = "AGE", default_value = "10m", value_parser = period_s)]
     last: i64,

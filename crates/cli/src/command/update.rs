@@ -3,7 +3,7 @@
 use bson::Document;
 
 use super::input;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::request;
 
@@ -15,7 +15,7 @@ use crate::request;
     psdb update shop.stock '{_id: \"tea\"}' '{$inc: {n: 5}}' --upsert")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION.
     namespace: String,
     /// The filter.

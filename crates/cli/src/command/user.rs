@@ -6,7 +6,7 @@ use client::Client;
 use super::password;
 use super::role::{RoleName, role_names};
 use super::status::{documents, text};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::output;
 use crate::table;
@@ -40,7 +40,7 @@ enum Action {
     #[command(after_help = "Examples:\n  psdb user list\n  psdb user list --json")]
     List {
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// Print one line of JSON for each user.
         #[arg(long)]
         json: bool,
@@ -85,7 +85,7 @@ enum Action {
 #[derive(clap::Args)]
 struct User {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The name of the user.
     name: String,
     /// The database of the user, which clients name when they sign in. Users of $external sign in with a certificate.

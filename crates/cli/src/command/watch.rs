@@ -21,7 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::input;
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::literal::json;
 use crate::output;
@@ -42,7 +42,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(2);
     its output is closed, and when the collection or the database is dropped or renamed.")]
 pub(super) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE.COLLECTION, DATABASE, or '*' for the whole cluster.
     namespace: String,
     /// Stages that filter or change the events: one array, or each stage as an argument.

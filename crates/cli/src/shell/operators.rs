@@ -11,7 +11,7 @@ const ARRAY_MODIFIERS: &str = "$each $position $slice $sort";
 
 /// The operators that can follow `text`.
 pub(super) fn fitting(text: &str) -> Vec<&'static str> {
-    let Place { keys, argument, in_array } = Place::after(text);
+    let CaretContext { keys, argument, in_array } = CaretContext::after(text);
     let verb = text.split('(').next().filter(|_| text.trim_start().starts_with("db."));
     let verb = verb.map_or_else(
         || text.split_whitespace().find(|word| *word != "explain"),
@@ -45,7 +45,7 @@ fn in_filter(keys: &[&str]) -> Vec<&'static str> {
 }
 
 /// A position in a statement.
-struct Place<'t> {
+struct CaretContext<'t> {
     /// The names of the fields around it, the outermost first.
     keys: Vec<&'t str>,
     /// The number of complete documents and arrays before the argument that it is in.
@@ -54,8 +54,8 @@ struct Place<'t> {
     in_array: bool,
 }
 
-impl Place<'_> {
-    fn after(text: &str) -> Place<'_> {
+impl CaretContext<'_> {
+    fn after(text: &str) -> CaretContext<'_> {
         let (mut open, mut argument, mut quote, mut escaped) = (Vec::new(), 0, None, false);
         for (at, character) in text.char_indices() {
             match (quote, character) {
@@ -72,7 +72,7 @@ impl Place<'_> {
             }
         }
         let in_array = matches!(open.first(), Some(('[', _)));
-        Place { keys: open.into_iter().filter_map(|(_, key)| key).collect(), argument, in_array }
+        CaretContext { keys: open.into_iter().filter_map(|(_, key)| key).collect(), argument, in_array }
     }
 }
 

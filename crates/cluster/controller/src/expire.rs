@@ -41,7 +41,7 @@ pub struct ExpiryMetrics {
 }
 
 /// A rule to apply, in a shard that this node leads.
-struct Target {
+struct ShardRule {
     shard_ref: ShardRef,
     rule: ExpiryRule,
     expire_after_ms: i64,
@@ -131,7 +131,7 @@ impl Expiry {
             let Ok(batch) = outcome else { continue };
             self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
             if let Some(rest) = batch.rest {
-                targets.push_back(Target { rest, ..target });
+                targets.push_back(ShardRule { rest, ..target });
                 task.pace(0).await;
             }
         }
@@ -140,7 +140,7 @@ impl Expiry {
 
     /// What has expiring documents in the shards that this node leads: their TTL indexes, and the collections with
     /// `expireAfterSeconds`.
-    fn targets(&self, catalog: &Catalog) -> VecDeque<Target> {
+    fn targets(&self, catalog: &Catalog) -> VecDeque<ShardRule> {
         let mut targets = VecDeque::new();
         for record in catalog.active() {
             for (rule, seconds) in ExpiryRule::all_of(record) {
@@ -148,7 +148,7 @@ impl Expiry {
                     .into_iter()
                     .filter(|shard_ref| self.cluster.replicas.leads(shard_ref));
                 let expire_after_ms = seconds.saturating_mul(1_000);
-                targets.extend(led.map(|shard_ref| Target {
+                targets.extend(led.map(|shard_ref| ShardRule {
                     shard_ref,
                     rule,
                     expire_after_ms,

@@ -20,7 +20,7 @@ pub struct HistoryId(pub u32);
 
 /// A place in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct StreamPlace {
     /// The position that it is at.
     pub position: EventPosition,
     /// What the client has of that position.
@@ -40,10 +40,10 @@ pub enum Kind {
     Invalidate = 2,
 }
 
-impl Place {
+impl StreamPlace {
     /// A place that is not within a split event.
-    pub fn new(position: EventPosition, kind: Kind) -> Place {
-        Place { position, kind, fragment: 0 }
+    pub fn new(position: EventPosition, kind: Kind) -> StreamPlace {
+        StreamPlace { position, kind, fragment: 0 }
     }
 
     /// The `_data` of its token.
@@ -64,7 +64,7 @@ impl Place {
     }
 
     /// Reads the `_data` of a token. The errors are MongoDB's.
-    pub fn parse(text: &str) -> Result<(Place, HistoryId)> {
+    pub fn parse(text: &str) -> Result<(StreamPlace, HistoryId)> {
         let byte = |pair: &[u8]| match *pair {
             [high, low] => {
                 u8::try_from(char::from(high).to_digit(16)? << 4 | char::from(low).to_digit(16)?).ok()
@@ -74,7 +74,7 @@ impl Place {
         let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
         let bytes =
             bytes.ok_or_else(|| Error::failed_to_parse("resume token string was not a valid hex string"))?;
-        Place::from_bytes(&bytes).ok_or_else(|| {
+        StreamPlace::from_bytes(&bytes).ok_or_else(|| {
             let code = match bytes.first() {
                 None => Code(40_649),
                 Some(&TIME_TAG) => Code::CHANGE_STREAM_FATAL_ERROR,
@@ -84,7 +84,7 @@ impl Place {
         })
     }
 
-    fn from_bytes(bytes: &[u8]) -> Option<(Place, HistoryId)> {
+    fn from_bytes(bytes: &[u8]) -> Option<(StreamPlace, HistoryId)> {
         let (&[TIME_TAG, ref time @ .., FORMAT], rest) =
             <&[u8; BYTES]>::try_from(bytes).ok()?.split_first_chunk::<10>()?
         else {
@@ -98,7 +98,7 @@ impl Place {
             .find(|known| *known as u8 == *kind)?;
         let position = EventPosition::from_bytes(&[time, rest].concat())?;
         Some((
-            Place { position, kind, fragment: u32::from_be_bytes(*fragment) },
+            StreamPlace { position, kind, fragment: u32::from_be_bytes(*fragment) },
             HistoryId(u32::from_be_bytes(*history)),
         ))
     }

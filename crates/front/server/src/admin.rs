@@ -77,7 +77,7 @@ struct AdminConnection {
 }
 
 /// An open connection.
-struct Place {
+struct OpenConnection {
     task: AbortHandle,
     busy: watch::Receiver<bool>,
     safe_until: Instant,
@@ -170,7 +170,7 @@ impl Admin {
 /// Accepts connections until the sender of `stopped` is dropped.
 async fn serve(listener: TcpListener, site: Arc<Site>, limits: Limits, mut stopped: oneshot::Receiver<()>) {
     let mut tasks = JoinSet::new();
-    let mut connections: VecDeque<Place> = VecDeque::new();
+    let mut connections: VecDeque<OpenConnection> = VecDeque::new();
     loop {
         connections.retain(|place| !place.task.is_finished());
         let is_full = connections.len() >= limits.connections;
@@ -196,7 +196,7 @@ async fn serve(listener: TcpListener, site: Arc<Site>, limits: Limits, mut stopp
                     }
                     let (busy, watched) = watch::channel(false);
                     let task = tasks.spawn(converse(stream, site.clone(), limits, busy));
-                    connections.push_back(Place { task, busy: watched, safe_until: now + limits.safe_time });
+                    connections.push_back(OpenConnection { task, busy: watched, safe_until: now + limits.safe_time });
                 }
                 Err(error) => {
                     warn!(%error, "cannot accept a connection to the admin address");

@@ -34,7 +34,7 @@ const WITNESS_CANNOT_FOUND: &str = "a witness cannot create a cluster, because i
      Then run 'psdb node invite --witness' there, and use the command that it prints";
 
 /// The identity of a node in a cluster.
-pub(crate) struct Place {
+pub(crate) struct Enrolment {
     pub(crate) identity: Identity,
     /// The known addresses of other nodes.
     pub(crate) peers: BTreeMap<NodeId, String>,
@@ -42,10 +42,10 @@ pub(crate) struct Place {
     pub(crate) certificate: Option<(Credential, Vec<u8>)>,
 }
 
-impl Place {
+impl Enrolment {
     /// The identity of a node that knows nothing about others.
-    pub(crate) fn known(identity: Identity) -> Place {
-        Place { identity, peers: BTreeMap::new(), certificate: None }
+    pub(crate) fn known(identity: Identity) -> Enrolment {
+        Enrolment { identity, peers: BTreeMap::new(), certificate: None }
     }
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct JoiningNode<'a> {
 
 impl JoiningNode<'_> {
     /// Creates or joins a cluster, however long that takes. Fails when a cluster refuses the node.
-    pub(crate) async fn find_place(&self) -> Result<Place, Failure> {
+    pub(crate) async fn find_place(&self) -> Result<Enrolment, Failure> {
         let token = random_id(self.entropy);
         let seeds = &self.settings.join;
         if !seeds.is_empty() {
@@ -118,18 +118,18 @@ impl JoiningNode<'_> {
             .send_replace(Some(format!("this node does not belong to a cluster yet, and {wait}: {nodes}")));
     }
 
-    fn found(&self) -> Place {
-        Place::known(Identity { cluster_id: random_id(self.entropy), node_id: FIRST_NODE })
+    fn found(&self) -> Enrolment {
+        Enrolment::known(Identity { cluster_id: random_id(self.entropy), node_id: FIRST_NODE })
     }
 
     /// Joins the cluster whose members call this node's address.
-    async fn rejoin(&self, call: &rpc::Call, token: &str) -> Result<Place, Failure> {
+    async fn rejoin(&self, call: &rpc::Call, token: &str) -> Result<Enrolment, Failure> {
         let seeds = founding::seeds(call, self.security).await?;
         let refused = |refusal| Failure::Start(format!("{refusal}. {}", founding::advice(seeds.iter())));
         self.join_one_of(&seeds, token).await.map_err(refused)
     }
 
-    async fn join_one_of(&self, seeds: &[String], token: &str) -> Result<Place, Failure> {
+    async fn join_one_of(&self, seeds: &[String], token: &str) -> Result<Enrolment, Failure> {
         let expected = self.expected(seeds)?;
         let (private_key, public_key) = tls::new_key_pair().map_err(start_failure)?;
         let mut attempts = 0;
@@ -237,7 +237,7 @@ struct Standing {
     silent: Vec<String>,
 }
 
-pub(crate) fn joined(reply: JoinReply, private_key: Vec<u8>) -> Result<Place, Failure> {
+pub(crate) fn joined(reply: JoinReply, private_key: Vec<u8>) -> Result<Enrolment, Failure> {
     let JoinReply { cluster_id, node, peers, certificates } = reply;
     let chain: Vec<Vec<u8>> = certificates.into_iter().map(Vec::from).collect();
     let certificate = match chain.last().cloned() {
@@ -245,7 +245,7 @@ pub(crate) fn joined(reply: JoinReply, private_key: Vec<u8>) -> Result<Place, Fa
         // The cluster has no authority yet.
         None => None,
     };
-    Ok(Place { identity: Identity { cluster_id, node_id: node }, peers, certificate })
+    Ok(Enrolment { identity: Identity { cluster_id, node_id: node }, peers, certificate })
 }
 
 fn start_failure(error: tls::Error) -> Failure {

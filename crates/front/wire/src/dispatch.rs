@@ -21,7 +21,7 @@ use crate::acknowledgement;
 use crate::audited_command::AuditedCommand;
 use crate::author;
 use crate::authorization;
-use crate::call::{Call, Control, HELP, OpCounter, Run, Spec, transaction};
+use crate::call::{Call, CommandFn, Control, HELP, OpCounter, Spec, transaction};
 use crate::clients::Client;
 use crate::collection_uuid;
 use crate::command;
@@ -308,8 +308,8 @@ async fn check_and_run<'c, 'r>(
         Box::pin(deferred_stream::pause(call)).await?;
     }
     match call.spec.run {
-        Run::Sync(run) => run(call),
-        Run::Async(run) => run(call).await,
+        CommandFn::Sync(run) => run(call),
+        CommandFn::Async(run) => run(call).await,
     }
 }
 

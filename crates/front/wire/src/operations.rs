@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::{ActionSet, Target, actions, user_digest};
+use access::{ActionSet, Securable, actions, user_digest};
 use base::{MonoTime, Namespace, NodeId, Result, SessionId};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
@@ -124,7 +124,7 @@ impl ClientOperations for WireState {
             return false;
         };
         access::roles::privileges(&self.backend.access(), &**roles)
-            .allow(Target::Collection(database, collection), FIND)
+            .allow(Securable::Collection(database, collection), FIND)
     }
 
     fn effort(&self) -> (u64, base::DurationReading) {

@@ -8,7 +8,7 @@ use catalog::access::EXTERNAL_DATABASE;
 use serde::{Deserialize, Serialize};
 
 use crate::oidc::{Provider, Providers};
-use crate::privileges::Target;
+use crate::privileges::Securable;
 
 /// An access is recorded if one of the rules matches it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -46,11 +46,11 @@ pub struct DataAccess {
 
 impl DataAccess {
     /// An access of all documents of a target.
-    pub fn new(operation: Operation, target: Target<'_>) -> DataAccess {
+    pub fn new(operation: Operation, target: Securable<'_>) -> DataAccess {
         let (database, collection) = match target {
-            Target::Cluster => ("", ""),
-            Target::Database(database) => (database, ""),
-            Target::Collection(database, collection) => (database, collection),
+            Securable::Cluster => ("", ""),
+            Securable::Database(database) => (database, ""),
+            Securable::Collection(database, collection) => (database, collection),
         };
         // The buckets of a time series have its documents.
         let collection = collection.strip_prefix(BUCKETS_PREFIX).unwrap_or(collection);

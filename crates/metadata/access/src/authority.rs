@@ -14,7 +14,7 @@ use ring::digest::{Context, SHA256, digest};
 
 use crate::action::{ActionSet, action, actions};
 use crate::identity::SignedIn;
-use crate::privileges::{Privileges, Target};
+use crate::privileges::{Privileges, Securable};
 use crate::roles;
 
 /// What the users of a connection may do, for one version of the users and roles.
@@ -87,7 +87,7 @@ impl Authority {
 
     /// Whether all of `actions` are allowed.
     #[inline]
-    pub fn allows(&self, target: Target<'_>, actions: ActionSet) -> bool {
+    pub fn allows(&self, target: Securable<'_>, actions: ActionSet) -> bool {
         self.privileges.allow(target, actions) || self.is_restoring(target)
     }
 
@@ -98,8 +98,8 @@ impl Authority {
     }
 
     /// Whoever may restore a backup may do anything with the collections that a restore fills.
-    fn is_restoring(&self, target: Target<'_>) -> bool {
-        matches!(target, Target::Collection(_, name) if name.starts_with(base::namespace::RESTORE_PREFIX))
+    fn is_restoring(&self, target: Securable<'_>) -> bool {
+        matches!(target, Securable::Collection(_, name) if name.starts_with(base::namespace::RESTORE_PREFIX))
             && self.may_restore()
     }
 
@@ -107,8 +107,8 @@ impl Authority {
     pub fn may_restore(&self) -> bool {
         const APPLY: ActionSet = actions("applyOps");
         const MAKE_USERS: ActionSet = actions("createUser dropUser grantRole");
-        self.privileges.allow(Target::Cluster, APPLY)
-            && self.privileges.allow(Target::Database(""), MAKE_USERS)
+        self.privileges.allow(Securable::Cluster, APPLY)
+            && self.privileges.allow(Securable::Database(""), MAKE_USERS)
     }
 
     /// The user to whom cursors and sessions of the connection belong.
@@ -130,7 +130,7 @@ impl Authority {
         let Some(owner) = &self.owner else { return Ok(id) };
         match digest.filter(|digest| *digest != owner.digest) {
             None => Ok(owner.session(id)),
-            Some(digest) if self.allows(Target::Cluster, KILL_ANY_SESSION) => Ok(session_of(digest, id)),
+            Some(digest) if self.allows(Securable::Cluster, KILL_ANY_SESSION) => Ok(session_of(digest, id)),
             Some(_) => {
                 let message = "not authorized to use the session of another user";
                 Err(Error::new(Code::UNAUTHORIZED, message))

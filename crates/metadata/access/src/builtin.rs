@@ -307,7 +307,7 @@ fn add(Role(_, included, grants): &Role, database: &str, privileges: &mut Privil
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::privileges::Target;
+    use crate::privileges::Securable;
 
     fn privileges(database: &str, name: &str) -> Privileges {
         let mut privileges = Privileges::default();
@@ -334,18 +334,18 @@ mod tests {
     fn a_role_of_a_database_ends_at_its_border() {
         let owner = privileges("shop", "dbOwner");
         let all = READ_WRITE.and(DATABASE_ADMIN).and(USER_ADMIN);
-        assert!(owner.allow(Target::Collection("shop", "orders"), all));
-        assert!(!owner.allow_any(Target::Collection("other", "orders")));
-        assert!(!owner.allow_any(Target::Cluster));
+        assert!(owner.allow(Securable::Collection("shop", "orders"), all));
+        assert!(!owner.allow_any(Securable::Collection("other", "orders")));
+        assert!(!owner.allow_any(Securable::Cluster));
     }
 
     #[test]
     fn root_administers_everything_but_cannot_write_the_collections_of_users() {
         let root = privileges("admin", "root");
-        assert!(root.allow(Target::Cluster, actions("killop inprog removeShard shutdown")));
-        assert!(root.allow(Target::Database("any"), USER_ADMIN.and(DATABASE_ADMIN)));
-        assert!(root.allow(Target::Collection("admin", "system.roles"), FIND));
-        assert!(!root.allow(Target::Collection("admin", "system.roles"), WRITE));
-        assert!(privileges("admin", "__system").allow(Target::Collection("admin", "system.roles"), WRITE));
+        assert!(root.allow(Securable::Cluster, actions("killop inprog removeShard shutdown")));
+        assert!(root.allow(Securable::Database("any"), USER_ADMIN.and(DATABASE_ADMIN)));
+        assert!(root.allow(Securable::Collection("admin", "system.roles"), FIND));
+        assert!(!root.allow(Securable::Collection("admin", "system.roles"), WRITE));
+        assert!(privileges("admin", "__system").allow(Securable::Collection("admin", "system.roles"), WRITE));
     }
 }

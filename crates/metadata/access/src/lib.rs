@@ -33,4 +33,4 @@ pub mod audit_filter;
 pub use action::{Action, ActionSet, action, actions};
 pub use authority::{Authority, AuthorityCache, user_digest};
 pub use builtin::{is_builtin, names as builtin_roles};
-pub use privileges::{Privileges, Target};
+pub use privileges::{Privileges, Securable};

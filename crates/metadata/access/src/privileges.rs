@@ -13,7 +13,7 @@ use crate::action::{Action, ActionSet};
 
 /// What an action is about.
 #[derive(Clone, Copy, Debug)]
-pub enum Target<'a> {
+pub enum Securable<'a> {
     /// The cluster as a whole.
     Cluster,
     /// A database as a whole.
@@ -72,7 +72,7 @@ impl Privileges {
     }
 
     /// Whether all of `actions` are allowed.
-    pub fn allow(&self, target: Target<'_>, actions: ActionSet) -> bool {
+    pub fn allow(&self, target: Securable<'_>, actions: ActionSet) -> bool {
         let mut missing = actions;
         self.grants(target, |granted| {
             missing = missing.without(granted);
@@ -82,7 +82,7 @@ impl Privileges {
     }
 
     /// Whether any action is allowed.
-    pub fn allow_any(&self, target: Target<'_>) -> bool {
+    pub fn allow_any(&self, target: Securable<'_>) -> bool {
         self.grants(target, |granted| !granted.is_empty())
     }
 
@@ -99,20 +99,20 @@ impl Privileges {
         let in_it = self.collections.get(database);
         let has_own = in_it.is_some_and(|collections| collections.values().any(|found| !found.is_empty()));
         let mut named = self.collections.get("").into_iter().flatten().filter(|(name, _)| !name.is_empty());
-        has_own || self.allow_any(Target::Database(database)) || named.any(|(_, found)| !found.is_empty())
+        has_own || self.allow_any(Securable::Database(database)) || named.any(|(_, found)| !found.is_empty())
     }
 
     /// Calls `visit` with the actions of each privilege that is about `target`, until it returns true. Returns whether
     /// it did.
-    fn grants(&self, target: Target<'_>, mut visit: impl FnMut(ActionSet) -> bool) -> bool {
+    fn grants(&self, target: Securable<'_>, mut visit: impl FnMut(ActionSet) -> bool) -> bool {
         match target {
-            Target::Cluster => visit(self.cluster) || visit(self.anywhere),
-            Target::Database(database) => {
+            Securable::Cluster => visit(self.cluster) || visit(self.anywhere),
+            Securable::Database(database) => {
                 (is_normal_database(database) && visit(self.everywhere))
                     || visit(self.granted(database, ""))
                     || visit(self.anywhere)
             }
-            Target::Collection(database, collection) => {
+            Securable::Collection(database, collection) => {
                 let (collection, is_normal) = if collection.starts_with("system.") {
                     behind_system_name(collection)
                 } else {
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn empty_names_stand_for_all_except_system_collections_and_the_servers_databases() {
         let allowed = |privileges: &Privileges, database, collection| {
-            privileges.allow(Target::Collection(database, collection), FIND)
+            privileges.allow(Securable::Collection(database, collection), FIND)
         };
         let (all, shop, orders, one) = (on("", ""), on("shop", ""), on("", "orders"), on("shop", "orders"));
         for (database, collection, expected) in [
@@ -207,11 +207,11 @@ mod tests {
         let orders = Resource::Collection { database: "shop".into(), collection: "orders".into() };
         privileges.add(&orders, actions("insert"));
         let both = actions("find insert");
-        assert!(privileges.allow(Target::Collection("shop", "orders"), both));
-        assert!(!privileges.allow(Target::Collection("shop", "users"), both));
+        assert!(privileges.allow(Securable::Collection("shop", "orders"), both));
+        assert!(!privileges.allow(Securable::Collection("shop", "users"), both));
         privileges.remove_stored(&Privilege { resource: orders, actions: both.names() });
-        assert!(!privileges.allow(Target::Collection("shop", "orders"), both));
-        assert!(privileges.allow(Target::Collection("shop", "orders"), FIND));
+        assert!(!privileges.allow(Securable::Collection("shop", "orders"), both));
+        assert!(privileges.allow(Securable::Collection("shop", "orders"), FIND));
     }
 
     #[test]
@@ -219,6 +219,6 @@ mod tests {
         let privileges = on("shop", "orders");
         assert!(privileges.allow_any_within("shop"));
         assert!(!privileges.allow_any_within("other"));
-        assert!(!privileges.allow_any(Target::Database("shop")));
+        assert!(!privileges.allow_any(Securable::Database("shop")));
     }
 }

@@ -68,7 +68,7 @@ mod tests {
 
     use super::*;
     use crate::action::actions;
-    use crate::privileges::Target;
+    use crate::privileges::Securable;
 
     fn role(name: &str, collection: &str, inherits: &[&str]) -> RoleRecord {
         let resource = Resource::Collection { database: "shop".into(), collection: collection.into() };
@@ -91,7 +91,8 @@ mod tests {
         let access = Access { roles, ..Access::default() };
         let inherited = with_inherited(&access, &[AccessName::new("shop", "clerk")]);
         let privileges = privileges(&access, &inherited);
-        let allowed = |collection| privileges.allow(Target::Collection("shop", collection), actions("find"));
+        let allowed =
+            |collection| privileges.allow(Securable::Collection("shop", collection), actions("find"));
         assert_eq!(["orders", "parcels", "secrets"].map(allowed), [true, true, false]);
     }
 }

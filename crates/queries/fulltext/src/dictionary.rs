@@ -222,10 +222,10 @@ pub(crate) struct Entry {
     pub(crate) counts: Counts,
     list_bytes: usize,
     position_bytes: usize,
-    place: Place,
+    place: PostingsLocation,
 }
 
-enum Place {
+enum PostingsLocation {
     Inline(Bytes),
     Offset(u64),
 }
@@ -238,8 +238,8 @@ impl Entry {
 
     pub(crate) fn postings<'a>(&self, file: &'a SegmentFile, with_positions: bool) -> Result<Postings<'a>> {
         let read = |start: usize, bytes: usize| match &self.place {
-            Place::Inline(inline) => Ok(inline.slice(start..start + bytes)),
-            Place::Offset(offset) => file.read(offset + start as u64, bytes),
+            PostingsLocation::Inline(inline) => Ok(inline.slice(start..start + bytes)),
+            PostingsLocation::Offset(offset) => file.read(offset + start as u64, bytes),
         };
         let positions =
             if with_positions { read(self.list_bytes, self.position_bytes)? } else { Bytes::new() };
@@ -357,8 +357,10 @@ impl<'a> Terms<'a> {
             let (list_bytes, position_bytes) =
                 (varint::read(&mut rest)? as usize, varint::read(&mut rest)? as usize);
             let place = match list_bytes + position_bytes {
-                bytes @ ..=INLINE_BYTES_MAX => Place::Inline(self.page.slice_ref(rest.get(..bytes)?)),
-                _ => Place::Offset(varint::read(&mut rest)?.into()),
+                bytes @ ..=INLINE_BYTES_MAX => {
+                    PostingsLocation::Inline(self.page.slice_ref(rest.get(..bytes)?))
+                }
+                _ => PostingsLocation::Offset(varint::read(&mut rest)?.into()),
             };
             Some(Entry { ordinal: self.ordinal(), counts, list_bytes, position_bytes, place })
         };

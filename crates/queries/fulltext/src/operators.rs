@@ -57,14 +57,14 @@ pub(crate) struct OperatorParser<'a> {
 }
 
 /// One path of an operator that does not analyze.
-struct Target<'a> {
+struct SearchedPath<'a> {
     option: Argument<'a>,
     path: &'a str,
     level: Level,
     types: Option<&'a Types>,
 }
 
-impl Target<'_> {
+impl SearchedPath<'_> {
     fn scalars(&self) -> FieldName {
         FieldName::new(self.level, self.path, Content::Scalars)
     }
@@ -219,14 +219,18 @@ impl<'a> OperatorParser<'a> {
     fn each_path(
         &mut self,
         options: &Argument<'a>,
-        query: &dyn Fn(&mut Self, Target<'a>) -> Result<Query>,
+        query: &dyn Fn(&mut Self, SearchedPath<'a>) -> Result<Query>,
     ) -> Result<Query> {
         let (paths, mut queries) = (options.require("path")?.list(1..=CLAUSES_MAX)?, Vec::new());
         self.count(options, paths.len() - 1)?;
         for option in paths {
             let path = parse_path(&option)?;
-            let target =
-                Target { option, path, level: self.level, types: self.definition.types(self.level, path) };
+            let target = SearchedPath {
+                option,
+                path,
+                level: self.level,
+                types: self.definition.types(self.level, path),
+            };
             queries.push(query(self, target)?);
         }
         Ok(Query::any(queries))

@@ -14,12 +14,12 @@ use crate::postings::PostingsWriter;
 
 /// The runs of one segment, in the order of their rows.
 pub(crate) struct Runs {
-    list: Vec<Run>,
+    list: Vec<SegmentRun>,
     /// The rows of each level in all of them.
     pub(crate) rows: Vec<u32>,
 }
 
-struct Run {
+struct SegmentRun {
     file: SegmentFile,
     summary: Arc<Summary>,
     /// The rows of each level in the runs before it.
@@ -28,7 +28,7 @@ struct Run {
 }
 
 /// The runs that have a field, each with its number there.
-type FieldInRuns<'a> = Vec<(&'a Run, FieldNumber)>;
+type FieldInRuns<'a> = Vec<(&'a SegmentRun, FieldNumber)>;
 
 impl Runs {
     pub(crate) fn new(levels: usize) -> Runs {
@@ -45,7 +45,7 @@ impl Runs {
         let (file, first_rows) = (owner.file(), self.rows.clone());
         let summary = Summary::open(&file, self.rows.len())?;
         self.rows.iter_mut().zip(&summary.rows).for_each(|(sum, rows)| *sum += rows);
-        self.list.push(Run { file, summary, first_rows, _owner: owner });
+        self.list.push(SegmentRun { file, summary, first_rows, _owner: owner });
         Ok(())
     }
 
@@ -89,7 +89,7 @@ impl Merger<'_> {
         field: FieldNumber,
         level: Level,
         term: &[u8],
-        found: &[(&Run, &Terms<'_>)],
+        found: &[(&SegmentRun, &Terms<'_>)],
     ) -> Result<()> {
         for (run, terms) in found {
             let first_row = run.first_rows.get(usize::from(level.0));
@@ -103,9 +103,9 @@ impl Merger<'_> {
 /// Visits the terms of a field in their order, each with the runs that have it.
 fn for_each_term<'a>(
     field: &FieldInRuns<'a>,
-    mut visit: impl FnMut(&[u8], &[(&'a Run, &Terms<'a>)]) -> Result<()>,
+    mut visit: impl FnMut(&[u8], &[(&'a SegmentRun, &Terms<'a>)]) -> Result<()>,
 ) -> Result<()> {
-    let open = |&(run, number): &(&'a Run, _)| Terms::new(&run.file, &run.summary, number, &[]);
+    let open = |&(run, number): &(&'a SegmentRun, _)| Terms::new(&run.file, &run.summary, number, &[]);
     let (mut cursors, mut leading) = (field.iter().map(open).collect::<Result<Vec<_>>>()?, Vec::new());
     loop {
         let mut least = None;

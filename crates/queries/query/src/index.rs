@@ -28,7 +28,7 @@ use smallvec::SmallVec;
 pub(crate) use all::AllEntries;
 pub use checkpoint::Checkpoint;
 pub(crate) use payload::Cover;
-pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece, Scanned};
+pub use run::{ChangedDocuments, IndexRun, RunBuilder, RunPiece, Scanned};
 
 /// Longer fields are cut. No release has stored such an entry whole.
 const FIELDS_BYTES_MAX: usize = KEY_BYTES_MAX - crate::encoding::INDEX_PREFIX_BYTES - 1;

@@ -31,11 +31,11 @@ const NONE_PREFERRED: u16 = u16::MAX;
 /// The position of a read: after all documents that it has returned. Opaque: `encode` and `decode` convert it for other
 /// nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Position(pub(crate) Place);
+pub struct Position(pub(crate) Bookmark);
 
 /// The content of a position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Bookmark {
     /// The read has returned nothing.
     #[default]
     Start,
@@ -113,9 +113,9 @@ impl Position {
     pub fn encode(&self) -> Bytes {
         let mut out = vec![VERSION];
         match &self.0 {
-            Place::Start => out.push(AT_START),
-            Place::Scan(place) => place.encode(&mut out),
-            Place::Sort(rank) => {
+            Bookmark::Start => out.push(AT_START),
+            Bookmark::Scan(place) => place.encode(&mut out),
+            Bookmark::Sort(rank) => {
                 out.push(IN_SORT);
                 put_bytes(&mut out, &rank.sort_key);
                 put_bytes(&mut out, &rank.document_key);
@@ -191,15 +191,15 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn place(&mut self) -> Option<Place> {
+    fn place(&mut self) -> Option<Bookmark> {
         if self.u8()? != VERSION {
             return None;
         }
         let scanned = match self.u8()? {
-            AT_START => return Some(Place::Start),
+            AT_START => return Some(Bookmark::Start),
             IN_SORT => {
                 let (sort_key, document_key) = (self.bytes()?, self.key()?);
-                return Some(Place::Sort(Rank { sort_key, document_key }));
+                return Some(Bookmark::Sort(Rank { sort_key, document_key }));
             }
             IN_DOCUMENTS => Scanned::Documents,
             IN_INSERTIONS => Scanned::Insertions,
@@ -217,7 +217,11 @@ impl Reader<'_> {
         };
         let branches = if let Scanned::Union { indexes, .. } = &scanned { indexes.len() } else { 1 };
         let mark = Mark { branch: self.u16()?, key: self.key()? };
-        (usize::from(mark.branch) < branches).then_some(Place::Scan(ScanPlace { scanned, direction, mark }))
+        (usize::from(mark.branch) < branches).then_some(Bookmark::Scan(ScanPlace {
+            scanned,
+            direction,
+            mark,
+        }))
     }
 
     fn index(&mut self, is_chosen: bool) -> Option<UsedIndex> {
@@ -296,10 +300,10 @@ mod tests {
         let scans = scanned.into_iter().map(|scanned| {
             let branch = u16::from(matches!(scanned, Scanned::Union { .. }));
             let mark = Mark { branch, key: Bytes::from_static(b"dkey") };
-            Place::Scan(ScanPlace { scanned, direction: Direction::Reverse, mark })
+            Bookmark::Scan(ScanPlace { scanned, direction: Direction::Reverse, mark })
         });
         let rank = Rank { sort_key: Bytes::from_static(b"sort"), document_key: Bytes::from_static(b"d1") };
-        scans.chain([Place::Start, Place::Sort(rank)]).map(Position).collect()
+        scans.chain([Bookmark::Start, Bookmark::Sort(rank)]).map(Position).collect()
     }
 
     #[test]
@@ -318,7 +322,7 @@ mod tests {
     fn a_key_that_no_store_can_hold_is_refused() {
         let key = Bytes::from(vec![b'd'; KEY_BYTES_MAX + 1]);
         let rank = Rank { sort_key: key.clone(), document_key: key };
-        assert!(Position::decode(&Position(Place::Sort(rank)).encode()).is_err());
+        assert!(Position::decode(&Position(Bookmark::Sort(rank)).encode()).is_err());
     }
 
     proptest! {

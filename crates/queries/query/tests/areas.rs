@@ -6,7 +6,9 @@ use catalog::LogSwitch;
 use document::{DocBuf, Value};
 use query::change_log::{Change, Event, TrimLimits, plan_trim};
 use query::encoding::{self, TAG_STAGED};
-use query::evaluate::{AreaCommand, ConfigChange, Item, Piece, ShardCommand, ShardReply, Target, Verifier};
+use query::evaluate::{
+    AreaCommand, ConfigChange, Item, Piece, PieceTarget, ShardCommand, ShardReply, Verifier,
+};
 use query::staged::{Owner, with_readable};
 use query::transaction::TransactionStep;
 use storage::{Direction, KeyRange, KvBatch};
@@ -34,7 +36,7 @@ fn committed() -> (Shard, u64) {
     let (snapshot, owner) = (shard.view(), Owner { id: id(1), since, router: NodeId(1) });
     let items = (0..).take(DOCUMENTS).flat_map(insertion).collect();
     let ShardReply::Staged(staging, _) =
-        run(&mut shard, AreaCommand::Stage(Piece { owner, target: Target::New, items }))
+        run(&mut shard, AreaCommand::Stage(Piece { owner, target: PieceTarget::New, items }))
     else {
         panic!("it is not staged")
     };

@@ -15,7 +15,7 @@ use crate::builder::SegmentBuilder;
 use crate::column::{Column, ColumnReader, Layout};
 use crate::directory::{ColumnId, Directory};
 use crate::lists::{LISTED_ROWS_MIN, Lists};
-use crate::probe::{Effort, Target, probe};
+use crate::probe::{Effort, ProbedSegment, probe};
 use crate::query::{Comparer, Confidence, Query};
 use crate::ranking::{Hit, Ranking};
 use crate::selection::{Condition, Selector, intersect};
@@ -81,7 +81,7 @@ impl Definition {
             let Selection { segment, column, rows, .. } = selection;
             match candidates
                 .and(selection.lists)
-                .and_then(|lists| Target::new(&query, segment, column, layout, lists, rows))
+                .and_then(|lists| ProbedSegment::new(&query, segment, column, layout, lists, rows))
             {
                 Some(target) => targets.push(target),
                 None => selection.compare_all(&query, layout, &mut ranking, cx)?,

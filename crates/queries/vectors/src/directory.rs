@@ -7,7 +7,7 @@ use segments::{Output, Result, SegmentFile};
 
 use crate::column::Column;
 use crate::lists::Lists;
-use crate::postings::Run;
+use crate::postings::PostingsRun;
 use crate::query::ElementType;
 
 /// Changes whenever the bytes of segments would.
@@ -22,7 +22,7 @@ pub(crate) struct Directory {
     pub(crate) columns: Vec<(ColumnId, Column, Option<Lists>)>,
     /// The runs of each filter field, in the order of the definition.
     #[n(1)]
-    pub(crate) filters: Vec<Vec<Run>>,
+    pub(crate) filters: Vec<Vec<PostingsRun>>,
 }
 
 impl Directory {
@@ -42,8 +42,9 @@ impl Directory {
             let columns = directory.columns.iter().map(|(_, column, lists)| {
                 column.memory_bytes() + lists.as_ref().map_or(0, Lists::memory_bytes)
             });
-            let memory =
-                columns.chain(directory.filters.iter().map(|runs| size_of::<Run>() * runs.capacity())).sum();
+            let memory = columns
+                .chain(directory.filters.iter().map(|runs| size_of::<PostingsRun>() * runs.capacity()))
+                .sum();
             Ok((directory, memory))
         })
     }

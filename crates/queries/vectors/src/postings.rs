@@ -36,7 +36,7 @@ pub(crate) fn encode_key(value: &Value<'_>, out: &mut Vec<u8>) {
 
 /// Its bytes are an entry for each key, the postings, the bitmaps and the keys.
 #[derive(Encode, Decode)]
-pub(crate) struct Run {
+pub(crate) struct PostingsRun {
     #[n(0)]
     pub(crate) extent: Extent,
     /// The words of a bitmap of the segment's rows that it covers. Its postings count from the first.
@@ -53,7 +53,7 @@ pub(crate) struct PostingsWriter<'a> {
     bytes_max: usize,
     keys: Vec<u8>,
     postings: Vec<Posting>,
-    runs: Vec<Run>,
+    runs: Vec<PostingsRun>,
 }
 
 struct Posting {
@@ -79,7 +79,7 @@ impl<'a> PostingsWriter<'a> {
         outcome
     }
 
-    pub(crate) fn finish(mut self, out: &mut Output) -> Result<Vec<Run>> {
+    pub(crate) fn finish(mut self, out: &mut Output) -> Result<Vec<PostingsRun>> {
         self.write_run(out).map(|()| self.runs)
     }
 
@@ -115,7 +115,12 @@ impl<'a> PostingsWriter<'a> {
             bytes.extend(bitmap);
         }
         bytes.extend(keys);
-        self.runs.push(Run { extent: Extent::append(&bytes, out)?, words, keys: key_count, postings: count });
+        self.runs.push(PostingsRun {
+            extent: Extent::append(&bytes, out)?,
+            words,
+            keys: key_count,
+            postings: count,
+        });
         Ok(())
     }
 }
@@ -130,7 +135,7 @@ pub(crate) struct RunReader<'a> {
 }
 
 impl<'a> RunReader<'a> {
-    pub(crate) fn new(run: &Run, bytes: &'a [u8]) -> Option<RunReader<'a>> {
+    pub(crate) fn new(run: &PostingsRun, bytes: &'a [u8]) -> Option<RunReader<'a>> {
         let (entries, rest) = bytes.split_at_checked(8 * run.keys as usize)?;
         let (postings, rest) = rest.split_at_checked(2 * run.postings as usize)?;
         let (bitmaps, keys) =

@@ -47,7 +47,7 @@ pub(crate) struct Effort {
 }
 
 impl Effort {
-    pub(crate) fn new(limit: usize, candidates: usize, targets: &[Target<'_>]) -> Effort {
+    pub(crate) fn new(limit: usize, candidates: usize, targets: &[ProbedSegment<'_>]) -> Effort {
         // Each segment has its own nearest lists, whose size grows with the root of its own. So several need a longer scan than one.
         let counts = targets.iter().map(|target| f64::from(target.rows.count()));
         let (rows, roots) = (counts.clone().sum::<f64>(), counts.map(f64::sqrt).sum::<f64>());
@@ -67,7 +67,7 @@ impl Effort {
 }
 
 /// The lists of one segment, prepared for a query.
-pub(crate) struct Target<'a> {
+pub(crate) struct ProbedSegment<'a> {
     segment: &'a Segment,
     lists: &'a Lists,
     layout: Layout,
@@ -83,7 +83,7 @@ pub(crate) struct Target<'a> {
     shift: f64,
 }
 
-impl<'a> Target<'a> {
+impl<'a> ProbedSegment<'a> {
     /// `rows` all match the filter. `None` if the query is out of the range of the codes.
     pub(crate) fn new(
         query: &'a Query,
@@ -92,7 +92,7 @@ impl<'a> Target<'a> {
         layout: Layout,
         lists: &'a Lists,
         rows: &'a Bitmap,
-    ) -> Option<Target<'a>> {
+    ) -> Option<ProbedSegment<'a>> {
         let (stretch, scale, shift) = match query.is_product() {
             true => {
                 (lists.length / query.length, 2.0 * lists.length / query.length, lists.length * lists.length)
@@ -100,7 +100,7 @@ impl<'a> Target<'a> {
             false => (1.0, 1.0, 0.0),
         };
         let point = centered(query.point.iter().map(|x| stretch * x).collect(), &column.center);
-        (scale.is_normal() && is_in_range(dot(&point, &point))).then(|| Target {
+        (scale.is_normal() && is_in_range(dot(&point, &point))).then(|| ProbedSegment {
             segment,
             lists,
             layout,
@@ -149,7 +149,7 @@ impl Candidate {
 }
 
 struct Probe<'a, 'r> {
-    targets: Vec<Target<'a>>,
+    targets: Vec<ProbedSegment<'a>>,
     effort: &'r Effort,
     ranking: &'r mut Ranking<'a>,
     cx: &'r EvalContext,
@@ -161,7 +161,7 @@ struct Probe<'a, 'r> {
 
 /// Offers the rows that are probably the best to the ranking.
 pub(crate) fn probe<'a>(
-    mut targets: Vec<Target<'a>>,
+    mut targets: Vec<ProbedSegment<'a>>,
     effort: &Effort,
     ranking: &mut Ranking<'a>,
     cx: &EvalContext,

@@ -11,7 +11,7 @@ use document::path::Path;
 use document::{EvalContext, Kind, Value, key};
 use segments::{Result, Segment};
 
-use crate::postings::{KEY_BYTES_MAX, Run, RunReader, encode_key};
+use crate::postings::{KEY_BYTES_MAX, PostingsRun, RunReader, encode_key};
 
 /// A filter in terms of keys.
 pub(crate) enum Condition<'a> {
@@ -183,7 +183,7 @@ fn bracket(value: &Value<'_>) -> Range<Vec<u8>> {
 /// Evaluates conditions on one segment.
 pub(crate) struct Selector<'a> {
     pub(crate) segment: &'a Segment,
-    pub(crate) filters: &'a [Vec<Run>],
+    pub(crate) filters: &'a [Vec<PostingsRun>],
     pub(crate) cx: &'a EvalContext,
     /// Whether the postings have decided everything so far.
     pub(crate) is_certain: bool,

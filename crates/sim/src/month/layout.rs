@@ -33,7 +33,7 @@ const PLACES: [&str; 8] = ["eu/a", "eu/a", "eu/b", "eu/c", "us/a", "us/a", "us/d
 
 /// The labels of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct NodeLabels {
     pub(super) region: &'static str,
     pub(super) zone: &'static str,
 }
@@ -42,22 +42,22 @@ pub(super) struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Area {
     Region(&'static str),
-    Zone(Place),
+    Zone(NodeLabels),
 }
 
-impl Place {
+impl NodeLabels {
     /// The places of the nodes with which a month begins, and whether each node is only a witness.
-    pub(super) fn draw_layout(world: &World) -> Vec<(Place, bool)> {
+    pub(super) fn draw_layout(world: &World) -> Vec<(NodeLabels, bool)> {
         let (with_data, witness) = match world.options.has_witnesses() {
             true => world.pick(&WITNESS_LAYOUTS),
             false => (world.pick(&LAYOUTS), None),
         };
-        let with_data = with_data.iter().map(|place| (Place::parse(place), false));
-        with_data.chain(witness.map(|place| (Place::parse(place), true))).collect()
+        let with_data = with_data.iter().map(|place| (NodeLabels::parse(place), false));
+        with_data.chain(witness.map(|place| (NodeLabels::parse(place), true))).collect()
     }
 
-    pub(super) fn draw(world: &World) -> Place {
-        Place::parse(world.pick(&PLACES))
+    pub(super) fn draw(world: &World) -> NodeLabels {
+        NodeLabels::parse(world.pick(&PLACES))
     }
 
     /// Its region or its zone.
@@ -65,19 +65,19 @@ impl Place {
         world.pick(&[Area::Region(self.region), Area::Zone(self)])
     }
 
-    fn parse(text: &'static str) -> Place {
+    fn parse(text: &'static str) -> NodeLabels {
         let (region, zone) = text.split_once('/').expect("a place is written REGION/ZONE");
-        Place { region, zone }
+        NodeLabels { region, zone }
     }
 }
 
 impl Area {
-    pub(super) fn contains(self, place: Place) -> bool {
+    pub(super) fn contains(self, place: NodeLabels) -> bool {
         self == Area::Region(place.region) || self == Area::Zone(place)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for NodeLabels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.region, self.zone)
     }

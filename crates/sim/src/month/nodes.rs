@@ -10,7 +10,7 @@ use catalog::locality::{REGION_LABEL, ZONE_LABEL};
 use router::{FIRST_NODE, OperationContext};
 
 use super::confinement;
-use super::layout::Place;
+use super::layout::NodeLabels;
 use super::operator::{LastingFault, Machine, NotDone, Operator, Step};
 use crate::cluster::check::{RECOVERY_SECONDS_MAX, await_none, catalog};
 use crate::world::members::RunningMember;
@@ -21,7 +21,7 @@ const NODES_MAX: usize = 7;
 
 /// Creates the cluster with the nodes of a layout.
 pub(super) async fn form(operator: &mut Operator<'_>) -> Step {
-    for (number, (place, is_witness)) in (1..).zip(Place::draw_layout(operator.world)) {
+    for (number, (place, is_witness)) in (1..).zip(NodeLabels::draw_layout(operator.world)) {
         let machine = Machine { number, place, is_witness, is_draining: false };
         if number == FIRST_NODE.get() {
             start(operator, FIRST_NODE, machine).await;
@@ -41,7 +41,12 @@ pub(super) async fn add(operator: &mut Operator<'_>) -> Step {
     let is_witness = world.options.has_witnesses() && operator.is_upgraded && world.chance(40);
     join(
         operator,
-        Machine { number: world.joined() + 1, place: Place::draw(world), is_witness, is_draining: false },
+        Machine {
+            number: world.joined() + 1,
+            place: NodeLabels::draw(world),
+            is_witness,
+            is_draining: false,
+        },
     )
     .await
 }
@@ -87,7 +92,7 @@ pub(super) async fn replace(operator: &mut Operator<'_>) -> Step {
 
 /// Restarts a node with other labels.
 pub(super) async fn relabel(operator: &mut Operator<'_>) -> Step {
-    let place = Place::draw(operator.world);
+    let place = NodeLabels::draw(operator.world);
     let node = operator.draw_node(|node, machine| operator.is_up(node) && machine.place != place)?;
     let before = operator.machines[&node];
     operator.machines.insert(node, Machine { place, ..before });

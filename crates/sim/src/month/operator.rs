@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::clients::{Clients, Collection};
-use super::layout::{Area, Place};
+use super::layout::{Area, NodeLabels};
 use crate::cluster::check::RECOVERY_SECONDS_MAX;
 use crate::rpc::{CallFailure, call_router};
 use crate::world::{World, sleep_ms};
@@ -50,7 +50,7 @@ pub(super) type Step<T = ()> = Result<T, NotDone>;
 pub(super) struct Machine {
     /// The number in its name, which a replacement keeps.
     pub(super) number: u32,
-    pub(super) place: Place,
+    pub(super) place: NodeLabels,
     /// Whether its node is only a witness.
     pub(super) is_witness: bool,
     pub(super) is_draining: bool,

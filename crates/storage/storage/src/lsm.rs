@@ -82,7 +82,7 @@ use self::ingest::Pairs;
 use self::job::Job;
 use self::keyspace::Keyspace;
 use self::manifest::{KeyspaceRecord, KeyspaceState, Manifest};
-use self::run::Run;
+use self::run::TableRun;
 pub use self::salvage::SalvagedStore;
 use self::signal::{Activity, Signal};
 use self::table::{Table, TableFacts};
@@ -545,15 +545,15 @@ fn restore(
         let file = file_of(facts.file);
         Table::new(facts, file)
     };
-    let runs: Vec<Run> = record
+    let runs: Vec<TableRun> = record
         .runs
         .into_iter()
-        .map(|run| Run::new(&Vec::from_iter(run.into_iter().map(&mut table))))
+        .map(|run| TableRun::new(&Vec::from_iter(run.into_iter().map(&mut table))))
         .collect();
-    runs.iter().flat_map(Run::groups).for_each(commit::hold);
+    runs.iter().flat_map(TableRun::groups).for_each(commit::hold);
     let lost = runs
         .iter()
-        .flat_map(Run::tables)
+        .flat_map(TableRun::tables)
         .find(|table| table.file.bytes.load(Ordering::Relaxed) < table.facts.end())
         .cloned();
     let keyspace = Keyspace::new(name, record.applied, runs, activity.clone());

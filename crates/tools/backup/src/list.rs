@@ -1,6 +1,6 @@
 //! `psdb backup list`: the periods that can be restored, the gaps between them, and the drops.
 
-use base::stream_place::{Kind, Place};
+use base::stream_place::{Kind, StreamPlace};
 use job::Selection;
 
 use crate::names::{BASES, LOG};
@@ -91,7 +91,7 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
         manifest.drops.iter().filter(|dropped| selection.has(&dropped.name)).map(|dropped| ListedDrop {
             name: dropped.name.clone(),
             at_ms: manifest.date_of(dropped.at),
-            token: Place::new(dropped.at, Kind::Event).text(dropped.history),
+            token: StreamPlace::new(dropped.at, Kind::Event).text(dropped.history),
         });
     let skipped = manifest.newest().bases.iter().filter(|base| base.is_skipped && base.until.is_none());
     let problems = repository.problems().chain(manifest.open_damage().map(|damage| damage.reason.clone()));

@@ -2,7 +2,7 @@
 //!
 //! Always holds: the log is read only if timestamps and wall clocks disagree about the date, and then the operator is told.
 
-use base::stream_place::{Kind, Place};
+use base::stream_place::{Kind, StreamPlace};
 use base::{EventPosition, Timestamp};
 use futures::StreamExt;
 use job::{Progress, Selection};
@@ -52,7 +52,7 @@ impl Repository {
             }
             Found::Uncertain([before, after]) => {
                 let choice = |position: EventPosition, side, reading: Reading| {
-                    let token = Place::new(position, Kind::Event).text(history(position.time));
+                    let token = StreamPlace::new(position, Kind::Event).text(history(position.time));
                     format!(
                         " For the state {side} a clock showed {}, use --before {token}.",
                         date(reading.wall_ms)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::stream_place::Place;
+use base::stream_place::StreamPlace;
 use base::{EventPosition, HistoryId, Timestamp};
 use job::Selection;
 
@@ -44,7 +44,7 @@ impl Wanted {
         let invalid = |_| {
             Error::Refused("this is no token of 'psdb backup list', or of a change stream of PSDB".to_owned())
         };
-        Place::parse(token)
+        StreamPlace::parse(token)
             .map(|(place, history)| Wanted::Before(moment_of(place.position), history))
             .map_err(invalid)
     }

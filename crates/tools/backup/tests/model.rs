@@ -6,7 +6,7 @@ use std::time::Duration;
 use backup::source::{Batch, Cursor, Read, Report, Source};
 use backup::storage::{Memory, Retrying, Storage};
 use backup::{Error, Location, Result, Surroundings};
-use base::stream_place::{Kind, Place};
+use base::stream_place::{Kind, StreamPlace};
 use base::{EventPosition, HistoryId, Timestamp};
 use bson::{Binary, Document, doc};
 use bytes::Bytes;
@@ -89,8 +89,9 @@ impl Source for Model {
             }
             Read::Scan { .. } => once(all.map(|id| encoded(doc! { "_id": id })).collect()),
             Read::Changes { after } => {
-                let from_ms = after
-                    .map_or(now_ms, |token| Place::parse(&token).expect("its own").0.position.time.millis());
+                let from_ms = after.map_or(now_ms, |token| {
+                    StreamPlace::parse(&token).expect("its own").0.position.time.millis()
+                });
                 ModelCursor::Changes { began: self.began, from_ms }
             }
         };
@@ -121,7 +122,7 @@ impl Cursor for ModelCursor {
             let documents = inserted(std::mem::replace(from_ms, now_ms), now_ms).map(event).collect();
             Ok(Some(Batch {
                 documents,
-                token: Some(Place::new(at(now_ms), Kind::HighWaterMark).text(HistoryId(1))),
+                token: Some(StreamPlace::new(at(now_ms), Kind::HighWaterMark).text(HistoryId(1))),
                 time: None,
             }))
         }

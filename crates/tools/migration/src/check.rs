@@ -14,7 +14,7 @@ use crate::definition::{Definition, Kind};
 use crate::error::ignoring;
 use crate::source::Source;
 use crate::state::State;
-use crate::target::Target;
+use crate::target::TargetServer;
 use crate::{Error, Result, search_indexes};
 
 const CHECKING: &str = "checking";
@@ -35,7 +35,7 @@ pub struct Findings {
 }
 
 /// Fails unless the two servers are of the right kinds. Tells the source how old it is.
-pub(crate) async fn check_servers(source: &Source, target: &Target) -> Result<()> {
+pub(crate) async fn check_servers(source: &Source, target: &TargetServer) -> Result<()> {
     let refused = |message: &str| Err(Error::Refused(message.to_owned()));
     if !target.server.run("admin", doc! { "buildInfo": 1 }).await?.contains_key("psdb") {
         return refused("the target is no PSDB. Are --from and --to swapped?");
@@ -83,7 +83,11 @@ pub(crate) async fn check_origin(source: &Source, state: &State) -> Result<Optio
 }
 
 /// Fails if a selection leaves out a copy that the target has. It would be dropped, or be outdated at the cutover.
-pub(crate) async fn check_selection(target: &Target, state: &State, selection: &Selection) -> Result<()> {
+pub(crate) async fn check_selection(
+    target: &TargetServer,
+    state: &State,
+    selection: &Selection,
+) -> Result<()> {
     let existing = target.options(state.entries.values().map(|entry| &entry.definition)).await?;
     if let Some(name) = state.entries.keys().find(|name| !selection.has(name) && existing.contains_key(*name))
     {
@@ -112,7 +116,7 @@ pub(crate) fn check_same_source(state: &State, definitions: &BTreeMap<String, De
 
 /// The names that the target has, although the migration has not made them.
 pub(crate) async fn taken(
-    target: &Target,
+    target: &TargetServer,
     state: &State,
     definitions: &BTreeMap<String, Definition>,
 ) -> Result<Vec<String>> {
@@ -132,7 +136,7 @@ pub(crate) async fn taken(
 /// `state` has what was selected, and the entries that an earlier command has made.
 pub(crate) async fn check(
     source: &Source,
-    target: &Target,
+    target: &TargetServer,
     state: &State,
     progress: &Progress,
 ) -> Result<Findings> {
@@ -180,7 +184,7 @@ fn renamed(definition: &Definition, probe: &str) -> Definition {
 
 async fn refused_search_indexes(
     source: &Source,
-    target: &Target,
+    target: &TargetServer,
     definitions: &BTreeMap<String, Definition>,
     probe: &str,
 ) -> Result<Vec<String>> {
@@ -199,7 +203,7 @@ async fn refused_search_indexes(
     Ok(notes)
 }
 
-async fn refusals(target: &Target, definition: &Definition, probe: &str) -> Result<Vec<String>> {
+async fn refusals(target: &TargetServer, definition: &Definition, probe: &str) -> Result<Vec<String>> {
     let database = &definition.name.database;
     let trial = renamed(definition, probe);
     let refusal = async |command| match target.server.run(database, command).await {

@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::check::{Findings, check, check_origin, check_same_source, check_selection, check_servers};
 use crate::lease::{Claim, Lease};
-use crate::run::Run;
+use crate::run::Migrator;
 use crate::server::Server;
 use crate::source::Source;
 use crate::state::{State, Status};
-use crate::target::{Target, WRITE_TIME_MAX};
+use crate::target::{TargetServer, WRITE_TIME_MAX};
 use crate::{Error, Result};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub struct Options {
 /// A source and a target.
 pub struct Migration<'p> {
     source: Source,
-    target: Target,
+    target: TargetServer,
     progress: &'p Progress,
     lease: Lease,
     is_stopped: Cell<bool>,
@@ -50,7 +50,7 @@ pub struct Migration<'p> {
 
 /// How far the migration into a target is.
 pub async fn status(target: ConnectionString) -> Result<Status> {
-    Ok(begun(&Target::new(target).server).await?.status())
+    Ok(begun(&TargetServer::new(target).server).await?.status())
 }
 
 async fn begun(target: &Server) -> Result<State> {
@@ -62,7 +62,7 @@ async fn begun(target: &Server) -> Result<State> {
 impl<'p> Migration<'p> {
     /// Connects to nothing yet.
     pub fn new(source: ConnectionString, target: ConnectionString, progress: &'p Progress) -> Migration<'p> {
-        let (source, target) = (Source::new(source), Target::new(target));
+        let (source, target) = (Source::new(source), TargetServer::new(target));
         Migration {
             source,
             target,
@@ -139,7 +139,7 @@ impl<'p> Migration<'p> {
         }
         let mut failing = None;
         loop {
-            let work = async |run: &mut Run<'_>| match run.state.cutover {
+            let work = async |run: &mut Migrator<'_>| match run.state.cutover {
                 Some(last) => run.check_abandoned(last).await,
                 None => run.cut_over().await,
             };
@@ -170,8 +170,9 @@ impl<'p> Migration<'p> {
 
     async fn follow_until_paused(&self) -> Result<State> {
         let pauses = || self.is_stopped.get() || self.lease.is_wanted.get();
-        let work =
-            async |run: &mut Run<'_>| if run.state.cutover.is_some() { Ok(()) } else { run.follow().await };
+        let work = async |run: &mut Migrator<'_>| {
+            if run.state.cutover.is_some() { Ok(()) } else { run.follow().await }
+        };
         self.run(Claim::Wait, &pauses, work).await
     }
 
@@ -180,7 +181,7 @@ impl<'p> Migration<'p> {
         &self,
         claim: Claim,
         pauses: &dyn Fn() -> bool,
-        work: impl AsyncFnOnce(&mut Run<'_>) -> Result<()>,
+        work: impl AsyncFnOnce(&mut Migrator<'_>) -> Result<()>,
     ) -> Result<State> {
         let server = &self.target.server;
         self.lease.acquire(server, claim, self.progress).await?;
@@ -188,7 +189,7 @@ impl<'p> Migration<'p> {
             server,
             Box::pin(async {
                 let mut run =
-                    Run::new(&self.source, &self.target, self.progress, pauses, begun(server).await?);
+                    Migrator::new(&self.source, &self.target, self.progress, pauses, begun(server).await?);
                 let worked = work(&mut run).await;
                 if run.has_advanced {
                     self.failure.set(None);

@@ -14,7 +14,7 @@ use crate::definition::Definition;
 use crate::events::time_of;
 use crate::id::Id;
 use crate::server::Server;
-use crate::target::Target;
+use crate::target::TargetServer;
 use crate::{Error, Result};
 
 /// The collection in `admin`. The ids of entries have a dot, and the others have none.
@@ -64,7 +64,7 @@ impl Phase {
 
 /// How far a collection is.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Place {
+pub(crate) struct CopyState {
     pub(crate) phase: Phase,
     /// The last document that the phase has handled, and how many those are.
     pub(crate) after: Option<Id>,
@@ -75,9 +75,9 @@ pub(crate) struct Place {
     pub(crate) watched: Option<Timestamp>,
 }
 
-impl Place {
-    pub(crate) fn at(phase: Phase) -> Place {
-        Place { phase, after: None, documents: 0, is_in_target: false, watched: None }
+impl CopyState {
+    pub(crate) fn at(phase: Phase) -> CopyState {
+        CopyState { phase, after: None, documents: 0, is_in_target: false, watched: None }
     }
 }
 
@@ -88,9 +88,9 @@ pub(crate) struct Entry {
     pub(crate) built: Vec<Document>,
     /// The copy has all changes up to this time.
     pub(crate) since: Timestamp,
-    pub(crate) place: Place,
+    pub(crate) place: CopyState,
     /// The place that is stored. It stays behind while the next two fields have ids, which are not.
-    pub(crate) stored: Place,
+    pub(crate) stored: CopyState,
     /// Documents that are left out for now, because an outdated one has their key, with what the target has said.
     pub(crate) deferred: HashMap<Id, String>,
     /// One of them, and how often it was tried again without an event of its own.
@@ -141,7 +141,7 @@ pub struct Status {
 
 impl Entry {
     pub(crate) fn new(definition: Definition, since: Timestamp) -> Entry {
-        let place = Place::at(Phase::Creating);
+        let place = CopyState::at(Phase::Creating);
         Entry {
             definition,
             built: Vec::new(),
@@ -183,8 +183,8 @@ impl Entry {
     }
 
     /// Drops its collection too.
-    pub(crate) async fn discard(&mut self, target: &Target) -> Result<()> {
-        self.place = Place::at(Phase::Creating);
+    pub(crate) async fn discard(&mut self, target: &TargetServer) -> Result<()> {
+        self.place = CopyState::at(Phase::Creating);
         self.save_place(&target.server).await?;
         target.drop(&self.definition.name).await?;
         self.remove(&target.server).await
@@ -212,7 +212,7 @@ impl Entry {
             options: fields.get_document("options").ok()?.clone(),
             indexes: documents("indexes")?,
         };
-        let place = Place {
+        let place = CopyState {
             phase: Phase::ALL
                 .into_iter()
                 .find(|phase| fields.get_str("phase").is_ok_and(|name| name == phase.name()))?,
@@ -281,7 +281,7 @@ impl State {
     }
 
     /// Forgets the migration. Its collections are dropped, unless its cutover has made them the application's.
-    pub(crate) async fn discard(mut self, target: &Target) -> Result<()> {
+    pub(crate) async fn discard(mut self, target: &TargetServer) -> Result<()> {
         self.is_ready = false;
         self.save(&target.server).await?;
         for entry in self.entries.values_mut() {

@@ -29,15 +29,15 @@ const BATCHES_AT_A_TIME: usize = 4;
 pub(crate) type Duplicates = Vec<(Id, String)>;
 
 /// See the module's comment.
-pub(crate) struct Target {
+pub(crate) struct TargetServer {
     pub(crate) server: Server,
     /// The writes of documents whose outcome is not known.
     pub(crate) unanswered: Cell<usize>,
 }
 
-impl Target {
-    pub(crate) fn new(options: ConnectionString) -> Target {
-        Target { server: Server::new(options, "target"), unanswered: Cell::new(0) }
+impl TargetServer {
+    pub(crate) fn new(options: ConnectionString) -> TargetServer {
+        TargetServer { server: Server::new(options, "target"), unanswered: Cell::new(0) }
     }
 
     pub(crate) async fn has_change_log(&self) -> Result<bool> {

@@ -14,7 +14,7 @@ const PASSPHRASE_VARIABLE: &str = "PSDB_BACKUP_PASSPHRASE";
 
 /// The arguments that say where a backup is.
 #[derive(clap::Args)]
-pub(super) struct Place {
+pub(super) struct LocationArgs {
     /// A directory, or s3://BUCKET/PREFIX.
     location: String,
     /// Encrypt with the key in this file [default: the passphrase in PSDB_BACKUP_PASSPHRASE, or not at all].
@@ -24,7 +24,7 @@ pub(super) struct Place {
     s3: S3,
 }
 
-impl Place {
+impl LocationArgs {
     /// With `is_endless`, requests to its storage are repeated for ever.
     pub(super) fn location(&self, progress: &Progress, is_endless: bool) -> Result<Location, Failure> {
         let name = name(&self.location)?;

@@ -12,9 +12,9 @@ use bson::doc;
 use futures::FutureExt;
 use job::{Progress, Selection};
 
-use self::location::Place;
+use self::location::LocationArgs;
 use super::running::{shown, stop_signal};
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::literal::time;
 use crate::output;
@@ -74,7 +74,7 @@ enum Action {
         /// The location, as 'psdb status' shows it.
         location: String,
         #[command(flatten)]
-        target: Target,
+        target: ServerArgs,
         /// Print one JSON document.
         #[arg(long)]
         json: bool,
@@ -84,9 +84,9 @@ enum Action {
 #[derive(clap::Args)]
 struct Common {
     #[command(flatten)]
-    place: Place,
+    place: LocationArgs,
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// Print one JSON document at the end.
     #[arg(long)]
     json: bool,

@@ -6,7 +6,7 @@ use client::Client;
 use super::choice::Choice;
 use super::{confirm, shown};
 use crate::command::status::documents;
-use crate::connection::{Target, split_namespace};
+use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
 use crate::{literal, output};
 
@@ -20,7 +20,7 @@ use crate::{literal, output};
     'psdb undo STATEMENT' takes a statement back. A loop of equal statements is one row, whose id begins with their number, as in 300x.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// DATABASE or DATABASE.COLLECTION [default: the cluster].
     #[arg(value_name = "WHERE")]
     scope: Option<String>,

@@ -13,7 +13,7 @@ use super::choice::Choice;
 use super::verdict::{self, Outcome};
 use super::{confirm, shown};
 use crate::command::status::documents;
-use crate::connection::Target;
+use crate::connection::ServerArgs;
 use crate::failure::Failure;
 use crate::output;
 
@@ -42,7 +42,7 @@ const INCOMPLETE: u8 = 4;
     4 with --check: only a part or nothing is back.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    target: Target,
+    target: ServerArgs,
     /// The ids of the statements, or their first digits. The id of a loop must be complete.
     #[arg(value_name = "STATEMENT")]
     ids: Vec<String>,

@@ -24,7 +24,7 @@ use document::DocBuf;
 use parking_lot::Mutex;
 use query::change_log::{PendingEvent, TransactionEvents};
 use query::encoding::{TAG_DOCUMENT, TAG_META};
-use query::evaluate::{Item, Target};
+use query::evaluate::{Item, PieceTarget};
 use query::layered::Changes;
 use query::staged::{Owner, Size, Staging};
 use query::transaction::{Retried, ShardAddress, TransactionId, check_size};
@@ -461,10 +461,10 @@ impl WriteBuffer {
 
     /// What a shard must stage, and what that follows. Fails as stale if the router has not sent all changes: it repeats the
     /// statement with all.
-    pub fn unstaged(&self, shard: ShardId) -> Result<(Target, Vec<Item>)> {
+    pub fn unstaged(&self, shard: ShardId) -> Result<(PieceTarget, Vec<Item>)> {
         let Buffered { shards, reply, numbers, .. } = &mut *self.state.lock();
         let Some(ShardWrites { content, .. }) = shards.get(&shard) else {
-            return Ok((Target::New, Vec::new()));
+            return Ok((PieceTarget::New, Vec::new()));
         };
         let mut events = content.events.clone();
         if let Some(Reply { large: Some(large), events: own, .. }) = reply.as_deref() {
@@ -488,7 +488,7 @@ impl WriteBuffer {
             // Only ordered inserts have these, and they are never staged.
             PendingEvent::Insert(_) => None,
         }));
-        Ok((content.staging.clone().map_or(Target::New, Target::After), items))
+        Ok((content.staging.clone().map_or(PieceTarget::New, PieceTarget::After), items))
     }
 
     /// Notes that a shard has staged all that [`WriteBuffer::unstaged`] has returned.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an `_id` or a path reaches only a client that may `find` in the collection.
 
-use access::{Target, actions, roles};
+use access::{Securable, actions, roles};
 use base::Namespace;
 use bson::{Document, doc};
 use catalog::Catalog;
@@ -22,7 +22,7 @@ impl ShownOmissions {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> ShownOmissions {
-        let target = Target::Collection(&namespace.database, &namespace.collection);
+        let target = Securable::Collection(&namespace.database, &namespace.collection);
         let privileges = cx.roles.as_deref().map(|names| roles::privileges(catalog.access(), names));
         if privileges.is_some_and(|privileges| !privileges.allow(target, actions("find"))) {
             omissions.listed.iter_mut().for_each(|omission| omission.place.clear());

@@ -13,7 +13,7 @@ use cluster::build_progress::ShardBuild;
 use futures::future::join_all;
 use query::encoding::document_range;
 use query::evaluate::{ShardCommand, ShardReply};
-use query::index::{ChangedDocuments, Checkpoint, Run, RunBuilder, Scanned};
+use query::index::{ChangedDocuments, Checkpoint, IndexRun, RunBuilder, Scanned};
 use query::series::{Span, source_index};
 use replica::bugs::Bug;
 use replica::pace::{Kind, Task};
@@ -149,7 +149,7 @@ impl<'b> Scan<'b> {
     /// Commits all entries of the run of so many documents.
     async fn write(
         &self,
-        run: &mut Run,
+        run: &mut IndexRun,
         mut documents: u64,
         changed: &Arc<ChangedDocuments>,
         progress: &ShardBuild,

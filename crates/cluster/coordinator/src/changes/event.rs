@@ -12,7 +12,7 @@ use query::transaction::TransactionId;
 use super::change::{Change, DefinitionEvent, Watched, What};
 use super::definitions::uuid;
 use super::options::{Image, Shown};
-use super::token::{self, Kind, Place};
+use super::token::{self, Kind, StreamPlace};
 
 /// The `uid` of a session without a user: the SHA-256 of nothing.
 const NO_USER: [u8; 32] = [
@@ -66,7 +66,7 @@ fn put_operation(
     (kind, operation): (Kind, &str),
     shown_uuid: Option<[u8; 16]>,
 ) {
-    put(out, "_id", Some(&token::of(Place::new(change.position, kind), history)));
+    put(out, "_id", Some(&token::of(StreamPlace::new(change.position, kind), history)));
     out.field("operationType", &Value::String(operation));
     let time =
         bson::Timestamp { time: change.position.time.seconds, increment: change.position.time.counter };
@@ -186,7 +186,11 @@ fn of_definition(
 
 /// Divides an event into fragments that each fit into a document (`$changeStreamSplitLargeEvent`). Fails with
 /// `BSONObjectTooLarge` (10334) if one field does not.
-pub(super) fn split(event: &DocBuf, place: Place, history: HistoryId) -> Result<Vec<(Place, DocBuf)>> {
+pub(super) fn split(
+    event: &DocBuf,
+    place: StreamPlace,
+    history: HistoryId,
+) -> Result<Vec<(StreamPlace, DocBuf)>> {
     let mut fields = event.as_raw().iter();
     let mut fields: Vec<_> =
         std::iter::from_fn(|| fields.next_element()).filter(|field| field.name != b"_id").collect();
@@ -207,7 +211,7 @@ pub(super) fn split(event: &DocBuf, place: Place, history: HistoryId) -> Result<
     }
     let count = i32::try_from(groups.len()).unwrap_or(i32::MAX);
     let fragment = |(number, group): (i32, Vec<RawElement<'_>>)| {
-        let place = Place { fragment: number.unsigned_abs(), ..place };
+        let place = StreamPlace { fragment: number.unsigned_abs(), ..place };
         let mut out = DocWriter::with_capacity(FRAGMENT_HEAD_BYTES);
         put(&mut out, "_id", Some(&token::of(place, history)));
         out.field("splitEvent", &Value::from(&bson::bson!({ "fragment": number, "of": count })));

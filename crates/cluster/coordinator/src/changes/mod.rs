@@ -48,7 +48,7 @@ use shard::ShardService;
 use self::feed::{Demand, Feed};
 use self::options::{Options, Start};
 use self::stream::Patience;
-use self::token::{Kind, Place};
+use self::token::{Kind, StreamPlace};
 use self::window::Windows;
 use crate::batch_size::{BatchSize, first_batch};
 
@@ -118,7 +118,7 @@ impl ChangeStreams {
         after: Option<String>,
     ) -> Result<OpenedStream> {
         self.cluster.catalog.copy().gate().check_backups()?;
-        let start = after.as_deref().map(Place::parse).transpose()?;
+        let start = after.as_deref().map(StreamPlace::parse).transpose()?;
         let start = start.map_or(Start::Now, |(place, history)| Start::After(place, history));
         let options = Options {
             scope: Scope::Everything,
@@ -150,8 +150,10 @@ impl ChangeStreams {
         let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, &options.scope)).await;
         let (head, now) = prepared.map_err(|_| self.not_available(cx, &options.scope))??;
         let reached = match options.start {
-            Start::Now => Place::new(EventPosition::first_at(arrival.unwrap_or(now)), Kind::HighWaterMark),
-            Start::At(time) => Place::new(EventPosition::first_at(time), Kind::HighWaterMark),
+            Start::Now => {
+                StreamPlace::new(EventPosition::first_at(arrival.unwrap_or(now)), Kind::HighWaterMark)
+            }
+            Start::At(time) => StreamPlace::new(EventPosition::first_at(time), Kind::HighWaterMark),
             Start::After(place, history) if history == head.history => place,
             Start::After(..) => {
                 return Err(history_lost("the token is from another cluster, or from before a recovery"));

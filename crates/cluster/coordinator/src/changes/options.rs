@@ -8,7 +8,7 @@ use cluster::command::{Scope, watch};
 use document::Value;
 use document::pipeline::{Stage, fields_of_read};
 
-use super::token::{self, Kind, Place};
+use super::token::{self, Kind, StreamPlace};
 
 const STAGE: &str = "$changeStream";
 const SPLIT_STAGE: &str = "$changeStreamSplitLargeEvent";
@@ -33,7 +33,7 @@ pub(super) enum Start {
     Now,
     /// With the first event of this time.
     At(Timestamp),
-    After(Place, HistoryId),
+    After(StreamPlace, HistoryId),
 }
 
 /// What the events contain.
@@ -120,7 +120,7 @@ impl Options {
         let start = start(resume_after, start_after, start_at)?;
         let splits = check_stages(later)?;
         let stages = later.iter().take(later.len() - usize::from(splits)).cloned().collect();
-        if matches!(start, Start::After(Place { fragment: 1.., .. }, _)) && !splits {
+        if matches!(start, Start::After(StreamPlace { fragment: 1.., .. }, _)) && !splits {
             let message = format!(
                 "To resume from a split event, the {STAGE} pipeline must include a {SPLIT_STAGE} stage"
             );
@@ -155,7 +155,7 @@ fn start(
             "Only one type of resume option is allowed, but multiple were found",
         )),
         (Some(token), ..) => match token::parse(token)? {
-            (Place { kind: Kind::Invalidate, .. }, _) => Err(Error::new(
+            (StreamPlace { kind: Kind::Invalidate, .. }, _) => Err(Error::new(
                 Code::INVALID_RESUME_TOKEN,
                 "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification. Use 'startAfter'",
             )),

@@ -22,7 +22,7 @@ use super::change::{Audience, Change, What};
 use super::lookup::{Finder, current_version};
 use super::options::{Image, Options, Shown, selection};
 use super::sieve::Sieve;
-use super::token::{Kind, Place};
+use super::token::{Kind, StreamPlace};
 use super::window::{Slot, Window};
 use super::{ChangeStreams, event, raw, token};
 use crate::batch_size::BatchSize;
@@ -52,12 +52,12 @@ pub(crate) struct Stream {
     /// The first change that it has not taken from its window.
     next: EventPosition,
     /// The client has everything up to here.
-    reached: Place,
+    reached: StreamPlace,
     /// Events that did not fit into the last batch, and their memory.
-    ready: VecDeque<(Place, DocBuf)>,
+    ready: VecDeque<(StreamPlace, DocBuf)>,
     memory: Reservation,
     /// The `invalidate` that ends it, once it has made that.
-    end: Option<Place>,
+    end: Option<StreamPlace>,
     /// An error that waits until the client has the events before it.
     failure: Option<Error>,
 }
@@ -78,7 +78,7 @@ impl Stream {
         options: Options,
         stages: &[Stage],
         context: EvalContext,
-        (reached, history): (Place, HistoryId),
+        (reached, history): (StreamPlace, HistoryId),
     ) -> Stream {
         // An `invalidate`, or further fragments, may follow an event.
         let is_unfinished =
@@ -187,7 +187,9 @@ impl Stream {
     fn pass_examined(&mut self, may_move: bool) {
         match self.end {
             Some(end) => self.reached = end,
-            None if may_move => self.reached = self.reached.max(Place::new(self.next, Kind::HighWaterMark)),
+            None if may_move => {
+                self.reached = self.reached.max(StreamPlace::new(self.next, Kind::HighWaterMark))
+            }
             None => {}
         }
     }
@@ -312,10 +314,10 @@ impl Stream {
         if is_shown && self.selects(change)? {
             let event = event::of_change(change, self.history, self.shown, looked_up)?;
             self.sign(change, &event);
-            self.add(Place::new(change.position, Kind::Event), event)?;
+            self.add(StreamPlace::new(change.position, Kind::Event), event)?;
         }
         if ends {
-            let place = Place::new(change.position, Kind::Invalidate);
+            let place = StreamPlace::new(change.position, Kind::Invalidate);
             self.add(place, event::invalidate(change, self.history)?)?;
             self.end = Some(place);
         }
@@ -323,7 +325,7 @@ impl Stream {
     }
 
     fn add_raw(&mut self, change: &Change, record: DocBuf) {
-        let place = Place::new(change.position, Kind::Event);
+        let place = StreamPlace::new(change.position, Kind::Event);
         self.ready.extend((place > self.reached).then_some((place, record)));
     }
 
@@ -337,7 +339,7 @@ impl Stream {
     }
 
     /// Passes an event through the stages.
-    fn add(&mut self, place: Place, event: DocBuf) -> Result<()> {
+    fn add(&mut self, place: StreamPlace, event: DocBuf) -> Result<()> {
         let row = match &mut self.stages {
             None => Row::Raw(event),
             Some(stages) => {
@@ -350,9 +352,9 @@ impl Stream {
             Row::Raw(event) => event,
             row => DocBuf::encode(&row.into_tree())?,
         };
-        let is_new = |(place, _): &(Place, DocBuf)| *place > self.reached;
+        let is_new = |(place, _): &(StreamPlace, DocBuf)| *place > self.reached;
         let is_split = self.splits && event.bytes().len() > DOCUMENT_BYTES_MAX;
-        if !is_split && self.reached.fragment > 0 && place == (Place { fragment: 0, ..self.reached }) {
+        if !is_split && self.reached.fragment > 0 && place == (StreamPlace { fragment: 0, ..self.reached }) {
             let message = "The resume token is that of a fragment, but its event is no longer split. Resume with the former \
                            pipeline and options, or from the token of the event before it";
             return Err(Error::new(Code::CHANGE_STREAM_FATAL_ERROR, message));

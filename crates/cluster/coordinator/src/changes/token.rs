@@ -1,18 +1,18 @@
-//! Resume tokens as clients have them: `{_data: TEXT}`, with the text of a [`Place`].
+//! Resume tokens as clients have them: `{_data: TEXT}`, with the text of a [`StreamPlace`].
 
-pub(super) use base::stream_place::{Kind, Place};
+pub(super) use base::stream_place::{Kind, StreamPlace};
 use base::{Code, Error, HistoryId, Result};
 use bson::Bson;
 use document::{DocBuf, DocWriter, Value};
 
 /// The token of a place.
-pub(super) fn of(place: Place, history: HistoryId) -> DocBuf {
+pub(super) fn of(place: StreamPlace, history: HistoryId) -> DocBuf {
     DocWriter::of([("_data", Value::String(&place.text(history)))]).expect("a short string can be encoded")
 }
 
 /// Reads a client's token.
-pub(super) fn parse(token: &bson::Document) -> Result<(Place, HistoryId)> {
-    Place::parse(data(token)?)
+pub(super) fn parse(token: &bson::Document) -> Result<(StreamPlace, HistoryId)> {
+    StreamPlace::parse(data(token)?)
 }
 
 /// The text of a client's token. Fails if the token's fields have other types than MongoDB's.
@@ -34,7 +34,7 @@ mod tests {
 
     const HISTORY: HistoryId = HistoryId(0xABCD_0123);
 
-    fn text(place: Place) -> String {
+    fn text(place: StreamPlace) -> String {
         of(place, HISTORY).to_document().get_str("_data").expect("a string").to_owned()
     }
 
@@ -46,18 +46,18 @@ mod tests {
             command: 4,
             number: 5,
         };
-        let event = Place::new(position, Kind::Event);
+        let event = StreamPlace::new(position, Kind::Event);
         assert_eq!(
             text(event),
             "820000000100000002F10000000000000003000000040000000000000005010000000\
                                  0ABCD0123"
         );
         let places = [
-            Place::new(position, Kind::HighWaterMark),
+            StreamPlace::new(position, Kind::HighWaterMark),
             event,
-            Place { fragment: 10, ..event },
-            Place::new(position, Kind::Invalidate),
-            Place::new(position.next(), Kind::HighWaterMark),
+            StreamPlace { fragment: 10, ..event },
+            StreamPlace::new(position, Kind::Invalidate),
+            StreamPlace::new(position.next(), Kind::HighWaterMark),
         ];
         assert!(places.is_sorted_by(|one, other| one < other && text(*one) < text(*other)));
         for place in places {
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn other_tokens_are_refused() {
-        let good = text(Place::new(EventPosition::first_at(Timestamp::default()), Kind::Event));
+        let good = text(StreamPlace::new(EventPosition::first_at(Timestamp::default()), Kind::Event));
         for (data, code) in [
             (&good[1..], 9),
             (&good[2..], 50_811),

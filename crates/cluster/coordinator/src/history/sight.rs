@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access::{ActionSet, Authority, Target, actions};
+use access::{ActionSet, Authority, Securable, actions};
 use base::{Code, CollectionId, Error, Namespace, Result};
 use cluster::command::Scope;
 
@@ -68,7 +68,7 @@ impl Sight {
     }
 
     fn allows(&self, name: &Namespace, needed: ActionSet) -> bool {
-        let target = Target::Collection(&name.database, &name.collection);
+        let target = Securable::Collection(&name.database, &name.collection);
         self.authority.as_ref().is_none_or(|authority| authority.allows(target, needed))
     }
 }

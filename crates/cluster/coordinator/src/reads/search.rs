@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use access::{ActionSet, Target, actions};
+use access::{ActionSet, Securable, actions};
 use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use bson::Document;
@@ -145,7 +145,7 @@ fn check_may_read(cx: &RouterContext, mapping: &str, source: &Namespace) -> Resu
     const FIND: ActionSet = actions("find");
     let Some(roles) = &cx.operation.roles else { return Ok(()) };
     let privileges = access::roles::privileges(cx.reads.cluster.catalog.copy().access(), &**roles);
-    if privileges.allow(Target::Collection(&source.database, &source.collection), FIND) {
+    if privileges.allow(Securable::Collection(&source.database, &source.collection), FIND) {
         return Ok(());
     }
     let message = format!("not authorized to use the synonyms '{mapping}': that needs find on {source}");

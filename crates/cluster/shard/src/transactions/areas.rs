@@ -10,7 +10,7 @@ use cluster::context::transaction::WriteBuffer;
 use cluster::resolve::ShardRef;
 use cluster::{OperationContext, ShardHandle};
 use query::evaluate::{
-    AreaCommand, Item, Piece, ReservationAge, ShardCommand, ShardReply, Target, Verifier, conflict,
+    AreaCommand, Item, Piece, PieceTarget, ReservationAge, ShardCommand, ShardReply, Verifier, conflict,
 };
 use query::staged::{Area, Layer, Owner, Phase, discarded};
 use query::state::ShardState;
@@ -37,7 +37,7 @@ impl Participant {
             (self.cluster.replicas.shard_of(shard_ref)?, writes.owner().ok_or_else(discarded)?);
         self.cluster.threads.offload(cx).await;
         let (target, items) = writes.unstaged(shard_ref.shard)?;
-        if let Target::After(staging) = self.add_pieces(cx, &replica, owner, target, &items).await? {
+        if let PieceTarget::After(staging) = self.add_pieces(cx, &replica, owner, target, &items).await? {
             writes.set_staged(address_of(shard_ref), staging);
         }
         writes.check_size()
@@ -49,9 +49,9 @@ impl Participant {
         cx: &OperationContext,
         replica: &ShardHandle,
         owner: Owner,
-        mut target: Target,
+        mut target: PieceTarget,
         mut items: &[Item],
-    ) -> Result<Target> {
+    ) -> Result<PieceTarget> {
         while !items.is_empty() {
             cx.check(self.cluster.clock.monotonic())?;
             replica.check_space(|| crate::disk_space::of_items(items))?;
@@ -63,8 +63,8 @@ impl Participant {
             let ShardReply::Staged(staging, taken) = send(replica, AreaCommand::Stage(piece)).await? else {
                 unreachable!("a shard replies to a piece with what it has staged")
             };
-            if !matches!(target, Target::Locked(_)) {
-                target = Target::After(*staging);
+            if !matches!(target, PieceTarget::Locked(_)) {
+                target = PieceTarget::After(*staging);
             }
             items = items.get(taken..).unwrap_or_default();
             replica.read_internal().await?;
@@ -107,7 +107,7 @@ impl Participant {
             Verifier::new(shard_ref.record.namespace.clone(), layer, (view, &state), (snapshot, &seen));
         let mut verifier = self.cluster.replicas.step(shard_ref.shard, verifier)?;
         while let Some(missing) = self.cluster.replicas.step(shard_ref.shard, verifier.check_documents())? {
-            self.add_pieces(cx, &replica, owner, Target::Locked(staging.layer.area), &missing).await?;
+            self.add_pieces(cx, &replica, owner, PieceTarget::Locked(staging.layer.area), &missing).await?;
             self.cluster.threads.yield_and_check_deadline(cx).await?;
         }
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };

@@ -47,7 +47,7 @@ pub(crate) fn convert<'a>(call: &Call<'a>) -> Outcome<'a> {
     };
     let format = named("format", format, (4_341_114, 4_341_125), Format::find)?;
     let byte_order = named("byteOrder", byte_order, (9_130_001, 9_130_002), ByteOrder::find)?;
-    let target = Target { format, byte_order: byte_order.unwrap_or(ByteOrder::Little), ..target };
+    let target = TargetType { format, byte_order: byte_order.unwrap_or(ByteOrder::Little), ..target };
     match convert_to(input, &target) {
         Ok(converted) => value(converted),
         Err(error) if matches!(error.code, Code::CONVERSION_FAILURE | Code(18537)) && call.has(2) => {
@@ -58,7 +58,7 @@ pub(crate) fn convert<'a>(call: &Call<'a>) -> Outcome<'a> {
 }
 
 /// What to convert a value to.
-struct Target {
+struct TargetType {
     kind: Kind,
     /// The subtype of binary data.
     subtype: u8,
@@ -66,9 +66,9 @@ struct Target {
     byte_order: ByteOrder,
 }
 
-impl Target {
-    fn of_kind(kind: i32) -> Target {
-        Target { kind: Kind(kind), subtype: 0, format: None, byte_order: ByteOrder::Little }
+impl TargetType {
+    fn of_kind(kind: i32) -> TargetType {
+        TargetType { kind: Kind(kind), subtype: 0, format: None, byte_order: ByteOrder::Little }
     }
 }
 
@@ -94,39 +94,39 @@ fn named<T>(
 }
 
 pub(crate) fn to_bool<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(8))
+    short_form(call, &TargetType::of_kind(8))
 }
 
 pub(crate) fn to_date<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(9))
+    short_form(call, &TargetType::of_kind(9))
 }
 
 pub(crate) fn to_decimal<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(19))
+    short_form(call, &TargetType::of_kind(19))
 }
 
 pub(crate) fn to_double<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(1))
+    short_form(call, &TargetType::of_kind(1))
 }
 
 pub(crate) fn to_int<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(16))
+    short_form(call, &TargetType::of_kind(16))
 }
 
 pub(crate) fn to_long<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(18))
+    short_form(call, &TargetType::of_kind(18))
 }
 
 pub(crate) fn to_object_id<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target::of_kind(7))
+    short_form(call, &TargetType::of_kind(7))
 }
 
 pub(crate) fn to_text<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target { format: Some(Format::Auto), ..Target::of_kind(2) })
+    short_form(call, &TargetType { format: Some(Format::Auto), ..TargetType::of_kind(2) })
 }
 
 pub(crate) fn to_uuid<'a>(call: &Call<'a>) -> Outcome<'a> {
-    short_form(call, &Target { subtype: UUID, format: Some(Format::Uuid), ..Target::of_kind(5) })
+    short_form(call, &TargetType { subtype: UUID, format: Some(Format::Uuid), ..TargetType::of_kind(5) })
 }
 
 /// Parses the only argument of a short form. A list of several ones has its own error.
@@ -143,7 +143,7 @@ pub(crate) fn parse_short(argument: &Value<'_>, parser: &mut Parser<'_>) -> Resu
     Ok(vec![Some(parser.expression(&single)?)])
 }
 
-fn short_form<'a>(call: &Call<'a>, target: &Target) -> Outcome<'a> {
+fn short_form<'a>(call: &Call<'a>, target: &TargetType) -> Outcome<'a> {
     let input = call.get(0)?;
     if is_nullish(&input) { null() } else { value(convert_to(input, target)?) }
 }
@@ -163,16 +163,16 @@ pub(crate) fn is_number<'a>(call: &Call<'a>) -> Outcome<'a> {
 }
 
 /// The type that `to` names, by alias or number, or as `{type: .., subtype: ..}`.
-fn target_type(to: &Option<Operand<'_>>) -> Result<Target> {
+fn target_type(to: &Option<Operand<'_>>) -> Result<TargetType> {
     let Some(to) = to else { return Err(Error::failed_to_parse("$convert requires 'to' to be a type")) };
     let Value::Document(document) = to.value() else {
-        return Ok(Target { kind: target_kind(&to.value())?, ..Target::of_kind(0) });
+        return Ok(TargetType { kind: target_kind(&to.value())?, ..TargetType::of_kind(0) });
     };
     let kind = document
         .get("type")
         .ok_or_else(|| Error::failed_to_parse("Missing 'type' parameter to $convert.to"))?;
     let subtype = document.get("subtype").map_or(Ok(0), |subtype| subtype_of(&subtype))?;
-    Ok(Target { kind: target_kind(&kind)?, subtype, ..Target::of_kind(0) })
+    Ok(TargetType { kind: target_kind(&kind)?, subtype, ..TargetType::of_kind(0) })
 }
 
 fn target_kind(to: &Value<'_>) -> Result<Kind> {
@@ -200,7 +200,7 @@ fn target_kind(to: &Value<'_>) -> Result<Kind> {
 }
 
 /// `input` must not be null.
-fn convert_to(input: Option<Operand<'_>>, target: &Target) -> Result<Bson> {
+fn convert_to(input: Option<Operand<'_>>, target: &TargetType) -> Result<Bson> {
     let Some(input) = input else {
         return Ok(Bson::Null);
     };
@@ -304,14 +304,14 @@ fn overflow(value: &Value<'_>) -> Error {
 }
 
 /// The format for a conversion between strings and binary data, which has no default.
-fn required_format(target: &Target) -> Result<Format> {
+fn required_format(target: &TargetType) -> Result<Format> {
     target.format.ok_or_else(|| {
         let message = "Format must be specified when converting from 'binData' to 'string' or back";
         Error::new(Code(4_341_115), message)
     })
 }
 
-fn binary_of(value: &Value<'_>, target: &Target) -> Result<Option<Bson>> {
+fn binary_of(value: &Value<'_>, target: &TargetType) -> Result<Option<Bson>> {
     let bytes = match value {
         Value::Binary { subtype, .. } if *subtype != target.subtype => {
             return Err(failure(
@@ -347,7 +347,7 @@ fn bool_of(value: &Value<'_>) -> bool {
     }
 }
 
-fn double_of(value: &Value<'_>, target: &Target) -> Result<Option<f64>> {
+fn double_of(value: &Value<'_>, target: &TargetType) -> Result<Option<f64>> {
     Ok(Some(match value {
         Value::Boolean(flag) => f64::from(u8::from(*flag)),
         Value::DateTime(millis) => *millis as f64,
@@ -389,7 +389,7 @@ fn double_of(value: &Value<'_>, target: &Target) -> Result<Option<f64>> {
     }))
 }
 
-fn long_of(value: &Value<'_>, target: &Target) -> Result<Option<i64>> {
+fn long_of(value: &Value<'_>, target: &TargetType) -> Result<Option<i64>> {
     Ok(Some(match value {
         Value::Boolean(flag) => i64::from(*flag),
         Value::DateTime(millis) => *millis,
@@ -404,7 +404,7 @@ fn long_of(value: &Value<'_>, target: &Target) -> Result<Option<i64>> {
     }))
 }
 
-fn int_of(value: &Value<'_>, target: &Target) -> Result<Option<i32>> {
+fn int_of(value: &Value<'_>, target: &TargetType) -> Result<Option<i32>> {
     let long = match value {
         Value::Boolean(flag) => i64::from(*flag),
         Value::Binary { subtype, bytes } => {

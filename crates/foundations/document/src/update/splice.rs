@@ -179,12 +179,12 @@ fn is_simple(operator: &Operator) -> bool {
 
 /// The position of an updated field in the old document.
 #[derive(Clone, Copy)]
-struct Target<'a> {
+struct FieldSpan<'a> {
     start: usize,
     element: RawElement<'a>,
 }
 
-impl Target<'_> {
+impl FieldSpan<'_> {
     fn value_start(&self) -> usize {
         self.start + 1 + self.element.name.len() + 1
     }
@@ -195,8 +195,8 @@ impl Target<'_> {
 }
 
 /// The position of each updated field, in the order of `fields`.
-fn locate<'a>(fields: &Fields, old: RawDoc<'a>) -> SmallVec<[Option<Target<'a>>; 4]> {
-    let mut targets: SmallVec<[Option<Target<'a>>; 4]> = SmallVec::from_elem(None, fields.named.len());
+fn locate<'a>(fields: &Fields, old: RawDoc<'a>) -> SmallVec<[Option<FieldSpan<'a>>; 4]> {
+    let mut targets: SmallVec<[Option<FieldSpan<'a>>; 4]> = SmallVec::from_elem(None, fields.named.len());
     let mut missing = fields.named.len();
     let mut elements = old.iter();
     let mut start = 4;
@@ -204,7 +204,7 @@ fn locate<'a>(fields: &Fields, old: RawDoc<'a>) -> SmallVec<[Option<Target<'a>>;
         let Some(element) = elements.next_element() else { break };
         for (target, name) in targets.iter_mut().zip(fields.named.keys()) {
             if target.is_none() && name.0.as_bytes() == element.name {
-                *target = Some(Target { start, element });
+                *target = Some(FieldSpan { start, element });
                 missing -= 1;
             }
         }
@@ -225,7 +225,7 @@ impl Splices<'_> {
         &mut self,
         operator: &Operator,
         name: &str,
-        target: &Target<'_>,
+        target: &FieldSpan<'_>,
         old: RawDoc<'_>,
         site: &mut Site<'_>,
     ) -> Result<()> {
@@ -259,7 +259,7 @@ impl Splices<'_> {
         Ok(())
     }
 
-    fn replace(&mut self, target: &Target<'_>, name: &str, tag: u8, bytes: &[u8]) {
+    fn replace(&mut self, target: &FieldSpan<'_>, name: &str, tag: u8, bytes: &[u8]) {
         let end = target.end();
         if tag == target.element.tag {
             self.pieces.push((target.value_start(), end, bytes.to_vec()));

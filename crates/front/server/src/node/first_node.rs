@@ -11,12 +11,12 @@ use super::foundation::Foundation;
 use super::parts::CATALOG_CHECK_INTERVAL;
 use crate::certificates::Certificates;
 use crate::founding::Founding;
-use crate::place::Place;
+use crate::place::Enrolment;
 use crate::{Failure, address_book};
 
 impl Foundation {
     /// Like [`Foundation::await_catalog`], but a first node that has known other members never creates the cluster again.
-    pub(super) async fn await_cluster(&self, host: &Host, place: &Place) -> Result<(), Failure> {
+    pub(super) async fn await_cluster(&self, host: &Host, place: &Enrolment) -> Result<(), Failure> {
         let had_others = || address_book::load(&self.directory).is_ok_and(|members| members.len() > 1);
         if place.identity.node_id == FIRST_NODE && had_others() {
             await_nodes(host, 1).await;
@@ -30,7 +30,7 @@ impl Foundation {
         router: &Router,
         host: &Host,
         certificates: &Certificates,
-        place: &Place,
+        place: &Enrolment,
     ) -> Result<Arc<Founding>, Failure> {
         if host.catalog_state().is_some_and(|catalog| catalog.nodes().count() == 1) {
             tokio::select! {

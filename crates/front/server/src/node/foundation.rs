@@ -25,7 +25,7 @@ use crate::files::FileLimits;
 use crate::key_source::open_directory;
 use crate::options::Settings;
 use crate::peers::PeerService;
-use crate::place::{JoiningNode, Place};
+use crate::place::{Enrolment, JoiningNode};
 use crate::security_options::ClientTls;
 use crate::warnings::Warnings;
 use crate::{Failure, OsEntropy, SystemClock, address_book, audit, authorities_file, founding, surroundings};
@@ -66,7 +66,7 @@ pub(super) struct Foundation {
 
 impl Foundation {
     /// Opens the data directory, binds the addresses, and creates or joins a cluster.
-    pub(super) async fn prepare(settings: Settings) -> Result<(Foundation, Place), Failure> {
+    pub(super) async fn prepare(settings: Settings) -> Result<(Foundation, Enrolment), Failure> {
         let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
         let audit_log = audit::open(&settings)?;
         let files = FileLimits::claim()?;
@@ -125,7 +125,7 @@ impl Foundation {
             (Some(place), _) => place,
             (None, Some(identity)) => {
                 directory.check_raft_log()?;
-                Place::known(identity.clone())
+                Enrolment::known(identity.clone())
             }
             (None, None) => {
                 let place = tokio::select! {

@@ -24,7 +24,7 @@ use crate::cpu::SystemCpu;
 use crate::engines::Engines;
 use crate::facts::process_status;
 use crate::locator::{self, Locator};
-use crate::place::Place;
+use crate::place::Enrolment;
 use crate::{Failure, memory, setup};
 
 /// Interval for checking whether a node has received its replica of the catalog.
@@ -44,7 +44,7 @@ impl Foundation {
         network
     }
 
-    pub(super) fn locator(&self, place: &Place, host: &Host, network: &Network) -> Locator {
+    pub(super) fn locator(&self, place: &Enrolment, host: &Host, network: &Network) -> Locator {
         Locator {
             introducer: Introducer {
                 identity: self.peer_identity(&place.identity),
@@ -107,7 +107,7 @@ impl Foundation {
     pub(super) async fn start_host(
         &self,
         engines: &Engines,
-        place: &Place,
+        place: &Enrolment,
         network: &Network,
         spawner: Arc<dyn Spawner>,
     ) -> Result<Host, Failure> {
@@ -149,7 +149,7 @@ impl Foundation {
 
     /// Waits until this node has a replica of the catalog. The founding node creates it, and the others receive it from
     /// the cluster.
-    pub(super) async fn await_catalog(&self, host: &Host, place: &Place) -> Result<(), Failure> {
+    pub(super) async fn await_catalog(&self, host: &Host, place: &Enrolment) -> Result<(), Failure> {
         if place.identity.node_id == FIRST_NODE && place.peers.is_empty() {
             found_cluster(host, || self.founding()).await.map_err(start_failure)?;
         }
@@ -173,7 +173,7 @@ impl Foundation {
 
     /// Fails if the data directory belongs to another cluster, to another node of the configuration, or to a cluster whose version
     /// this program does not support.
-    pub(super) fn check_belonging(&self, router: &Router, place: &Place) -> Result<(), Failure> {
+    pub(super) fn check_belonging(&self, router: &Router, place: &Enrolment) -> Result<(), Failure> {
         let directory = self.settings.data.display();
         let wrong = |belongs: String| Failure::Options(format!("the data directory {directory} {belongs}"));
         if let Some(wanted) = &self.settings.cluster_name {
@@ -190,7 +190,7 @@ impl Foundation {
     }
 
     /// Fails if the node is started as a witness and is none, or the reverse. A node keeps that role for as long as its directory.
-    pub(super) fn check_role(&self, host: &Host, place: &Place) -> Result<(), Failure> {
+    pub(super) fn check_role(&self, host: &Host, place: &Enrolment) -> Result<(), Failure> {
         let catalog = host.catalog_state();
         let own = catalog.as_ref().and_then(|catalog| catalog.node(place.identity.node_id));
         let Some(own) = own.filter(|own| own.facts.witness != self.settings.witness) else { return Ok(()) };

@@ -26,7 +26,7 @@ use tls::{Credential, Expected, node_name};
 use tracing::{error, warn};
 
 use crate::address_book::{self, Addresses};
-use crate::place::{JoiningNode, Place, joined, random_id};
+use crate::place::{Enrolment, JoiningNode, joined, random_id};
 use crate::{Failure, certificates};
 
 /// The saved file of a node that was fenced.
@@ -159,7 +159,7 @@ fn inherited() -> Option<(u32, String)> {
 pub(crate) async fn if_needed(
     directory: &mut DataDirectory,
     node: &JoiningNode<'_>,
-) -> Result<Option<Place>, Failure> {
+) -> Result<Option<Enrolment>, Failure> {
     let successor = match load::<Successor>(directory, SUCCESSOR_FILE)? {
         Some(successor) => successor,
         None => {
@@ -187,7 +187,7 @@ fn become_successor(
     directory: &mut DataDirectory,
     security: &Security,
     Successor { former, reason, identity, peers, certificate }: Successor,
-) -> Result<Place, Failure> {
+) -> Result<Enrolment, Failure> {
     if directory.identity() == Some(&former) {
         let folder = directory.set_aside(&reason)?;
         warn!(
@@ -205,7 +205,7 @@ fn become_successor(
     directory.set_identity(identity.clone())?;
     directory.unsave(FENCED_FILE)?;
     directory.unsave(SUCCESSOR_FILE)?;
-    Ok(Place { peers, ..Place::known(identity) })
+    Ok(Enrolment { peers, ..Enrolment::known(identity) })
 }
 
 async fn ask_for_successor(
@@ -214,7 +214,7 @@ async fn ask_for_successor(
     former: &Identity,
     reason: &str,
     fenced: Option<Fenced>,
-) -> Result<Place, Failure> {
+) -> Result<Enrolment, Failure> {
     let data = directory.path().display();
     let stop = |advice: String| Failure::Storage(Fault::directory(sentences(reason, &advice)));
     let mut members = address_book::load(directory).unwrap_or_default();

@@ -10,7 +10,7 @@ pub(crate) mod pipeline;
 
 use std::fmt::Write;
 
-use access::{ActionSet, Authority, Target};
+use access::{ActionSet, Authority, Securable};
 use base::{Code, Error, Result};
 use bson::doc;
 use document::{DocRef, Value};
@@ -64,14 +64,14 @@ pub(crate) fn is_allowed(call: &Call<'_>, authority: &Authority) -> Result<bool>
     match call.spec.needs {
         Needs::Undeclared => Ok(false),
         Needs::Nothing | Needs::SignIn => Ok(true),
-        Needs::Cluster(action) => allows(Target::Cluster, action),
-        Needs::Database(action) => allows(Target::Database(call.database), action),
+        Needs::Cluster(action) => allows(Securable::Cluster, action),
+        Needs::Database(action) => allows(Securable::Database(call.database), action),
         Needs::Collection(action) => allows(call_target(call), action),
         Needs::FullNamespace(action) => {
             let name = call.target.decode().and_then(|name| name.as_str());
             let target = match name.and_then(|name| name.split_once('.')) {
-                Some((database, collection)) => Target::Collection(database, collection),
-                None => Target::Cluster,
+                Some((database, collection)) => Securable::Collection(database, collection),
+                None => Securable::Cluster,
             };
             allows(target, action)
         }
@@ -81,10 +81,10 @@ pub(crate) fn is_allowed(call: &Call<'_>, authority: &Authority) -> Result<bool>
 
 /// The collection that the first field of a command names. A command that names none will fail, or is about the whole
 /// database.
-pub(crate) fn call_target<'c>(call: &Call<'c>) -> Target<'c> {
+pub(crate) fn call_target<'c>(call: &Call<'c>) -> Securable<'c> {
     match call.target.decode() {
-        Some(Value::String(collection)) => Target::Collection(call.database, collection),
-        _ => Target::Database(call.database),
+        Some(Value::String(collection)) => Securable::Collection(call.database, collection),
+        _ => Securable::Database(call.database),
     }
 }
 

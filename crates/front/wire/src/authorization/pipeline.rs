@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use access::audit_filter::{DataAccess, Operation};
-use access::{ActionSet, Authority, Target, actions};
+use access::{ActionSet, Authority, Securable, actions};
 use base::{Namespace, Result};
 use document::{ArrayRef, DocRef, Value};
 use protocol::value::is_truthy;
@@ -66,7 +66,7 @@ pub(crate) fn check_stages(
         &|target, wanted| authority.is_none_or(|authority| authority.allows(target, wanted));
     let check = PipelineCheck { is_allowed, database: call.database, written, read: RefCell::default() };
     let input = match call_target(call) {
-        Target::Collection(database, collection) => Some((database, collection)),
+        Securable::Collection(database, collection) => Some((database, collection)),
         _ => None,
     };
     check.pipeline(input, pipeline).then(|| check.read.into_inner())
@@ -107,15 +107,15 @@ pub(crate) fn accesses(database: &str, input: Option<&str>, pipeline: ArrayRef<'
 /// Whether the user may read the events of a change stream.
 pub(crate) fn may_watch(authority: &Authority, scope: &Scope) -> bool {
     let target = match scope {
-        Scope::Collection(namespace) => Target::Collection(&namespace.database, &namespace.collection),
-        Scope::Database(database) => Target::Database(database),
+        Scope::Collection(namespace) => Securable::Collection(&namespace.database, &namespace.collection),
+        Scope::Database(database) => Securable::Database(database),
         // Only privileges on all databases cover one without a name.
-        Scope::Cluster => Target::Database(""),
+        Scope::Cluster => Securable::Database(""),
         // What the role `backup` has. A backup has all documents and all credentials.
         Scope::Everything => {
             const NOTE: ActionSet = actions("appendOplogNote");
-            let read = [Target::Database(""), Target::Collection("admin", "system.users")];
-            return authority.allows(Target::Cluster, NOTE)
+            let read = [Securable::Database(""), Securable::Collection("admin", "system.users")];
+            return authority.allows(Securable::Cluster, NOTE)
                 && read.iter().all(|target| authority.allows(*target, FIND));
         }
     };
@@ -125,7 +125,7 @@ pub(crate) fn may_watch(authority: &Authority, scope: &Scope) -> bool {
 /// The name of a collection with its database.
 type Names<'a> = (&'a str, &'a str);
 
-type IsAllowed<'a> = &'a dyn Fn(Target<'_>, ActionSet) -> bool;
+type IsAllowed<'a> = &'a dyn Fn(Securable<'_>, ActionSet) -> bool;
 
 struct PipelineCheck<'a> {
     is_allowed: IsAllowed<'a>,
@@ -154,9 +154,9 @@ impl PipelineCheck<'_> {
     fn source(&self, input: Option<Names<'_>>, name: &str, argument: Value<'_>) -> Option<bool> {
         let on_input = |wanted: ActionSet| match input {
             Some(input) => self.allows(input, wanted),
-            None => (self.is_allowed)(Target::Database(self.database), wanted),
+            None => (self.is_allowed)(Securable::Database(self.database), wanted),
         };
-        let on_cluster = |wanted| (self.is_allowed)(Target::Cluster, wanted);
+        let on_cluster = |wanted| (self.is_allowed)(Securable::Cluster, wanted);
         let is_about_all = argument
             .as_document()
             .is_some_and(|options| ["allUsers", "users"].iter().any(|name| is_set(options, name)));
@@ -164,7 +164,7 @@ impl PipelineCheck<'_> {
             "$changeStream"
                 if argument.as_document().is_some_and(|options| is_set(options, "allChangesForCluster")) =>
             {
-                (self.is_allowed)(Target::Database(""), CHANGE_STREAM)
+                (self.is_allowed)(Securable::Database(""), CHANGE_STREAM)
             }
             "$changeStream" => on_input(CHANGE_STREAM),
             "$collStats" => on_input(COLLECTION_STATISTICS),
@@ -173,7 +173,7 @@ impl PipelineCheck<'_> {
             "$indexStats" => on_input(INDEX_STATISTICS),
             "$listLocalSessions" | "$listSessions" => !is_about_all || on_cluster(LIST_SESSIONS),
             "$listClusterCatalog" if self.database == "admin" => on_cluster(DISTRIBUTION),
-            "$listClusterCatalog" => (self.is_allowed)(Target::Database(self.database), LIST_COLLECTIONS),
+            "$listClusterCatalog" => (self.is_allowed)(Securable::Database(self.database), LIST_COLLECTIONS),
             "$listSearchIndexes" => on_input(LIST_SEARCH_INDEXES),
             "$planCacheStats" => on_input(PLAN_CACHE),
             "$queryStats" => on_cluster(QUERY_STATISTICS),
@@ -250,7 +250,7 @@ impl PipelineCheck<'_> {
             let (database, collection) = (database.to_owned(), collection.to_owned());
             self.read.borrow_mut().push(Namespace { database, collection });
         }
-        (self.is_allowed)(Target::Collection(database, collection), wanted)
+        (self.is_allowed)(Securable::Collection(database, collection), wanted)
     }
 }
 

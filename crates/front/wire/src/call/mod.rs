@@ -12,7 +12,7 @@ pub(crate) mod transaction;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use access::{ActionSet, Authority, Target, action};
+use access::{ActionSet, Authority, Securable, action};
 use base::limits::WRITE_BATCH_MAX;
 use base::{Code, Error, Interrupt, MonoTime, Namespace, Result, SessionId, Timestamp};
 use bson::Bson;
@@ -28,7 +28,7 @@ use router::command::{Hint, OperationContext, ReadMode, ReadPreference};
 use router::offload::Offload;
 use router::read_time::{Cutoff, ReadAt};
 
-pub(crate) use self::spec::{Audit, Needs, OpCounter, Run, Spec};
+pub(crate) use self::spec::{Audit, CommandFn, Needs, OpCounter, Spec};
 use crate::clients::{Client, RunningCommand};
 use crate::fields::{
     Accepts, Field, Fields, GENERIC, Unless, collation_of, duplicate_field, field, ignored, missing_field,
@@ -263,7 +263,7 @@ impl<'a> Call<'a> {
         let limit = self.state.followed.default_max_time()?;
         let is_limited = self.spec.latency == LatencyKind::Read && self.spec.name != "getMore";
         let is_exempt =
-            || self.authority.as_ref().is_some_and(|authority| authority.allows(Target::Cluster, BYPASS));
+            || self.authority.as_ref().is_some_and(|authority| authority.allows(Securable::Cluster, BYPASS));
         (is_limited && !is_exempt()).then(|| self.state.clock.monotonic() + limit)
     }
 

@@ -45,7 +45,7 @@ pub(crate) struct Spec {
     /// The latency histogram that it is recorded in.
     pub(crate) latency: LatencyKind,
     /// The function that runs it.
-    pub(crate) run: Run,
+    pub(crate) run: CommandFn,
 }
 
 /// The counter in `opcounters` that counts a command.
@@ -99,7 +99,7 @@ pub(crate) enum Audit {
 
 /// The function that runs a command.
 #[derive(Clone, Copy)]
-pub(crate) enum Run {
+pub(crate) enum CommandFn {
     /// For commands that never wait.
     Sync(fn(&Call<'_>) -> Result<Reply>),
     /// For commands that use the router.
@@ -113,7 +113,7 @@ impl Spec {
         summary: &'static str,
         run: fn(&Call<'_>) -> Result<Reply>,
     ) -> Spec {
-        Spec::new(name, summary, Run::Sync(run))
+        Spec::new(name, summary, CommandFn::Sync(run))
     }
 
     /// A command that uses the router.
@@ -122,10 +122,10 @@ impl Spec {
         summary: &'static str,
         run: for<'c, 'a> fn(&'c Call<'a>) -> BoxFuture<'c, Result<Reply>>,
     ) -> Spec {
-        Spec::new(name, summary, Run::Async(run))
+        Spec::new(name, summary, CommandFn::Async(run))
     }
 
-    const fn new(name: &'static str, summary: &'static str, run: Run) -> Spec {
+    const fn new(name: &'static str, summary: &'static str, run: CommandFn) -> Spec {
         Spec {
             name,
             aliases: &[],

@@ -2,7 +2,7 @@
 //!
 //! Always holds: nothing here fails. A command whose arguments cannot be read will fail itself, and accesses nothing.
 
-use access::Target;
+use access::Securable;
 use access::audit_filter::DataAccess;
 use access::audit_filter::Operation::{self, Read, Write};
 use base::Namespace;
@@ -59,21 +59,21 @@ pub(super) fn get_more(call: &Call<'_>) -> Vec<DataAccess> {
     if let Some(watch) = call.state.backend.cursor_watch(CursorId(cursor)) {
         return match &watch.scope {
             Scope::Collection(name) => vec![of_collection(Read, name)],
-            Scope::Database(database) => vec![DataAccess::new(Read, Target::Database(database))],
-            Scope::Cluster => vec![DataAccess::new(Read, Target::Cluster)],
+            Scope::Database(database) => vec![DataAccess::new(Read, Securable::Database(database))],
+            Scope::Cluster => vec![DataAccess::new(Read, Securable::Cluster)],
             // A backup was recorded when it began.
             Scope::Everything => Vec::new(),
         };
     }
     let own = call.fields.str("collection").filter(|name| !name.starts_with("$cmd."));
-    let own = own.map(|name| DataAccess::new(Read, Target::Collection(call.database, name)));
+    let own = own.map(|name| DataAccess::new(Read, Securable::Collection(call.database, name)));
     let others = call.state.backend.cursor_inputs(CursorId(cursor)).unwrap_or_default();
     others.iter().map(|name| of_collection(Read, name)).chain(own).collect()
 }
 
 /// Any node may get the end of a transaction, so it is recorded if any write of this user could have been.
 pub(super) fn end_transaction(call: &Call<'_>) -> bool {
-    is_filtered(call, [&DataAccess::new(Write, Target::Cluster)])
+    is_filtered(call, [&DataAccess::new(Write, Securable::Cluster)])
 }
 
 /// For commands that only show something if they have no arguments.
@@ -86,5 +86,5 @@ pub(super) fn has_setting(call: &Call<'_>) -> bool {
 }
 
 fn of_collection(operation: Operation, name: &Namespace) -> DataAccess {
-    DataAccess::new(operation, Target::Collection(&name.database, &name.collection))
+    DataAccess::new(operation, Securable::Collection(&name.database, &name.collection))
 }

@@ -1,6 +1,6 @@
 //! What commands need whose privileges depend on their arguments. See also [`pipeline`].
 
-use access::{ActionSet, Authority, Target, actions};
+use access::{ActionSet, Authority, Securable, actions};
 use base::{Namespace, Result};
 use document::{DocRef, Value};
 use router::command::CursorId;
@@ -32,7 +32,7 @@ const UPDATE: ActionSet = actions("update");
 const UPSERT: ActionSet = actions("insert update");
 
 /// The collection with the balancer's settings.
-const SETTINGS: Target<'static> = Target::Collection("config", "settings");
+const SETTINGS: Securable<'static> = Securable::Collection("config", "settings");
 
 /// `create`: whoever can insert can create a collection, too.
 pub(crate) fn create(call: &Call<'_>, authority: &Authority) -> Result<bool> {
@@ -56,10 +56,10 @@ pub(crate) fn rename_collection(call: &Call<'_>, authority: &Authority) -> Resul
     if drops && !authority.allows(to, DROP_COLLECTION) {
         return Ok(false);
     }
-    if let (Target::Collection(database, _), Target::Collection(other, name)) = (from, to)
+    if let (Securable::Collection(database, _), Securable::Collection(other, name)) = (from, to)
         && database == other
         && !name.starts_with("system.")
-        && authority.allows(Target::Database(database), RENAME_SAME_DATABASE)
+        && authority.allows(Securable::Database(database), RENAME_SAME_DATABASE)
         && (authority.allows(from, FIND) || !authority.allows(to, FIND))
     {
         return Ok(true);
@@ -71,14 +71,14 @@ pub(crate) fn rename_collection(call: &Call<'_>, authority: &Authority) -> Resul
 pub(crate) fn clone_collection(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let to = call.fields.str("toCollection").unwrap_or_default();
     Ok(authority.allows(call_target(call), FIND)
-        && authority.allows(Target::Collection(call.database, to), CONVERT_TO_CAPPED))
+        && authority.allows(Securable::Collection(call.database, to), CONVERT_TO_CAPPED))
 }
 
 /// The collection with this full name. A command without a valid name will fail.
-pub(super) fn full_target(name: Option<&str>) -> Target<'_> {
+pub(super) fn full_target(name: Option<&str>) -> Securable<'_> {
     match name.and_then(|name| name.split_once('.')) {
-        Some((database, collection)) => Target::Collection(database, collection),
-        None => Target::Cluster,
+        Some((database, collection)) => Securable::Collection(database, collection),
+        None => Securable::Cluster,
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn bulk_write(call: &Call<'_>, authority: &Authority) -> Result<bool>
         }
     }
     Ok(namespaces.iter().zip(needed).all(|(namespace, needed)| {
-        authority.allows(Target::Collection(&namespace.database, &namespace.collection), needed)
+        authority.allows(Securable::Collection(&namespace.database, &namespace.collection), needed)
     }))
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn explain(call: &Call<'_>, authority: &Authority) -> Result<bool> {
 pub(crate) fn get_more(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let own = match call.fields.str("collection") {
         Some(collection) if !collection.starts_with("$cmd.") => {
-            authority.allows(Target::Collection(call.database, collection), FIND)
+            authority.allows(Securable::Collection(call.database, collection), FIND)
         }
         _ => true,
     };
@@ -172,15 +172,15 @@ pub(crate) fn get_more(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let inputs = call.state.backend.cursor_inputs(CursorId(cursor));
     let others = inputs.iter().flat_map(|inputs| inputs.iter());
     let may_read =
-        |input: &Namespace| authority.allows(Target::Collection(&input.database, &input.collection), FIND);
+        |input: &Namespace| authority.allows(Securable::Collection(&input.database, &input.collection), FIND);
     Ok(own && others.into_iter().all(may_read))
 }
 
 /// Whether a user can close the cursors of others on a namespace.
 pub(crate) fn may_kill_any_cursor(authority: &Authority, namespace: &str) -> bool {
     let (database, collection) = namespace.split_once('.').unwrap_or((namespace, ""));
-    authority.allows(Target::Cluster, KILL_ANY_CURSOR)
-        || authority.allows(Target::Collection(database, collection), KILL_ANY_CURSOR)
+    authority.allows(Securable::Cluster, KILL_ANY_CURSOR)
+        || authority.allows(Securable::Collection(database, collection), KILL_ANY_CURSOR)
 }
 
 /// The commands of a backup.
@@ -190,21 +190,21 @@ pub(crate) fn back_up(_: &Call<'_>, authority: &Authority) -> Result<bool> {
 
 /// `currentOp`: users can list their own operations.
 pub(crate) fn current_op(call: &Call<'_>, authority: &Authority) -> Result<bool> {
-    Ok(own_operations(call) || authority.allows(Target::Cluster, IN_PROGRESS))
+    Ok(own_operations(call) || authority.allows(Securable::Cluster, IN_PROGRESS))
 }
 
 /// `listCollections`: without the right to list them, a user can list the names of those that they have any right on.
 pub(crate) fn list_collections(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let flag = |name| call.fields.bool(name) == Some(true);
     let only_own = flag("nameOnly") && flag("authorizedCollections");
-    Ok(authority.allows(Target::Database(call.database), LIST_COLLECTIONS)
+    Ok(authority.allows(Securable::Database(call.database), LIST_COLLECTIONS)
         || (only_own && authority.privileges.allow_any_within(call.database)))
 }
 
 /// `enableSharding`, whose first field is a database.
 pub(crate) fn enable_sharding(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let database = call.target.decode().and_then(|name| name.as_str()).unwrap_or(call.database);
-    Ok(authority.allows(Target::Database(database), ENABLE_SHARDING))
+    Ok(authority.allows(Securable::Database(database), ENABLE_SHARDING))
 }
 
 /// Commands that show the balancer's settings.
@@ -227,7 +227,7 @@ pub(crate) fn psdb_balancer(call: &Call<'_>, authority: &Authority) -> Result<bo
 /// `psdbNode`: only shows the progress, or drains and removes.
 pub(crate) fn psdb_node(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let only_shows = call.fields.element("progress").is_some();
-    Ok(authority.allows(Target::Cluster, if only_shows { LIST_SHARDS } else { REMOVE_SHARD }))
+    Ok(authority.allows(Securable::Cluster, if only_shows { LIST_SHARDS } else { REMOVE_SHARD }))
 }
 
 /// `psdbPlacement`: a change moves replicas away from nodes, as a drain does. A restore sets the placements of its backup.
@@ -235,11 +235,11 @@ pub(crate) fn psdb_placement(call: &Call<'_>, authority: &Authority) -> Result<b
     let changes = ["home", "only", "reset", "survive"].iter().any(|name| call.fields.element(name).is_some());
     let changes = changes && call.fields.bool("dryRun") != Some(true);
     Ok(authority.may_restore()
-        || authority.allows(Target::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
+        || authority.allows(Securable::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
 }
 
 /// `psdbReplication`: a change can remove replicas, as the removal of a node does.
 pub(crate) fn psdb_replication(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let changes = call.fields.element("factor").is_some();
-    Ok(authority.allows(Target::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
+    Ok(authority.allows(Securable::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
 }

@@ -72,7 +72,7 @@ pub use refusal::earlier_refusal;
 pub use retry::sum as sum_outcomes;
 pub(crate) use retry::{retried_number, retried_time};
 pub use series::SeriesCommand;
-pub use staging::{AreaCommand, Item, Piece, Target};
+pub use staging::{AreaCommand, Item, Piece, PieceTarget};
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};

@@ -38,11 +38,11 @@ pub(super) struct RetryRecord {
 }
 
 /// The outcomes of the statements in a page.
-type Runs = Vec<Run>;
+type Runs = Vec<OutcomeRun>;
 
 /// Consecutive statements with the same outcome. An outcome with more than counts has a run of its own.
 #[derive(Clone, Debug, PartialEq)]
-struct Run {
+struct OutcomeRun {
     first: i32,
     count: u32,
     outcome: Outcome,
@@ -50,7 +50,7 @@ struct Run {
     position: Option<Bytes>,
 }
 
-impl Run {
+impl OutcomeRun {
     fn last(&self) -> i32 {
         let count = i32::try_from(self.count).unwrap_or(i32::MAX);
         self.first.saturating_add(count.saturating_sub(1))
@@ -129,17 +129,19 @@ impl RetryRecord {
 
     /// The memory that it takes beyond that of a record with one outcome that has only counts.
     pub(super) fn extra_bytes(&self) -> usize {
-        let bytes = |run: &Run| match &run.outcome {
+        let bytes = |run: &OutcomeRun| match &run.outcome {
             Outcome::Updated { document: Some(document), .. }
-            | Outcome::Deleted { document: Some(document), .. } => size_of::<Run>() + document.bytes().len(),
-            _ => size_of::<Run>(),
+            | Outcome::Deleted { document: Some(document), .. } => {
+                size_of::<OutcomeRun>() + document.bytes().len()
+            }
+            _ => size_of::<OutcomeRun>(),
         };
         self.pages
             .values()
             .flat_map(|runs| runs.iter())
             .map(bytes)
             .sum::<usize>()
-            .saturating_sub(size_of::<Run>())
+            .saturating_sub(size_of::<OutcomeRun>())
     }
 
     /// The outcome of the statement, if it was executed.
@@ -160,7 +162,12 @@ impl RetryRecord {
     /// Sets the outcome of an incomplete statement, which continues after `position`.
     pub(super) fn add_partial(&mut self, stmt_id: i32, outcome: &Outcome, position: Bytes) {
         let runs = self.runs_without_partial(stmt_id);
-        runs.push(Run { first: stmt_id, count: 1, outcome: outcome.clone(), position: Some(position) });
+        runs.push(OutcomeRun {
+            first: stmt_id,
+            count: 1,
+            outcome: outcome.clone(),
+            position: Some(position),
+        });
     }
 
     /// The runs of the statement's page, without an outcome of this statement from when it was incomplete.
@@ -188,7 +195,7 @@ impl RetryRecord {
             // Most commands have one statement.
             runs.reserve_exact(1);
         }
-        runs.push(Run { first: stmt_id, count: 1, outcome: outcome.clone(), position: None });
+        runs.push(OutcomeRun { first: stmt_id, count: 1, outcome: outcome.clone(), position: None });
     }
 
     /// The keys and values of the changed pages, for an entry of this time. Marks them as stored.
@@ -337,7 +344,7 @@ fn parse(cursor: &mut Cursor<'_>) -> Option<RetryPage> {
             continue;
         }
         let position = parse_position(cursor)?;
-        runs.push(Run { first, count, outcome: parse_outcome(cursor)?, position });
+        runs.push(OutcomeRun { first, count, outcome: parse_outcome(cursor)?, position });
     }
     Some(RetryPage { txn, time, has_more, runs: Arc::new(runs) })
 }
@@ -506,7 +513,7 @@ mod tests {
     #[test]
     fn a_record_of_an_older_program_without_pages_is_split_into_pages() {
         let (page, outcome) = (PAGE_STATEMENTS, Outcome::Deleted { deleted: 7, document: None });
-        let run = |first, count, position| Run { first, count, outcome: outcome.clone(), position };
+        let run = |first, count, position| OutcomeRun { first, count, outcome: outcome.clone(), position };
         let position = Bytes::from_static(b"k7");
         let count = u32::try_from(3 * page).expect("small");
         let runs = Arc::new(vec![run(5, count, None), run(4 * page, 1, Some(position.clone()))]);

@@ -49,14 +49,14 @@ pub struct Piece {
     /// Their transaction.
     pub owner: Owner,
     /// What they are added to.
-    pub target: Target,
+    pub target: PieceTarget,
     /// The changes and events.
     pub items: Vec<Item>,
 }
 
 /// What a piece is added to.
 #[derive(Clone, Debug)]
-pub enum Target {
+pub enum PieceTarget {
     /// It is the first one that counts.
     New,
     /// It follows these.
@@ -156,9 +156,9 @@ fn stage(
     check_serves(state)?;
     let empty = |area| Staging { layer: Layer { area, pieces: Vec::new() }, ..Staging::default() };
     let (mut staging, phase) = match target {
-        Target::New => (empty(open(state, cx, *owner)), Phase::Open),
-        Target::After(staging) => (staging.clone(), Phase::Open),
-        Target::Locked(area) => (empty(*area), Phase::Locked),
+        PieceTarget::New => (empty(open(state, cx, *owner)), Phase::Open),
+        PieceTarget::After(staging) => (staging.clone(), Phase::Open),
+        PieceTarget::Locked(area) => (empty(*area), Phase::Locked),
     };
     let area = area_mut(state, staging.layer.area)?;
     let piece = area.last_piece.checked_add(1).filter(|_| area.phase == phase && area.owner == *owner);

@@ -23,7 +23,7 @@ use super::trial::Trial;
 use crate::demand::Demand;
 use crate::index::Cover;
 use crate::plan::{Access, IndexAccess, Plan};
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::ReadRequest;
 use crate::tree::ShardStages;
 
@@ -210,7 +210,7 @@ fn entry_orders(plan: &Plan, request: &ReadRequest) -> EntryOrders {
 fn reads_all(plan: &Plan, request: &ReadRequest) -> bool {
     matches!(plan.access, Access::Collection { .. })
         && is_exact(&plan.access, request)
-        && request.after.0 == Place::Start
+        && request.after.0 == Bookmark::Start
 }
 
 /// Whether index entries have all that a read with this plan needs. It still fetches a document whose entry does not give a value back.

@@ -20,7 +20,7 @@ use super::count::collection_count;
 use super::keys::{BatchKeys, RowKeys};
 use super::scan::Yield;
 use crate::plan::{Access, Plan};
-use crate::position::{Mark, Place, Position, Rank, ScanPlace, Scanned};
+use crate::position::{Bookmark, Mark, Position, Rank, ScanPlace, Scanned};
 use crate::read::ReadRequest;
 use crate::{Failure, encoding};
 
@@ -119,7 +119,7 @@ impl ShardRead {
         let ReadRequest { after, sort, skip, limit, context, .. } = request;
         let is_whole =
             matches!(plan.access, Access::Collection { direction: Direction::Forward, by_insertion: false })
-                && (&after.0, sort, *skip, *limit) == (&Place::Start, &None, 0, None);
+                && (&after.0, sort, *skip, *limit) == (&Bookmark::Start, &None, 0, None);
         if parts < 2 || !is_whole || plan.series.is_some() || output.yields(request) != Yield::Fields {
             return Ok(VecDeque::new());
         }
@@ -304,7 +304,7 @@ impl ShardRead {
             _ if self.is_blocking => return None,
             ([], _) => self.cx.request.after.clone(),
             (key, _) if self.cx.plan.sort_needed => {
-                Position(Place::Sort(Rank { sort_key: copy(last.sort), document_key: copy(key) }))
+                Position(Bookmark::Sort(Rank { sort_key: copy(last.sort), document_key: copy(key) }))
             }
             (key, []) | (_, key) => {
                 Position::in_scan(&self.cx.plan.access, &Mark { branch: last.branch, key: copy(key) })
@@ -316,7 +316,7 @@ impl ShardRead {
     pub fn has_lost_position(&self) -> Result<bool, Failure> {
         match (self.position(), &self.cx.view) {
             (
-                Some(Position(Place::Scan(ScanPlace { scanned: Scanned::Insertions, mark, .. }))),
+                Some(Position(Bookmark::Scan(ScanPlace { scanned: Scanned::Insertions, mark, .. }))),
                 Some(view),
             ) => Ok(view.get(&mark.key)?.is_none()),
             _ => Ok(false),

@@ -8,7 +8,7 @@ use super::compile::Output;
 use super::narrow::{LARGE_BYTES_MIN, narrowed};
 use super::source::stored_document;
 use crate::plan::{Access, Plan};
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::ReadRequest;
 use crate::{Failure, encoding};
 
@@ -21,7 +21,7 @@ pub fn point_key<'p>(plan: &'p Plan, request: &ReadRequest, output: &Output) -> 
     let is_whole = request.skip == 0
         && request.limit != Some(0)
         && request.scopes.is_empty()
-        && matches!(request.after.0, Place::Start);
+        && matches!(request.after.0, Bookmark::Start);
     let is_plain = !(output.is_ranked
         || output.is_annotated
         || shown.index_key

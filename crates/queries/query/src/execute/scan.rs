@@ -23,7 +23,7 @@ use crate::Failure;
 use crate::demand::Demand;
 use crate::index::Cover;
 use crate::plan::{Access, EntryOrder, IndexAccess, Plan};
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::ReadRequest;
 
 const EMPTY_DOCUMENT: &[u8] = &[5, 0, 0, 0, 0];
@@ -442,7 +442,8 @@ pub(super) fn is_exact(access: &Access, request: &ReadRequest) -> bool {
 
 /// Whether index entries tell which documents are left. Scopes and the repeats of an earlier scan need the documents themselves.
 fn entries_suffice(access: &Access, request: &ReadRequest) -> bool {
-    request.scopes.is_empty() && !(matches!(request.after.0, Place::Scan(_)) && Repeats::are_possible(access))
+    request.scopes.is_empty()
+        && !(matches!(request.after.0, Bookmark::Scan(_)) && Repeats::are_possible(access))
 }
 
 /// Whether a document has null or undefined at a path.

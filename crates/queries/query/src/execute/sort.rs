@@ -20,7 +20,7 @@ use super::context::{KeyedRows, ShardContext};
 use super::keys::RowKeys;
 use super::lazy_cursor::LazyCursor;
 use crate::demand::Demand;
-use crate::position::{Place, Rank};
+use crate::position::{Bookmark, Rank};
 use crate::read::ReadRequest;
 
 /// The memory for the best document of each value. The documents of further values are all sorted.
@@ -145,7 +145,7 @@ impl Sort {
     }
 
     fn add(&mut self, sorted: Sorted, request: &ReadRequest) -> Result<()> {
-        if matches!(&request.after.0, Place::Sort(returned) if !sorted.rank.follows(returned)) {
+        if matches!(&request.after.0, Bookmark::Sort(returned) if !sorted.rank.follows(returned)) {
             return Ok(());
         }
         self.added += 1;

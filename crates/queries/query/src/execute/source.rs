@@ -21,7 +21,7 @@ use super::leg::{Leg, LegKind, LegOrder, legs_of, push_legs};
 use crate::Failure;
 use crate::encoding::{self, IndexEntry};
 use crate::plan::{Access, IndexAccess, Jumps};
-use crate::position::{Mark, Place};
+use crate::position::{Bookmark, Mark};
 use crate::read::ReadRequest;
 
 /// The memory of a key in a set, without its bytes: the slot in a table that may be half empty, and the allocation.
@@ -108,7 +108,7 @@ impl Source {
     /// The keys of an access path after the position of a read.
     pub(super) fn new(access: &Access, request: &ReadRequest) -> Source {
         let mut legs = legs_of(access);
-        if let Place::Scan(place) = &request.after.0 {
+        if let Bookmark::Scan(place) = &request.after.0 {
             legs = legs.into_iter().filter_map(|leg| leg.behind(&place.mark)).collect();
         }
         Source {
@@ -432,7 +432,7 @@ pub(super) fn stored_document(view: &dyn storage::View, key: &[u8]) -> Result<Op
 impl Repeats {
     fn new(access: &Access, request: &ReadRequest) -> Repeats {
         let earlier = match &request.after.0 {
-            Place::Scan(place) if Repeats::are_possible(access) => {
+            Bookmark::Scan(place) if Repeats::are_possible(access) => {
                 let branches = access.scans().iter().take(usize::from(place.mark.branch) + 1);
                 Some((branches.cloned().collect(), place.mark.clone()))
             }

@@ -104,7 +104,7 @@ struct Slot {
 }
 
 /// The entries of one index.
-pub struct Run {
+pub struct IndexRun {
     /// The index.
     pub index: IndexId,
     bytes: Vec<u8>,
@@ -118,7 +118,7 @@ pub struct Run {
 /// The result of a [`RunBuilder`].
 pub struct Scanned {
     /// One for each index.
-    pub runs: Vec<Run>,
+    pub runs: Vec<IndexRun>,
     /// The number of their documents.
     pub documents: u64,
     /// The key of the next document. `None` at the end of the range.
@@ -150,8 +150,11 @@ impl RunBuilder {
     ) -> RunBuilder {
         let (mut cursor, mut names) = (view.cursor(), Names::new());
         cursor.seek(documents, Direction::Forward);
-        let scanned =
-            Scanned { runs: specs.iter().map(|spec| Run::new(spec.id)).collect(), documents: 0, next: None };
+        let scanned = Scanned {
+            runs: specs.iter().map(|spec| IndexRun::new(spec.id)).collect(),
+            documents: 0,
+            next: None,
+        };
         let keys = Vec::from_iter(specs.iter().map(|spec| names.add(spec)));
         let indexes = specs.into_iter().zip(keys).collect();
         RunBuilder {
@@ -167,8 +170,8 @@ impl RunBuilder {
     }
 
     /// Takes over the memory of the runs before these, because fresh pages are expensive.
-    pub fn reuse(&mut self, earlier: Vec<Run>) {
-        for Run { index, bytes, slots, .. } in earlier {
+    pub fn reuse(&mut self, earlier: Vec<IndexRun>) {
+        for IndexRun { index, bytes, slots, .. } in earlier {
             if let Some(run) =
                 self.scanned.runs.iter_mut().find(|run| run.index == index && run.slots.is_empty())
             {
@@ -200,7 +203,7 @@ impl RunBuilder {
             let Some(pair) = cursor.next()? else { return Ok(false) };
             if *documents >= self.documents_max
                 || self.scanned_bytes >= SCANNED_BYTES_MAX
-                || runs.iter().map(Run::memory_bytes).sum::<usize>() >= RUNS_BYTES_MAX
+                || runs.iter().map(IndexRun::memory_bytes).sum::<usize>() >= RUNS_BYTES_MAX
             {
                 *next = Some(Bytes::copy_from_slice(pair.key));
                 return Ok(false);
@@ -251,10 +254,10 @@ fn too_large() -> base::Error {
     base::Error::bad_value("the keys are too large for a run")
 }
 
-impl Run {
-    fn new(index: IndexId) -> Run {
+impl IndexRun {
+    fn new(index: IndexId) -> IndexRun {
         let (bytes, slots, arrays, left_out) = Default::default();
-        Run { index, bytes, slots, arrays, left_out, left_out_bytes: 0 }
+        IndexRun { index, bytes, slots, arrays, left_out, left_out_bytes: 0 }
     }
 
     fn memory_bytes(&self) -> usize {

@@ -15,7 +15,7 @@ use storage::Direction;
 use super::cost::Goal;
 use super::{Access, IndexAccess, Plan, by_id, id_index, is_readable, without_empty};
 use crate::Failure;
-use crate::position::{Mark, Place, Position, ScanPlace, Scanned, UsedIndex};
+use crate::position::{Bookmark, Mark, Position, ScanPlace, Scanned, UsedIndex};
 use crate::state::{ShardIndex, ShardState};
 
 /// The plan that continues after `place`. Fails with `QueryPlanKilled` (175) if one of its indexes does not exist or is
@@ -153,7 +153,7 @@ impl Position {
                 (Scanned::Union { or: *or, indexes }, Direction::Forward)
             }
         };
-        Position(Place::Scan(ScanPlace { scanned, direction, mark: mark.clone() }))
+        Position(Bookmark::Scan(ScanPlace { scanned, direction, mark: mark.clone() }))
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) use widening::{Wanted, Widening};
 
 use crate::encoding;
 use crate::failure::Failure;
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::{Hint, IndexRange, ReadRequest};
 use crate::state::{ShardIndex, ShardState};
 use cost::Goal;
@@ -211,22 +211,22 @@ pub fn plan(
         return series::plan(goal, fields);
     }
     match &request.after.0 {
-        Place::Scan(place) if place.mark.key.first() == Some(&encoding::TAG_LOOSE) => {
+        Bookmark::Scan(place) if place.mark.key.first() == Some(&encoding::TAG_LOOSE) => {
             Err(Error::new(Code::STALE_CONFIG, "This replica has not converted its time series yet").into())
         }
-        Place::Start => Ok(search::improve(choose(goal)?, state, request)),
+        Bookmark::Start => Ok(search::improve(choose(goal)?, state, request)),
         // The hint and the range determine the scan.
-        Place::Scan(_) if request.index_range != IndexRange::default() => {
+        Bookmark::Scan(_) if request.index_range != IndexRange::default() => {
             let plan = choose(goal)?;
             if plan.sort_needed { Err(continued::foreign()) } else { Ok(plan) }
         }
-        Place::Scan(place) => continued::plan(goal, place),
+        Bookmark::Scan(place) => continued::plan(goal, place),
         // An index would return documents with equal sort keys in another order than the position's sort.
-        Place::Sort(_) if sort.is_some() => {
+        Bookmark::Sort(_) if sort.is_some() => {
             let unsorted = choose(Goal { sort: None, limit: None, ..goal })?;
             Ok(search::improve(Plan { sort_needed: true, ..unsorted }, state, request))
         }
-        Place::Sort(_) => Err(continued::foreign()),
+        Bookmark::Sort(_) => Err(continued::foreign()),
     }
 }
 
@@ -265,7 +265,7 @@ fn choose(goal: Goal<'_>) -> Result<Plan, Failure> {
     }
     let indexes = readable(state);
     let plain = goal.cheapest(&indexes)?;
-    let is_whole = request.after.0 == Place::Start && request.skip == 0 && request.limit.is_none();
+    let is_whole = request.after.0 == Bookmark::Start && request.skip == 0 && request.limit.is_none();
     let shortcut =
         if is_whole && !request.filter.is_search() { goal.shortcut(&plain, &indexes)? } else { None };
     Ok(shortcut.unwrap_or(plain))

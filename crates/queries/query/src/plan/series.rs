@@ -22,7 +22,7 @@ use super::cost::Goal;
 use super::{Access, IndexAccess, Plan, continued, hinted, id_index, range, readable, search};
 use crate::encoding::{TAG_LOOSE, TAG_SOURCE};
 use crate::failure::Failure;
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::{Hint, IndexRange};
 use crate::series::{Span, place, source_index};
 
@@ -89,7 +89,7 @@ pub(super) fn plan(goal: Goal<'_>, fields: &TimeSeries) -> Result<Plan, Failure>
         Some(Hint::Natural(_)) => (None, vec![Span::ALL]),
         _ => narrowest(goal, fields, &conditions)?,
     };
-    if let (None, Place::Scan(position)) = (&followed, &request.after.0) {
+    if let (None, Bookmark::Scan(position)) = (&followed, &request.after.0) {
         let rest = match direction {
             Direction::Forward => Span { start: place::after(&position.mark.key), ..Span::ALL },
             Direction::Reverse => Span { end: position.mark.key.clone(), ..Span::ALL },
@@ -126,17 +126,17 @@ fn followed(goal: Goal<'_>) -> Result<Option<Plan>, Failure> {
     }
     let by_hint = || hint.map(|hint| hinted(goal, hint)).transpose();
     match &request.after.0 {
-        Place::Scan(position) if position.mark.key.first() == Some(&TAG_LOOSE) => {
+        Bookmark::Scan(position) if position.mark.key.first() == Some(&TAG_LOOSE) => {
             if sort.is_none() {
                 Ok(None)
             } else {
                 Err(continued::foreign())
             }
         }
-        Place::Scan(_) if has_range => by_hint(),
-        Place::Scan(position) => continued::plan(goal, position).map(Some),
-        Place::Sort(_) if sort.is_none() => Err(continued::foreign()),
-        Place::Start | Place::Sort(_) => {
+        Bookmark::Scan(_) if has_range => by_hint(),
+        Bookmark::Scan(position) => continued::plan(goal, position).map(Some),
+        Bookmark::Sort(_) if sort.is_none() => Err(continued::foreign()),
+        Bookmark::Start | Bookmark::Sort(_) => {
             Ok(by_hint()?.map(|plan| Plan { sort_needed: sort.is_some(), ..plan }))
         }
     }

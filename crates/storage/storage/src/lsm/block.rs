@@ -49,7 +49,7 @@ pub(super) type EntryRef<'e> = (&'e [u8], Option<&'e [u8]>);
 
 /// Where a stored block is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Place {
+pub(super) struct BlockAddress {
     pub(super) file: FileNumber,
     pub(super) offset: u64,
 }
@@ -70,7 +70,7 @@ pub(super) struct BlockBuilder {
     offsets: Vec<u32>,
 }
 
-impl Place {
+impl BlockAddress {
     fn location(self) -> Location<'static> {
         Location::Block { file: self.file.0, offset: self.offset }
     }
@@ -381,7 +381,7 @@ thread_local! {
 /// The stored form of a block: the bytes, and an end that tells how they are compressed and has the checksum.
 pub(super) fn store<'p>(
     Packed { body, kind }: Packed<'p>,
-    place: Place,
+    place: BlockAddress,
     key: Option<&Key>,
 ) -> (Cow<'p, [u8]>, [u8; END_BYTES]) {
     if let Some(key) = key {
@@ -407,12 +407,12 @@ fn is_worth(compressed: &[u8], plain: &[u8]) -> bool {
 }
 
 /// Whether stored bytes are what was written to this place.
-pub(super) fn is_intact(stored: &[u8], place: Place) -> bool {
+pub(super) fn is_intact(stored: &[u8], place: BlockAddress) -> bool {
     stored.split_last_chunk().is_some_and(|(rest, sum)| u32::from_le_bytes(*sum) == checksum(place, &[rest]))
 }
 
 /// What [`store`] was given; `None` if it is damaged.
-pub(super) fn check(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Packed<'static>> {
+pub(super) fn check(mut stored: Vec<u8>, place: BlockAddress, keyring: &Keyring) -> Option<Packed<'static>> {
     match last_envelope(&stored).map(<[u8]>::len) {
         Some(bytes) if bytes + END_BYTES == stored.len() => {
             stored.truncate(bytes);
@@ -425,7 +425,7 @@ pub(super) fn check(mut stored: Vec<u8>, place: Place, keyring: &Keyring) -> Opt
 }
 
 /// The same as [`Packed::into_exported`] would return it. A block that is not encrypted is not copied.
-pub(super) fn check_exported(mut stored: Bytes, place: Place, keyring: &Keyring) -> Option<Bytes> {
+pub(super) fn check_exported(mut stored: Bytes, place: BlockAddress, keyring: &Keyring) -> Option<Bytes> {
     if last_envelope(&stored).is_some() {
         return check(stored.to_vec(), place, keyring).map(Packed::into_exported);
     }
@@ -436,12 +436,12 @@ pub(super) fn check_exported(mut stored: Bytes, place: Place, keyring: &Keyring)
 }
 
 /// The plain bytes of a stored block; `None` if they are damaged.
-pub(super) fn restore(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
+pub(super) fn restore(stored: Vec<u8>, place: BlockAddress, keyring: &Keyring) -> Option<Bytes> {
     check(stored, place, keyring)?.unpack()
 }
 
 /// The same from a buffer that the caller keeps.
-pub(super) fn restore_borrowed(stored: &[u8], place: Place, keyring: &Keyring) -> Option<Bytes> {
+pub(super) fn restore_borrowed(stored: &[u8], place: BlockAddress, keyring: &Keyring) -> Option<Bytes> {
     let (body, &[kind, ..]) = stored.split_last_chunk::<END_BYTES>()?;
     if kind == ENCRYPTED {
         return restore(stored.to_vec(), place, keyring);
@@ -462,7 +462,7 @@ pub(super) fn last_envelope(bytes: &[u8]) -> Option<&[u8]> {
     rest.get(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?..)
 }
 
-pub(super) fn checksum(place: Place, parts: &[&[u8]]) -> u32 {
+pub(super) fn checksum(place: BlockAddress, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&place.file.0.to_le_bytes());
     hasher.update(&place.offset.to_le_bytes());
@@ -474,13 +474,13 @@ pub(super) fn checksum(place: Place, parts: &[&[u8]]) -> u32 {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place { file: FileNumber(7), offset: 100 };
+    const PLACE: BlockAddress = BlockAddress { file: FileNumber(7), offset: 100 };
 
-    fn restore(stored: Vec<u8>, place: Place) -> Option<Bytes> {
+    fn restore(stored: Vec<u8>, place: BlockAddress) -> Option<Bytes> {
         restore_with(stored, place, &Keyring::default())
     }
 
-    fn restore_with(stored: Vec<u8>, place: Place, keyring: &Keyring) -> Option<Bytes> {
+    fn restore_with(stored: Vec<u8>, place: BlockAddress, keyring: &Keyring) -> Option<Bytes> {
         let plain = restore_borrowed(&stored, place, keyring);
         assert_eq!(super::restore(stored, place, keyring), plain);
         plain
@@ -546,8 +546,8 @@ mod tests {
             damaged[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(restore(damaged, PLACE), None, "bit {bit}");
         }
-        assert_eq!(restore(intact.clone(), Place { offset: 101, ..PLACE }), None);
-        assert_eq!(restore(intact.clone(), Place { file: FileNumber(8), ..PLACE }), None);
+        assert_eq!(restore(intact.clone(), BlockAddress { offset: 101, ..PLACE }), None);
+        assert_eq!(restore(intact.clone(), BlockAddress { file: FileNumber(8), ..PLACE }), None);
         assert_eq!(restore(vec![0; intact.len()], PLACE), None);
     }
 }

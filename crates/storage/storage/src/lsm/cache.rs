@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
-use super::block::{self, Place};
+use super::block::{self, BlockAddress};
 use crate::allocator::{allocated_bytes, purge};
 
 /// Memory of a cached block besides its bytes.
@@ -23,7 +23,7 @@ const REGION_BYTES: usize = 512 << 10;
 /// Metadata takes capacity from data in so many steps.
 const STEPS: u64 = 128;
 
-type Blocks = Cache<Place, Bytes, BlockWeight, ahash::RandomState>;
+type Blocks = Cache<BlockAddress, Bytes, BlockWeight, ahash::RandomState>;
 
 /// What a block has.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,8 +47,8 @@ struct Division {
 #[derive(Clone)]
 struct BlockWeight;
 
-impl Weighter<Place, Bytes> for BlockWeight {
-    fn weight(&self, _: &Place, block: &Bytes) -> u64 {
+impl Weighter<BlockAddress, Bytes> for BlockWeight {
+    fn weight(&self, _: &BlockAddress, block: &Bytes) -> u64 {
         allocated_bytes(block.len() + block::END_BYTES) as u64 + CACHED_BLOCK_BYTES
     }
 }
@@ -73,12 +73,12 @@ impl BlockCache {
 
     /// `is_use` says whether this makes the block stay longer.
     #[inline]
-    pub(super) fn get(&self, content: Content, place: Place, is_use: bool) -> Option<Bytes> {
+    pub(super) fn get(&self, content: Content, place: BlockAddress, is_use: bool) -> Option<Bytes> {
         let blocks = if content == Content::Data { &self.data } else { &self.metadata };
         if is_use { blocks.get(&place) } else { blocks.peek(&place) }
     }
 
-    pub(super) fn insert(&self, content: Content, place: Place, block: Bytes) {
+    pub(super) fn insert(&self, content: Content, place: BlockAddress, block: Bytes) {
         if content == Content::Data {
             return self.data.insert(place, block);
         }
@@ -87,7 +87,7 @@ impl BlockCache {
     }
 
     /// Removes the metadata of a file that is gone. Data would never evict it.
-    pub(super) fn remove_metadata(&self, places: impl Iterator<Item = Place>) {
+    pub(super) fn remove_metadata(&self, places: impl Iterator<Item = BlockAddress>) {
         if places.filter_map(|place| self.metadata.remove(&place)).count() > 0 {
             self.divide();
         }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the work is linear in the size of the table.
 
-use super::block::{self, Block, END_BYTES, LZ4, PLAIN, PREFIXED, PREFIXED_ZSTD, Place, ZSTD};
+use super::block::{self, Block, BlockAddress, END_BYTES, LZ4, PLAIN, PREFIXED, PREFIXED_ZSTD, ZSTD};
 use super::file::Extent;
 use super::table::TableFacts;
 use crate::Keyring;
@@ -39,7 +39,7 @@ fn encrypted_blocks(
             block::last_envelope(bytes.get(..end)?).filter(|envelope| keyring.key_of(envelope).is_some())?;
         budget = budget.checked_sub(envelope.len())?;
         let start = end - END_BYTES - envelope.len();
-        let place = Place { file: facts.file, offset: facts.start + start as u64 };
+        let place = BlockAddress { file: facts.file, offset: facts.start + start as u64 };
         let found = Block::new(block::restore(bytes.get(start..end)?.to_vec(), place, keyring)?)?;
         Some((Extent { offset: place.offset, bytes: (end - start).try_into().ok()? }, found))
     })
@@ -57,7 +57,7 @@ fn plain_blocks<'a>(facts: &'a TableFacts, bytes: &'a [u8]) -> impl Iterator<Ite
                 follows_end.then(|| guess_length_max(facts, rest).max(declared_length(rest))).flatten()
             };
             if let Some(searched) = length_max.and_then(|length| rest.get(..length.min(rest.len()))) {
-                let place = Place { file: facts.file, offset: facts.start + start as u64 };
+                let place = BlockAddress { file: facts.file, offset: facts.start + start as u64 };
                 if let Some((length, found)) = first_block(searched, place) {
                     (start, is_certain) = (start + length, true);
                     return Some((Extent { offset: place.offset, bytes: length.try_into().ok()? }, found));
@@ -102,7 +102,7 @@ fn declared_length(bytes: &[u8]) -> Option<usize> {
 }
 
 /// The block at the start of some bytes, and its stored length.
-fn first_block(bytes: &[u8], place: Place) -> Option<(usize, Block)> {
+fn first_block(bytes: &[u8], place: BlockAddress) -> Option<(usize, Block)> {
     let (mut hasher, mut hashed) = (crc32fast::Hasher::new_with_initial(block::checksum(place, &[])), 0);
     loop {
         let end = hashed + bytes.get(hashed..)?.iter().position(|byte| is_block_kind(*byte))? + 1;

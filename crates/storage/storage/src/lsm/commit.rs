@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::group::Group;
 use super::job::{Conversion, Job};
 use super::manifest::KeyspaceState;
-use super::run::Run;
+use super::run::TableRun;
 use super::{Shared, output, runs};
 use crate::files::synced;
 use crate::{FaultKind, Purpose, Result};
@@ -76,7 +76,7 @@ fn write_batches(
     shared: &Shared,
     batches: &mut [&mut [Job]],
     threads: usize,
-) -> Vec<Result<Vec<Option<Run>>>> {
+) -> Vec<Result<Vec<Option<TableRun>>>> {
     let (threads, mut outcomes) = (threads.min(batches.len()), vec![Ok(Vec::new()); batches.len()]);
     let queue = Mutex::new(batches.iter_mut().zip(&mut outcomes));
     let work = || {
@@ -95,7 +95,7 @@ fn write_batches(
 }
 
 /// Takes away the results that are outdated, and commits the others. Returns the memory of the memtables that they replace.
-pub(super) fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<u64> {
+pub(super) fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<TableRun>]) -> Result<u64> {
     let files = &shared.files;
     if results.iter().any(Option::is_some) {
         synced(&files.folder, files.system.sync_folder(&files.folder))?;
@@ -119,7 +119,7 @@ pub(super) fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>])
         let before = job.keyspace.version().runs.clone();
         let reached = before
             .iter()
-            .flat_map(Run::groups)
+            .flat_map(TableRun::groups)
             .filter(|group| deleted.iter().any(|range| group.overlaps(range)));
         for table in reached.flat_map(|group| &group.tables) {
             let is_kept = |range| table.clone().without(range).is_some_and(|rest| Arc::ptr_eq(&rest, table));
@@ -148,7 +148,7 @@ pub(super) fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>])
     }
     dropped
         .iter()
-        .for_each(|keyspace| keyspace.version().runs.iter().flat_map(Run::groups).for_each(release));
+        .for_each(|keyspace| keyspace.version().runs.iter().flat_map(TableRun::groups).for_each(release));
     drop(manifest);
     remove_leftovers(shared)?;
     Ok(released)

@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::job::Job;
 use super::keyspace::{Keyspace, SKIPPED_NOTABLE};
 use super::policy::{self, Policy, RunSize};
-use super::run::Run;
+use super::run::TableRun;
 use super::{recompress, runs, survey};
 use crate::budget::Purpose;
 use crate::{FaultKind, Result, StoreOptions};
@@ -67,8 +67,8 @@ fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Re
     if runs.is_empty() {
         upkeep.waiting.drain(..).for_each(|done| done(Ok(())));
     }
-    let is_too_large = runs.iter().map(Run::bytes).sum::<u64>() > room.merged_bytes;
-    if upkeep.waiting.is_empty() || is_too_large || runs.iter().any(Run::is_busy) {
+    let is_too_large = runs.iter().map(TableRun::bytes).sum::<u64>() > room.merged_bytes;
+    if upkeep.waiting.is_empty() || is_too_large || runs.iter().any(TableRun::is_busy) {
         return Ok(None);
     }
     let mut job = Job::compaction(keyspace, &upkeep, options, runs, true);
@@ -95,9 +95,9 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
     let divides = options.divides(version.table_bytes());
     let mut parts = runs::parts(&version.runs);
     // A large keyspace has kinds with a few keys that each flush changes.
-    let is_trivial = |part: &[Run]| {
+    let is_trivial = |part: &[TableRun]| {
         part.len() < TRIVIAL_RUNS_MAX
-            && part.iter().map(Run::bytes).sum::<u64>() < options.small_table_bytes() / 16
+            && part.iter().map(TableRun::bytes).sum::<u64>() < options.small_table_bytes() / 16
     };
     let is_divided = parts.len() > 1;
     parts.retain(|part| {
@@ -116,11 +116,11 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
         let Some(chosen) = chosen else {
             // A run may be too large for the disk, while its table with a hole is not.
             let mut groups =
-                part.iter().take(sizes.len()).flat_map(Run::groups).filter(|group| group.has_holes);
+                part.iter().take(sizes.len()).flat_map(TableRun::groups).filter(|group| group.has_holes);
             let table = groups.find_map(|group| {
                 group.pick(|table| !table.facts.holes.is_empty() && table.facts.bytes() <= bytes_max)
             })?;
-            return Some(Job::compaction(keyspace, &upkeep, options, vec![Run::new(&[table])], false));
+            return Some(Job::compaction(keyspace, &upkeep, options, vec![TableRun::new(&[table])], false));
         };
         let is_oldest = chosen.end == part.len();
         Some(Job::compaction(keyspace, &upkeep, options, part[chosen].to_vec(), is_oldest))
@@ -129,15 +129,15 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
 
 /// The merge of a part whose tombstones are in the way of reads.
 fn for_reads(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Option<Job> {
-    let skipped = |runs: &[Run]| -> u64 {
-        runs.iter().flat_map(Run::tables).map(|table| table.skipped.load(Ordering::Relaxed)).sum()
+    let skipped = |runs: &[TableRun]| -> u64 {
+        runs.iter().flat_map(TableRun::tables).map(|table| table.skipped.load(Ordering::Relaxed)).sum()
     };
     let upkeep = keyspace.upkeep.lock();
     // The sums visit every table, so reads must have paid for them.
     let seen = Some(keyspace.skipped.load(Ordering::Relaxed)).filter(|seen| *seen >= SKIPPED_NOTABLE)?;
     let version = keyspace.version();
     let parts = runs::parts(&version.runs).into_iter();
-    let free = parts.filter(|part| skipped(part) >= SKIPPED_NOTABLE && !part.iter().any(Run::is_busy));
+    let free = parts.filter(|part| skipped(part) >= SKIPPED_NOTABLE && !part.iter().any(TableRun::is_busy));
     let job = free.map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).find(|job| {
         let rewritten = job.rewritten_bytes();
         policy::is_paid_by_reads(skipped(job.runs()), rewritten)
@@ -167,8 +167,8 @@ fn by_survey(
     let mut parts = runs::parts(&keyspace.version().runs);
     // The end of the job that has a busy part unsettles the keyspace.
     parts.retain(|part| {
-        let bytes: u64 = part.iter().map(Run::bytes).sum();
-        part.len() > 1 && bytes >= options.small_table_bytes() && !part.iter().any(Run::is_busy)
+        let bytes: u64 = part.iter().map(TableRun::bytes).sum();
+        part.len() > 1 && bytes >= options.small_table_bytes() && !part.iter().any(TableRun::is_busy)
     });
     let jobs: Vec<_> =
         parts.into_iter().map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).collect();
@@ -219,7 +219,7 @@ fn needed_bytes(rewritten: u64, hidden: u64) -> u64 {
     rewritten.saturating_sub(hidden - hidden / 5)
 }
 
-fn size_of(run: &Run, divides: bool) -> RunSize {
+fn size_of(run: &TableRun, divides: bool) -> RunSize {
     RunSize {
         bytes: run.bytes(),
         entries: run.groups().map(|group| group.entries).sum(),

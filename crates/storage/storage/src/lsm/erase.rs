@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::file::FileNumber;
-use super::run::Run;
+use super::run::TableRun;
 use super::{LsmStore, commit, label, manifest};
 use crate::files::synced;
 use crate::{KeyspaceName, Purpose, Result, StoreOptions};
@@ -65,7 +65,7 @@ impl LsmStore {
     fn files_with_dropped(&self) -> Result<BTreeSet<FileNumber>> {
         let mut live = BTreeMap::<FileNumber, (u64, u64)>::new();
         for keyspace in self.shared.all() {
-            for table in keyspace.version().runs.iter().flat_map(Run::tables) {
+            for table in keyspace.version().runs.iter().flat_map(TableRun::tables) {
                 let (bytes, label_bytes) = live.entry(table.file.number).or_default();
                 *bytes += table.facts.bytes();
                 *label_bytes += label::STORED_BYTES as u64;

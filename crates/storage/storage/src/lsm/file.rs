@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
-use super::block::{self, Packed, Place};
+use super::block::{self, BlockAddress, Packed};
 use super::cache::{BlockCache, Content};
 use super::read_buffers::ReadBuffers;
 use crate::encryption::KeyId;
@@ -184,8 +184,8 @@ impl TableFile {
         self.files.folder.join(format!("{:08}.{}", self.number.0, self.extension))
     }
 
-    pub(super) fn place(&self, offset: u64) -> Place {
-        Place { file: self.number, offset }
+    pub(super) fn place(&self, offset: u64) -> BlockAddress {
+        BlockAddress { file: self.number, offset }
     }
 
     /// The plain bytes of a block, if the cache has them.

@@ -9,10 +9,10 @@ use base::{Generation, LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 
 use super::LsmStore;
-use super::block::{self, Place};
+use super::block::{self, BlockAddress};
 use super::file::{Extent, FileNumber, Files};
 use super::manifest::{self, KeyspaceState, Manifest};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::{Table, TableFacts};
 use crate::files::PRIVATE_FILE;
 use crate::memory_file_system::MemoryFileSystem;
@@ -29,7 +29,7 @@ pub fn table(mut input: &[u8]) -> Option<usize> {
     {
         let offset = contents.len() as u64;
         contents.extend_from_slice(body);
-        contents.extend_from_slice(&block::checksum(Place { file, offset }, &[body]).to_le_bytes());
+        contents.extend_from_slice(&block::checksum(BlockAddress { file, offset }, &[body]).to_le_bytes());
         extents.push(Extent { offset, bytes: body.len() as u32 + 4 });
         input = rest;
     }
@@ -49,7 +49,7 @@ pub fn table(mut input: &[u8]) -> Option<usize> {
     let name = KeyspaceName { shard: ShardId(2), replica: ReplicaId(2), generation: Generation(1) };
     let options = options();
     let table = Table::new(facts, Files::new(Path::new(FOLDER), &options, file).existing(file, 0));
-    let record = KeyspaceState { applied: LogIndex(1), runs: vec![Run::new(&[table])] };
+    let record = KeyspaceState { applied: LogIndex(1), runs: vec![TableRun::new(&[table])] };
     Manifest::open(Path::new(FOLDER), &options).ok()?.0.commit(vec![(name, Some(record))]).ok()?;
     use_store_with("00000001.tables", &contents, options).ok()
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::block::{Block, EntryRef, Packed};
 use super::job::Job;
 use super::keyspace::Keyspace;
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
 use super::{LsmStore, Shared, commit, label};
@@ -65,13 +65,13 @@ pub(super) fn finish(store: &LsmStore, keyspace: &Arc<Keyspace>) -> Result<()> {
             return store.fill(keyspace.name, &Vec::from_iter(held).into());
         }
         poison_unless_full(shared, ingestion.end_table(0))?;
-        adopt(shared, keyspace, Run::new(&ingestion.tables))
+        adopt(shared, keyspace, TableRun::new(&ingestion.tables))
     });
     adopted.inspect_err(|fault| *state = Some(Err(fault.clone())))
 }
 
 /// Commits the tables like the result of a compaction without inputs.
-fn adopt(shared: &Shared, keyspace: &Arc<Keyspace>, run: Run) -> Result<()> {
+fn adopt(shared: &Shared, keyspace: &Arc<Keyspace>, run: TableRun) -> Result<()> {
     let _writing = keyspace.writing.lock();
     check_usable(shared, keyspace)?;
     let job = Job::compaction(keyspace, &keyspace.upkeep.lock(), &shared.options, Vec::new(), true);

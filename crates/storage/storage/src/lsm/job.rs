@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::Shared;
-use super::block::Place;
+use super::block::BlockAddress;
 use super::keyspace::{Keyspace, Sealed, Upkeep};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use crate::{CompactionDone, Fault, Result, StoreOptions};
 
@@ -24,17 +24,17 @@ pub(super) struct Job {
     /// The memtable of a flush.
     pub(super) sealed: Option<Sealed>,
     /// Newest first.
-    runs: Vec<Run>,
+    runs: Vec<TableRun>,
     /// Whether no run is older. Tombstones hide nothing then, and are left out.
     pub(super) is_oldest: bool,
     /// Newer runs that stay as they are. The entries that they hide are left out.
-    pub(super) hiding: Vec<Run>,
+    pub(super) hiding: Vec<TableRun>,
     /// Whether each table of the result has one kind of keys.
     pub(super) divides: bool,
     /// The size from which a table can stay as it is.
     kept_bytes_min: u64,
     /// The starts of the tables that are rewritten only to `recompress` them.
-    pub(super) converted: BTreeSet<Place>,
+    pub(super) converted: BTreeSet<BlockAddress>,
     pub(super) conversion: Conversion,
     /// What it writes, if a survey has estimated that.
     pub(super) expected_bytes: Option<u64>,
@@ -79,7 +79,7 @@ impl Job {
             bytes += run.bytes();
             can_merge && fits && bytes < shared.options.small_table_bytes() && !run.is_busy()
         });
-        let runs: Vec<Run> = small.cloned().collect();
+        let runs: Vec<TableRun> = small.cloned().collect();
         let is_oldest = runs.len() == version.runs.len();
         let mut job = Job::compaction(&keyspace, &upkeep, &shared.options, runs, is_oldest);
         job.divides = shared.options.divides(version.table_bytes() + sealed.memtable.bytes());
@@ -92,7 +92,7 @@ impl Job {
         keyspace: &Arc<Keyspace>,
         _locked: &Upkeep,
         options: &StoreOptions,
-        runs: Vec<Run>,
+        runs: Vec<TableRun>,
         is_oldest: bool,
     ) -> Job {
         runs.iter().for_each(|run| run.set_busy(true));
@@ -122,17 +122,17 @@ impl Job {
         is_wanted: impl Fn(&Table) -> bool,
     ) -> Option<Job> {
         let (upkeep, version) = (keyspace.upkeep.lock(), keyspace.version());
-        let run = Run::new(&[version
+        let run = TableRun::new(&[version
             .runs
             .iter()
-            .flat_map(Run::groups)
+            .flat_map(TableRun::groups)
             .find_map(|group| group.pick(&is_wanted))?]);
         let mut job = Job::compaction(keyspace, &upkeep, options, vec![run], false);
         job.kept_bytes_min = u64::MAX;
         Some(job)
     }
 
-    pub(super) fn runs(&self) -> &[Run] {
+    pub(super) fn runs(&self) -> &[TableRun] {
         &self.runs
     }
 
@@ -156,7 +156,7 @@ impl Job {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.memtable_bytes() + self.runs.iter().map(Run::bytes).sum::<u64>()
+        self.memtable_bytes() + self.runs.iter().map(TableRun::bytes).sum::<u64>()
     }
 
     pub(super) fn memtable_bytes(&self) -> u64 {
@@ -164,18 +164,18 @@ impl Job {
     }
 
     /// Keeps only one table, to rewrite it without what newer runs hide.
-    pub(super) fn narrow_to(&mut self, table: Arc<Table>, newer: Vec<Run>) {
+    pub(super) fn narrow_to(&mut self, table: Arc<Table>, newer: Vec<TableRun>) {
         let keyspace = self.keyspace.clone();
         let _locked = keyspace.upkeep.lock();
         self.release_runs();
-        let run = Run::new(&[table]);
+        let run = TableRun::new(&[table]);
         run.set_busy(true);
         (self.runs, self.hiding, self.kept_bytes_min) = (vec![run], newer, u64::MAX);
     }
 
     /// Whether its result would have keys that were deleted since it began.
     pub(super) fn is_outdated(&self) -> bool {
-        self.runs.iter().flat_map(Run::tables).any(|table| table.is_cut.load(Ordering::Acquire))
+        self.runs.iter().flat_map(TableRun::tables).any(|table| table.is_cut.load(Ordering::Acquire))
     }
 
     /// Leaves its runs as they are, and to other jobs.

@@ -18,7 +18,7 @@ use super::gaps::{Gap, Gaps};
 use super::ingest::Ingestion;
 use super::memtable::{Memtable, Sequence};
 use super::reclaim::{Epoch, Reclaimer};
-use super::run::Run;
+use super::run::TableRun;
 use super::runs;
 use super::signal::Activity;
 use super::table::Table;
@@ -83,8 +83,8 @@ pub(super) struct Version {
     /// The one that gets new batches, and the sealed one while it is written to a run.
     pub(super) memtables: Vec<Arc<Memtable>>,
     /// Its tables by their age, and the same ones as they are read (`runs`).
-    pub(super) runs: Vec<Run>,
-    pub(super) layers: Vec<Run>,
+    pub(super) runs: Vec<TableRun>,
+    pub(super) layers: Vec<TableRun>,
     pub(super) sealed: Option<Sealed>,
     /// The ranges that the batches of the memtables have deleted, oldest first. The layers lack them, and the runs do not.
     deleted: Vec<KeyRange>,
@@ -102,7 +102,7 @@ pub(super) struct Sealed {
 
 impl Version {
     pub(super) fn table_bytes(&self) -> u64 {
-        self.runs.iter().map(Run::bytes).sum()
+        self.runs.iter().map(TableRun::bytes).sum()
     }
 }
 
@@ -110,7 +110,7 @@ impl Keyspace {
     pub(super) fn new(
         name: KeyspaceName,
         applied: LogIndex,
-        runs: Vec<Run>,
+        runs: Vec<TableRun>,
         activity: Arc<Activity>,
     ) -> Keyspace {
         let (memtables, layers) = (vec![Arc::default()], runs::layers(&runs));
@@ -219,7 +219,7 @@ impl Keyspace {
     }
 
     /// Shows the runs of a commit to new views. After a flush, they have the sealed memtable. Returns that memtable.
-    pub(super) fn set_runs(&self, runs: Vec<Run>, is_flush: bool) -> Option<Arc<Memtable>> {
+    pub(super) fn set_runs(&self, runs: Vec<TableRun>, is_flush: bool) -> Option<Arc<Memtable>> {
         let (layers, mut released) = (runs::layers(&runs), None);
         self.change(|version| {
             if let Some(sealed) = version.sealed.take_if(|_| is_flush) {

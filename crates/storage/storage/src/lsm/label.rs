@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use base::LogIndex;
 use bytes::{BufMut, Bytes};
 
-use super::block::{self, END_BYTES, Place};
+use super::block::{self, BlockAddress, END_BYTES};
 use super::file::{Extent, FileNumber, TableFile};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::{Table, TableFacts};
 use crate::codec::{self, Reader};
 use crate::file_system::OpenFile;
@@ -37,7 +37,7 @@ pub(super) fn encode(keyspace: KeyspaceName, age: LogIndex, table: &TableFacts) 
     out
 }
 
-fn decode(stored: Vec<u8>, place: Place) -> Option<Label> {
+fn decode(stored: Vec<u8>, place: BlockAddress) -> Option<Label> {
     let mut reader = Reader::new(block::restore(stored, place, &Keyring::default())?, "a label");
     reader.take(MAGIC.len()).ok().filter(|magic| magic == MAGIC)?;
     let (keyspace, age, start) =
@@ -93,7 +93,7 @@ pub(super) fn keyspaces_of(file: &TableFile) -> Result<Option<&[KeyspaceName]>> 
 }
 
 /// The age of a table that was merged from these runs.
-pub(super) fn merged_age(merged: &TableFacts, runs: &[Run]) -> Result<LogIndex> {
+pub(super) fn merged_age(merged: &TableFacts, runs: &[TableRun]) -> Result<LogIndex> {
     let mut age = LogIndex(0);
     for table in runs
         .iter()
@@ -124,5 +124,5 @@ pub(super) fn verify(keyspace: KeyspaceName, table: &Table, file: &dyn OpenFile)
 /// The intact labels in the contents of a file.
 pub(super) fn find(file: FileNumber, contents: &[u8]) -> impl Iterator<Item = Label> {
     let marked = (0..).zip(contents.windows(STORED_BYTES)).filter(|(_, stored)| stored.starts_with(MAGIC));
-    marked.filter_map(move |(offset, stored)| decode(stored.to_vec(), Place { file, offset }))
+    marked.filter_map(move |(offset, stored)| decode(stored.to_vec(), BlockAddress { file, offset }))
 }

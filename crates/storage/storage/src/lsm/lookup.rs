@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::block::Block;
 use super::filter::{self, KeyHash};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use crate::Result;
 
@@ -30,10 +30,10 @@ pub(super) struct Kept {
 }
 
 impl RunLookup {
-    /// Like [`Run::get`]. Without a hash, the key is expected to be there, and no filter is asked.
+    /// Like [`TableRun::get`]. Without a hash, the key is expected to be there, and no filter is asked.
     pub(super) fn get(
         &mut self,
-        run: &Run,
+        run: &TableRun,
         key: &[u8],
         hash: Option<KeyHash>,
     ) -> Result<Option<Option<Bytes>>> {

@@ -20,7 +20,7 @@ use bytes::{BufMut, Bytes};
 
 use self::record::Replay;
 pub(super) use self::record::{KeyspaceRecord, KeyspaceState};
-use super::run::Run;
+use super::run::TableRun;
 use crate::codec::{self, Reader};
 use crate::encryption::{KeyId, Location};
 use crate::file_system::FileSystem;
@@ -196,7 +196,7 @@ impl Manifest {
     }
 
     /// Holes need an edit in any case. Only a cluster that has left the earlier programs behind deletes ranges.
-    fn encode(&self, record: &KeyspaceState, previous: &[Run]) -> Vec<u8> {
+    fn encode(&self, record: &KeyspaceState, previous: &[TableRun]) -> Vec<u8> {
         let whole = (!self.allows_edits).then(|| record.encode_whole()).flatten();
         whole.unwrap_or_else(|| record.encode_edit(previous))
     }

@@ -18,10 +18,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use self::packed::{Packed, Piece, Place};
+use self::packed::{ChainEntry, Packed, Piece};
 use self::spilled::Spilled;
 use super::block::Entry;
-use super::run::Run;
+use super::run::TableRun;
 use super::signal::Activity;
 use crate::kv::{KeyHead, key_after};
 use crate::{Direction, KeyRange, KvBatch, Pair, Result};
@@ -126,7 +126,7 @@ impl Memtable {
     /// Writes all versions with a function that makes a run of sorted entries.
     pub(super) fn copy(
         &self,
-        mut write: impl FnMut(&mut dyn Iterator<Item = Entry>) -> Result<Run>,
+        mut write: impl FnMut(&mut dyn Iterator<Item = Entry>) -> Result<TableRun>,
     ) -> Result<Spilled> {
         self.unpack(&KeyRange { start: Bytes::new(), end: None });
         let (keys, mut next) = (self.keys.read(), 0);
@@ -334,7 +334,7 @@ fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
 /// The tree's version of a packed entry's key up to a sequence number, if that is the newer one.
 #[inline]
 fn newer<'v>(
-    place: &Place<'_>,
+    place: &ChainEntry<'_>,
     versions: Option<&'v Versions>,
     sequence: Sequence,
 ) -> Option<&'v Option<Bytes>> {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::block::{Block, Entry, EntryRef, Packed};
 use super::memtable::{Memtable, MemtableCursor, Sequence};
 use super::read_buffers::ReadBuffers;
-use super::run::Run;
+use super::run::TableRun;
 use super::run_cursor::RunCursor;
 use super::table::Table;
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
@@ -56,7 +56,12 @@ impl Source {
 impl Merge {
     /// A merge without entries, until [`Merge::seek`]. Memtables and runs are given newest first. `keep` says whether blocks
     /// go to the cache.
-    pub(super) fn new(memtables: &[Arc<Memtable>], runs: &[Run], sequence: Sequence, keep: bool) -> Merge {
+    pub(super) fn new(
+        memtables: &[Arc<Memtable>],
+        runs: &[TableRun],
+        sequence: Sequence,
+        keep: bool,
+    ) -> Merge {
         let mut sources = Vec::with_capacity(memtables.len() + runs.len());
         sources
             .extend(memtables.iter().filter_map(|memtable| memtable.cursor(sequence)).map(Source::Memtable));

@@ -12,7 +12,7 @@ use super::job::Job;
 use super::memtable::Sequence;
 use super::merge::Merge;
 use super::pacing::Pacing;
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use super::writer::{FileWriter, TableWriter};
 use super::{Shared, label, runs};
@@ -31,7 +31,7 @@ struct Output<'a> {
 }
 
 /// The result of each job, in synced files. `None` for a compaction that was given up.
-pub(super) fn write(shared: &Shared, jobs: &mut [Job]) -> Result<Vec<Option<Run>>> {
+pub(super) fn write(shared: &Shared, jobs: &mut [Job]) -> Result<Vec<Option<TableRun>>> {
     // A flush reserves nothing, so that no compaction's reservation keeps it from beginning.
     let compactions = jobs.iter().filter(|job| job.sealed.is_none());
     let expected = compactions.map(|job| job.expected_bytes.unwrap_or_else(|| job.rewritten_bytes())).sum();
@@ -57,7 +57,7 @@ pub(super) fn is_small(shared: &Shared, job: &Job) -> bool {
 }
 
 impl Output<'_> {
-    fn write(&mut self, job: &Job) -> Result<Option<Run>> {
+    fn write(&mut self, job: &Job) -> Result<Option<TableRun>> {
         // A job that has met damage may have left one.
         self.own = None;
         if job.sealed.is_none() && job.runs().is_empty() {
@@ -72,7 +72,7 @@ impl Output<'_> {
         }
         self.merge(job, &KeyRange { start, end: None }, &mut tables)?;
         self.own.take().map(FileWriter::finish).transpose()?;
-        Ok((!self.is_given_up(job)).then(|| Run::new(&tables)))
+        Ok((!self.is_given_up(job)).then(|| TableRun::new(&tables)))
     }
 
     fn merge(&mut self, job: &Job, range: &KeyRange, tables: &mut Vec<Arc<Table>>) -> Result<()> {

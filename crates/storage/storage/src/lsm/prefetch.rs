@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::block::Block;
 use super::filter::{self, KeyHash};
 use super::lookup::{Kept, RunLookup};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use crate::cursor::warm_value;
 
@@ -46,7 +46,7 @@ impl Prefetched {
     }
 
     /// Looks up keys. `lookups` has an entry for each run.
-    pub(super) fn add(&mut self, keys: &[&[u8]], runs: &[Run], lookups: &[RunLookup]) {
+    pub(super) fn add(&mut self, keys: &[&[u8]], runs: &[TableRun], lookups: &[RunLookup]) {
         let probes = choose_tables(keys, runs, lookups);
         let probes: Vec<_> =
             probes.iter().filter_map(|probe| Some((probe, probe.kept.index.as_ref()?))).collect();
@@ -81,7 +81,7 @@ impl Prefetched {
 }
 
 /// For each key, the newest table that may have it.
-fn choose_tables<'a>(keys: &[&'a [u8]], runs: &'a [Run], lookups: &'a [RunLookup]) -> Vec<Probe<'a>> {
+fn choose_tables<'a>(keys: &[&'a [u8]], runs: &'a [TableRun], lookups: &'a [RunLookup]) -> Vec<Probe<'a>> {
     let mut open: Vec<_> = keys.iter().map(|key| (*key, KeyHash::of(key))).collect();
     let (mut chosen, mut probes) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
     for (run, lookup) in runs.iter().zip(lookups) {

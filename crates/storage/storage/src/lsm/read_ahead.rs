@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::block::{Block, Packed, Place};
+use super::block::{Block, BlockAddress, Packed};
 use super::read_buffers::ReadBuffers;
 use super::table::Table;
 use crate::Result;
@@ -18,7 +18,7 @@ const READ_BYTES: u32 = 64 << 10;
 #[derive(Default)]
 pub(super) struct ReadAhead {
     /// The next blocks, checked and still compressed.
-    waiting: VecDeque<(Place, Bytes)>,
+    waiting: VecDeque<(BlockAddress, Bytes)>,
     stored: ReadBuffers,
     plain: ReadBuffers,
 }

@@ -14,20 +14,20 @@ const GROUPS: usize = 16;
 
 /// Each group follows the position of its first table in the run.
 #[derive(Clone, Default)]
-pub(super) struct Run(Arc<[(usize, Arc<Group>)]>);
+pub(super) struct TableRun(Arc<[(usize, Arc<Group>)]>);
 
-impl Run {
-    pub(super) fn new(tables: &[Arc<Table>]) -> Run {
-        Run::of_groups(Group::divide(tables, tables.len().div_ceil(GROUPS)))
+impl TableRun {
+    pub(super) fn new(tables: &[Arc<Table>]) -> TableRun {
+        TableRun::of_groups(Group::divide(tables, tables.len().div_ceil(GROUPS)))
     }
 
-    pub(super) fn of_groups(groups: impl IntoIterator<Item = Arc<Group>>) -> Run {
+    pub(super) fn of_groups(groups: impl IntoIterator<Item = Arc<Group>>) -> TableRun {
         let mut end = 0;
         let place = |group: Arc<Group>| {
             end += group.tables.len();
             (end - group.tables.len(), group)
         };
-        Run(groups.into_iter().map(place).collect())
+        TableRun(groups.into_iter().map(place).collect())
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
@@ -91,7 +91,7 @@ impl Run {
         self.groups().map(|group| group.bytes).sum()
     }
 
-    pub(super) fn is(&self, other: &Run) -> bool {
+    pub(super) fn is(&self, other: &TableRun) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 

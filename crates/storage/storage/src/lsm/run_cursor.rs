@@ -7,14 +7,14 @@ use bytes::Bytes;
 use super::block::{Block, Entry, Packed};
 use super::read_ahead::ReadAhead;
 use super::read_buffers::ReadBuffers;
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use crate::cursor::{WARMED_VALUE_BYTES_MAX, warm};
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
 /// The range and the direction are those of its caller, and stay the same until [`RunCursor::restart`].
 pub(super) struct RunCursor {
-    run: Run,
+    run: TableRun,
     /// Whether blocks go to the cache.
     keep: bool,
     /// If present, it reads all blocks of a range but the first.
@@ -44,7 +44,7 @@ enum Reach {
 }
 
 impl RunCursor {
-    pub(super) fn new(run: Run, keep: bool) -> RunCursor {
+    pub(super) fn new(run: TableRun, keep: bool) -> RunCursor {
         RunCursor {
             run,
             keep,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::filter::KeyHash;
 use super::group::Group;
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use crate::{KeyRange, Result};
 
@@ -22,8 +22,8 @@ use crate::{KeyRange, Result};
 const GROUPS_MAX: usize = 96;
 
 /// The runs of each set of kinds that no table connects with another one.
-pub(super) fn parts(runs: &[Run]) -> Vec<Vec<Run>> {
-    let mut spans: Vec<_> = runs.iter().flat_map(Run::groups).map(|group| group.kinds.clone()).collect();
+pub(super) fn parts(runs: &[TableRun]) -> Vec<Vec<TableRun>> {
+    let mut spans: Vec<_> = runs.iter().flat_map(TableRun::groups).map(|group| group.kinds.clone()).collect();
     spans.sort_unstable_by_key(|span| *span.start());
     spans.dedup_by(|next, span| {
         let is_connected = next.start() <= span.end();
@@ -35,20 +35,20 @@ pub(super) fn parts(runs: &[Run]) -> Vec<Vec<Run>> {
     if spans.len() == 1 {
         return vec![runs.to_vec()];
     }
-    let within = |run: &Run, span: &RangeInclusive<u8>| {
+    let within = |run: &TableRun, span: &RangeInclusive<u8>| {
         let groups = run.groups().filter(|group| span.contains(group.kinds.start()));
-        Some(Run::of_groups(groups.cloned())).filter(|run| !run.is_empty())
+        Some(TableRun::of_groups(groups.cloned())).filter(|run| !run.is_empty())
     };
     spans.iter().map(|span| runs.iter().filter_map(|run| within(run, span)).collect()).collect()
 }
 
 /// The same tables in as few runs as the overlaps of their groups allow.
-pub(super) fn layers(runs: &[Run]) -> Vec<Run> {
+pub(super) fn layers(runs: &[TableRun]) -> Vec<TableRun> {
     if runs.len() < 2 {
         return runs.to_vec();
     }
     let mut layers: Vec<Vec<Arc<Group>>> = Vec::new();
-    for group in runs.iter().rev().flat_map(Run::groups) {
+    for group in runs.iter().rev().flat_map(TableRun::groups) {
         let place = |layer: &[Arc<Group>]| layer.partition_point(|other| other.last < group.first);
         let below = layers
             .iter()
@@ -58,21 +58,21 @@ pub(super) fn layers(runs: &[Run]) -> Vec<Run> {
             None => layers.push(vec![group.clone()]),
         }
     }
-    layers.into_iter().rev().map(Run::of_groups).collect()
+    layers.into_iter().rev().map(TableRun::of_groups).collect()
 }
 
 /// The groups of some runs that other runs lack.
-pub(super) fn difference<'a>(runs: &'a [Run], others: &[Run]) -> Vec<&'a Arc<Group>> {
+pub(super) fn difference<'a>(runs: &'a [TableRun], others: &[TableRun]) -> Vec<&'a Arc<Group>> {
     let others = addresses(others);
-    runs.iter().flat_map(Run::groups).filter(|group| !others.contains(&Arc::as_ptr(group))).collect()
+    runs.iter().flat_map(TableRun::groups).filter(|group| !others.contains(&Arc::as_ptr(group))).collect()
 }
 
-pub(super) fn addresses(runs: &[Run]) -> BTreeSet<*const Group> {
-    runs.iter().flat_map(Run::groups).map(Arc::as_ptr).collect()
+pub(super) fn addresses(runs: &[TableRun]) -> BTreeSet<*const Group> {
+    runs.iter().flat_map(TableRun::groups).map(Arc::as_ptr).collect()
 }
 
 /// What is left of runs after some ranges are deleted.
-pub(super) fn without(runs: &[Run], ranges: &[KeyRange]) -> Vec<Run> {
+pub(super) fn without(runs: &[TableRun], ranges: &[KeyRange]) -> Vec<TableRun> {
     if ranges.is_empty() {
         return runs.to_vec();
     }
@@ -81,18 +81,21 @@ pub(super) fn without(runs: &[Run], ranges: &[KeyRange]) -> Vec<Run> {
         true => Group::divide(&Vec::from_iter(group.tables.iter().filter_map(rest)), usize::MAX).collect(),
         false => vec![group.clone()],
     };
-    runs.iter().map(|run| Run::of_groups(run.groups().flat_map(cut))).filter(|run| !run.is_empty()).collect()
+    runs.iter()
+        .map(|run| TableRun::of_groups(run.groups().flat_map(cut)))
+        .filter(|run| !run.is_empty())
+        .collect()
 }
 
 /// The newest entry of a key in some runs, which is `None` for a tombstone.
-pub(super) fn get(runs: &[Run], key: &[u8]) -> Result<Option<Option<Bytes>>> {
+pub(super) fn get(runs: &[TableRun], key: &[u8]) -> Result<Option<Option<Bytes>>> {
     let hash = KeyHash::of(key);
     runs.iter().find_map(|run| run.get(key, hash).transpose()).transpose()
 }
 
 /// The runs with the result of a job in place of its inputs, which are neighbours within their part. Without inputs, the result
 /// is the newest run.
-pub(super) fn replace(runs: &[Run], inputs: &[Run], result: &Run) -> Vec<Run> {
+pub(super) fn replace(runs: &[TableRun], inputs: &[TableRun], result: &TableRun) -> Vec<TableRun> {
     // An input may be a part of a group, and its run may have been divided anew since the job began.
     let (whole, loose) = (addresses(inputs), difference(inputs, runs));
     let taken: BTreeSet<_> = loose.iter().flat_map(|group| &group.tables).map(Arc::as_ptr).collect();
@@ -104,7 +107,7 @@ pub(super) fn replace(runs: &[Run], inputs: &[Run], result: &Run) -> Vec<Run> {
     };
     let (mut runs, mut result) = (runs.to_vec(), Some(result));
     for run in runs.iter_mut().rev().filter(|run| run.groups().any(has_input)) {
-        let mut groups = Vec::from_iter(result.take().into_iter().flat_map(Run::groups).cloned());
+        let mut groups = Vec::from_iter(result.take().into_iter().flat_map(TableRun::groups).cloned());
         for group in run.groups().filter(|group| !whole.contains(&Arc::as_ptr(group))) {
             match has_input(group) {
                 true => groups
@@ -114,8 +117,8 @@ pub(super) fn replace(runs: &[Run], inputs: &[Run], result: &Run) -> Vec<Run> {
         }
         groups.sort_by(|one, two| one.first.cmp(&two.first));
         *run = match groups.len() > GROUPS_MAX {
-            true => Run::new(&Vec::from_iter(groups.iter().flat_map(|group| &group.tables).cloned())),
-            false => Run::of_groups(groups),
+            true => TableRun::new(&Vec::from_iter(groups.iter().flat_map(|group| &group.tables).cloned())),
+            false => TableRun::of_groups(groups),
         };
     }
     result.cloned().into_iter().chain(runs).filter(|run| !run.is_empty()).collect()

@@ -17,7 +17,7 @@ use super::block::{self, Block, BlockBuilder};
 use super::file::{Extent, FileNumber, Files};
 use super::keyspace::Keyspace;
 use super::manifest::{self, Records};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::{Table, TableFacts, index_value};
 use super::view::LsmView;
 use super::{carve, label};
@@ -45,11 +45,11 @@ impl SalvagedStore {
         };
         for (name, record) in records {
             // The oldest first, so that it is known what lies under a lost block.
-            let mut runs: Vec<Run> = Vec::new();
+            let mut runs: Vec<TableRun> = Vec::new();
             for run in record.runs.into_iter().rev() {
                 let tables =
                     run.into_iter().filter_map(|facts| store.check(&files, name, facts, &runs).transpose());
-                let run = Run::new(&tables.collect::<Result<Vec<_>>>()?);
+                let run = TableRun::new(&tables.collect::<Result<Vec<_>>>()?);
                 runs.push(run);
             }
             runs.reverse();
@@ -93,7 +93,7 @@ impl SalvagedStore {
         files: &Arc<Files>,
         name: KeyspaceName,
         facts: TableFacts,
-        older: &[Run],
+        older: &[TableRun],
     ) -> Result<Option<Arc<Table>>> {
         let table = Table::new(facts.clone(), files.existing(facts.file, facts.end()));
         let file = &table.file;
@@ -150,7 +150,7 @@ impl SalvagedStore {
                 true => format!("{} is missing or truncated", file.path().display()),
                 false => file.damage(offset).message,
             };
-            let uncovers_older = older.iter().flat_map(Run::tables).any(|table| table.overlaps(&range));
+            let uncovers_older = older.iter().flat_map(TableRun::tables).any(|table| table.overlaps(&range));
             self.lost_ranges.entry(name).or_default().push(LostRange { range, uncovers_older, cause });
         }
         Ok(keys.map(|(first, last)| Table::new(TableFacts { first, last, ..facts.clone() }, file.clone())))

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::block::{Block, Entry};
 use super::filter::KeyHash;
 use super::memtable::{Memtable, Sequence};
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use crate::{KeyRange, Result};
 
@@ -23,7 +23,7 @@ const ROUND_DRAWS_MIN: usize = 16;
 /// The keys of a view in a range.
 pub(super) struct Population<'a> {
     pub(super) memtables: &'a [Arc<Memtable>],
-    pub(super) runs: &'a [Run],
+    pub(super) runs: &'a [TableRun],
     pub(super) sequence: Sequence,
     pub(super) range: &'a KeyRange,
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::Shared;
 use super::block::Entry;
 use super::memtable::Memtable;
-use super::run::Run;
+use super::run::TableRun;
 use super::writer::{FileWriter, TableWriter};
 use crate::{KeyspaceName, Purpose, Result};
 
@@ -78,7 +78,7 @@ fn write_run(
     shared: &Shared,
     file: &mut FileWriter,
     entries: &mut dyn Iterator<Item = Entry>,
-) -> Result<Run> {
+) -> Result<TableRun> {
     let (mut entries, mut tables) = (entries.peekable(), Vec::new());
     while let Some(first) = entries.next() {
         let mut table = TableWriter::before(file, &shared.options, &first.0);
@@ -90,5 +90,5 @@ fn write_run(
         }
         tables.push(table.finish(file)?);
     }
-    Ok(Run::new(&tables))
+    Ok(TableRun::new(&tables))
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::run::Run;
+use super::run::TableRun;
 use super::runs;
 use super::table::Table;
 use crate::Result;
@@ -14,16 +14,16 @@ use crate::Result;
 const SAMPLES: u64 = 96;
 
 /// A table, and the runs that are newer.
-type Overlapped<'a> = (&'a Arc<Table>, &'a [Run]);
+type Overlapped<'a> = (&'a Arc<Table>, &'a [TableRun]);
 
 /// The runs are given newest first.
-pub(super) fn hidden_bytes(runs: &[Run]) -> Result<u64> {
+pub(super) fn hidden_bytes(runs: &[TableRun]) -> Result<u64> {
     Ok(estimate(overlapped(runs))?.iter().map(|(_, hidden)| hidden).sum())
 }
 
 /// A table that `is_worth` rewriting alone, by its bytes and its hidden ones. Those with the most hidden bytes are tried first.
 pub(super) fn wasteful_table(
-    runs: &[Run],
+    runs: &[TableRun],
     is_worth: impl Fn(u64, u64) -> bool,
 ) -> Result<Option<(Overlapped<'_>, u64)>> {
     let mut suspects = estimate(overlapped(runs))?;
@@ -38,7 +38,7 @@ pub(super) fn wasteful_table(
     Ok(None)
 }
 
-fn overlapped(runs: &[Run]) -> Vec<Overlapped<'_>> {
+fn overlapped(runs: &[TableRun]) -> Vec<Overlapped<'_>> {
     let mut overlapped = Vec::new();
     for (position, run) in runs.iter().enumerate() {
         let newer = &runs[..position];
@@ -65,7 +65,7 @@ fn estimate(overlapped: Vec<Overlapped<'_>>) -> Result<Vec<(Overlapped<'_>, u64)
 }
 
 /// Whether a newer run has a key of the block at an offset of the table.
-fn is_hidden(table: &Table, offset: u64, newer: &[Run]) -> Result<bool> {
+fn is_hidden(table: &Table, offset: u64, newer: &[TableRun]) -> Result<bool> {
     let index = table.block(table.facts.index, false)?;
     let (mut low, mut high) = (0, index.len());
     while high - low > 1 {

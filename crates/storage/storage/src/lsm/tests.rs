@@ -291,7 +291,9 @@ fn a_large_keyspace_keeps_the_tables_of_an_ascending_load_with_small_memtables()
     let flushed = keyspace.version().runs[1].tables().next().expect("flushed").clone();
     while store.step()? {}
     assert!(keyspace.version().runs.len() < 4);
-    assert!(keyspace.version().runs.iter().flat_map(Run::tables).any(|table| Arc::ptr_eq(table, &flushed)));
+    assert!(
+        keyspace.version().runs.iter().flat_map(TableRun::tables).any(|table| Arc::ptr_eq(table, &flushed))
+    );
     Ok(())
 }
 

@@ -12,10 +12,10 @@ use std::sync::{Arc, Weak};
 
 use bytes::BufMut;
 
-use super::block::{Block, Place};
+use super::block::{Block, BlockAddress};
 use super::file::{FileNumber, Files};
 use super::keyspace::Keyspace;
-use super::run::Run;
+use super::run::TableRun;
 use super::table::Table;
 use super::{Shared, label};
 use crate::codec::{self, Reader};
@@ -29,7 +29,7 @@ const POSITION_FILE: &str = "verified";
 const TABLES_PER_SAVE: u64 = 8;
 
 /// A keyspace, and the place up to which its tables were read.
-type Position = (KeyspaceName, Place);
+type Position = (KeyspaceName, BlockAddress);
 
 /// A pass that has begun.
 pub(super) struct Pass {
@@ -103,15 +103,15 @@ impl Pass {
     fn read_keyspace(
         &mut self,
         keyspace: &Keyspace,
-        from: Option<Place>,
+        from: Option<BlockAddress>,
         bytes_left: &mut u64,
-    ) -> Result<Option<Place>> {
+    ) -> Result<Option<BlockAddress>> {
         let end_of = |table: &Table| table.file.place(table.facts.end());
         let (version, mut done) = (keyspace.version(), from);
         loop {
             // The tables are listed again when one of them has been replaced, and at the end, for those that are new.
             let Some(table) = done.and(self.queue.last()).and_then(Weak::upgrade) else {
-                let tables = version.runs.iter().flat_map(Run::tables);
+                let tables = version.runs.iter().flat_map(TableRun::tables);
                 let mut tables = Vec::from_iter(tables.filter(|table| Some(end_of(table)) > done));
                 tables.sort_by_key(|table| Reverse(end_of(table)));
                 let Some(next) = tables.last() else { return Ok(None) };
@@ -132,9 +132,9 @@ impl Pass {
 fn read_table(
     name: KeyspaceName,
     table: &Table,
-    from: Option<Place>,
+    from: Option<BlockAddress>,
     bytes_left: &mut u64,
-) -> Result<Option<Place>> {
+) -> Result<Option<BlockAddress>> {
     let (file, facts) = (table.file.open()?, &table.facts);
     let index = Block::new(table.file.read_from(&*file, facts.index)?);
     let index = index.ok_or_else(|| table.file.damage(facts.index.offset))?;
@@ -182,5 +182,5 @@ fn load(files: &Files) -> Option<Position> {
     let record = files.system.read_if_present(&files.folder.join(POSITION_FILE)).ok()??;
     let mut reader = Reader::new(codec::unseal(record.into(), POSITION_FILE).ok()?, POSITION_FILE);
     let name = codec::keyspace(&mut reader).ok()?;
-    Some((name, Place { file: FileNumber(reader.u64().ok()?), offset: reader.u64().ok()? }))
+    Some((name, BlockAddress { file: FileNumber(reader.u64().ok()?), offset: reader.u64().ok()? }))
 }

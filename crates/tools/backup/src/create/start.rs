@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::stream_place::Place;
+use base::stream_place::StreamPlace;
 use base::{Code, CollectionId, EventPosition, HistoryId};
 use bytes::Bytes;
 use job::Progress;
@@ -91,7 +91,9 @@ pub(super) fn too_new() -> Error {
 
 /// The moment that a stream has reached with a token.
 pub(super) fn parse_token(token: &str) -> Result<(EventPosition, HistoryId)> {
-    Place::parse(token).map(|(place, history)| (moment_of(place.position), history)).map_err(|_| too_new())
+    StreamPlace::parse(token)
+        .map(|(place, history)| (moment_of(place.position), history))
+        .map_err(|_| too_new())
 }
 
 /// The end of a log that begins now, after these segments.

@@ -31,12 +31,12 @@ pub(super) struct Sorter {
 /// Returns them in order.
 pub(super) struct Sorted {
     sorter: Sorter,
-    runs: Vec<BufReader<Run>>,
+    runs: Vec<BufReader<SpilledRun>>,
     /// The next key of each run. The one in memory has the last number. Values may be large, and are read when they are due.
     heads: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
 }
 
-struct Run {
+struct SpilledRun {
     file: Arc<File>,
     left: std::ops::Range<u64>,
 }
@@ -102,8 +102,9 @@ impl Sorter {
     pub(super) fn finish(mut self) -> Result<Sorted> {
         self.sort();
         let ranges = [0].iter().chain(&self.ends).zip(&self.ends).map(|(start, end)| *start..*end);
-        let run =
-            |left| Some(BufReader::with_capacity(READ_BUFFER_BYTES, Run { file: self.file.clone()?, left }));
+        let run = |left| {
+            Some(BufReader::with_capacity(READ_BUFFER_BYTES, SpilledRun { file: self.file.clone()?, left }))
+        };
         let runs: Vec<_> = ranges.filter_map(run).collect();
         let mut sorted = Sorted { sorter: self, runs, heads: BinaryHeap::new() };
         (0..=sorted.runs.len()).try_for_each(|run| sorted.refill(run))?;
@@ -146,14 +147,14 @@ impl Sorted {
     }
 }
 
-fn read_part(run: &mut BufReader<Run>) -> io::Result<Vec<u8>> {
+fn read_part(run: &mut BufReader<SpilledRun>) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     run.read_exact(&mut length)?;
     let mut part = vec![0; u32::from_le_bytes(length) as usize];
     run.read_exact(&mut part).map(|()| part)
 }
 
-impl Read for Run {
+impl Read for SpilledRun {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let wanted = buffer.len().min(usize::try_from(self.left.end - self.left.start).unwrap_or(usize::MAX));
         let read = self.file.read_at(&mut buffer[..wanted], self.left.start)?;

@@ -2,7 +2,7 @@
 //!
 //! Always holds: a pattern that matches nothing is never passed over in silence, and neither is a moment that is older than expected.
 
-use base::stream_place::{Kind, Place};
+use base::stream_place::{Kind, StreamPlace};
 use job::{Progress, Selection};
 
 use super::Options;
@@ -54,8 +54,10 @@ pub(super) async fn moment(
         for dropped in
             manifest.drops.iter().rev().filter(|dropped| selection.has(&dropped.name)).take(DROPS_MAX)
         {
-            let (at, token) =
-                (manifest.date_of(dropped.at), Place::new(dropped.at, Kind::Event).text(dropped.history));
+            let (at, token) = (
+                manifest.date_of(dropped.at),
+                StreamPlace::new(dropped.at, Kind::Event).text(dropped.history),
+            );
             progress.say(format!(
                 "{} was dropped at {}; what it had then needs --before {token}",
                 dropped.name,

@@ -8,11 +8,11 @@ use std::collections::HashSet;
 use bson::{Bson, Document, doc};
 use document::DocBuf;
 
-use super::target::Target;
+use super::target::RestoreTarget;
 use crate::{Error, Result};
 
 /// Those of the documents which were refused as duplicates that the collection really lacks. The others were sent twice.
-pub(super) async fn lacking(target: &Target<'_>, mut refused: Vec<DocBuf>) -> Result<Vec<DocBuf>> {
+pub(super) async fn lacking(target: &RestoreTarget<'_>, mut refused: Vec<DocBuf>) -> Result<Vec<DocBuf>> {
     if refused.is_empty() || target.shard_key_besides_id().is_none() {
         return Ok(Vec::new());
     }
@@ -30,7 +30,7 @@ pub(super) async fn lacking(target: &Target<'_>, mut refused: Vec<DocBuf>) -> Re
 }
 
 /// Splits the shard that has refused a document.
-pub(super) async fn split_shard_of(target: &Target<'_>, document: &DocBuf) -> Result<()> {
+pub(super) async fn split_shard_of(target: &RestoreTarget<'_>, document: &DocBuf) -> Result<()> {
     let (document, mut values) = (document.to_document(), Document::new());
     for path in target.shard_key_besides_id().into_iter().flat_map(Document::keys) {
         copy_path(Some(&document), &mut values, path);

@@ -10,7 +10,7 @@ use base::{CollectionId, EventPosition};
 use bson::{Bson, Document, doc};
 use client::Client;
 
-use super::target::Target;
+use super::target::RestoreTarget;
 use super::{Options, Tally};
 use crate::surroundings::hex;
 use crate::{Moment, Repository, Result};
@@ -107,13 +107,13 @@ impl<'c> Journal<'c> {
             .await
     }
 
-    pub(super) async fn note_loaded(&self, target: &Target<'_>, documents: u64) -> Result<()> {
+    pub(super) async fn note_loaded(&self, target: &RestoreTarget<'_>, documents: u64) -> Result<()> {
         self.set_of(target, doc! { "loaded": documents.cast_signed() }).await
     }
 
     pub(super) async fn note_verified(
         &mut self,
-        targets: &[Target<'_>],
+        targets: &[RestoreTarget<'_>],
         tallies: Vec<(Tally, Tally)>,
     ) -> Result<()> {
         let numbers =
@@ -127,11 +127,11 @@ impl<'c> Journal<'c> {
             self.uuids.extend(uuid.map(|uuid| (target.id(), uuid)));
             self.set_of(target, fields).await?;
         }
-        self.verified = Some(targets.iter().map(Target::id).zip(tallies).collect());
+        self.verified = Some(targets.iter().map(RestoreTarget::id).zip(tallies).collect());
         self.set(self.key.clone(), doc! { "verified": true }).await
     }
 
-    async fn set_of(&self, target: &Target<'_>, mut fields: Document) -> Result<()> {
+    async fn set_of(&self, target: &RestoreTarget<'_>, mut fields: Document) -> Result<()> {
         let id = target.id().get();
         fields.extend(doc! { "collection": id.cast_signed(), "database": &target.name.database, "temporary": &target.temporary });
         self.set(format!("{}.{id}", self.key), fields).await

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::journal::Journal;
-use super::target::Target;
+use super::target::RestoreTarget;
 use super::{Tally, equal_ids};
 use crate::patience::Patience;
 use crate::replay::Replay;
@@ -47,7 +47,7 @@ impl Drop for Sent {
 /// `loaded` are the documents of each collection that the cluster has already. Returns those that the backup has.
 pub(super) async fn load(
     mut replay: Replay<'_>,
-    targets: &[Target<'_>],
+    targets: &[RestoreTarget<'_>],
     mut loaded: Vec<u64>,
     journal: &Journal<'_>,
     progress: &Progress,
@@ -125,7 +125,7 @@ async fn keep_distance(last: Instant, took: Duration) {
     }
 }
 
-fn documents_max(target: &Target<'_>) -> usize {
+fn documents_max(target: &RestoreTarget<'_>) -> usize {
     match target.stored.shards().and_then(|shards| usize::try_from(shards).ok()) {
         // Nothing overtakes the batches of a capped collection, and a time series has an order of its own.
         _ if !target.has_unique_ids() => BATCH_DOCUMENTS,
@@ -147,7 +147,10 @@ fn take_batch(left: &mut Peekable<impl Iterator<Item = DocBuf>>, documents_max: 
 }
 
 /// Returns the documents whose `_id`s their shards have already.
-fn insert(target: &Target<'_>, documents: Vec<DocBuf>) -> impl Future<Output = Result<Vec<DocBuf>>> + use<> {
+fn insert(
+    target: &RestoreTarget<'_>,
+    documents: Vec<DocBuf>,
+) -> impl Future<Output = Result<Vec<DocBuf>>> + use<> {
     let mut body = bson::doc! {
         "insert": &target.temporary, "ordered": target.is_ordered(), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
     };

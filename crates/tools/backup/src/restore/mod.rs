@@ -31,7 +31,7 @@ use self::journal::Journal;
 use self::names::Renaming;
 pub use self::placement::PlacementChoice;
 pub use self::tally::Tally;
-use self::target::{Existing, Target};
+use self::target::{Existing, RestoreTarget};
 use crate::periods::date;
 use crate::replay::{Contents, Replay};
 use crate::{Error, Repository, Result, Wanted};
@@ -138,7 +138,7 @@ async fn run(
     let mut contents = choice::contents(repository, moment, &options.selection, progress).await?;
     contents.add_later_layouts(repository).await?;
     let targets =
-        contents.collections.iter().map(|stored| Target::new(client, stored, renaming, &journal.key));
+        contents.collections.iter().map(|stored| RestoreTarget::new(client, stored, renaming, &journal.key));
     let targets = targets.collect::<Result<Vec<_>>>()?;
     let views = contents
         .views
@@ -176,7 +176,7 @@ async fn run(
     }
     let has_access = options.selection.included.is_empty();
     let tallies = journal.verified.take().unwrap_or_default();
-    let restored = |target: &Target<'_>| {
+    let restored = |target: &RestoreTarget<'_>| {
         let (stored, read_back) = tallies.get(&target.id()).copied().unwrap_or_default();
         Restored { name: target.name.full_name(), indexes: target.index_count(), stored, read_back }
     };
@@ -206,7 +206,7 @@ async fn run(
 /// Steps 1 and 2. Returns what the backup and the cluster have.
 async fn fill(
     replay: Replay<'_>,
-    targets: &[Target<'_>],
+    targets: &[RestoreTarget<'_>],
     existing: &Existing,
     journal: &Journal<'_>,
     progress: &Progress,
@@ -238,7 +238,7 @@ async fn fill(
 
 /// Does both at the same time, because neither keeps two cores busy. The progress shows the builds once the reads are done.
 async fn index_and_read_back(
-    targets: &[Target<'_>],
+    targets: &[RestoreTarget<'_>],
     stored: &[Tally],
     progress: &Progress,
 ) -> Result<Vec<Tally>> {
@@ -265,9 +265,9 @@ async fn index_and_read_back(
 /// One step for all collections.
 async fn each<'t, T, Done: Future<Output = Result<T>>>(
     name: &'static str,
-    targets: &'t [Target<'t>],
+    targets: &'t [RestoreTarget<'t>],
     progress: &Progress,
-    step: impl Fn(&'t Target<'t>) -> Done,
+    step: impl Fn(&'t RestoreTarget<'t>) -> Done,
 ) -> Result<Vec<T>> {
     progress.begin(name, targets.len() as u64, "collections");
     let steps = futures::stream::iter(targets).map(step).buffered(COLLECTIONS_AT_A_TIME);

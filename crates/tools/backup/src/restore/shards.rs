@@ -9,7 +9,7 @@ use base::Code;
 use bson::{Document, doc};
 use job::Progress;
 
-use super::target::Target;
+use super::target::RestoreTarget;
 use crate::Result;
 
 /// No cluster splits a shard of half its smallest limit.
@@ -18,7 +18,7 @@ const UNSPLIT_BYTES_MAX: u64 = 512 << 10;
 const RESHARD_PAUSE: Duration = Duration::from_secs(1);
 
 /// `bytes` is about the size of the documents that will be loaded.
-pub(super) async fn prepare(target: &Target<'_>, bytes: u64, progress: &Progress) -> Result<()> {
+pub(super) async fn prepare(target: &RestoreTarget<'_>, bytes: u64, progress: &Progress) -> Result<()> {
     let (layout, shards) = (target.stored.layout.as_ref(), target.stored.shards().unwrap_or(1));
     if target.is_ordered() {
         return Ok(());
@@ -51,7 +51,7 @@ pub(super) async fn prepare(target: &Target<'_>, bytes: u64, progress: &Progress
 }
 
 /// Leaves the placement key to PSDB again, if PSDB had chosen it.
-pub(super) async fn unpin(target: &Target<'_>) -> Result<()> {
+pub(super) async fn unpin(target: &RestoreTarget<'_>) -> Result<()> {
     if target.stored.layout.as_ref().is_some_and(|layout| layout.placement_key.is_some() && !layout.pinned) {
         while let Err(error) = reshard(target, doc! { "automaticKey": true }).await {
             if !error.has_code(Code::CONFLICTING_OPERATION_IN_PROGRESS) {
@@ -64,7 +64,7 @@ pub(super) async fn unpin(target: &Target<'_>) -> Result<()> {
 }
 
 /// Runs `psdbReshard`. Returns false if the cluster does not support these options.
-async fn reshard(target: &Target<'_>, options: Document) -> Result<bool> {
+async fn reshard(target: &RestoreTarget<'_>, options: Document) -> Result<bool> {
     let mut command = doc! { "psdbReshard": target.temporary_name() };
     command.extend(options);
     match target.run("admin", command).await {

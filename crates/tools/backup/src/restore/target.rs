@@ -27,7 +27,7 @@ const READ_BYTES: u64 = 3 << 20;
 const CREATIONS_MAX: u32 = 20;
 
 /// See the module's comment.
-pub(super) struct Target<'t> {
+pub(super) struct RestoreTarget<'t> {
     pub(super) client: &'t Client,
     pub(super) stored: &'t Stored<'t>,
     pub(super) name: Namespace,
@@ -70,15 +70,15 @@ impl Existing {
     }
 }
 
-impl<'t> Target<'t> {
+impl<'t> RestoreTarget<'t> {
     pub(super) fn new(
         client: &'t Client,
         stored: &'t Stored<'t>,
         renaming: &Renaming,
         key: &str,
-    ) -> Result<Target<'t>> {
+    ) -> Result<RestoreTarget<'t>> {
         let temporary = format!("{RESTORE_PREFIX}{key}.{}", stored.id.get());
-        Ok(Target { client, stored, name: renaming.apply(stored.name())?, temporary })
+        Ok(RestoreTarget { client, stored, name: renaming.apply(stored.name())?, temporary })
     }
 
     pub(super) fn id(&self) -> CollectionId {

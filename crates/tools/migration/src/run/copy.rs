@@ -4,7 +4,7 @@ use super::Turn;
 use crate::Result;
 use crate::definition::Kind;
 use crate::id::Id;
-use crate::state::{Entry, Phase, Place};
+use crate::state::{CopyState, Entry, Phase};
 
 impl Turn<'_> {
     pub(super) async fn copy(&self, entry: &mut Entry) -> Result<()> {
@@ -12,8 +12,8 @@ impl Turn<'_> {
         let can_continue = entry.definition.kind() == Kind::Plain;
         if entry.place.phase == Phase::Waiting {
             entry.since = self.source.time()?;
-            entry.place = Place::at(Phase::Copying);
-            entry.stored = Place::at(if can_continue { Phase::Copying } else { Phase::Creating });
+            entry.place = CopyState::at(Phase::Copying);
+            entry.stored = CopyState::at(if can_continue { Phase::Copying } else { Phase::Creating });
             entry.save(&self.target.server).await?;
         }
         let name = &entry.definition.name;

@@ -8,18 +8,18 @@ use bson::Timestamp;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Run, Turn, definitions};
+use super::{Migrator, Turn, definitions};
 use crate::access::Access;
 use crate::definition::Kind;
 use crate::error::differs;
-use crate::state::{Entry, Phase, Place};
+use crate::state::{CopyState, Entry, Phase};
 use crate::{Error, Result};
 
 /// For how long the source must be without writes.
 const QUIET: Duration = Duration::from_secs(1);
 const COUNTS_AT_A_TIME: usize = 8;
 
-impl Run<'_> {
+impl Migrator<'_> {
     pub(crate) async fn cut_over(&mut self) -> Result<()> {
         let (began, last) = (Instant::now(), self.source.now().await?);
         self.is_cutover = true;
@@ -45,7 +45,10 @@ impl Run<'_> {
                 continue;
             }
             if let Some((name, found)) = miscounted {
-                self.state.entries.entry(name).and_modify(|entry| entry.place = Place::at(Phase::Verifying));
+                self.state
+                    .entries
+                    .entry(name)
+                    .and_modify(|entry| entry.place = CopyState::at(Phase::Verifying));
                 self.checkpoint().await?;
                 return Err(differs(&found));
             }

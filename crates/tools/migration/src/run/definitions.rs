@@ -4,18 +4,18 @@ use base::Code;
 use bson::{Document, Timestamp};
 use tokio::time::Instant;
 
-use super::Run;
+use super::Migrator;
 use crate::check::{check_origin, taken};
 use crate::definition::{Definition, Kind, is_same, is_unique};
 use crate::error::differs;
-use crate::state::{Entry, Phase, Place};
-use crate::target::Target;
+use crate::state::{CopyState, Entry, Phase};
+use crate::target::TargetServer;
 use crate::{Error, Result, search_indexes};
 
 /// After so many builds have met duplicates, the collection is copied again into one that has the index already.
 const BUILDS_MAX: u32 = 3;
 
-impl Run<'_> {
+impl Migrator<'_> {
     /// With `is_final`, the source has no writers, and the options and indexes of all collections are compared with those of the target.
     pub(super) async fn update_definitions(&mut self, is_final: bool) -> Result<()> {
         let (target, since) = (self.target, self.source.time()?);
@@ -72,15 +72,16 @@ impl Run<'_> {
 }
 
 /// `since` is a time before the definition was read.
-pub(super) async fn create(target: &Target, definition: Definition, since: Timestamp) -> Result<Entry> {
+pub(super) async fn create(target: &TargetServer, definition: Definition, since: Timestamp) -> Result<Entry> {
     let mut entry = Entry::new(definition, since);
     entry.save(&target.server).await?;
     target.create(&entry.definition).await?;
-    entry.place = Place::at(if entry.definition.has_events() { Phase::Waiting } else { Phase::Following });
+    entry.place =
+        CopyState::at(if entry.definition.has_events() { Phase::Waiting } else { Phase::Following });
     Ok(entry)
 }
 
-async fn change(target: &Target, mut entry: Entry, definition: Definition) -> Result<Entry> {
+async fn change(target: &TargetServer, mut entry: Entry, definition: Definition) -> Result<Entry> {
     let change = definition.change_from(&entry.definition);
     entry.definition = definition;
     if let Some(change) = change {
@@ -91,7 +92,7 @@ async fn change(target: &Target, mut entry: Entry, definition: Definition) -> Re
 }
 
 /// Undoes what others have done to the options of a copy, or to a view. Fails if the collection must be copied again for that.
-async fn restore_options(target: &Target, entry: &mut Entry, options: Option<Document>) -> Result<()> {
+async fn restore_options(target: &TargetServer, entry: &mut Entry, options: Option<Document>) -> Result<()> {
     let definition = &entry.definition;
     let copy = options.map(|options| Definition { options, ..definition.clone() });
     match copy.filter(|copy| definition.is_origin_of(copy)) {
@@ -101,7 +102,7 @@ async fn restore_options(target: &Target, entry: &mut Entry, options: Option<Doc
         },
         None if definition.kind() == Kind::View => target.create(definition).await,
         None => {
-            entry.place = Place::at(Phase::Creating);
+            entry.place = CopyState::at(Phase::Creating);
             entry.save_place(&target.server).await?;
             Err(differs(&format!("{} was dropped or replaced in the target", entry.definition.name)))
         }
@@ -112,7 +113,7 @@ async fn restore_options(target: &Target, entry: &mut Entry, options: Option<Doc
 ///
 /// Unique indexes are there before the copy: outdated documents may have the same key, which would keep them from being built later.
 /// Those of a capped collection wait for the cutover, because a document that is deferred would lose its place.
-pub(super) async fn update_indexes(target: &Target, entry: &mut Entry, is_final: bool) -> Result<bool> {
+pub(super) async fn update_indexes(target: &TargetServer, entry: &mut Entry, is_final: bool) -> Result<bool> {
     let (kind, is_copied) = (entry.definition.kind(), entry.place.phase > Phase::Indexing);
     let is_due = |index: &&Document| match is_unique(index) {
         true => kind != Kind::Capped || is_final && is_copied,
@@ -128,13 +129,13 @@ pub(super) async fn update_indexes(target: &Target, entry: &mut Entry, is_final:
         Err(error) if error.code() == Some(Code::DUPLICATE_KEY) && !is_final => {
             entry.failed_builds += 1;
             if entry.failed_builds >= BUILDS_MAX {
-                entry.place = Place::at(Phase::Creating);
+                entry.place = CopyState::at(Phase::Creating);
             }
             return Ok(false);
         }
         // Somebody else has dropped it.
         Err(error) if error.code() == Some(Code::NAMESPACE_NOT_FOUND) => {
-            entry.place = Place::at(Phase::Creating);
+            entry.place = CopyState::at(Phase::Creating);
             return Ok(false);
         }
         other => other?,

@@ -9,11 +9,11 @@ use bson::doc;
 use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
 
-use super::Run;
+use super::Migrator;
 use crate::definition::{Definition, Kind};
 use crate::events::Event;
 use crate::id::{Id, groups};
-use crate::state::{Phase, Place};
+use crate::state::{CopyState, Phase};
 use crate::target::Duplicates;
 use crate::{Error, Result};
 
@@ -35,7 +35,7 @@ enum Replaced {
     NeedsCopy,
 }
 
-impl Run<'_> {
+impl Migrator<'_> {
     /// Returns the number of events.
     pub(super) async fn apply_batch(&mut self) -> Result<usize> {
         let (events, token) = self.events.next().await?;
@@ -62,7 +62,7 @@ impl Run<'_> {
             // The target cannot have that document. A verification names it, if it is still there.
             let entry = self.state.entries.get_mut(names.first()?)?;
             if operation != "delete" && entry.place.phase >= Phase::Verifying {
-                entry.place = Place::at(Phase::Verifying);
+                entry.place = CopyState::at(Phase::Verifying);
             }
             return None;
         }
@@ -71,7 +71,7 @@ impl Run<'_> {
             // Reads by the name may have seen another collection, or none.
             for name in names.iter().filter(|_| replaces_collection) {
                 if let Some(entry) = self.state.entries.get_mut(name).filter(|entry| entry.since < time) {
-                    entry.place = Place::at(Phase::Creating);
+                    entry.place = CopyState::at(Phase::Creating);
                 }
             }
             return None;
@@ -143,7 +143,7 @@ impl Run<'_> {
                     Replaced::AllBut(duplicates) => entry.deferred.extend(duplicates),
                     Replaced::AndEvicted(ids) => ids.iter().for_each(|id| _ = entry.suspects.remove(id)),
                     Replaced::NeedsCopy => {
-                        (entry.place, self.is_outdated) = (Place::at(Phase::Creating), true)
+                        (entry.place, self.is_outdated) = (CopyState::at(Phase::Creating), true)
                     }
                 }
             }

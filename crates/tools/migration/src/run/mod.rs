@@ -26,8 +26,8 @@ use crate::definition::Kind;
 use crate::error::ignoring;
 use crate::events::Events;
 use crate::source::Source;
-use crate::state::{Entry, Phase, Place, State};
-use crate::target::Target;
+use crate::state::{CopyState, Entry, Phase, State};
+use crate::target::TargetServer;
 
 /// How long events are applied before other work gets a turn, and the reverse.
 const TURN: Duration = Duration::from_secs(3);
@@ -40,9 +40,9 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(3);
 const LAG_MAX_S: u32 = 60;
 
 /// See the module's comment.
-pub(crate) struct Run<'r> {
+pub(crate) struct Migrator<'r> {
     source: &'r Source,
-    target: &'r Target,
+    target: &'r TargetServer,
     progress: &'r Progress,
     /// Whether the run should end soon.
     pauses: &'r dyn Fn() -> bool,
@@ -65,16 +65,16 @@ pub(crate) struct Run<'r> {
     pub(crate) has_advanced: bool,
 }
 
-impl<'r> Run<'r> {
+impl<'r> Migrator<'r> {
     pub(crate) fn new(
         source: &'r Source,
-        target: &'r Target,
+        target: &'r TargetServer,
         progress: &'r Progress,
         pauses: &'r dyn Fn() -> bool,
         state: State,
-    ) -> Run<'r> {
+    ) -> Migrator<'r> {
         let events = source.events(state.token.as_ref());
-        Run {
+        Migrator {
             source,
             target,
             progress,
@@ -144,7 +144,7 @@ impl<'r> Run<'r> {
                 && entry.place.phase >= Phase::Verifying
                 && entry.place.watched.is_none();
             if is_unwatched && (has_log || self.is_cutover) {
-                entry.place = Place::at(Phase::Verifying);
+                entry.place = CopyState::at(Phase::Verifying);
             }
         }
         Ok(())
@@ -236,7 +236,7 @@ impl<'r> Run<'r> {
             match phase {
                 Phase::Copying => turn.copy(entry).await?,
                 Phase::Indexing => {
-                    entry.place = Place::at(Phase::Verifying);
+                    entry.place = CopyState::at(Phase::Verifying);
                     self.is_outdated |= !definitions::update_indexes(self.target, entry, false).await?;
                     self.progress.add(phase.name(), 1, 0);
                 }
@@ -271,7 +271,7 @@ impl<'r> Run<'r> {
 /// The time that copying or verifying has until events are applied again.
 struct Turn<'t> {
     source: &'t Source,
-    target: &'t Target,
+    target: &'t TargetServer,
     progress: &'t Progress,
     is_over: &'t dyn Fn() -> bool,
 }

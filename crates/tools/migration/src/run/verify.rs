@@ -12,14 +12,14 @@ use bson::doc;
 use document::DocBuf;
 
 use super::follow::IDS_IN_GROUP;
-use super::{Run, Turn};
+use super::{Migrator, Turn};
 use crate::definition::Kind;
 use crate::error::differs;
 use crate::id::{Id, between, groups};
 use crate::server::Cursor;
 use crate::source::SCAN_BATCH;
-use crate::state::{Entry, Phase, Place};
-use crate::target::Target;
+use crate::state::{CopyState, Entry, Phase};
+use crate::target::TargetServer;
 use crate::{Error, Result};
 
 /// How often in a row the same document is repaired after its collection was verified.
@@ -27,7 +27,7 @@ const REPAIRS_MAX: u32 = 5;
 
 impl Turn<'_> {
     pub(super) async fn verify(&self, entry: &mut Entry) -> Result<()> {
-        if entry.place == Place::at(Phase::Verifying) {
+        if entry.place == CopyState::at(Phase::Verifying) {
             entry.place.watched = self.target.now().await?;
         }
         let (name, has_collation) = (&entry.definition.name.clone(), entry.definition.has_collation());
@@ -131,7 +131,7 @@ fn suspect(entry: &mut Entry, document: &DocBuf) -> Result<()> {
 }
 
 /// Why a repair of these documents may not have helped.
-async fn lasting_cause(target: &Target, entry: &Entry, suspects: &HashSet<Id>) -> Result<String> {
+async fn lasting_cause(target: &TargetServer, entry: &Entry, suspects: &HashSet<Id>) -> Result<String> {
     for id in suspects.iter().take(if entry.definition.has_collation() { IDS_IN_GROUP } else { 0 }) {
         let found = target.these(&entry.definition.name, std::slice::from_ref(id)).await?.ids().await?;
         if let Some(other) = found.iter().find(|other| *other != id) {
@@ -143,7 +143,7 @@ async fn lasting_cause(target: &Target, entry: &Entry, suspects: &HashSet<Id>) -
     Ok("Does anything else write to the target, or do two shards of the source have that _id?".to_owned())
 }
 
-impl Run<'_> {
+impl Migrator<'_> {
     /// Repairs the documents that are really wrong, and repeats the verification that has found them.
     pub(super) async fn settle_suspects(&mut self) -> Result<()> {
         let has_suspects = self.state.entries.values().any(|entry| !entry.suspects.is_empty());
@@ -164,7 +164,7 @@ impl Run<'_> {
             if self.is_cutover {
                 // No change of the target may lead the next run to it.
                 if !is_verified {
-                    entry.place = Place::at(Phase::Verifying);
+                    entry.place = CopyState::at(Phase::Verifying);
                     entry.save_place(&self.target.server).await?;
                 }
                 return Err(differs(&found));
@@ -179,7 +179,7 @@ impl Run<'_> {
             entry.has_differed |= !is_verified;
             entry.repaired = Some((example, repairs + 1));
             if entry.definition.kind() == Kind::Capped {
-                (entry.place, self.is_outdated) = (Place::at(Phase::Creating), true);
+                (entry.place, self.is_outdated) = (CopyState::at(Phase::Creating), true);
             } else {
                 changes.insert(name.clone(), suspects.into_iter().map(|id| (id, None)).collect());
             }
@@ -191,7 +191,7 @@ impl Run<'_> {
             .filter(|entry| entry.has_differed && entry.place.phase == Phase::Following)
         {
             (entry.has_differed, entry.was_repaired, entry.place) =
-                (false, true, Place::at(Phase::Verifying));
+                (false, true, CopyState::at(Phase::Verifying));
         }
         self.replace(changes).await
     }

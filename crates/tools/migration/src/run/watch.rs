@@ -9,14 +9,14 @@ use base::Code;
 use bson::doc;
 use tokio::time::Instant;
 
-use super::{Run, TURN, Turn};
+use super::{Migrator, TURN, Turn};
 use crate::Result;
 use crate::error::{differs, ignoring};
 use crate::events::{Event, Events, time_of};
 use crate::id::Id;
-use crate::state::{Phase, Place};
+use crate::state::{CopyState, Phase};
 
-impl Run<'_> {
+impl Migrator<'_> {
     /// Compares for one turn. Returns whether that has covered all writes that were acknowledged before the call.
     pub(super) async fn compare_changes(&mut self) -> Result<bool> {
         let backlog = self.state.backlog.take().or(self.state.position());
@@ -68,7 +68,7 @@ impl Run<'_> {
                     return Err(differs(&found));
                 }
                 self.progress.say(format!("{found}. Copying it again"));
-                (entry.place, self.is_outdated) = (Place::at(Phase::Creating), true);
+                (entry.place, self.is_outdated) = (CopyState::at(Phase::Creating), true);
                 changed.remove(name);
             }
         }
@@ -88,7 +88,7 @@ impl Run<'_> {
             "the target's change log does not go back to the verification. Verifying all documents again",
         );
         for entry in self.state.entries.values_mut().filter(|entry| entry.place.watched.is_some()) {
-            entry.place = Place::at(Phase::Verifying);
+            entry.place = CopyState::at(Phase::Verifying);
         }
         self.state.target_token = None;
         self.checkpoint().await

@@ -1,6 +1,6 @@
 //! `listCollections`: lists the collections of a database. Returns a cursor.
 
-use access::Target;
+use access::Securable;
 use base::{Code, Error, Namespace, Result};
 use bson::{Document, doc};
 use document::filter::Filter;
@@ -41,7 +41,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             && call.fields.bool("authorizedCollections") == Some(true)
         {
             let may_see = |name: &str| {
-                let target = Target::Collection(call.database, name);
+                let target = Securable::Collection(call.database, name);
                 authority.privileges.allow_any(target)
             };
             collections.retain(|collection| may_see(&collection.name));

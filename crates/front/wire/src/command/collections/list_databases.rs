@@ -1,6 +1,6 @@
 //! `listDatabases`: lists the databases of the cluster.
 
-use access::{ActionSet, Privileges, Target, actions};
+use access::{ActionSet, Privileges, Securable, actions};
 use base::{Code, Error, Result};
 use bson::{Bson, doc};
 use futures::FutureExt;
@@ -73,7 +73,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
 fn lists_only_own<'c>(call: &'c Call<'_>) -> Result<Option<&'c Privileges>> {
     const LIST: ActionSet = actions("listDatabases");
     let Some(authority) = &call.authority else { return Ok(None) };
-    let sees_all = authority.allows(Target::Cluster, LIST);
+    let sees_all = authority.allows(Securable::Cluster, LIST);
     match call.fields.bool("authorizedDatabases") {
         Some(false) if !sees_all => {
             Err(Error::new(Code::UNAUTHORIZED, "Insufficient permissions to list all databases"))

@@ -1,6 +1,6 @@
 //! `profile`: changes and shows what the profiler records of operations on a database. See `profiler`.
 
-use access::{ActionSet, Authority, Target, actions};
+use access::{ActionSet, Authority, Securable, actions};
 use base::{Error, Result};
 use document::{DocRef, Kind, RawDoc, Value};
 use futures::FutureExt;
@@ -33,8 +33,8 @@ const FIND: ActionSet = actions("find");
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let only_shows =
         level(call)? == -1 && FIELDS.iter().all(|field| call.fields.element(field.name).is_none());
-    Ok(authority.allows(Target::Database(call.database), ENABLE)
-        || (only_shows && authority.allows(Target::Collection(call.database, PROFILE_COLLECTION), FIND)))
+    Ok(authority.allows(Securable::Database(call.database), ENABLE)
+        || (only_shows && authority.allows(Securable::Collection(call.database, PROFILE_COLLECTION), FIND)))
 }
 
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use access::{ActionSet, Target, action, actions};
+use access::{ActionSet, Securable, action, actions};
 use base::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -59,7 +59,7 @@ async fn review(call: &Call<'_>) -> Review {
     let lax_schemas = lax.map(|record| record.namespace.to_string()).collect();
     let mut review = Review { is_strict, has_roles: !access.roles.is_empty(), guessed: None, lax_schemas };
     // Whoever learns that a password is trivial can sign in with it.
-    if call.authority.as_ref().is_none_or(|authority| authority.allows(Target::Database(""), VIEW_USERS)) {
+    if call.authority.as_ref().is_none_or(|authority| authority.allows(Securable::Database(""), VIEW_USERS)) {
         let time_max = if is_strict { STRICT_GUESSING_TIME } else { GUESSING_TIME };
         review.guessed =
             Some(state.password_guesses.run(access, time_max, call.context.interrupt.clone()).await);

@@ -2,7 +2,7 @@
 //!
 //! The router checks definitions, because an update does not name the kind of its index.
 
-use access::{ActionSet, Authority, Target, action, actions};
+use access::{ActionSet, Authority, Securable, action, actions};
 use base::limits::INDEXES_MAX;
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
@@ -81,7 +81,7 @@ fn may_update(call: &Call<'_>, authority: &Authority) -> Result<bool> {
 fn may_read_synonyms(call: &Call<'_>, authority: &Authority, definition: &Document) -> bool {
     const FIND: ActionSet = actions("find");
     synonym_sources(definition)
-        .all(|source| authority.allows(Target::Collection(call.database, source), FIND))
+        .all(|source| authority.allows(Securable::Collection(call.database, source), FIND))
         || authority.may_restore()
 }
 

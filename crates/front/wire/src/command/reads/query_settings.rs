@@ -57,7 +57,7 @@ pub(crate) const REMOVE: Spec = Spec {
 };
 
 /// The queries that a command is about.
-struct Target {
+struct QuerySelector {
     hash: String,
     /// An example with its shape. `None` if the client has given the hash.
     example: Option<(Document, Document)>,
@@ -106,7 +106,7 @@ fn remove<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
 }
 
 /// Reads the first field: an example of the queries, or the hash of their shape.
-fn target(call: &Call<'_>) -> Result<Target> {
+fn target(call: &Call<'_>) -> Result<QuerySelector> {
     match call.target.decode() {
         Some(Value::String("")) => Err(Error::new(
             Code::INVALID_LENGTH,
@@ -116,7 +116,7 @@ fn target(call: &Call<'_>) -> Result<Target> {
             if hash.len() != HASH_DIGITS || !hash.bytes().all(|digit| digit.is_ascii_hexdigit()) {
                 return Err(Error::bad_value("Hash input is not a hex string"));
             }
-            Ok(Target { hash: hash.to_ascii_uppercase(), example: None })
+            Ok(QuerySelector { hash: hash.to_ascii_uppercase(), example: None })
         }
         Some(Value::Document(DocRef::Raw(query))) => of_query(call, query),
         other => {
@@ -126,7 +126,7 @@ fn target(call: &Call<'_>) -> Result<Target> {
     }
 }
 
-fn of_query(call: &Call<'_>, query: RawDoc<'_>) -> Result<Target> {
+fn of_query(call: &Call<'_>, query: RawDoc<'_>) -> Result<QuerySelector> {
     let shown = DocRef::Raw(query).to_document();
     let spec = spec_of(call.state, query).ok();
     let spec =
@@ -144,7 +144,7 @@ fn of_query(call: &Call<'_>, query: RawDoc<'_>) -> Result<Target> {
         _ => drop(find::parse(&query)?.read.parse_filter(&Default::default())?),
     }
     let shape = shape_of(&query).unwrap_or_default();
-    Ok(Target { hash: hash(&shape)?, example: Some((shown, shape)) })
+    Ok(QuerySelector { hash: hash(&shape)?, example: Some((shown, shape)) })
 }
 
 /// The settings after the command. A field that the command does not have keeps its value.

@@ -1,6 +1,6 @@
 //! `createRole`: defines a role.
 
-use access::{ActionSet, Authority, Target, actions, is_builtin};
+use access::{ActionSet, Authority, Securable, actions, is_builtin};
 use base::{Code, Error, Result};
 use catalog::access::EXTERNAL_DATABASE;
 use catalog::{AccessChange, AccessName, RoleRecord};
@@ -30,7 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
 const CREATE: ActionSet = actions("createRole");
 
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
-    let may_create = authority.allows(Target::Database(call.database), CREATE);
+    let may_create = authority.allows(Securable::Database(call.database), CREATE);
     Ok(RoleArguments::may_assign(call, authority)? && may_create)
 }
 

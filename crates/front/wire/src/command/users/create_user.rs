@@ -1,6 +1,6 @@
 //! `createUser`: creates a user.
 
-use access::{ActionSet, Authority, Target, actions, roles};
+use access::{ActionSet, Authority, Securable, actions, roles};
 use base::{Code, Error, Result};
 use bson::spec::BinarySubtype;
 use catalog::access::{Credentials, EXTERNAL_DATABASE};
@@ -36,7 +36,7 @@ pub(crate) const SPEC: Spec = Spec {
 const CREATE: ActionSet = actions("createUser");
 
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
-    Ok(authority.allows(Target::Database(call.database), CREATE)
+    Ok(authority.allows(Securable::Database(call.database), CREATE)
         && may_grant(authority, &given_roles(call)?.unwrap_or_default())
         && may_restrict(call, authority))
 }

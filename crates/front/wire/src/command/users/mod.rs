@@ -33,7 +33,7 @@ pub(super) mod users_info;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access::{ActionSet, Authority, Target, actions, is_builtin, roles};
+use access::{ActionSet, Authority, Securable, actions, is_builtin, roles};
 use base::{Code, Error, Result};
 use bson::Document;
 use catalog::access::role_documents;
@@ -136,22 +136,22 @@ const REVOKE: ActionSet = actions("revokeRole");
 const RESTRICT: ActionSet = actions("setAuthenticationRestriction");
 
 fn may_grant(authority: &Authority, roles: &[AccessName]) -> bool {
-    roles.iter().all(|role| authority.allows(Target::Database(&role.database), GRANT))
+    roles.iter().all(|role| authority.allows(Securable::Database(&role.database), GRANT))
 }
 
 fn may_revoke(authority: &Authority, roles: &[AccessName]) -> bool {
-    roles.iter().all(|role| authority.allows(Target::Database(&role.database), REVOKE))
+    roles.iter().all(|role| authority.allows(Securable::Database(&role.database), REVOKE))
 }
 
 /// Whether the roles or privileges that a user or role has may be replaced, whatever they are.
 fn may_revoke_all(authority: &Authority) -> bool {
-    authority.allows(Target::Database(""), REVOKE)
+    authority.allows(Securable::Database(""), REVOKE)
 }
 
 /// Whether the command may change `authenticationRestrictions`, if it does.
 fn may_restrict(call: &Call<'_>, authority: &Authority) -> bool {
     call.fields.element("authenticationRestrictions").is_none()
-        || authority.allows(Target::Database(call.database), RESTRICT)
+        || authority.allows(Securable::Database(call.database), RESTRICT)
 }
 
 /// Changes the roles of a user. Fails with `UserNotFound` (11).

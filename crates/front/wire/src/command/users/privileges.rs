@@ -1,6 +1,6 @@
 //! The argument `privileges`: what a role allows.
 
-use access::{Action, Authority, Privileges, Target};
+use access::{Action, Authority, Privileges, Securable};
 use base::{Code, Error, Result};
 use catalog::AccessName;
 use catalog::access::{Privilege, Resource};
@@ -83,7 +83,7 @@ fn read_resource(resource: DocRef<'_>) -> Result<Resource> {
 pub(super) fn may_grant_privileges(authority: &Authority, privileges: &[Privilege]) -> bool {
     privileges
         .iter()
-        .all(|privilege| authority.allows(Target::Database(affected(&privilege.resource)), GRANT))
+        .all(|privilege| authority.allows(Securable::Database(affected(&privilege.resource)), GRANT))
 }
 
 /// The database whose administrators decide about a resource.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use access::{ActionSet, Authority, Target, actions, builtin_roles, is_builtin, roles};
+use access::{ActionSet, Authority, Securable, actions, builtin_roles, is_builtin, roles};
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 use catalog::access::{Privilege, restriction_documents, role_documents};
@@ -46,7 +46,7 @@ const VIEW: ActionSet = actions("viewRole");
 
 /// Users can always look at their own roles.
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
-    let may_view = |database| authority.allows(Target::Database(database), VIEW);
+    let may_view = |database| authority.allows(Securable::Database(database), VIEW);
     Ok(match asked(call)? {
         None => may_view(call.database),
         Some(names) => names.iter().all(|name| authority.roles.contains(name) || may_view(&name.database)),

@@ -1,6 +1,6 @@
 //! `updateUser`: changes the password, the roles or the other properties of a user.
 
-use access::{ActionSet, Authority, Target, actions, roles};
+use access::{ActionSet, Authority, Securable, actions, roles};
 use base::{Code, Error, Result};
 use catalog::{AccessChange, UserRecord};
 use futures::FutureExt;
@@ -39,7 +39,7 @@ fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let is_self = authority.is_user(&named(call)?);
     let has = |name| call.fields.element(name).is_some();
     let may = |any, own| {
-        let database = Target::Database(call.database);
+        let database = Securable::Database(call.database);
         authority.allows(database, any) || (is_self && authority.allows(database, own))
     };
     let roles = given_roles(call)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access::{ActionSet, Authority, Target, actions, roles};
+use access::{ActionSet, Authority, Securable, actions, roles};
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 use catalog::access::{Privilege, restriction_documents, role_documents};
@@ -76,10 +76,10 @@ const VIEW: ActionSet = actions("viewUser");
 fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let may_view = |target| authority.allows(target, VIEW);
     Ok(match Asked::read(call)? {
-        Asked::Everywhere => may_view(Target::Cluster),
-        Asked::OfDatabase => may_view(Target::Database(call.database)),
+        Asked::Everywhere => may_view(Securable::Cluster),
+        Asked::OfDatabase => may_view(Securable::Database(call.database)),
         Asked::Named(names) => {
-            names.iter().all(|name| authority.is_user(name) || may_view(Target::Database(&name.database)))
+            names.iter().all(|name| authority.is_user(name) || may_view(Securable::Database(&name.database)))
         }
     })
 }

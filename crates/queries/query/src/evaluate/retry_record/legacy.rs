@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::Timestamp;
 
-use super::{PAGE_STATEMENTS, RetryRecord, Run, page_of};
+use super::{OutcomeRun, PAGE_STATEMENTS, RetryRecord, page_of};
 
 /// Stored times below this are milliseconds since the Unix epoch, as older programs wrote them. These reach the limit
 /// in the year 2109. Timestamps passed it 17 minutes after the Unix epoch.
@@ -13,12 +13,12 @@ const MILLIS_END: u64 = 1 << 42;
 impl RetryRecord {
     /// Splits a record that an older program has stored in the first page completely.
     pub(super) fn split_first_page(&mut self) {
-        let is_outside = |run: &Run| page_of(run.first) != 0 || page_of(run.last()) != 0;
+        let is_outside = |run: &OutcomeRun| page_of(run.first) != 0 || page_of(run.last()) != 0;
         let Some(runs) = self.pages.get(&0).filter(|runs| runs.iter().any(is_outside)).cloned() else {
             return;
         };
         self.pages.clear();
-        for part in runs.iter().flat_map(Run::by_page) {
+        for part in runs.iter().flat_map(OutcomeRun::by_page) {
             let number = page_of(part.first);
             self.changed.insert(number);
             Arc::make_mut(self.pages.entry(number).or_default()).push(part);
@@ -27,14 +27,14 @@ impl RetryRecord {
     }
 }
 
-impl Run {
+impl OutcomeRun {
     /// Splits the run at the ends of pages.
-    fn by_page(&self) -> Vec<Run> {
-        let mut parts: Vec<Run> = Vec::new();
+    fn by_page(&self) -> Vec<OutcomeRun> {
+        let mut parts: Vec<OutcomeRun> = Vec::new();
         for number in page_of(self.first)..=page_of(self.last()) {
             let first = self.first.max(number * PAGE_STATEMENTS);
             let last = self.last().min(number * PAGE_STATEMENTS + (PAGE_STATEMENTS - 1));
-            parts.push(Run { first, count: last.abs_diff(first) + 1, ..self.clone() });
+            parts.push(OutcomeRun { first, count: last.abs_diff(first) + 1, ..self.clone() });
         }
         parts
     }

@@ -15,7 +15,7 @@ use segments::{KeyReader, Result};
 use super::plan::ColumnPlan;
 use super::segment::{Matches, SegmentScan};
 use crate::execute::context::ShardContext;
-use crate::position::{Place, Rank};
+use crate::position::{Bookmark, Rank};
 
 /// See the module's comment.
 pub(super) struct Best {
@@ -49,7 +49,7 @@ impl Best {
     fn rank(&mut self, matches: &Matches, mut keys: KeyReader, cx: &ShardContext) -> Result<()> {
         let mut batch = Batch::of_stored(Arc::clone(&matches.block), matches.rows.iter().copied());
         // Rows that an earlier read has returned must displace no others.
-        let keep = if cx.request.after.0 == Place::Start { self.keep } else { usize::MAX };
+        let keep = if cx.request.after.0 == Bookmark::Start { self.keep } else { usize::MAX };
         while !batch.is_empty() {
             let last_key = self.last().map(|last| &last.sort_key[..]);
             self.sort.keep_best(&mut batch, keep, last_key, cx.request.collation());
@@ -78,7 +78,7 @@ impl Best {
     }
 
     fn add(&mut self, rank: Rank, cx: &ShardContext) -> Result<()> {
-        if matches!(&cx.request.after.0, Place::Sort(returned) if rank <= *returned) {
+        if matches!(&cx.request.after.0, Bookmark::Sort(returned) if rank <= *returned) {
             return Ok(());
         }
         let bytes = |rank: &Rank| size_of::<Rank>() + rank.sort_key.len() + rank.document_key.len();

@@ -12,7 +12,7 @@ use storage::{KeyRange, View};
 use super::ShardRead;
 use crate::execute::compile::{Output, compile};
 use crate::execute::derived::{ColumnPlan, cuts};
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::{Failure, encoding};
 
 pub(super) struct ColumnUse {
@@ -95,8 +95,8 @@ impl ShardRead {
             return Ok(reads);
         };
         let parts = (parts as u64).min(columns.plan.documents / rows_min);
-        let is_whole =
-            (&request.after.0, &request.sort, request.skip, request.limit) == (&Place::Start, &None, 0, None);
+        let is_whole = (&request.after.0, &request.sort, request.skip, request.limit)
+            == (&Bookmark::Start, &None, 0, None);
         let Some(Ok(cuts)) = (parts > 1 && is_whole).then(|| cuts(snapshot, parts)) else {
             return Ok(VecDeque::new());
         };

@@ -11,7 +11,7 @@ use storage::Direction;
 use crate::execute::context::{KeyedRows, ShardContext};
 use crate::execute::keys::RowKeys;
 use crate::plan::Access;
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::series::place;
 
 /// What a [`Visited`] adds to the keys of its rows.
@@ -43,8 +43,8 @@ impl Operator<ShardContext> for Visited {
             self.rows.refill(&mut self.input, cx, wanted).await?;
             let (mut batch, access) = (Batch::default(), &cx.plan.access);
             let passed = match &cx.request.after.0 {
-                Place::Scan(position) => rank(access, position.mark.branch, &position.mark.key),
-                Place::Start | Place::Sort(_) => Vec::new(),
+                Bookmark::Scan(position) => rank(access, position.mark.branch, &position.mark.key),
+                Bookmark::Start | Bookmark::Sort(_) => Vec::new(),
             };
             while let Some((row, RowKeys { document, .. })) = self.rows.pop() {
                 let visit = first_visit(access, place::document_key(document), row.as_doc());

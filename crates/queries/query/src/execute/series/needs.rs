@@ -19,7 +19,7 @@ use super::extremes::Extremes;
 use crate::demand::Demand;
 use crate::execute::scan::Yield;
 use crate::plan::{Plan, SeriesPlan};
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::ReadRequest;
 
 /// See the module's comment.
@@ -155,7 +155,7 @@ impl Analysis<'_> {
         match (request.limit, &request.demand) {
             _ if sort.metadata().next().is_some() => None,
             // After a position, the first rows are those that the read has returned.
-            (Some(limit), _) if request.after.0 == Place::Start => {
+            (Some(limit), _) if request.after.0 == Bookmark::Start => {
                 let rows = usize::try_from(limit.checked_add(request.skip)?).ok()?.max(1);
                 Some(
                     self.direction(sort, false)

@@ -27,7 +27,7 @@ use crate::execute::limit::Limit;
 use crate::execute::scan::Yield;
 use crate::execute::sort::{Sort, SortOptions};
 use crate::plan::{Plan, SeriesPlan};
-use crate::position::Place;
+use crate::position::Bookmark;
 use crate::read::ReadRequest;
 use crate::series::{Span, place};
 
@@ -150,7 +150,7 @@ impl Windows {
                     if self.sources.len() <= SOURCES_MAX {
                         Arc::make_mut(&mut self.series).spans = std::mem::take(&mut self.sources);
                     }
-                    if let Place::Sort(returned) = &cx.request.after.0 {
+                    if let Bookmark::Sort(returned) = &cx.request.after.0 {
                         self.later
                             .retain(|window| window.to.as_ref().is_none_or(|to| returned.sort_key < *to));
                     }

@@ -10,7 +10,7 @@ use super::*;
 use crate::files::PRIVATE_FILE;
 use crate::kv::key_after;
 use crate::lsm::LsmStore;
-use crate::lsm::block::{self, COMPRESSED_BYTES, LZ4, PLAIN, PREFIXED_ZSTD, Place, ZSTD};
+use crate::lsm::block::{self, BlockAddress, COMPRESSED_BYTES, LZ4, PLAIN, PREFIXED_ZSTD, ZSTD};
 use crate::lsm::file::FileNumber;
 use crate::memory_file_system::MemoryFileSystem;
 use crate::{Keyring, KeyspaceName, KvBatch, Purpose, Store, StoreOptions};
@@ -179,7 +179,8 @@ fn foreign_bytes_cause_no_panic_and_bring_no_tombstone() -> Result<()> {
 
 #[test]
 fn a_block_without_encryption_is_exported_only_if_it_is_intact_and_allowed() {
-    let (place, packed) = (Place { file: FileNumber(7), offset: 9 }, || Packed::compressed(&[7; 200], None));
+    let (place, packed) =
+        (BlockAddress { file: FileNumber(7), offset: 9 }, || Packed::compressed(&[7; 200], None));
     let (body, end) = block::store(packed(), place, None);
     let intact = [&body[..], &end].concat();
     let check = |stored: Vec<u8>| block::check_exported(stored.into(), place, &Keyring::default());

@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{self, Reader};
 use crate::lsm::file::{Extent, FileNumber};
-use crate::lsm::run::Run;
+use crate::lsm::run::TableRun;
 use crate::lsm::runs;
 use crate::lsm::table::TableFacts;
 use crate::{Fault, Result};
@@ -46,7 +46,7 @@ impl Default for KeyspaceRecord {
 /// The same in an open store, with which it shares its tables.
 pub(in crate::lsm) struct KeyspaceState {
     pub(in crate::lsm) applied: LogIndex,
-    pub(in crate::lsm) runs: Vec<Run>,
+    pub(in crate::lsm) runs: Vec<TableRun>,
 }
 
 /// The records of a keyspace so far. An edit moves no table, so its cost does not depend on how many it keeps.
@@ -62,7 +62,7 @@ pub(super) struct Replay {
 impl KeyspaceState {
     /// About the size of an encoding that refers to no other.
     pub(super) fn size_bytes(&self) -> u64 {
-        let groups = self.runs.iter().flat_map(Run::groups);
+        let groups = self.runs.iter().flat_map(TableRun::groups);
         TABLE_BYTES
             + groups.map(|group| TABLE_BYTES * group.tables.len() as u64 + group.bounds_bytes).sum::<u64>()
     }
@@ -75,15 +75,15 @@ impl KeyspaceState {
             out.put_u64_le(run.len() as u64);
             run.tables().for_each(|table| put_table(&mut out, &table.facts));
         }
-        self.runs.iter().flat_map(Run::groups).all(|group| !group.has_holes).then_some(out)
+        self.runs.iter().flat_map(TableRun::groups).all(|group| !group.has_holes).then_some(out)
     }
 
-    pub(super) fn encode_edit(&self, previous: &[Run]) -> Vec<u8> {
+    pub(super) fn encode_edit(&self, previous: &[TableRun]) -> Vec<u8> {
         // The previous positions of the groups that stay, and of the tables of the other groups.
         let (staying, mut groups, mut tables) =
             (runs::addresses(&self.runs), BTreeMap::new(), BTreeMap::new());
         let mut positions = 0..0;
-        for group in previous.iter().flat_map(Run::groups) {
+        for group in previous.iter().flat_map(TableRun::groups) {
             positions = positions.end..positions.end + group.tables.len() as u32;
             match staying.contains(&Arc::as_ptr(group)) {
                 true => drop(groups.insert(Arc::as_ptr(group), positions.clone())),

@@ -148,9 +148,9 @@ impl Packed {
     }
 
     /// The newest entry of a key up to a sequence number.
-    pub(super) fn get(&self, key: &[u8], sequence: Sequence) -> Option<Place<'_>> {
-        let found = self.visible(sequence).filter_map(|chain| Place::at(chain, search(chain, key)));
-        found.filter(|place| place.key.1 == key).max_by_key(Place::sequence)
+    pub(super) fn get(&self, key: &[u8], sequence: Sequence) -> Option<ChainEntry<'_>> {
+        let found = self.visible(sequence).filter_map(|chain| ChainEntry::at(chain, search(chain, key)));
+        found.filter(|place| place.key.1 == key).max_by_key(ChainEntry::sequence)
     }
 
     /// The same for each key from the start of a range on, or in reverse, below its end. The caller checks the other bound.
@@ -158,9 +158,9 @@ impl Packed {
         let mut entries = Entries { direction, heads: Vec::new() };
         for chain in self.visible(sequence) {
             entries.add(match (direction, &range.end) {
-                (Direction::Forward, _) => Place::at(chain, search(chain, &range.start)),
-                (Direction::Reverse, Some(end)) => Place::before(chain, search(chain, end)),
-                (Direction::Reverse, None) => Place::before(chain, (chain.len(), 0)),
+                (Direction::Forward, _) => ChainEntry::at(chain, search(chain, &range.start)),
+                (Direction::Reverse, Some(end)) => ChainEntry::before(chain, search(chain, end)),
+                (Direction::Reverse, None) => ChainEntry::before(chain, (chain.len(), 0)),
             });
         }
         entries
@@ -175,35 +175,35 @@ fn search(chain: &[Piece], key: &[u8]) -> (usize, usize) {
 
 /// An entry of a chain.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'p> {
+pub(super) struct ChainEntry<'p> {
     pub(super) key: (KeyHead, &'p [u8]),
     chain: &'p [Piece],
     piece: usize,
     position: usize,
 }
 
-impl<'p> Place<'p> {
+impl<'p> ChainEntry<'p> {
     #[inline]
-    fn at(chain: &'p [Piece], (piece, position): (usize, usize)) -> Option<Place<'p>> {
-        Some(Place { key: super::with_head(chain.get(piece)?.key(position)), chain, piece, position })
+    fn at(chain: &'p [Piece], (piece, position): (usize, usize)) -> Option<ChainEntry<'p>> {
+        Some(ChainEntry { key: super::with_head(chain.get(piece)?.key(position)), chain, piece, position })
     }
 
-    fn before(chain: &'p [Piece], (piece, position): (usize, usize)) -> Option<Place<'p>> {
+    fn before(chain: &'p [Piece], (piece, position): (usize, usize)) -> Option<ChainEntry<'p>> {
         match position {
-            0 => Place::at(chain, (piece.checked_sub(1)?, chain[piece - 1].len() - 1)),
-            _ => Place::at(chain, (piece, position - 1)),
+            0 => ChainEntry::at(chain, (piece.checked_sub(1)?, chain[piece - 1].len() - 1)),
+            _ => ChainEntry::at(chain, (piece, position - 1)),
         }
     }
 
     #[inline]
-    fn step(&self, direction: Direction) -> Option<Place<'p>> {
-        let Place { chain, piece, position, .. } = *self;
+    fn step(&self, direction: Direction) -> Option<ChainEntry<'p>> {
+        let ChainEntry { chain, piece, position, .. } = *self;
         match direction {
             Direction::Forward if position + 1 < chain[piece].len() => {
-                Place::at(chain, (piece, position + 1))
+                ChainEntry::at(chain, (piece, position + 1))
             }
-            Direction::Forward => Place::at(chain, (piece + 1, 0)),
-            Direction::Reverse => Place::before(chain, (piece, position)),
+            Direction::Forward => ChainEntry::at(chain, (piece + 1, 0)),
+            Direction::Reverse => ChainEntry::before(chain, (piece, position)),
         }
     }
 
@@ -233,7 +233,7 @@ impl<'p> Place<'p> {
 pub(super) struct Entries<'p> {
     direction: Direction,
     /// The next entry of each chain. The first one is last, and no key is there twice.
-    heads: Vec<Place<'p>>,
+    heads: Vec<ChainEntry<'p>>,
 }
 
 /// The order in which a scan meets two keys.
@@ -244,7 +244,7 @@ pub(super) fn order(one: (KeyHead, &[u8]), other: (KeyHead, &[u8]), direction: D
 
 impl<'p> Entries<'p> {
     #[inline]
-    pub(super) fn peek(&self) -> Option<&Place<'p>> {
+    pub(super) fn peek(&self) -> Option<&ChainEntry<'p>> {
         self.heads.last()
     }
 
@@ -262,7 +262,7 @@ impl<'p> Entries<'p> {
     }
 
     #[inline]
-    fn add(&mut self, mut next: Option<Place<'p>>) {
+    fn add(&mut self, mut next: Option<ChainEntry<'p>>) {
         while let Some(mut place) = next {
             match self.heads.binary_search_by(|head| order(place.key, head.key, self.direction)) {
                 Err(position) => return self.heads.insert(position, place),

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use super::Sequence;
 use crate::lsm::block::Entry;
 use crate::lsm::filter::KeyHash;
-use crate::lsm::run::Run;
+use crate::lsm::run::TableRun;
 use crate::lsm::run_cursor::RunCursor;
 use crate::{Direction, Fault, KeyRange, Result};
 
 pub(in crate::lsm) struct Spilled {
-    pub(super) keys: Run,
-    pub(super) values: Run,
+    pub(super) keys: TableRun,
+    pub(super) values: TableRun,
 }
 
 /// The key of a value in `values`.

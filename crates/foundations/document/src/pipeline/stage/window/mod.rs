@@ -20,7 +20,7 @@ use self::bounds::{Bounds, order_value};
 use self::function::Function;
 pub use self::function::window_function_names;
 use self::inputs::Held;
-use self::run::Run;
+use self::run::FieldRun;
 use super::options::Options;
 use super::queue::RowQueue;
 use super::{RowStep, Stage};
@@ -170,7 +170,7 @@ struct Partition {
     /// The position of the next row to return.
     index: usize,
     /// The computations of the stage's fields.
-    runs: Vec<Run>,
+    runs: Vec<FieldRun>,
     held: Held,
 }
 
@@ -197,7 +197,7 @@ impl RowStep for WindowStep {
         self.complete = self.arriving.take_if(|(other, _)| *other != key).map(|(_, partition)| partition);
         let fields = &self.stage.fields;
         let (_, partition) = self.arriving.get_or_insert_with(|| {
-            let runs = fields.iter().map(|field| Run::new(field, cx.collation())).collect();
+            let runs = fields.iter().map(|field| FieldRun::new(field, cx.collation())).collect();
             (key, Partition { rows: RowQueue::default(), index: 0, runs, held: Held::default() })
         });
         for (field, run) in fields.iter().zip(&mut partition.runs) {

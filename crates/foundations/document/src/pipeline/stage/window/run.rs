@@ -52,7 +52,7 @@ enum State {
 }
 
 /// The computation of a field for one partition.
-pub(super) struct Run {
+pub(super) struct FieldRun {
     pub(super) inputs: Inputs,
     frame: Range<usize>,
     /// The most rows that a frame has had. The state's memory is counted for so many.
@@ -60,9 +60,9 @@ pub(super) struct Run {
     state: State,
 }
 
-impl Run {
-    pub(super) fn new(field: &WindowField, collation: &Collation) -> Run {
-        Run {
+impl FieldRun {
+    pub(super) fn new(field: &WindowField, collation: &Collation) -> FieldRun {
+        FieldRun {
             inputs: Inputs::new(collation),
             frame: 0..0,
             frame_rows_max: 0,

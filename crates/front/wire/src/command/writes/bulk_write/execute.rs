@@ -45,7 +45,7 @@ pub(super) struct Executed {
 }
 
 /// Operations on one collection.
-struct Run {
+struct WriteGroup {
     namespace: usize,
     /// The position of each statement in the command.
     positions: Vec<usize>,
@@ -94,8 +94,8 @@ pub(super) async fn execute(
 }
 
 /// Divides operations into runs of consecutive ones on the same collection, up to the first that cannot be executed.
-fn consecutive(operations: Vec<Operation>) -> (Vec<Run>, Option<(usize, Error)>) {
-    let mut runs: Vec<Run> = Vec::new();
+fn consecutive(operations: Vec<Operation>) -> (Vec<WriteGroup>, Option<(usize, Error)>) {
+    let mut runs: Vec<WriteGroup> = Vec::new();
     for (at, Operation { namespace, statement, .. }) in operations.into_iter().enumerate() {
         let statement = match statement {
             Ok(statement) => statement,
@@ -103,21 +103,21 @@ fn consecutive(operations: Vec<Operation>) -> (Vec<Run>, Option<(usize, Error)>)
         };
         match runs.last_mut().filter(|run| run.namespace == namespace) {
             Some(run) => run.add(at, statement),
-            None => runs.push(Run { namespace, positions: vec![at], statements: vec![statement] }),
+            None => runs.push(WriteGroup { namespace, positions: vec![at], statements: vec![statement] }),
         }
     }
     (runs, None)
 }
 
 /// Divides operations into one run for each collection, and those that cannot be executed.
-fn by_collection(operations: Vec<Operation>) -> (Vec<Run>, Vec<(usize, Error)>) {
-    let mut runs: BTreeMap<usize, Run> = BTreeMap::new();
+fn by_collection(operations: Vec<Operation>) -> (Vec<WriteGroup>, Vec<(usize, Error)>) {
+    let mut runs: BTreeMap<usize, WriteGroup> = BTreeMap::new();
     let mut failures = Vec::new();
     for (at, Operation { namespace, statement, .. }) in operations.into_iter().enumerate() {
         match statement {
             Ok(statement) => runs
                 .entry(namespace)
-                .or_insert_with(|| Run { namespace, positions: Vec::new(), statements: Vec::new() })
+                .or_insert_with(|| WriteGroup { namespace, positions: Vec::new(), statements: Vec::new() })
                 .add(at, statement),
             Err(error) => failures.push((at, error)),
         }
@@ -125,7 +125,7 @@ fn by_collection(operations: Vec<Operation>) -> (Vec<Run>, Vec<(usize, Error)>) 
     (runs.into_values().collect(), failures)
 }
 
-impl Run {
+impl WriteGroup {
     fn add(&mut self, at: usize, statement: WriteStatement) {
         self.positions.push(at);
         self.statements.push(statement);
@@ -144,8 +144,8 @@ struct Batch<'b, 'c> {
 
 impl Batch<'_, '_> {
     /// Executes a run. Returns the positions of its operations, too.
-    async fn write(&self, run: Run) -> (Vec<usize>, Result<WriteReply>) {
-        let Run { namespace, positions, statements } = run;
+    async fn write(&self, run: WriteGroup) -> (Vec<usize>, Result<WriteReply>) {
+        let WriteGroup { namespace, positions, statements } = run;
         let Some(namespace) = self.namespaces.get(namespace) else {
             return (positions, Err(Error::bad_value("an operation has an invalid nsInfo index")));
         };
