@@ -1,7 +1,7 @@
 //! A whole cluster: one node creates it, and others join. The catalog places replicas. Clients use any router to access
 //! documents, collections and indexes, while others reshard collections, follow their changes, and back them up.
 //!
-//! Only the code of `router` and `catalog` creates, moves and removes replicas here; the simulator only starts, stops
+//! Only the code of `controller` and `catalog` creates, moves and removes replicas here; the simulator only starts, stops
 //! and destroys nodes. A fixed share of the seeds runs it.
 
 mod backups;

@@ -1,6 +1,6 @@
 //! Simulates a large cluster with many nodes and shards, and the loss of a node with many primaries.
 //!
-//! It runs the code of `replica`, `catalog` and `router` on a good network, without other faults. So it measures the
+//! It runs the code of `replica`, `catalog` and `controller` on a good network, without other faults. So it measures the
 //! effects of size: the messages of an idle cluster, how long the lost node's shards have no primary, and how the
 //! balancer rebuilds and distributes the replicas. The run calls it.
 //!

@@ -1,6 +1,6 @@
 //! Simulates a cluster with its clocks, network, disks and scheduler, in one thread and from one seed.
 //!
-//! It runs the production code of `replica`, `query`, `catalog` and `router` on several nodes, with the storage engines
+//! It runs the production code of `router` and the crates below it on several nodes, with the storage engines
 //! in memory and a network that loses, delays, duplicates and reorders messages. Clients write and read while processes
 //! crash, pause and restart, disks fail and are lost, clocks drift and jump, the network is partitioned, and
 //! memberships change. Afterwards, checks compare the answers to clients with the contents of all replicas. Another

@@ -1,7 +1,7 @@
 //! Damaged replicas of shards: a node stops them, and goes on serving the others.
 //!
 //! A replica is damaged when something that was read for it is not what was written. Its owner loop ends, the host no
-//! longer lists it, and messages for it get no answer. Its data stays. The router's controller decides what follows: if
+//! longer lists it, and messages for it get no answer. Its data stays. `controller` decides what follows: if
 //! the group has a majority without the replica, it is set aside and replaced; if it cannot have one, the node stops.
 //!
 //! Always holds: a replica that was set aside is never opened again. Until then nothing is recorded, so that the last

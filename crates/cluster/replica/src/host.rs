@@ -1,6 +1,6 @@
 //! All replicas of one node.
 //!
-//! The server and the simulator create a host once the storage engines are open. The router gets the handles of
+//! The server and the simulator create a host once the storage engines are open. `shard` and `controller` get the handles of
 //! replicas from it. Always holds: the owner loop of a listed replica runs, unless the node has a fault. Damaged
 //! replicas are not listed (`damage`). A "replica of a shard" is a copy here: only [`witnesses`] shows the others.
 

@@ -1,7 +1,7 @@
 //! The replicas of a node: each is one member of a shard's Raft group.
 //!
-//! The router calls [`HostOf`] and [`ReplicaHandle`]; below are the engines of `storage`. This crate knows keys and
-//! values, not documents. What a command means is up to a [`StateMachine`]: the router has one for shards, and
+//! `shard` and `controller` call [`HostOf`] and [`ReplicaHandle`]; below are the engines of `storage`. This crate knows keys and
+//! values, not documents. What a command means is up to a [`StateMachine`]: `cluster` has one for shards, and
 //! [`CatalogMachine`] is the one of the catalog.
 //!
 //! A write takes this path:

@@ -1,6 +1,6 @@
 //! The interface between a replica and the state machine that it replicates.
 //!
-//! The router implements it for shards, and [`crate::CatalogMachine`] for the catalog. The leader evaluates commands
+//! `cluster::shard_machine` implements it for shards, and [`crate::CatalogMachine`] for the catalog. The leader evaluates commands
 //! with it. Every replica uses it to read the published state. Evaluation depends only on the reader, the context and
 //! the machine's own state.
 

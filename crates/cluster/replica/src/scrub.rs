@@ -1,6 +1,6 @@
 //! What a scrub reads on one node: the files of the engines, and digests of a replica's keys and values.
 //!
-//! The router's controller decides when, and compares the digests of different nodes. Replicas that have applied the
+//! `controller` decides when, and compares the digests of different nodes. Replicas that have applied the
 //! same index have the same keys and values. So a digest is made of a view at an index that the caller names, and the
 //! apply side ends a batch there. Always holds: a digest is of exactly that index, or there is none. Making one writes
 //! nothing, and wakes no quiesced group.

@@ -1,6 +1,6 @@
 //! The context of an evaluation: the command's time and variables, and what its steps and its memory are counted with.
 //!
-//! `router` or `query` creates one for each command and passes it to filters, updates, projections, expressions and
+//! `cluster` or `query` creates one for each command and passes it to filters, updates, projections, expressions and
 //! stages, so none of them reads a clock.
 //!
 //! Invariant: work that grows with the size of a document, an array or a string is counted before it is done. So an

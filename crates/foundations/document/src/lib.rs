@@ -2,7 +2,7 @@
 //! expressions and pipeline stages.
 //!
 //! The crate is pure: it does no I/O, reads no clock and draws no random numbers. Operators get the time and a seeded
-//! source of random numbers from their context. `query` (the work of one shard) and `router` (merging, pipelines) use
+//! source of random numbers from their context. `query` (the work of one shard) and `coordinator` (merging, pipelines) use
 //! it.
 
 // Values: their bytes, numbers and paths.

@@ -1,6 +1,6 @@
 //! Shard keys: the fields whose values determine the shard of a document.
 //!
-//! They are used by `query` (whether a shard owns a document or a read concerns it) and `router` (which shards a filter
+//! They are used by `query` (whether a shard owns a document or a read concerns it) and `cluster::resolve` (which shards a filter
 //! can match).
 //!
 //! A *placement key* only says where a new document goes, and forbids nothing (`query::placement_key`).

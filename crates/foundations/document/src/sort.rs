@@ -1,6 +1,6 @@
 //! Sort specifications and sort keys.
 //!
-//! They are used by `query` (local sorts), `router` (merging sorted streams), the `$sort` stage and index
+//! They are used by `query` (local sorts), `coordinator` (merging sorted streams), the `$sort` stage and index
 //! specifications. The sort key of a document is a byte string that compares as the documents do.
 //!
 //! `{$meta: ..}` sorts by metadata, such as the score of a text search. Its key is a path that no field can have, because

@@ -3,7 +3,7 @@
 //!
 //! It is replicated by its own Raft group. The leader evaluates a [`Command`] against its [`Catalog`]. The result is
 //! physical, a batch of keys and values ([`storage::KvBatch`]). Every node applies it to its store and to its catalog
-//! in memory. `replica` evaluates commands, and `router` reads the catalog.
+//! in memory. `controller` proposes most commands, `replica` evaluates them, and the crates above `replica` read the catalog.
 //!
 //! [`Catalog`] itself only stores records and finds them. Each set of rules is a type that borrows what it needs, such as
 //! [`policy::Policies`] or [`Holds`]. Each command is a function in `evaluate`.

@@ -1,6 +1,6 @@
 //! The encoding of keys of a shard's keyspace in messages between nodes. Decoding validates them.
 //!
-//! The functions are named in attributes of fields, here and in `router`.
+//! The functions are named in attributes of fields, here and in `cluster`.
 
 use base::limits::KEY_BYTES_MAX;
 use base::{Error, Result};

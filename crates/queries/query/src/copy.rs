@@ -1,7 +1,7 @@
 //! Copies a shard to the shards that replace it: first its documents and retry records, with a scan, and then the
 //! changes that its change notes list.
 //!
-//! The router runs this on the node of the shard's leader, each time on a newer read view. Pure. Always holds: after a
+//! `controller` runs this on the node of the shard's leader, each time on a newer read view. Pure. Always holds: after a
 //! scan that began when the shard was already writing change notes, and after all of these notes in order, each target
 //! has what it owns as of the last view. A piece may be sent again if all later pieces are sent again too.
 

@@ -1,6 +1,6 @@
 //! Operations on one shard: evaluation of its writes, and reads with index selection, scans, filters and sorts.
 //!
-//! The owner loop of `replica` evaluates writes. `router` plans and executes reads on a view of the shard's store.
+//! The owner loop of `replica` evaluates writes. `shard` plans and executes reads on a view of the shard's store.
 //! Always holds: this crate writes nothing. An evaluation returns keys and values, which its caller replicates and
 //! applies.
 

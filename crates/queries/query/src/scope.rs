@@ -1,6 +1,6 @@
 //! A scope limits a read to documents whose shard-key hash lies in a range.
 //!
-//! The router sets scopes if a shard may have other documents than those to return: when a read began before shards
+//! `coordinator` sets scopes if a shard may have other documents than those to return: when a read began before shards
 //! were split or merged, or while documents are copied. The executor checks them for each document, before the filter.
 
 use document::{DocRef, HashRange, ShardKey};

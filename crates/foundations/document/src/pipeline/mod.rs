@@ -1,6 +1,6 @@
 //! Aggregation pipelines: parsed once, run in batches.
 //!
-//! `router` runs them: its shard service the stages that each shard runs, and its coordinator those that need the rows of
+//! `shard` runs the stages that need the rows of one shard, and `coordinator` those that need the rows of
 //! all shards. Each stage has its own file under `stage`, with one sorted table of names. `accumulator` has the
 //! accumulators of `$group`, and `operator` passes batches through the stages.
 //!

@@ -1,7 +1,7 @@
 //! Physical operators: the tree that every read runs as, on a shard and at the router.
 //!
 //! This is the iterator model with batches. An operator pulls batches from its inputs, and a driver pulls from the root. `query` has the
-//! operators that read a shard, and `router` those that exchange rows with shards, join and write. [`Apply`] runs stages at either place.
+//! operators that read a shard, and `coordinator` those that exchange rows with shards, join and write. [`Apply`] runs stages at either place.
 //!
 //! Always holds:
 //! - One call does a bounded amount of work, so its batch may be empty. Whoever calls again yields in between, and checks the deadline.

@@ -1,6 +1,6 @@
 //! Updates: parsed once for each command, and applied to every document that it changes.
 //!
-//! `query` uses them to evaluate writes. `router` parses them early to check them and to find out whether they change
+//! `query` uses them to evaluate writes. `coordinator` and `shard` parse them early to check them and to find out whether they change
 //! the shard key. `parse` builds a tree of the fields to write. `splice` applies simple updates to the encoded
 //! document, and `walk` applies all others to its decoded fields, or to an `excerpt` of a large one.
 //! `finish` checks the result. Each family of operators has its own file.

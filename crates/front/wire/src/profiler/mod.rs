@@ -2,7 +2,7 @@
 //!
 //! `dispatch` tells it of every command that has ended. [`Profiler::may_concern`] decides with two numbers whether a command
 //! could be of interest, so that others cost almost nothing. The settings of the cluster say what is slow, and which
-//! databases are profiled. Each node keeps the entries of its own clients, and `router` collects them when a client reads
+//! databases are profiled. Each node keeps the entries of its own clients, and `cluster::client_operations` collects them when a client reads
 //! `system.profile`.
 //!
 //! Always holds: only who may read `system.profile` sees entries, and only who may also read the collection sees the values of updates

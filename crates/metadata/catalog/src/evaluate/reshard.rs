@@ -2,7 +2,7 @@
 //! use it.
 //!
 //! The catalog's leader evaluates the steps, and the nodes of the shards' primaries perform the work that the record
-//! describes (`router`). Each step is one entry of the catalog:
+//! describes (`controller::copy_shard`). Each step is one entry of the catalog:
 //!
 //! 1. `BeginReshard`: the targets are created and receive documents. The sources are copied and record their changes.
 //!    Targets that are built from tables report `Born` before they get any change (`unborn`).

@@ -1,6 +1,6 @@
 //! Validates a shard: checks that its documents, indexes and counters are consistent.
 //!
-//! The router uses it for `validate`, and tests use it after crashes. Always holds: if a report is valid, every
+//! `shard` uses it for `validate`, and tests use it after crashes. Always holds: if a report is valid, every
 //! document and index entry has a correct checksum, every document has exactly its entries in every complete index, and
 //! the counters are correct.
 

@@ -2,7 +2,7 @@
 //!
 //! A shard compares paths by counting index entries, and changes a plan that turns out bad (`docs/decisions/042-query-plans.md`).
 //!
-//! The router calls it before it executes a read or looks for the candidates of a write. Always holds: a plan reaches
+//! `shard` calls it before it executes a read or looks for the candidates of a write. Always holds: a plan reaches
 //! every matching document of the view that the read demands. The filter is checked on each document that is returned, so a plan
 //! determines the speed of a read, not its result.
 

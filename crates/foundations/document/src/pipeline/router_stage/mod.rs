@@ -1,7 +1,7 @@
 //! The stages that only the router can run: they read or write other collections, have pipelines of their own, or
 //! create their rows themselves.
 //!
-//! This module parses and checks them. `router` has an operator for each.
+//! This module parses and checks them. `coordinator` has an operator for each.
 //!
 //! Invariant: a stage in a parsed pipeline is at a position where it is allowed, also in pipelines within pipelines.
 
