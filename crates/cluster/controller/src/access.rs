@@ -2,11 +2,11 @@
 
 use base::Result;
 use catalog::{Access, AccessChange, Catalog, Command, TrustChange};
-use cluster::Cluster;
+use cluster::catalog::CatalogClient;
 
 /// Changes users and roles. See `router::AccessBackend::change_access`.
 pub async fn change_access(
-    cluster: &Cluster,
+    catalog: &CatalogClient,
     change: &(dyn for<'a> Fn(&'a Access) -> Result<AccessChange> + Send + Sync),
 ) -> Result<()> {
     let command = |catalog: &Catalog| {
@@ -14,11 +14,11 @@ pub async fn change_access(
         let change = Box::new(change(access)?);
         Ok(Command::ChangeAccess { seen: access.version, change })
     };
-    cluster.catalog.change_seen(&command).await?;
-    cluster.catalog.now().await.map(drop)
+    catalog.change_seen(&command).await?;
+    catalog.now().await.map(drop)
 }
 
 /// Changes whom the nodes trust.
-pub async fn change_trust(cluster: &Cluster, change: TrustChange) -> Result<()> {
-    cluster.catalog.change(Command::ChangeTrust(Box::new(change))).await.map(drop)
+pub async fn change_trust(catalog: &CatalogClient, change: TrustChange) -> Result<()> {
+    catalog.change(Command::ChangeTrust(Box::new(change))).await.map(drop)
 }

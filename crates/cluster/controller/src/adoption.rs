@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use base::{CollectionId, Result};
 use catalog::{Catalog, CollectionRecord, CollectionState};
+use cluster::OperationContext;
+use cluster::catalog::CatalogClient;
 use cluster::peer::Operation;
 use cluster::resolve::ShardRef;
 use cluster::retry::{Retries, unavailable};
-use cluster::{Cluster, OperationContext};
 use shard::client::ShardClient;
 
 /// Waits until the collection is not being resharded.
 pub(crate) async fn await_reshard_end(
-    cluster: &Cluster,
+    catalog: &CatalogClient,
     cx: &OperationContext,
     collection: CollectionId,
 ) -> Result<()> {
@@ -20,7 +21,7 @@ pub(crate) async fn await_reshard_end(
         let record = catalog.collection(collection);
         record.is_none_or(|record| record.reshard.is_none()).then_some(())
     };
-    cluster.catalog.wait_for(cx, is_free).await
+    catalog.wait_for(cx, is_free).await
 }
 
 /// On return, all shards have adopted the collection's current revision and the current options of its indexes, and none

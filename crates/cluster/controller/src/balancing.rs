@@ -21,7 +21,6 @@ use catalog::balance::{
 use catalog::{BalancerSettings, Catalog, CollectionRecord, Command, ReshardPlan};
 use cluster::Cluster;
 use cluster::peer::{PeerReply, PeerRequest};
-use cluster::resolve::name_of;
 use document::HashRange;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -355,10 +354,10 @@ impl Balancer {
         for mark in marks {
             match mark {
                 Command::MarkSlow { node, slow: Some(slow) } => {
-                    tracing::warn!("{} is slow, and gives up its primaries: {slow}", name_of(catalog, node));
+                    tracing::warn!("{} is slow, and gives up its primaries: {slow}", catalog.name_of(node));
                 }
                 Command::MarkSlow { node, slow: None } => {
-                    tracing::info!("{} is no longer slow", name_of(catalog, node));
+                    tracing::info!("{} is no longer slow", catalog.name_of(node));
                     self.memory.lock().pace.begin_slowly();
                 }
                 _ => {}

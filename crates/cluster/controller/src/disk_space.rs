@@ -11,7 +11,6 @@ use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, NodeId, ReshardId, Result, ShardId};
 use catalog::balance::{Action, Proposal, split_batches};
 use catalog::{Catalog, Command, placement};
-use cluster::resolve::name_of;
 use cluster::{Cluster, ShardHandle};
 use parking_lot::Mutex;
 use storage::Purpose;
@@ -80,7 +79,7 @@ impl DiskSpace {
     pub(crate) fn waiting_for_space(&self) -> Vec<String> {
         let catalog = self.cluster.catalog.copy();
         let of_replica = |replica: ShardHandle| {
-            let (node, shard) = (name_of(&catalog, replica.node_without_space()?), replica.shard());
+            let (node, shard) = (catalog.name_of(replica.node_without_space()?), replica.shard());
             let (record, _) = catalog.placement(shard)?;
             Some(format!(
                 "The copy of shard {} of {} waits for disk space on {node}",
@@ -263,7 +262,7 @@ fn stored_bytes(loads: &Loads, shard: ShardId) -> u64 {
 fn shortage(catalog: &Catalog, loads: &Loads, needs: BTreeMap<NodeId, u64>) -> Option<String> {
     needs.into_iter().find_map(|(node, bytes)| {
         let load = loads.get(&node).filter(|load| !load.has_room || load.room_bytes < bytes)?;
-        let name = name_of(catalog, node);
+        let name = catalog.name_of(node);
         Some(match load.has_room {
             true => format!(
                 "it needs {} MiB of disk space on {name}, which has {} MiB above its reserve",

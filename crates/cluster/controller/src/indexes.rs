@@ -106,7 +106,7 @@ impl Indexes {
                 Ok(Reply::Indexes(added)) => return Ok(added),
                 Ok(other) => unreachable!("the catalog replied to AddIndexes with {other:?}"),
                 Err(error) if error.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
-                    await_reshard_end(&self.cluster, cx, collection).await?;
+                    await_reshard_end(&self.cluster.catalog, cx, collection).await?;
                 }
                 Err(error) => return Err(error),
             }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use base::{Code, Error, Namespace, NodeId, Result, ShardId};
 use catalog::{Catalog, Command, ReplicaPlacement, ShardPlacement};
-use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
 
 use crate::disk_space::check_space_on;
@@ -93,7 +92,7 @@ impl ShardMoves {
         };
         let (shard, replica, cancels_seen) = (placement.shard, kept.replica, placement.cancels);
         self.cluster.catalog.change(Command::CancelMove { shard, replica, cancels_seen }).await?;
-        Ok(name_of(&catalog, kept.node))
+        Ok(catalog.name_of(kept.node))
     }
 }
 
@@ -103,7 +102,7 @@ fn check_home(catalog: &Catalog, namespace: &Namespace, to: NodeId) -> Result<()
     if catalog.node(to).is_none_or(|node| policy.is_home(&node.facts)) {
         return Ok(());
     }
-    let (name, database) = (name_of(catalog, to), &namespace.database);
+    let (name, database) = (catalog.name_of(to), &namespace.database);
     let message = format!(
         "{name} cannot have a primary of {database}, whose placement is {policy}: see `psdb placement`"
     );

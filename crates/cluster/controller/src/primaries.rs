@@ -7,7 +7,6 @@ use base::{Code, Error, LogIndex, NodeId, Result, ShardId};
 use catalog::ShardPlacement;
 use cluster::catalog::unanswered;
 use cluster::peer::PeerRequest;
-use cluster::resolve::name_of;
 use cluster::retry::Retries;
 use cluster::{Cluster, OperationContext};
 use shard::client::{ShardClient, no_primary};
@@ -105,7 +104,7 @@ impl Primaries {
             if let Some(primary) = primary.filter(|_| check % CHECKS_PER_REQUEST == 0) {
                 // Repeat a failed request: the node may not know yet that it leads, or that it no longer leads.
                 if let Err(error) = self.transfer_primary(shard, primary, to).await {
-                    tracing::debug!(%shard, %error, to = name_of(&catalog, to), "a transfer of leadership has to wait");
+                    tracing::debug!(%shard, %error, to = catalog.name_of(to), "a transfer of leadership has to wait");
                     self.client.forget_primary(shard);
                 }
             }

@@ -16,7 +16,6 @@ use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
 use catalog::{Catalog, CollectionState, Command, ReplicaPlacement, ReshardStep, ShardPlacement};
 use cluster::peer::{CopyReply, CopyRequest, GroupReport};
-use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
 use replica::bugs::Bug;
@@ -267,7 +266,7 @@ fn last_words(catalog: &Catalog, damage: &Damage, prospect: &Prospect) -> Fault 
     const RECOVER: &str = "run `psdb recover --data DIR`, which first says what would be lost";
     let way_out = match prospect {
         Prospect::Unreachable(silent) => {
-            let names = Vec::from_iter(silent.iter().map(|node| name_of(catalog, *node))).join(", ");
+            let names = Vec::from_iter(silent.iter().map(|node| catalog.name_of(*node))).join(", ");
             format!(
                 "no other copy can be reached. Start the missing nodes ({names}) and then this one, which rebuilds the \
                  replica. Only if they are gone for good, {RECOVER}"

@@ -11,7 +11,6 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, DateTime, Document, Timestamp, doc};
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ShardPlacement, ViewRecord};
 use cluster::command::config_database::{PROFILE_COLLECTION, VIEWS_COLLECTION, number_of_hash};
-use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
 use controller::Status;
 use document::Collation;
@@ -95,7 +94,7 @@ impl CatalogViews {
         let major = u32::try_from(placement.since.get()).unwrap_or(u32::MAX);
         let minor = u32::try_from(position).unwrap_or(u32::MAX);
         let names: Vec<String> =
-            placement.replicas.iter().map(|replica| name_of(catalog, replica.node)).collect();
+            placement.replicas.iter().map(|replica| catalog.name_of(replica.node)).collect();
         doc! {
             "_id": object_id(placement.shard.get()),
             "uuid": uuid(record),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::{Epoch, IndexId, ShardId};
-use catalog::{Catalog, CollectionRecord, IndexSpec, IndexState, ShardPlacement};
+use catalog::{CollectionRecord, IndexSpec, IndexState, ShardPlacement};
 use document::ShardKey;
 use document::filter::Filter;
 use document::geo::Grid;
@@ -164,9 +164,4 @@ pub fn counted_indexes(record: &CollectionRecord) -> impl Iterator<Item = &Index
     let options = &record.options;
     let has_id_index = options.clustered_index.is_none() && options.time_series.is_none();
     live_indexes(record).filter(move |spec| has_id_index || spec.id != IndexId(0))
-}
-
-/// The name of a node, or its id if the catalog lacks it.
-pub fn name_of(catalog: &Catalog, node: base::NodeId) -> String {
-    catalog.name_of(node)
 }

@@ -48,7 +48,7 @@ impl Definitions {
         loop {
             match self.cluster.catalog.change_seen(&command).await {
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
-                    await_reshard_end(&self.cluster, cx, record.id).await?;
+                    await_reshard_end(&self.cluster.catalog, cx, record.id).await?;
                 }
                 changed => {
                     changed?;

@@ -21,7 +21,7 @@ impl Definitions {
     /// [`Definitions::rearrange`] or [`Definitions::lift_fence`] with the same token, or until the fence expires.
     pub async fn fence(&self, cx: &OperationContext, collections: &[CollectionId], token: u64) -> Result<()> {
         for collection in collections {
-            await_reshard_end(&self.cluster, cx, *collection).await?;
+            await_reshard_end(&self.cluster.catalog, cx, *collection).await?;
         }
         let fence = |catalog: &Catalog| {
             let records = collections.iter().filter_map(|id| catalog.collection(*id));

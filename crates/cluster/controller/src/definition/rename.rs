@@ -36,7 +36,7 @@ impl Definitions {
                 Ok(_) => break,
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
                     let record = self.cluster.names.existing(&command.from).await?;
-                    await_reshard_end(&self.cluster, cx, record.id).await?;
+                    await_reshard_end(&self.cluster.catalog, cx, record.id).await?;
                 }
                 Err(error) => return Err(error),
             }

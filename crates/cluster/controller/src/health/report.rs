@@ -77,7 +77,7 @@ impl HealthMonitor {
             }
             process.extend(expiry::report(&self.expiry_failures));
             process.extend(witness_log::report(&self.cluster));
-            let omissions = search_indexes::report(&self.cluster);
+            let omissions = search_indexes::report(&self.cluster.search);
             let relayed = self
                 .cluster
                 .roster

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use bson::{Document, doc};
+use cluster::OperationContext;
 use cluster::omissions::ShownOmissions;
 use cluster::peer::IndexOmissions;
-use cluster::{Cluster, OperationContext};
+use cluster::search_indexes::SearchIndexes;
 use fulltext::Omissions;
 
 use super::verdict::Problem;
@@ -18,8 +19,8 @@ const SHARDS_MAX: usize = 100;
 const INDEXES_MAX: usize = 10;
 
 /// The part of this node's report.
-pub(super) fn report(cluster: &Cluster) -> Option<Vec<IndexOmissions>> {
-    let noted = Vec::from_iter(cluster.search.omissions.lock().iter().take(SHARDS_MAX).cloned());
+pub(super) fn report(search: &SearchIndexes) -> Option<Vec<IndexOmissions>> {
+    let noted = Vec::from_iter(search.omissions.lock().iter().take(SHARDS_MAX).cloned());
     (!noted.is_empty()).then_some(noted)
 }
 

@@ -3,8 +3,9 @@
 use base::{Error, Result};
 use bson::{Bson, doc};
 use catalog::CollectionState;
+use cluster::OperationContext;
+use cluster::catalog::CatalogClient;
 use cluster::command::{CursorReply, FindCommand, ReadSpec};
-use cluster::{Cluster, OperationContext};
 use document::{Collation, DocBuf};
 use futures::future::BoxFuture;
 
@@ -21,7 +22,7 @@ pub trait Finder: Sync {
 
 /// The current version of an updated document, for `fullDocument: "updateLookup"`.
 pub(super) async fn current_version(
-    cluster: &Cluster,
+    catalog: &CatalogClient,
     finder: &dyn Finder,
     cx: &OperationContext,
     change: &Change,
@@ -34,7 +35,7 @@ pub(super) async fn current_version(
     };
     let mut own = None;
     let find = async {
-        own = find_by_key(cluster, finder, cx, collection.id, key).await?;
+        own = find_by_key(catalog, finder, cx, collection.id, key).await?;
         let is_small = own.as_ref().is_none_or(|found| found.bytes().len() <= SHARED_LOOKUP_BYTES_MAX);
         // A copy, because the document may share a large block of the store.
         let copy = |found: &DocBuf| DocBuf::from_validated(bytes::Bytes::copy_from_slice(found.bytes()));
@@ -43,12 +44,12 @@ pub(super) async fn current_version(
     match change.looked_up.get_or_try_init(|| find).await? {
         Some(shared) => Ok(shared.clone()),
         None if own.is_some() => Ok(own),
-        None => find_by_key(cluster, finder, cx, collection.id, key).await,
+        None => find_by_key(catalog, finder, cx, collection.id, key).await,
     }
 }
 
 async fn find_by_key(
-    cluster: &Cluster,
+    catalog: &CatalogClient,
     finder: &dyn Finder,
     cx: &OperationContext,
     collection: base::CollectionId,
@@ -57,7 +58,7 @@ async fn find_by_key(
     let equal = |(name, value): (String, Bson)| (name, Bson::Document(doc! { "$eq": value }));
     let filter = DocBuf::encode(&key.to_document().into_iter().map(equal).collect())?;
     let name = || {
-        let catalog = cluster.catalog.copy();
+        let catalog = catalog.copy();
         let record = catalog.collection(collection).filter(|record| record.state == CollectionState::Active);
         record.map(|record| record.namespace.clone())
     };

@@ -230,7 +230,9 @@ impl Stream {
         let looked_up = match self.shown.after {
             Image::Lookup => {
                 try_join_all(
-                    changes.iter().map(|change| current_version(&self.streams.cluster, finder, cx, change)),
+                    changes
+                        .iter()
+                        .map(|change| current_version(&self.streams.cluster.catalog, finder, cx, change)),
                 )
                 .await?
             }

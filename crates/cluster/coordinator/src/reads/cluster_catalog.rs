@@ -6,7 +6,6 @@ use base::{Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::{Catalog, CollectionRecord};
 use cluster::OperationContext;
-use cluster::resolve::name_of;
 
 use super::Reads;
 
@@ -53,6 +52,6 @@ pub(super) async fn cluster_catalog_rows(
 /// The names of the nodes that have the collection's data. Clients see them as shards.
 fn nodes_of(catalog: &Catalog, record: &CollectionRecord) -> Vec<Bson> {
     let replicas = record.shard_map.shards.iter().flat_map(|shard| &shard.replicas);
-    let names: BTreeSet<String> = replicas.map(|replica| name_of(catalog, replica.node)).collect();
+    let names: BTreeSet<String> = replicas.map(|replica| catalog.name_of(replica.node)).collect();
     names.into_iter().map(Bson::String).collect()
 }

@@ -11,7 +11,7 @@ use catalog::{CollectionRecord, ResolvedView};
 use cluster::OperationContext;
 use cluster::command::{AggregateCommand, CountCommand, ExplainCommand, Verbosity};
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::{name_of, sole_shard};
+use cluster::resolve::sole_shard;
 use document::Collation;
 use document::pipeline::{Pipeline, RouterStage, Stage};
 use futures::future::BoxFuture;
@@ -203,7 +203,7 @@ async fn explain_on_shards(
     };
     for Reply { target, node, reply } in replies {
         let OperationReply::Document(document) = reply else { return Err(unexpected(&reply)) };
-        shards.push((target.first.shard.to_string(), name_of(&catalog, node), document));
+        shards.push((target.first.shard.to_string(), catalog.name_of(node), document));
     }
     let stage = match (shards.len(), is_sorted) {
         _ if is_write => "SHARD_WRITE",
@@ -215,7 +215,7 @@ async fn explain_on_shards(
     let own = explanation.get_document_mut("psdb").expect("it was just added");
     own.insert(
         "route",
-        route.describe(located.as_deref().map(Located::listed), &|node| name_of(&catalog, node)),
+        route.describe(located.as_deref().map(Located::listed), &|node| catalog.name_of(node)),
     );
     if let Some(located) = located
         && let Some((spec, _)) = record.indexes.iter().find(|(spec, _)| spec.id == located.index)

@@ -13,7 +13,6 @@ use base::{Namespace, NodeId, Result, ShardId};
 use bson::{Bson, Document, doc};
 use cluster::command::CollectionStats;
 use cluster::peer::{Operation, OperationReply};
-use cluster::resolve::name_of;
 use cluster::{Cluster, OperationContext};
 use shard::client::unexpected;
 
@@ -77,7 +76,7 @@ impl Statistics {
         let mut by_node: BTreeMap<String, CollectionStats> = BTreeMap::new();
         let catalog = self.cluster.catalog.copy();
         for (node, stats) in self.statistics_by_shard(cx, namespace).await? {
-            by_node.entry(name_of(&catalog, node)).or_default().add(stats);
+            by_node.entry(catalog.name_of(node)).or_default().add(stats);
         }
         Ok(Some(by_node))
     }

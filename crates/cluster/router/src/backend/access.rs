@@ -40,7 +40,7 @@ impl AccessBackend for Router {
         &'a self,
         change: &'a (dyn Fn(&Access) -> Result<AccessChange> + Send + Sync),
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(access::change_access(&self.cluster, change))
+        Box::pin(access::change_access(&self.cluster.catalog, change))
     }
 
     fn current_trust(&self) -> BoxFuture<'_, Result<Trust>> {
@@ -48,6 +48,6 @@ impl AccessBackend for Router {
     }
 
     fn change_trust(&self, change: TrustChange) -> BoxFuture<'_, Result<()>> {
-        Box::pin(access::change_trust(&self.cluster, change))
+        Box::pin(access::change_trust(&self.cluster.catalog, change))
     }
 }

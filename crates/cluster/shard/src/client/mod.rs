@@ -23,7 +23,7 @@ use cluster::command::{CursorId, Found, ReadMode};
 use cluster::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
-use cluster::resolve::{ShardRef, name_of};
+use cluster::resolve::ShardRef;
 use cluster::retry::{PRIMARY_CHANGED, graver};
 use cluster::{Cluster, OperationContext, ShardHandle};
 use futures::future::{BoxFuture, join_all};
@@ -77,7 +77,7 @@ impl ShardClient {
             .replicas
             .known_primary(placement.shard)
             .or_else(first)
-            .map_or_else(String::new, |node| name_of(catalog, node))
+            .map_or_else(String::new, |node| catalog.name_of(node))
     }
 
     /// Forgets the node of a shard's primary, because the primary is no longer there.
@@ -236,8 +236,10 @@ impl ShardClient {
         operation: Operation,
     ) -> RemoteOperation {
         let revision = shard_ref.revision();
-        let written =
-            cx.at.writes().map(|writes| needed::written(&self.cluster, writes, shard_ref, &operation));
+        let written = cx
+            .at
+            .writes()
+            .map(|writes| needed::written(&self.cluster.catalog, writes, shard_ref, &operation));
         RemoteOperation { revision, written, ..self.remote_operation(cx, shard_ref.shard, operation) }
     }
 

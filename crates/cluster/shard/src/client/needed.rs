@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use base::versions::Feature;
 use bytes::Bytes;
-use cluster::Cluster;
+use cluster::catalog::CatalogClient;
 use cluster::command::{ReadSpec, WriteStatement};
 use cluster::context::transaction::{Needed, WriteBuffer, Written};
 use cluster::peer::Operation;
@@ -21,7 +21,7 @@ const FEW_BYTES: usize = 1024;
 
 /// What an operation carries of its transaction's writes.
 pub(super) fn written(
-    cluster: &Cluster,
+    catalog: &CatalogClient,
     writes: &WriteBuffer,
     shard_ref: &ShardRef,
     operation: &Operation,
@@ -36,7 +36,7 @@ pub(super) fn written(
         && !events
         && (unique || documents.is_none())
         && writes.owner().is_some()
-        && cluster.catalog.has(Feature::CachedTransactions);
+        && catalog.has(Feature::CachedTransactions);
     writes.message_for(&shard_ref.record, shard_ref.shard, Needed { documents, unique, events, is_cached })
 }
 
