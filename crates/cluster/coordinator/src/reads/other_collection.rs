@@ -159,7 +159,7 @@ impl OtherCollection {
             Some((_, Access::Here(members, view))) => {
                 let filter = Arc::new(condition.parsed(values.clone(), cx, &self.scope)?);
                 let (request, shards) =
-                    (Box::new(ReadRequest::new(filter, cx.eval.clone())), &cx.reads.shards);
+                    (Box::new(ReadRequest::new(filter, cx.eval.clone())), cx.reads.dispatcher.local());
                 let outcome = match shards.executor.start_on(
                     &cx.operation,
                     members,
