@@ -339,7 +339,7 @@ fn expects_failure(arguments: &Arguments) -> bool {
 
 fn find_bug(name: Option<&str>) -> std::io::Result<InjectedBug> {
     let Some(name) = name else { return Ok(InjectedBug::default()) };
-    if !cfg!(debug_assertions) {
+    if !base::IS_DEBUG_BUILD {
         return Err(std::io::Error::other("release builds contain no bugs; build without --release"));
     }
     // Some bugs make owner loops panic, which counts as a detection.

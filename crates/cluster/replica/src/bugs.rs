@@ -11,7 +11,7 @@ pub struct InjectedBug(pub Option<Bug>);
 impl InjectedBug {
     /// Whether this bug is injected.
     pub fn is(self, bug: Bug) -> bool {
-        cfg!(debug_assertions) && self.0 == Some(bug)
+        base::IS_DEBUG_BUILD && self.0 == Some(bug)
     }
 }
 

@@ -46,5 +46,7 @@ pub use stamp::{Author, Stamp, StatementId};
 pub use stream_place::HistoryId;
 pub use timestamp::Timestamp;
 
-/// Whether this build is too slow to be measured. The profile `quick` has debug assertions in this crate alone.
+/// Whether the profile is `dev` or `quick`. Such a build is too slow to be measured, and the simulator can inject bugs into it.
+///
+/// Only this crate is compiled with debug assertions, so other crates cannot ask `cfg!` themselves.
 pub const IS_DEBUG_BUILD: bool = cfg!(debug_assertions);
