@@ -35,6 +35,7 @@ use crate::erasure::{Erasure, protect_temporary_files};
 use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::options::Settings;
+use crate::runtime::spawn;
 use crate::{Failure, audit};
 
 /// Threads that apply committed writes to the store.
@@ -133,9 +134,9 @@ impl Server {
             applied.map_err(|error| Failure::Start(format!("cannot set the parameters: {error}")))?;
         }
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
-        background.push(tokio::spawn(locating));
-        background.push(tokio::spawn(protect_temporary_files(spill, host.clone(), place.identity.node_id)));
-        background.push(tokio::spawn(founding.clone().watch(ground.warnings.clone())));
+        background.push(spawn(locating));
+        background.push(spawn(protect_temporary_files(spill, host.clone(), place.identity.node_id)));
+        background.push(spawn(founding.clone().watch(ground.warnings.clone())));
         if let Some(user) = &ground.settings.first_user {
             // Before any client is served: it could not sign in, or could create the first user itself.
             tokio::select! {

@@ -21,7 +21,7 @@ use crate::facts::{ProcessFacts, process_status};
 use crate::files::FileLimits;
 use crate::key_source::master_keys;
 use crate::logging::{self, RecentLog};
-use crate::runtime::run_until_exit;
+use crate::runtime::{run_until_exit, spawn};
 use crate::security_options::ClientTls;
 use crate::stopped::StoppedNode;
 use crate::{Failure, Options, OsEntropy, Settings, SystemClock, audit, identity_providers, secret_files};
@@ -98,9 +98,9 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         tls: client_tls(&settings, &host)?,
         ..wire::Settings::default()
     };
-    wire_settings.tls.iter().for_each(|tls| drop(tokio::spawn(certificates::follow_files(tls.clone()))));
-    wire_settings.audit_log.iter().for_each(|log| drop(tokio::spawn(audit::reopen_on_signals(log.clone()))));
-    tokio::spawn(secret_files::watch(&settings, Arc::default()));
+    wire_settings.tls.iter().for_each(|tls| drop(spawn(certificates::follow_files(tls.clone()))));
+    wire_settings.audit_log.iter().for_each(|log| drop(spawn(audit::reopen_on_signals(log.clone()))));
+    spawn(secret_files::watch(&settings, Arc::default()));
     let (port_file, log_statistics) = (settings.port_file.clone(), Box::new(move || writer.statistics()));
     let facts = Arc::new(ProcessFacts { settings, host: host.clone(), log_statistics, recent });
     let clock = host.clock().clone();
@@ -110,11 +110,11 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     router.set_client_operations(clients);
     state.follow_settings();
     for keys in state.issuer_keys() {
-        tokio::spawn(identity_providers::follow(keys.clone(), None, Arc::default()));
+        spawn(identity_providers::follow(keys.clone(), None, Arc::default()));
     }
     // It completes the transactions that were being committed.
-    tokio::spawn(router.keep_reconciled());
-    let serving = tokio::spawn(wire::serve(state.clone(), listener));
+    spawn(router.keep_reconciled());
+    let serving = spawn(wire::serve(state.clone(), listener));
     let mut terminate = signal(SignalKind::terminate()).map_err(cannot("handle signals"))?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot("handle signals"))?;
     port_file.iter().try_for_each(|path| write_port_file(path, address.port()))?;

@@ -4,6 +4,9 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use tokio::task::JoinHandle;
+
 use crate::Failure;
 
 /// Tokio uses its spare threads in turn. So after many waits for the disk, as many stay as periodic jobs run within this time.
@@ -21,6 +24,11 @@ pub(crate) fn run_until_exit<T>(node: impl Future<Output = Result<T, Failure>>) 
     let ended = runtime.block_on(node);
     std::mem::forget(runtime);
     ended
+}
+
+/// Starts a task in a box. Tokio would otherwise compile about 200 functions for each type of task.
+pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(task.boxed())
 }
 
 #[cfg(test)]

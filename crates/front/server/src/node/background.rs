@@ -19,6 +19,7 @@ use super::foundation::Foundation;
 use super::parts::CATALOG_CHECK_INTERVAL;
 use crate::certificates::{self, Certificates};
 use crate::logging::RecentLog;
+use crate::runtime::spawn;
 use crate::{audit, secret_files, surroundings};
 
 /// Interval for removing idle cursors.
@@ -40,33 +41,31 @@ pub(super) fn start(
     recent: &Arc<RecentLog>,
 ) -> Vec<JoinHandle<()>> {
     let mut tasks = vec![
-        tokio::spawn(router.clone().keep_reconciled()),
-        tokio::spawn(router.clone().keep_balanced()),
-        tokio::spawn(router.clone().keep_expired()),
-        tokio::spawn(router.clone().keep_scrubbed()),
-        tokio::spawn(router.clone().keep_indexed()),
-        tokio::spawn(secret_files::watch(&ground.settings, ground.warnings.clone())),
-        tokio::spawn(sweep_cursors(router.clone())),
-        tokio::spawn(limit_pinned(router.clone())),
-        tokio::spawn(follow_names(host.clone(), recent.clone())),
-        tokio::spawn(watch_peers(host.clone(), network.clone())),
-        tokio::spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
+        spawn(router.clone().keep_reconciled()),
+        spawn(router.clone().keep_balanced()),
+        spawn(router.clone().keep_expired()),
+        spawn(router.clone().keep_scrubbed()),
+        spawn(router.clone().keep_indexed()),
+        spawn(secret_files::watch(&ground.settings, ground.warnings.clone())),
+        spawn(sweep_cursors(router.clone())),
+        spawn(limit_pinned(router.clone())),
+        spawn(follow_names(host.clone(), recent.clone())),
+        spawn(watch_peers(host.clone(), network.clone())),
+        spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
         match ground.settings.no_change_log {
-            true => tokio::spawn(update_facts_without_log(router.clone(), host.clone(), ground.facts())),
-            false => tokio::spawn(update_facts(router.clone(), ground.facts())),
+            true => spawn(update_facts_without_log(router.clone(), host.clone(), ground.facts())),
+            false => spawn(update_facts(router.clone(), ground.facts())),
         },
-        tokio::spawn(certificates.keep(router.clone(), host.clone())),
+        spawn(certificates.keep(router.clone(), host.clone())),
     ];
     let admission = ground.settings.security.admission.clone();
-    tasks.extend(
-        admission.map(|files| tokio::spawn(certificates::follow_admission(files, ground.security.clone()))),
-    );
-    tasks.extend(ground.client_tls.clone().map(|tls| tokio::spawn(certificates::follow_files(tls))));
-    tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_signals(log))));
     tasks
-        .extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::watch(log, ground.warnings.clone()))));
+        .extend(admission.map(|files| spawn(certificates::follow_admission(files, ground.security.clone()))));
+    tasks.extend(ground.client_tls.clone().map(|tls| spawn(certificates::follow_files(tls))));
+    tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::reopen_on_signals(log))));
+    tasks.extend(ground.audit_log.clone().map(|log| spawn(audit::watch(log, ground.warnings.clone()))));
     if !ground.settings.auth && !ground.settings.is_initialising {
-        tasks.push(tokio::spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
+        tasks.push(spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
     }
     tasks
 }

@@ -24,6 +24,7 @@ use crate::facts::ProcessFacts;
 use crate::founding::Founding;
 use crate::legacy::Migration;
 use crate::logging::RecentLog;
+use crate::runtime::spawn;
 use crate::{Failure, identity_providers, password_reset};
 
 impl Foundation {
@@ -84,34 +85,30 @@ impl Foundation {
         founding: Arc<Founding>,
     ) -> Result<Server, Failure> {
         let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
-        background.push(tokio::spawn(follow_settings(state.clone())));
-        background.push(tokio::spawn(follow_impairment(router.clone(), state.clone())));
+        background.push(spawn(follow_settings(state.clone())));
+        background.push(spawn(follow_impairment(router.clone(), state.clone())));
         for keys in state.issuer_keys() {
             let following =
                 identity_providers::follow(keys.clone(), Some(self.directory.clone()), self.warnings.clone());
-            background.push(tokio::spawn(following));
+            background.push(spawn(following));
         }
         let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
-        background.push(tokio::spawn(resets));
+        background.push(spawn(resets));
         let reserve = self.settings.disk_reserve_bytes;
         let migration = Migration {
             engines: engines.clone(),
             directory: self.directory.clone(),
             disk_reserve_bytes: reserve,
         };
-        background.push(tokio::spawn(migration.run(host.clone(), self.warnings.clone())));
+        background.push(spawn(migration.run(host.clone(), self.warnings.clone())));
         if let Some(encryption) = self.encryption.clone() {
-            background.push(tokio::spawn(encryption.run(
-                engines.clone(),
-                host.clone(),
-                self.warnings.clone(),
-            )));
+            background.push(spawn(encryption.run(engines.clone(), host.clone(), self.warnings.clone())));
         }
         let erasure = Erasure::new(self.directory.clone(), &engines, host.clone(), self.warnings.clone());
-        background.push(tokio::spawn(erasure.clone().run()));
+        background.push(spawn(erasure.clone().run()));
         router.set_disk_size(self.directory.disk_bytes()?);
         let cluster_health = Arc::new(crate::admin::ClusterHealth::default());
-        background.push(tokio::spawn(cluster_health.clone().keep(router.clone())));
+        background.push(spawn(cluster_health.clone().keep(router.clone())));
         self.view.set_running(Running {
             cluster_health,
             node: identity.node_id,
@@ -134,8 +131,8 @@ impl Foundation {
             admin: self.admin,
             spare: SpareKeeper::start(host.clone(), self.directory.clone()),
             recorder: Recorder::start(state.clone(), self.directory.clone()),
-            watching: tokio::spawn(self.disk.watch(self.directory, self.warnings)),
-            serving: tokio::spawn(join_all(listeners).map(drop)),
+            watching: spawn(self.disk.watch(self.directory, self.warnings)),
+            serving: spawn(join_all(listeners).map(drop)),
             state,
             host,
             raft_log: engines.raft_log,
