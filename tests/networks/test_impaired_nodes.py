@@ -77,6 +77,15 @@ def test_a_stream_that_is_resumed_on_an_impaired_node_leaves_as_soon_as_it_can(t
         cluster.set_round_trip([first], others, math.inf)
         until(lambda: is_impaired(first), "the verdict on the network")
 
+        # Some clients remember only the position in the newest reply.
+        with first.connect() as client:
+            def resume(**position):
+                return client.shop.command("aggregate", "items", pipeline=[{"$changeStream": position}], cursor={})
+
+            for option in ["resumeAfter", "startAfter"]:
+                assert resume(**{option: before["_id"]})["cursor"]["postBatchResumeToken"] == before["_id"]
+            assert resume(startAtOperationTime=before["clusterTime"])["operationTime"] == before["clusterTime"]
+
         with LoadBalancer([first]) as balancer:
             def offered(found):
                 return [each for each in found if each.address[1] in [node.port for node in balancer.servers]]

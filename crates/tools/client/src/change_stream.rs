@@ -92,12 +92,12 @@ impl ChangeStream {
         }
     }
 
-    /// An impaired node answers a resume without a position, and fails the next `getMore` after a pause. That is no progress to report.
+    /// An impaired node answers a resume with an empty batch, and fails the next `getMore` after a pause. That is no progress to report.
     async fn open(&mut self) -> Result<DocumentCursor, ClientError> {
         loop {
             let mut cursor = self.client.open_cursor(&self.database, self.command()).await?;
             cursor.await_ms = self.limits.map(|(_, await_ms)| await_ms);
-            if !cursor.lacks_position() {
+            if !cursor.is_deferred() {
                 return Ok(cursor);
             }
             match cursor.fetch().await {

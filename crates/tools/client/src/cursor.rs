@@ -129,9 +129,9 @@ impl DocumentCursor {
         self.kill()
     }
 
-    /// Of a change stream: whether it is open, but its batch has neither an event nor a resume token.
-    pub(crate) fn lacks_position(&self) -> bool {
-        self.id != 0 && self.batch.as_slice().is_empty() && self.resume_token.is_none()
+    /// Of a change stream: whether this is the empty cursor with which an impaired node answers a resume.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.id == i64::MAX && self.batch.as_slice().is_empty()
     }
 
     /// The rest of the batch that was fetched last, and the resume token after it.

@@ -37,10 +37,9 @@ async fn a_lost_stream_continues_on_another_server_after_its_last_batch() {
 }
 
 #[tokio::test]
-async fn a_stream_is_not_open_before_a_server_has_told_its_position() {
-    let deferred = doc! { "ok": 1, "cursor": { "id": i64::MAX, "ns": "shop.orders", "firstBatch": [] } };
+async fn a_stream_is_not_open_while_a_server_defers_it() {
     let server = ScriptedServer::start([
-        Action::Reply(deferred),
+        batch("firstBatch", i64::MAX, Vec::new(), "01"),
         Action::Reply(doc! { "ok": 0, "code": 43 }),
         batch("firstBatch", 7, Vec::new(), "02"),
     ])

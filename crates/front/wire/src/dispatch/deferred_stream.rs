@@ -3,11 +3,13 @@
 //! A driver gives a stream up if the resuming `aggregate` fails, but it resumes after any number of failed `getMore`. So the `aggregate`
 //! succeeds, with a cursor that does not exist. The driver then selects a node anew, until it finds one that is well.
 //!
-//! Always holds: the reply has neither events nor a resume token, so the driver keeps its position.
+//! Always holds: the reply has no events, and repeats the position that was asked for. Some drivers remember only the token of their
+//! newest cursor, and without one resume at the `operationTime` of its reply.
 
 use std::time::Duration;
 
-use base::Result;
+use base::{Result, Timestamp};
+use document::{DocBuf, Value};
 use protocol::reply::Reply;
 
 use super::stream_labels;
@@ -20,16 +22,22 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The reply, if the call resumes a change stream and this node is impaired.
 pub(super) fn open(call: &Call<'_>) -> Result<Option<Reply>> {
-    if !stream_labels::resumes_stream(call)
-        || call.state.impairment().is_none()
+    let Some(position) = stream_labels::resumed_position(call) else { return Ok(None) };
+    if call.state.impairment().is_none()
         || call.is_in_transaction()
         || call.fields.bool("explain") == Some(true)
     {
         return Ok(None);
     }
     let namespace = aggregate::parse(call)?.namespace.to_string();
+    if let Value::Timestamp(time) = position {
+        // Zero would stand for no cutoff.
+        let time = time.max(Timestamp::from_u64(1));
+        call.context.offload.note_cutoff(time.min(call.state.backend.operation_time()));
+    }
+    let token = position.as_document().map(|token| DocBuf::encode(&token.to_document())).transpose()?;
     let mut reply = Reply::new();
-    reply.cursor(DEFERRED_CURSOR.0, &namespace, "firstBatch", &[], None, None);
+    reply.cursor(DEFERRED_CURSOR.0, &namespace, "firstBatch", &[], None, token.as_ref());
     Ok(Some(reply.ok()))
 }
 

@@ -38,10 +38,10 @@ pub(super) fn of(call: &Call<'_>, continues: bool, error: &Error) -> Option<Vec<
     Some(vec![label.to_owned()])
 }
 
-/// Whether the call opens a change stream at a position, as a driver does when it resumes one.
-pub(super) fn resumes_stream(call: &Call<'_>) -> bool {
-    let Some(Value::Document(options)) = stream_options(call) else { return false };
-    ["resumeAfter", "startAfter", "startAtOperationTime"].into_iter().any(|name| options.get(name).is_some())
+/// The token or the time at which the call opens a change stream, as a driver does when it resumes one.
+pub(super) fn resumed_position<'c>(call: &'c Call<'_>) -> Option<Value<'c>> {
+    let options = stream_options(call)?.as_document()?;
+    ["resumeAfter", "startAfter", "startAtOperationTime"].into_iter().find_map(|name| options.get(name))
 }
 
 /// The argument of `$changeStream`, if the call opens a change stream.
