@@ -19,12 +19,18 @@ use crate::fields::{Field, GENERIC, Support, Unless};
 const INTRODUCTION: &str = "\
 # Compatibility
 
-The commands and operators of MongoDB 8.0 that PSDB supports. This page is generated from the tables in the code with
-`PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire`, except for its last section. A test fails if it is out of date.
+Look up here whether PSDB supports a command, a field or an operator of MongoDB 8.0. If your application uses something that PSDB
+does not support, it gets an error. Most such errors name an alternative:
 
-Unsupported commands, fields, operators and stages result in MongoDB's error for unknown ones, or in an error that names an
-alternative. [Decision 032](../decisions/032-deliberate-refusals.md) has the reasons. Fields that are accepted but have no effect are
-listed below.
+```text
+$ psdb shell --eval 'db.adminCommand({fsync: 1, lock: true})'
+psdb: NotImplemented (238): BSON field 'fsync.lock' is not supported: writes cannot be blocked; use `psdb backup` for backups
+```
+
+[Decision 032](../decisions/032-deliberate-refusals.md) has the reasons for these refusals. Some other fields are accepted and have
+[no effect](#fields-without-effect).
+
+`PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire` generates this page from the tables in the code, except for the last section.
 
 ";
 
