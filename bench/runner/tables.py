@@ -189,11 +189,11 @@ def queries(one_shard: Output, twelve: Output) -> Table:
     (count, mean), (_, sharded_mean) = (output.matches(r"stored count: .* of (\d+) CPU ratios: \*\*([\d.]+)")[0] for output in (one_shard, twelve))
     rows = [
         bold([f"{count} queries, geometric mean", "", "", mean, sharded_mean]),
-        ["those that cost more than in MongoDB", "", "", *(str(sum(pair[side] > 1 for pair in ratios.values())) for side in (0, 1))],
+        ["queries that cost more than in MongoDB", "", "", *(str(sum(pair[side] > 1 for pair in ratios.values())) for side in (0, 1))],
         *map(row, ("find by _id", "newest 20", "2,000 documents of an index range", "scan with a plain filter", "$lookup by fields")),
         *(row(name, "worst: ") for name in worst(ratios)),
     ]
-    headline = {"CPU of ordinary queries as a share of MongoDB 7.0.34's, geometric mean, one shard / 12 shards": f"{mean} / {sharded_mean}"}
+    headline = {"CPU of ordinary queries divided by MongoDB's, one shard / 12 shards": f"{mean} / {sharded_mean}"}
     return Table(["ms of CPU", "PSDB", "MongoDB", "ratio", "with 12 shards"], rows, headline)
 
 
@@ -210,7 +210,7 @@ def patterns(one_node: Output, three_nodes: Output) -> Table:
         bold([f"{len(ratios)} patterns, geometric mean", *means]),
         *([f"worst: {name}", *cells(name)] for name in worst(ratios)),
     ]
-    headline = {"the same for patterns of applications, one node / three nodes with 12 shards": " / ".join(means[:2])}
+    headline = {"CPU of application patterns divided by MongoDB's, one node / three nodes with 12 shards": " / ".join(means[:2])}
     return Table(["ratio to MongoDB", "CPU, one node", "CPU, three nodes", "time, three nodes"], rows, headline)
 
 
@@ -261,13 +261,13 @@ def reports(output: Output) -> Table:
     series = means("queries of the series", "MongoDB ")
     rows = [
         ["a repeated report", *map(rounded, (report, mongodb, duckdb))],
-        ["its first run", rounded(means("the first run of a report", "no columns")[0]), "", ""],
+        ["a report's first run", rounded(means("the first run of a report", "no columns")[0]), "", ""],
         ["a query of the series", *map(rounded, series), ""],
         ["the load of the series", *map(rounded, means("load of the series", "MongoDB ")), ""],
-        ["its files, MB", *map(rounded, means("space of the series", "MongoDB ")), ""],
+        ["the files of the series, MB", *map(rounded, means("space of the series", "MongoDB ")), ""],
     ]
     headline = f"{rounded(report / mongodb)} / {rounded(series[0] / series[1])}"
-    return Table(["ms of CPU", "PSDB", "MongoDB", "DuckDB"], rows, {"the same for repeated reports / queries of a time series, one node": headline})
+    return Table(["ms of CPU", "PSDB", "MongoDB", "DuckDB"], rows, {"CPU of repeated reports / time series queries divided by MongoDB's": headline})
 
 
 @measured_by(
@@ -310,12 +310,12 @@ def transactions(output: Output) -> Table:
         "commit, one shard: latency": "commit in one shard, µs",
         "commit, two shards: latency": "commit in two shards, µs",
         "10,000 accounts: transfers": "transfers a second, 10,000 accounts",
-        "20 accounts: transfers": "the same, 20 accounts",
+        "20 accounts: transfers": "transfers a second, 20 accounts",
         "batches of 1,000, one shard": "inserts a second, batches of 1,000",
-        "batches of 1,000, 12 shards, ordered": "the same, 12 shards",
-        "batches of 1,000, 12 shards, unordered": "the same, unordered",
+        "batches of 1,000, 12 shards, ordered": "inserts a second, ordered batches, 12 shards",
+        "batches of 1,000, 12 shards, unordered": "inserts a second, unordered batches, 12 shards",
         "unique insert, shards: 1,": "insert with a unique key, µs",
-        "unique insert, shards: 48,": "the same, 48 shards",
+        "unique insert, shards: 48,": "insert with a unique key, 48 shards, µs",
     }
     rows = [[name, *map(figure, output.cells(words))] for words, name in names.items()]
     return Table(["", "PSDB", "MongoDB", "PSDB, three nodes", "MongoDB, three nodes"], rows)
@@ -386,7 +386,7 @@ def new_key(output: Output) -> Table:
 )
 def split(plain: Output, logged: Output) -> Table:
     rows = [[name, figure(value), figure(logged.cells(name)[0])] for name, value in plain.rows[1:]]
-    return Table(["", "without a change log", "with one"], rows)
+    return Table(["", "without a change log", "with a change log"], rows)
 
 
 @measured_by("disks --program {psdb} fill", prepared="The indexes are created before the load.", fits_in_memory=LIMITED, minutes=30)
@@ -474,7 +474,7 @@ def resharding(output: Output) -> Table:
 @measured_by("undo --program {psdb} --only mistakes", prepared=TWELVE_SHARDS, fits_in_memory=in_page_cache("64 MiB"), minutes=4)
 def undo(output: Output) -> Table:
     rows = [[name, *map(figure, output.cells(name))] for name in ("`updateMany`", "`deleteMany`")]
-    return Table(["", "its time, s", "its undo, s", "ratio", "MiB beyond a node's cache"], rows)
+    return Table(["", "the statement, s", "the undo, s", "ratio", "MiB beyond a node's cache"], rows)
 
 
 @measured_by(
@@ -485,7 +485,7 @@ def undo(output: Output) -> Table:
 )
 def history(output: Output) -> Table:
     rows = [[name, *output.cells(name)[2:]] for name in ("insert", "update", "delete")]
-    return Table(["", "more instructions", "bytes of its event without a history", "with one"], rows)
+    return Table(["", "more instructions", "bytes of its event without a history", "with a history"], rows)
 
 
 @measured_by(

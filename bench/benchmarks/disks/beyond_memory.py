@@ -41,7 +41,7 @@ def scan(server: Server) -> Figures:
     server.orders.check_scan()
     if not (read := usage.read_bytes(server.pid) - read):
         sys.exit("A scan has read nothing from a disk, so the data is in memory. Raise --megabytes, lower --memory-mib, or name a --directory on a disk.")
-    return {"s of CPU for a scan": usage.cpu_seconds(server.pid) - cpu, "MB that it reads from the disk": read / 1e6}
+    return {"s of CPU for a scan": usage.cpu_seconds(server.pid) - cpu, "MB that the scan reads from the disk": read / 1e6}
 
 
 def build(server: Server) -> Figures:

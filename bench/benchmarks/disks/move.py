@@ -96,11 +96,11 @@ def beside_clients(server: Server, pids: list[int], source: Node, to: Node) -> F
         moving_rate, moving_p99 = serve(clients, rate, moving.done)
         return {
             "share of the CPU that clients use, with their own": share,
-            "s for a move beside them": moving.result(),
-            "their operations a second, usually": usual_rate,
-            "their operations a second, during the move": moving_rate,
-            "their p99, usually, ms": usual_p99,
-            "their p99, during the move, ms": moving_p99,
+            "s for a move beside clients": moving.result(),
+            "clients' operations a second, usually": usual_rate,
+            "clients' operations a second, during the move": moving_rate,
+            "clients' p99, usually, ms": usual_p99,
+            "clients' p99, during the move, ms": moving_p99,
         }
 
 

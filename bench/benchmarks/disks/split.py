@@ -44,6 +44,6 @@ def measure(options: argparse.Namespace, is_psdb: bool, directory: Path) -> Figu
         "s for the split": seconds,
         "s of CPU, all nodes": cpu,
         "bytes that a node writes for each stored byte, mean": sum(written) / NODES / stored,
-        "the same for the node that writes most": max(written) / stored,
-        "the same for each byte of the uncompressed documents": max(written) / server.orders.loaded_bytes,
+        "bytes that a node writes for each stored byte, maximum": max(written) / stored,
+        "bytes that a node writes for each byte of uncompressed documents, maximum": max(written) / server.orders.loaded_bytes,
     }

@@ -111,7 +111,7 @@ def shrink(run: Run, large_rate: float) -> Figures:
     return {
         "s to drain and remove the nodes": seconds,
         "operations a second that are due meanwhile": run.rate,
-        "the worst half minute against those": ratio(run.traffic.worst_throughput(span, WORST_S), run.rate),
+        "the worst half minute against the due rate": ratio(run.traffic.worst_throughput(span, WORST_S), run.rate),
         "p99 meanwhile, ms": run.traffic.p99_ms(span),
     }
 
