@@ -405,13 +405,7 @@ def failover(output: Output) -> Table:
     return Table(["pause, ms", "clients of other nodes", "longest", "clients of all nodes", "longest"], rows, headline)
 
 
-@measured_by(
-    "hung --program {psdb} --only frozen unplugged cut-off disk",
-    prepared=f"{TWELVE_SHARDS} The drivers and HAProxy have the settings that the manual recommends.",
-    fits_in_memory=TINY,
-    minutes=7,
-)
-def hung(output: Output) -> Table:
+def longest_operations(output: Output) -> Table:
     def cell(row: list[str]) -> str:
         failed, *longest = map(number, row[2:5])
         return f"{max(longest):.1f}" + (f", **{failed:.0f} failed**" if failed else "")
@@ -421,6 +415,26 @@ def hung(output: Output) -> Table:
     clients = dict.fromkeys(row[0] for row in output.rows if row[0] not in faults)
     rows = [[client, *(cell(row) for row in output.rows if row[0] == client)] for client in clients]
     return Table(["client", *(titles.get(fault, fault) for fault in faults)], rows)
+
+
+@measured_by(
+    "hung --program {psdb} --only frozen unplugged cut-off disk",
+    prepared=f"{TWELVE_SHARDS} The drivers and HAProxy have the recommended options, but no added code.",
+    fits_in_memory=TINY,
+    minutes=7,
+)
+def hung(output: Output) -> Table:
+    return longest_operations(output)
+
+
+@measured_by(
+    "hung --program {psdb} --workarounds --only frozen unplugged cut-off disk",
+    prepared=f"{TWELVE_SHARDS} The drivers have the recommended options and the code above.",
+    fits_in_memory=TINY,
+    minutes=7,
+)
+def hung_workarounds(output: Output) -> Table:
+    return longest_operations(output)
 
 
 @measured_by(
