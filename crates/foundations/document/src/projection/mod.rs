@@ -98,11 +98,6 @@ impl Projection {
         parse::unset(fields)
     }
 
-    /// Whether the result always equals the document.
-    pub fn is_identity(&self) -> bool {
-        self.mode == Mode::Exclusion && self.root.entries.is_empty()
-    }
-
     /// Whether every document keeps this top-level field as it is.
     pub(crate) fn keeps(&self, field: &str) -> bool {
         match self.root.get(field) {

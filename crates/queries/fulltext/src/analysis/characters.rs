@@ -39,20 +39,11 @@ static ACCENTS: CharClass = CharClass::new(r"[[\p{Diacritic}&&\p{Mark}]\u{300}-\
 
 /// The text in lower case. Each character is converted without regard to its neighbours, so that prefixes stay prefixes.
 pub fn lowercase(text: &str) -> Cow<'_, str> {
-    converted(text, is_lowercase_ascii(text), push_lowercase)
-}
-
-/// The text without diacritics and ligatures, in its own case: "Æsø café" becomes "AEso cafe".
-pub fn fold_diacritics(text: &str) -> Cow<'_, str> {
-    converted(text, text.is_ascii(), push_without_diacritics)
-}
-
-fn converted(text: &str, is_unchanged: bool, push: fn(&str, &mut String)) -> Cow<'_, str> {
-    if is_unchanged {
+    if is_lowercase_ascii(text) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len());
-    push(text, &mut out);
+    push_lowercase(text, &mut out);
     Cow::Owned(out)
 }
 

@@ -24,7 +24,7 @@ mod tests;
 pub use analyzer::Analyzer;
 pub use autocomplete::Autocomplete;
 pub(crate) use characters::first_chars;
-pub use characters::{fold_diacritics, lowercase};
+pub use characters::lowercase;
 pub use custom::Analyzers;
 pub use grams::{GramKind, Grams};
 pub use token::{MAX_TOKEN_BYTES, Token};
