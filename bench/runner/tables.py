@@ -463,7 +463,8 @@ def regions(output: Output) -> Table:
 
 @measured_by(
     "witnesses --program {psdb}",
-    prepared="The collections are created with their shards. The balancer is stopped for the rows on disk space, CPU and memory.",
+    prepared="The collections are created with their shards. The balancer is stopped for the rows on disk space, CPU and memory. "
+    "The log is filled with values of 2 MB, without a change log.",
     fits_in_memory="Yes, except in the rows on disk space and CPU, whose orders exceed the caches of 256 MiB, and in those on the witness's memory.",
     minutes=35,
 )

@@ -27,7 +27,7 @@ from tests.harness import Client, LinkedCluster, Processes
 from .layout import Figures, ask, await_survival, fill
 
 SITES = ["eu/a", "eu/a", "eu/b", "eu/b"]
-SAMPLES = 300
+SAMPLES = 320
 # For the nodes to measure their distances, and for the balancer to spread the primaries.
 SETTLED_S = 8
 NAMES = itertools.count()
@@ -73,11 +73,12 @@ def latency(options: argparse.Namespace, processes: Processes) -> Figures:
         clusters = [stack.enter_context(sites(options.psdb, *each)) for each in zip(owners, (True, False, True), strict=True)]
         clusters[-1].nodes[-1].stop()
         time.sleep(SETTLED_S)
-        kinds = [stack.enter_context(all_kinds(stack.enter_context(each.nodes[0].connect()))) for each in clusters]
-        for name in kinds[0]:
+        # Through all nodes with data, because a single node leads more shards in one cluster than in another.
+        through = [[stack.enter_context(all_kinds(stack.enter_context(each.nodes[at].connect()))) for each in clusters] for at in range(len(SITES))]
+        for name in through[0][0]:
             # Each cluster is first, second and last equally often.
-            orders = itertools.islice(itertools.cycle(itertools.permutations(range(len(kinds)))), SAMPLES)
-            times = [[seconds for _, seconds in sorted((at, timed(kinds[at][name])) for at in order)] for order in orders]
+            turns = itertools.islice(itertools.cycle(itertools.product(through, itertools.permutations(range(len(clusters))))), SAMPLES)
+            times = [[seconds for _, seconds in sorted((at, timed(kinds[at][name])) for at in order)] for kinds, order in turns]
             # The mean, because a median would hide that some operations wait for the witness.
             with_witness, *alone = map(statistics.fmean, zip(*times[SAMPLES // 10 :], strict=True))
             without = min(alone)
