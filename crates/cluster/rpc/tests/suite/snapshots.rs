@@ -217,6 +217,8 @@ async fn moves_wait_for_a_slot_without_failing_and_delay_no_repair() {
             from.service.host().create_replica(ShardId(shard), leader, &sole, state.initial_batch());
         let replica = created.await.expect("created");
         eventually(|| replica.is_leader()).await;
+        // The lease begins when the term's first entry is committed. A change needs it applied, and a read waits for that.
+        replica.read().await.expect("the sole voter leads");
         let learner = MemberChange::AddLearner(learner, two.id);
         replica.change_membership(replica.membership(), vec![learner]).await.expect("added");
     };
