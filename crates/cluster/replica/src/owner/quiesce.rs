@@ -16,14 +16,14 @@ use base::{LogIndex, ReplicaId};
 use raft::eraftpb::{Message, MessageType};
 
 use super::Owner;
-use crate::group::is_awaited;
+use crate::group::{TICK_MS, is_awaited};
 use crate::machine::StateMachine;
 use crate::trace::Event;
 
 /// Ticks without anything to do after which a leader quiesces its group.
 const IDLE_TICKS_MAX: u64 = 100;
-/// For how many ticks a pre-vote, or a follower that is awake, keeps an idle leader awake. A node that has restarted sends a pre-vote in
-/// each of its groups, and only needs to hear who leads.
+/// For how many ticks a pre-vote, or a follower that is awake, keeps an idle leader awake, beyond the round trip to the sender. A node that has
+/// restarted sends a pre-vote in each of its groups, and only needs to hear who leads.
 const BRIEF_WAKE_TICKS: u64 = 12;
 /// The ticks between two attempts of a learner to find its leader.
 const SEARCH_TICKS: u64 = 16;
@@ -82,8 +82,22 @@ impl<M: StateMachine> Owner<M> {
             message.get_msg_type(),
             MessageType::MsgRequestPreVote | MessageType::MsgHeartbeatResponse
         );
-        if let Some(leader) = self.role.leader_mut().filter(|_| is_brief) {
-            leader.idle_ticks = idle_ticks.min(IDLE_TICKS_MAX - BRIEF_WAKE_TICKS);
+        if is_brief {
+            self.shorten_wake(ReplicaId(message.from), idle_ticks);
+        }
+    }
+
+    /// Lets a leader that was idle for `idle_ticks` quiesce again soon. Its heartbeats wake the followers, whose responses would wake it
+    /// once more if they came too late. So it waits for a round trip to the sender, which may be a distant learner.
+    #[cold]
+    fn shorten_wake(&mut self, sender: ReplicaId, idle_ticks: u64) {
+        let (node, transport) =
+            (self.memberships.current().nodes.get(&sender), &self.context.options.transport);
+        let round_trip_ticks =
+            node.map_or(0, |node| transport.round_trip(*node).as_millis() as u64 / TICK_MS);
+        if let Some(leader) = self.role.leader_mut() {
+            leader.idle_ticks =
+                idle_ticks.min(IDLE_TICKS_MAX.saturating_sub(BRIEF_WAKE_TICKS + round_trip_ticks));
         }
     }
 
