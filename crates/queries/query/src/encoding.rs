@@ -19,8 +19,6 @@ pub const TAG_DOCUMENT: u8 = b'd';
 pub const TAG_INDEX: u8 = b'i';
 /// Tag of retry records.
 pub const TAG_RETRY: u8 = b'r';
-/// Reserved for older versions of documents.
-pub const TAG_HISTORY: u8 = b'h';
 /// Tag of change notes.
 pub const TAG_CHANGE: u8 = b'c';
 /// Tag of the insertion order of a capped collection.

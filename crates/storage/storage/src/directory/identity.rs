@@ -21,9 +21,7 @@ pub(super) const SPARE: &str = "identity";
 pub struct Format(u32);
 
 impl Format {
-    /// The store is a database of `fjall`.
-    pub const FJALL: Format = Format(1);
-    /// The store has the engine `lsm`, and the Raft log has a record of what is durable.
+    /// The store has the engine `lsm`, and the Raft log has a record of what is durable. In format 1, the store is a database of `fjall`.
     pub const LSM: Format = Format(2);
     /// The store's manifest records edits, and its tables can have holes.
     pub const EDITS: Format = Format(3);
