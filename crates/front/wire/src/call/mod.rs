@@ -646,7 +646,7 @@ pub(crate) fn share(body: &Bytes, value: &[u8]) -> DocBuf {
     DocBuf::from_validated(if within { body.slice_ref(value) } else { Bytes::copy_from_slice(value) })
 }
 
-/// Reads `{id: UUID, uid: digest of the user}`. Like MongoDB, ignores unknown fields.
+/// Reads `{id: UUID, uid: digest of the user}`. Ignores unknown fields, which MongoDB refuses.
 fn read_session_id<'d>(owner: &'static str, document: RawDoc<'d>) -> Result<(SessionId, Option<&'d [u8]>)> {
     const FIELDS: &[Field] = &[
         crate::fields::required("id", Accepts::Any),
