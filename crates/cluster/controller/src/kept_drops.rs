@@ -1,10 +1,10 @@
 //! Gives up dropped collections that were kept for an undo.
 //!
 //! Each node does that for those of which it has a replica. Always holds: a kept collection goes before any write waits for space, and
-//! while its shards can still archive their logs. Streams, backups and commits need those logs, and nobody repairs a kept shard.
+//! while its shards can still archive their logs. Streams, backups and commits need those logs, and nobody rebuilds a copy of a kept shard.
 
 use base::Timestamp;
-use catalog::{Catalog, CollectionRecord, CollectionState, Command, NodeState};
+use catalog::{Catalog, CollectionRecord, CollectionState, Command, NodeState, ShardPlacement};
 use cluster::Cluster;
 use storage::Purpose;
 
@@ -65,7 +65,13 @@ fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {
         && allowed().any(|node| node.facts.witness && node.may_witness());
     let voters =
         voters.min(allowed().filter(|node| node.is_in_use()).count() + usize::from(has_witness_node));
-    let mut shards = record.shard_map.shards.iter();
+    let lacks_only_witness = |shard: &ShardPlacement| {
+        shard.replicas.iter().all(|placed| is_alive(placed.node))
+            && catalog.policies().repairs_kept_witness(record, shard)
+    };
     !record.can_be_restored()
-        || shards.any(|shard| shard.all_members().filter(|placed| is_alive(placed.node)).count() < voters)
+        || record.shard_map.shards.iter().any(|shard| {
+            shard.all_members().filter(|placed| is_alive(placed.node)).count() < voters
+                && !lacks_only_witness(shard)
+        })
 }

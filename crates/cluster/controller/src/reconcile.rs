@@ -218,23 +218,10 @@ impl Reconciler {
                 continue;
             };
             if self.cluster.replicas.is_leader(&replica) {
-                let catalog = self.cluster.catalog.copy();
-                let wanted = GroupWanted {
-                    shard: placement.shard,
-                    placed: &placement.replicas,
-                    witness: placement.witness,
-                    unfit: &self.unfit_voters(&catalog, placement.shard, &replica.membership()),
-                    voters_max: usize::MAX,
-                    quorum: &self.quorum(&catalog, placement.shard),
-                };
-                let leaving = Leaving {
-                    replicas: &placement.leaving,
-                    witnesses: &placement.leaving_witnesses,
-                    cancels_seen: placement.cancels,
-                };
-                pending |= self.step_group(&wanted, leaving, &replica).await?;
+                let quorum = self.quorum(&self.cluster.catalog.copy(), placement.shard);
+                pending |= self.step_shard(placement, &quorum, &replica).await?;
                 if placement.is_unborn() {
-                    self.report_birth(record, placement, wanted.quorum, &replica).await?;
+                    self.report_birth(record, placement, &quorum, &replica).await?;
                     continue;
                 }
                 self.resolver.tend_areas(&replica);
@@ -316,7 +303,8 @@ impl Reconciler {
             let may_begin =
                 |placed: &ReplicaPlacement| placed.replica == mine.replica && placed.founder == mine.founder;
             // Only its group can say that a dropped shard has no events.
-            let is_needed = record.state == CollectionState::Active || record.must_archive(shard);
+            let is_needed =
+                record.state == CollectionState::Active || record.must_archive(shard) || record.keeps(shard);
             is_needed && is_kept && now.all_members().any(may_begin)
         });
         Ok(placed.map(|(record, _)| Arc::clone(record)))
@@ -327,6 +315,7 @@ impl Reconciler {
         let mut pending = false;
         for placement in record.all_shards() {
             self.end_witness(record, placement).await?;
+            pending |= self.adopt_kept_witness(record, placement).await?;
             for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
                 // Open cursors have views that would keep the collection's files on the disk until the cursors
                 // expire.
@@ -444,7 +433,10 @@ impl Reconciler {
         let leaving = Leaving { replicas: &cluster.leaving, witnesses: &[], cancels_seen: 0 };
         let mut pending = self.step_group(&wanted, leaving, &replica).await? || is_witness;
         self.change_logs.switch_logs(catalog, due);
-        for Proposal { action, reason } in balance::repairs(catalog) {
+        let of_kept = due.iter().flat_map(|record| balance::repair_kept(catalog, record));
+        for Proposal { action, reason } in
+            Vec::from_iter(balance::repairs(catalog).into_iter().chain(of_kept))
+        {
             if self.has_better_node(catalog, &action) {
                 continue;
             }

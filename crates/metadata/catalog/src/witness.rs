@@ -22,7 +22,7 @@ pub(crate) type WitnessCounts = BTreeMap<NodeId, usize>;
 /// What speaks against a witness on a node, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WitnessMisfit {
-    is_dead: bool,
+    pub(crate) is_dead: bool,
     /// The node is not at the site that should have the majority, and the copies are no majority there.
     pub(crate) is_off_site: bool,
     pub(crate) crowding: Crowding,

@@ -10,7 +10,8 @@ use std::time::Duration;
 use base::{Code, LogIndex, NodeId, ReplicaId, Result, ShardId};
 use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
 use catalog::quorum::QuorumFloor;
-use catalog::{Catalog, Command, ReplicaPlacement};
+use catalog::{Catalog, Command, ReplicaPlacement, ShardPlacement};
+use cluster::ShardHandle;
 use cluster::retry::is_stale;
 use replica::bugs::Bug;
 use replica::{MemberChange, Membership, ReplicaHandle, StateMachine};
@@ -32,6 +33,29 @@ pub(super) struct Leaving<'a> {
 }
 
 impl Reconciler {
+    /// [`Self::step_group`] for a shard of a collection.
+    pub(super) async fn step_shard(
+        &self,
+        placement: &ShardPlacement,
+        quorum: &QuorumFloor,
+        replica: &ShardHandle,
+    ) -> Result<bool> {
+        let wanted = GroupWanted {
+            shard: placement.shard,
+            placed: &placement.replicas,
+            witness: placement.witness,
+            unfit: &self.unfit_voters(&self.cluster.catalog.copy(), placement.shard, &replica.membership()),
+            voters_max: usize::MAX,
+            quorum,
+        };
+        let leaving = Leaving {
+            replicas: &placement.leaving,
+            witnesses: &placement.leaving_witnesses,
+            cancels_seen: placement.cancels,
+        };
+        self.step_group(&wanted, leaving, replica).await
+    }
+
     /// Takes the next step if possible, and reports replicas that have left to the catalog. Returns whether further
     /// steps are pending.
     pub(super) async fn step_group<M: StateMachine>(
@@ -185,8 +209,12 @@ impl Reconciler {
         let catalog = self.cluster.catalog.now().await?;
         let (unfit, voters_max) =
             (self.unfit_voters(&catalog, shard, membership), voters_max(&catalog, shard));
-        let (placed, quorum) = (catalog.placed(shard), &self.quorum(&catalog, shard));
+        let kept = catalog.placement(shard).filter(|(record, placement)| {
+            placement.witness.is_some() && catalog.policies().repairs_kept_witness(record, placement)
+        });
+        let placed = catalog.placed(shard).or(kept.map(|(_, placement)| placement.replicas.as_slice()));
         let Some(placed) = placed else { return Ok(None) };
+        let quorum = &self.quorum(&catalog, shard);
         let witness = catalog.placement(shard).and_then(|(_, placement)| placement.witness);
         let wanted = GroupWanted { shard, placed, witness, unfit: &unfit, voters_max, quorum };
         Ok(next_step(&wanted, group).filter(|step| !crowds_needlessly(step, &wanted, group)))

@@ -65,9 +65,14 @@ pub(super) fn move_witness(
     (from, to): (Option<ReplicaId>, Option<NodeId>),
     cancels_seen: u32,
 ) -> Result<()> {
-    let (mut record, position) = nodes::shard_to_change(catalog, shard)?;
+    let mut record = match catalog.placement(shard) {
+        Some((record, placed)) if catalog.policies().repairs_kept_witness(record, placed) => {
+            CollectionRecord::clone(record)
+        }
+        _ => nodes::shard_to_change(catalog, shard)?.0,
+    };
     let rule = witness_rule(catalog, &record);
-    let Some(placement) = record.all_shards_mut().nth(position) else { return Ok(()) };
+    let Some(placement) = record.all_shards_mut().find(|placed| placed.shard == shard) else { return Ok(()) };
     let (copies, now) = placement.copyset();
     if now == to {
         return Ok(());

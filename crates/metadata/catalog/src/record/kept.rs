@@ -14,7 +14,7 @@ pub struct KeptDrop {
     pub stamp: Stamp,
     /// The number of collections that the statement has dropped, kept or not.
     pub together: u32,
-    /// The most replicas, with a witness, that one of its shards had. Nobody replaces those that are lost.
+    /// The most replicas, with a witness, that one of its shards had. Nobody replaces the copies that are lost.
     pub replicas: u32,
     /// The collection that has taken its name, with the name that this one had before.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,9 +1,10 @@
 //! Two copies and a witness: what the cluster does and says when one of the three is away, damaged or replaced.
 
-use base::{Code, NodeId};
+use base::{Author, Code, NodeId};
 use catalog::policy::Policy;
-use catalog::{NodeFacts, ShardPlacement};
-use router::{ClusterBackend, DefinitionBackend, PlacementRequest};
+use catalog::settings::{HISTORY_DROP_MIN_SECONDS, HISTORY_ENABLED};
+use catalog::{BalancerSettings, Command, NodeFacts, SettingChange, ShardPlacement};
+use router::{ClusterBackend, DefinitionBackend, HistoryBackend, PlacementRequest};
 
 use super::cluster::WITNESS_ENTRIES_MAX;
 use super::*;
@@ -38,6 +39,35 @@ impl Cluster {
             Some(survived),
             "{health}"
         );
+    }
+
+    /// Drops `shop.things` with the history on. Returns its shard.
+    async fn keep_drop(&self) -> ShardId {
+        let (first, shard, plain) = (self.node(1), self.shard(1), OperationContext::default());
+        let settings = [
+            SettingChange::set(HISTORY_ENABLED.name, true),
+            SettingChange::set(HISTORY_DROP_MIN_SECONDS.name, 0),
+        ];
+        first
+            .router()
+            .change_settings(settings.map(|change| change.expect("valid")).into())
+            .await
+            .expect("changes");
+        sleep(SETTLING).await;
+        let stamp = first.router().new_stamp(&plain, &|| Author::new("", "test", "drop"));
+        first.router().drop_collection(&OperationContext { stamp, ..plain }, things()).await.expect("drops");
+        shard
+    }
+
+    /// Waits, and expects that the shard of a dropped collection is kept, with votes on these nodes and no other members.
+    async fn expect_kept(&self, shard: ShardId, voters: [u32; 3]) {
+        sleep(2 * SETTLING).await;
+        let catalog = self.node(1).host().catalog().expect("it serves").state();
+        let (record, placed) = catalog.placement(shard).expect("it is kept");
+        assert!(record.can_be_restored() && placed.leaving_witnesses.is_empty(), "{record:?}");
+        let members = self.node(1).host().shard(shard).expect("it is kept").membership();
+        assert_eq!(Vec::from_iter(members.nodes.values().map(|node| node.get())), voters);
+        assert_eq!(members.voters.len(), 3);
     }
 
     /// Writes about so many percent of a witness's budget.
@@ -348,4 +378,33 @@ async fn two_copies_in_one_site_are_a_warning_while_the_balancer_is_stopped() {
         sleep(SETTLING).await;
     }
     cluster.expect_health(&["every shard has 2 up-to-date copies and a witness"], 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_drop_fails_over_after_its_witness_has_lost_its_disk() {
+    let cluster = with_witness_node().await;
+    let shard = cluster.keep_drop().await;
+    cluster.kill(3);
+    sleep(SETTLING).await;
+    cluster.add_witness("second").await;
+    cluster.expect_kept(shard, [1, 2, 4]).await;
+    cluster.kill(1);
+    sleep(SETTLING).await;
+    cluster.node(2).host().shard(shard).expect("it is kept").read().await.expect("it leads");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_witness_of_a_kept_drop_leaves_a_dead_node_and_returns_with_it() {
+    let cluster = with_witness_node().await;
+    cluster.replicate(2).await;
+    let shard = cluster.keep_drop().await;
+    cluster.add_node(4).await;
+    let settings = BalancerSettings { node_dead_after_s: 10, ..Default::default() };
+    cluster.propose(Command::ChangeBalancerSettings { settings }).await;
+    cluster.expect_kept(shard, [1, 2, 3]).await;
+    cluster.kill(3);
+    cluster.expect_kept(shard, [1, 2, 4]).await;
+    cluster.start_node(3).await;
+    cluster.expect_kept(shard, [1, 2, 3]).await;
+    assert!(cluster.node(4).host().witness(shard).is_none());
 }
