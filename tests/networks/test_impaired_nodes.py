@@ -85,6 +85,7 @@ def test_a_stream_that_is_resumed_on_an_impaired_node_leaves_as_soon_as_it_can(t
             for option in ["resumeAfter", "startAfter"]:
                 assert resume(**{option: before["_id"]})["cursor"]["postBatchResumeToken"] == before["_id"]
             assert resume(startAtOperationTime=before["clusterTime"])["operationTime"] == before["clusterTime"]
+            assert resume(resumeAfter=None, startAtOperationTime=before["clusterTime"])["operationTime"] == before["clusterTime"]
 
         with LoadBalancer([first]) as balancer:
             def offered(found):

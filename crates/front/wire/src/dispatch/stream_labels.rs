@@ -41,7 +41,9 @@ pub(super) fn of(call: &Call<'_>, continues: bool, error: &Error) -> Option<Vec<
 /// The token or the time at which the call opens a change stream, as a driver does when it resumes one.
 pub(super) fn resumed_position<'c>(call: &'c Call<'_>) -> Option<Value<'c>> {
     let options = stream_options(call)?.as_document()?;
-    ["resumeAfter", "startAfter", "startAtOperationTime"].into_iter().find_map(|name| options.get(name))
+    ["resumeAfter", "startAfter", "startAtOperationTime"]
+        .into_iter()
+        .find_map(|name| options.get(name).filter(|value| !matches!(value, Value::Null)))
 }
 
 /// The argument of `$changeStream`, if the call opens a change stream.
