@@ -34,7 +34,7 @@ pub(super) struct InvariantChecker {
     /// Groups that have had all of their voters: their number, and the term and the commit index of the leader at that
     /// time, for the newest such term.
     complete: BTreeMap<ShardId, (Term, LogIndex, usize)>,
-    /// Nodes that are drained, dead or removed.
+    /// Nodes that are drained, replaced or removed, also those that were only witnesses.
     unused_nodes: BTreeSet<NodeId>,
     /// The applied index of the catalog at which this last changed the expected number of voters.
     changed_at: Option<LogIndex>,
@@ -100,7 +100,7 @@ impl InvariantChecker {
             return;
         }
         let unused_nodes: BTreeSet<NodeId> =
-            catalog.nodes().filter(|node| !node.is_in_use()).map(|node| node.id).collect();
+            catalog.nodes().filter(|node| !node.may_witness()).map(|node| node.id).collect();
         // With too few remaining nodes, the groups have fewer replicas, at least until another node joins.
         if wanted < VOTERS || !unused_nodes.is_subset(&self.unused_nodes) {
             self.complete.clear();
