@@ -157,7 +157,7 @@ impl<M: StateMachine> Owner<M> {
             membership.last_timestamp = self.entry_times.newest();
             if is_witness {
                 // The receiver learns its role from this membership, so the change that adds it must be applied.
-                if !(membership.is_witness(to) && self.may_skip_to(index)) {
+                if !(membership.is_witness(to) && self.may_skip_to(to, index)) {
                     continue;
                 }
                 if let Some(leader) = self.role.leader_mut() {

@@ -5,7 +5,8 @@
 //!   saves a message, a turn and an fsync for each entry. For Raft it is only a slow network.
 //! - It refuses writes while a copy lags and a witness's log is full.
 //!
-//! Always holds: the floor stands still while a change of the membership is pending, because the change may add a voting copy.
+//! Always holds: while a change of the membership is pending, the floor stands still, and snapshots wait for the copies that respond.
+//! The change may give a vote to a copy or a witness.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -74,13 +75,8 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn advance_floor(&mut self) -> LogIndex {
         let (membership, commit) = (self.memberships.current(), self.group.commit());
         // A learner that is about to get its vote must not be outrun by the floor.
-        let is_close = |learner: &ReplicaId| {
-            let lag = self.log_sizes.between(self.matched(*learner), commit);
-            !membership.is_witness(*learner)
-                && self.is_responding(*learner)
-                && !lag.reaches(self.context.options.compaction.usual_log())
-        };
-        let copies = membership.voting_copies().chain(membership.learners.iter().copied().filter(is_close));
+        let close = membership.learners.iter().copied().filter(|learner| self.is_close_copy(*learner));
+        let copies = membership.voting_copies().chain(close);
         let floor = match self.context.has_bug(Bug::WitnessCompactsEarly) {
             true => commit,
             false => copies
@@ -148,13 +144,27 @@ impl<M: StateMachine> Owner<M> {
             && self.log_sizes.between(after, self.applied).bytes > SENT_BYTES_MAX
     }
 
-    /// Whether a witness may skip the entries up to `index`. In a joint configuration, the old voters alone may have committed them.
-    pub(super) fn may_skip_to(&self, index: LogIndex) -> bool {
+    /// Whether a witness may skip the entries up to `index`. While the voters change, the old voters alone may have committed them.
+    pub(super) fn may_skip_to(&self, witness: ReplicaId, index: LogIndex) -> bool {
         let membership = self.memberships.current();
-        let is_awaited = |copy: ReplicaId| {
-            membership.voters.contains(&copy) && self.is_responding(copy) && self.matched(copy) < index
+        // A proposed change is not in the membership yet, and may give a vote to the witness or to a learner.
+        let may_vote_beside = |copy: ReplicaId| match membership.is_joint() {
+            true => membership.voters.contains(&copy),
+            false if !self.group.has_pending_change() => false,
+            false if membership.votes(copy) => !membership.votes(witness),
+            false => self.is_close_copy(copy),
         };
-        !membership.is_joint() || !membership.voting_copies().any(is_awaited)
+        let is_awaited =
+            |copy| may_vote_beside(copy) && self.is_responding(copy) && self.matched(copy) < index;
+        !membership.copies().into_iter().any(is_awaited)
+    }
+
+    /// Whether a member is a copy that responds, and lacks so little that it may soon get a vote.
+    fn is_close_copy(&self, member: ReplicaId) -> bool {
+        let lag = self.log_sizes.between(self.matched(member), self.group.commit());
+        !self.memberships.current().is_witness(member)
+            && self.is_responding(member)
+            && !lag.reaches(self.context.options.compaction.usual_log())
     }
 
     /// Takes from a response whether its sender is a witness with a full log.

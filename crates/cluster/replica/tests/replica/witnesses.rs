@@ -342,6 +342,28 @@ async fn nobody_gets_a_vote_that_would_leave_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_witness_skips_nothing_that_a_copy_lacks_while_its_vote_is_proposed() {
+    let mut cluster = group().await;
+    cluster.crash(SPARE);
+    assert_eq!(change(&cluster, &[AddWitness(NEW, SPARE)]).await, Ok(()));
+    cluster.node(SECOND).stall();
+    repeat(&cluster, "incr n", 1).await;
+    cluster.node(THIRD).stall();
+    let leader = cluster.handle(FIRST);
+    let changed = tokio::spawn(async move {
+        leader.change_membership(leader.membership(), vec![ForcePromote(NEW), Remove(WITNESS)]).await
+    });
+    pass(10).await;
+    cluster.start(SPARE).await;
+    pass(300).await;
+    assert!(!changed.is_finished() && cluster.node(SPARE).host.witnesses().is_empty());
+    [SECOND, THIRD].into_iter().for_each(|node| cluster.node(node).resume());
+    changed.await.expect("no panic").expect("changed");
+    settle().await;
+    assert_eq!(fail_over(&mut cluster, SECOND).await.0, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_candidate_creates_an_absent_witness_only_where_it_is_expected() {
     let mut cluster = group().await;
     cluster.crash(SPARE);
