@@ -24,7 +24,7 @@ pub(super) struct Arguments {
     /// Print one JSON document.
     #[arg(long)]
     json: bool,
-    /// For a security review: count warnings as problems, and require an audit log, encryption and a least length of passwords.
+    /// For a security review: count warnings as problems, and require an audit log, encryption and a minimum length of passwords.
     #[arg(long)]
     strict: bool,
 }

@@ -14,7 +14,7 @@ use tls::{AcceptorFiles, Admission, ClientAcceptor, Invitation};
 use crate::draft::Draft;
 use crate::{Failure, OsEntropy};
 
-/// The least length of a shared secret, in characters.
+/// The minimum length of a shared secret, in characters.
 const SECRET_CHARS_MIN: usize = 32;
 
 /// Whether clients need TLS.

@@ -48,7 +48,7 @@ impl NodeSetup {
 pub struct AccessSetup {
     /// Whether it has an audit log.
     pub has_audit_log: bool,
-    /// The least length of new passwords.
+    /// The minimum length of new passwords.
     pub password_length_min: i32,
     /// A digest of each option that all nodes should have alike, by its name.
     pub digests: BTreeMap<String, String>,

@@ -45,7 +45,7 @@ pub(super) fn passwords(evidence: &Evidence) -> Vec<Finding> {
             "Ask the same node again, which continues with them.",
         ));
     }
-    or_ok(findings, "New passwords have a least length, and no stored one is among the most common.")
+    or_ok(findings, "New passwords have a minimum length, and no stored one is among the most common.")
 }
 
 /// A client chooses its node, so the weakest rule of any node is that of the cluster.

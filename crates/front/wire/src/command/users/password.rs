@@ -25,7 +25,7 @@ pub(super) async fn given_credentials(call: &Call<'_>, name: &AccessName) -> Res
     let length_min = call.state.settings.access.password_length_min;
     if !digests && length_min > 0 {
         return Err(Error::bad_value(
-            "passwords have a least length, which a digest does not show: leave digestPassword out",
+            "passwords have a minimum length, which a digest does not show: leave digestPassword out",
         ));
     }
     passwords::check_length(passwords::characters(password), length_min)?;
@@ -51,7 +51,7 @@ pub(super) fn imported_credentials(call: &Call<'_>, name: &AccessName) -> Result
     let may_restore = call.authority.as_ref().is_none_or(|authority| authority.may_restore());
     if call.state.settings.access.password_length_min > 0 && !may_restore {
         let message =
-            "passwords have a least length, which 'psdbCredentials' does not show: it needs the role restore";
+            "passwords have a minimum length, which 'psdbCredentials' does not show: it needs the role restore";
         return Err(Error::new(base::Code::UNAUTHORIZED, message));
     }
     credentials::from_document(&given.to_document()).map(Some)
