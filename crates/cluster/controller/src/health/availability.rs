@@ -277,8 +277,12 @@ pub(super) fn survival<'g, 'c: 'g>(
             .for_each(|voters| survival.add_placed(|| group.name(), voters, acknowledges, chosen));
         if let Some(voters) = group.next_voters(picture) {
             let name = || format!("{}, when its move has ended", group.name());
-            // A replica gets its vote only after it has caught up.
-            let will_acknowledge = |node| acknowledges(node) || !group.quorum.voters.contains(&node);
+            // A replica gets its vote only after it has caught up, except a witness whose node is dead or full.
+            let witness =
+                catalog.placement(group.shard).and_then(|(_, shard)| catalog.node(shard.witness?.node));
+            let absent = witness.filter(|node| node.dead || node.lacks_space).map(|node| node.id);
+            let will_acknowledge =
+                |node| acknowledges(node) || !group.quorum.voters.contains(&node) && absent != Some(node);
             survival.add_placed(name, &voters, will_acknowledge, chosen);
         }
         // Nodes of earlier versions do not report a joint configuration, so any move may be in one.

@@ -408,3 +408,35 @@ async fn the_witness_of_a_kept_drop_leaves_a_dead_node_and_returns_with_it() {
     cluster.expect_kept(shard, [1, 2, 3]).await;
     assert!(cluster.node(4).host().witness(shard).is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_loss_is_survived_once_the_witness_is_placed_on_a_dead_node() {
+    let cluster = with_witness_node().await;
+    cluster.replicate(2).await;
+    cluster.add_node(4).await;
+    for node in [1, 2, 4] {
+        let facts =
+            NodeFacts { labels: [("region".to_owned(), "eu".to_owned())].into(), ..cluster.facts(node) };
+        cluster.propose(Command::RenewNode { node: NodeId(node), facts }).await;
+    }
+    sleep(SETTLING).await;
+    cluster.kill(4);
+    sleep(SETTLING).await;
+    cluster.propose(Command::MarkDead { node: NodeId(4) }).await;
+    cluster.expect_health(&[], 1).await;
+    let (first, placed) = (cluster.node(1), cluster.placed());
+    let policy = Policy { only: Some("eu".to_owned()), ..Policy::default() };
+    let request =
+        PlacementRequest { database: Some("shop".to_owned()), policy: Some(policy), is_dry_run: false };
+    let moved = async {
+        while cluster.placed().witness == placed.witness {
+            sleep(Duration::from_millis(1)).await;
+        }
+        cluster.health(1).await
+    };
+    let (accepted, health) =
+        tokio::join!(first.router().placement(request), tokio::time::timeout(SETTLING, moved));
+    accepted.expect("accepted");
+    let health = health.expect("the witness leaves for the area");
+    assert_eq!(health.get_document("survives").expect("judged").get_i32("nodes").ok(), Some(0), "{health}");
+}

@@ -50,8 +50,7 @@ pub(super) fn imported_credentials(call: &Call<'_>, name: &AccessName) -> Result
     }
     let may_restore = call.authority.as_ref().is_none_or(|authority| authority.may_restore());
     if call.state.settings.access.password_length_min > 0 && !may_restore {
-        let message =
-            "passwords have a minimum length, which 'psdbCredentials' does not show: it needs the role restore";
+        let message = "passwords have a minimum length, which 'psdbCredentials' does not show: it needs the role restore";
         return Err(Error::new(base::Code::UNAUTHORIZED, message));
     }
     credentials::from_document(&given.to_document()).map(Some)
