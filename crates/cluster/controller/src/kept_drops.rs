@@ -69,9 +69,11 @@ fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {
         shard.replicas.iter().all(|placed| is_alive(placed.node))
             && catalog.policies().repairs_kept_witness(record, shard)
     };
+    // A witness that is moving has one vote.
+    let live = |shard: &ShardPlacement| {
+        shard.members().filter(|placed| is_alive(placed.node)).count()
+            + usize::from(shard.witnesses().any(|placed| is_alive(placed.node)))
+    };
     !record.can_be_restored()
-        || record.shard_map.shards.iter().any(|shard| {
-            shard.all_members().filter(|placed| is_alive(placed.node)).count() < voters
-                && !lacks_only_witness(shard)
-        })
+        || record.shard_map.shards.iter().any(|shard| live(shard) < voters && !lacks_only_witness(shard))
 }

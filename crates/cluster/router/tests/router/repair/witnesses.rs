@@ -440,3 +440,26 @@ async fn no_loss_is_survived_once_the_witness_is_placed_on_a_dead_node() {
     let health = health.expect("the witness leaves for the area");
     assert_eq!(health.get_document("survives").expect("judged").get_i32("nodes").ok(), Some(0), "{health}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_drop_is_released_for_a_dead_copy_while_its_witness_moves() {
+    let cluster = with_witness_node().await;
+    cluster.replicate(2).await;
+    let shard = cluster.keep_drop().await;
+    let record = || {
+        let catalog = cluster.node(1).host().catalog().expect("it serves").state();
+        catalog.placement(shard).map(|(record, placed)| (record.keeps(shard), placed.witnesses().count()))
+    };
+    cluster.add_node(4).await;
+    cluster.add_node(5).await;
+    sleep(SETTLING).await;
+    cluster.kill(2);
+    sleep(SETTLING).await;
+    let (from, to) = (cluster.node(3).host().witness(shard).map(|own| own.replica), Some(NodeId(4)));
+    cluster.propose(Command::MoveWitness { shard, from, to, cancels_seen: 0 }).await;
+    sleep(SETTLING).await;
+    assert_eq!(record(), Some((true, 2)), "the new witness waits for the silent copy");
+    cluster.propose(Command::MarkDead { node: NodeId(2) }).await;
+    sleep(2 * SETTLING).await;
+    assert!(record().is_none_or(|(is_kept, _)| !is_kept));
+}
