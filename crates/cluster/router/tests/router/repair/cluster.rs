@@ -171,6 +171,12 @@ impl Cluster {
         self.running.lock().values().for_each(|process| process.spawn(process.router().keep_balanced()));
     }
 
+    /// Lets a node trim its change logs, and give up kept drops.
+    pub(crate) fn expire(&self, number: u32) {
+        let node = self.node(number);
+        node.spawn(node.router.get().expect("it has started").clone().keep_expired());
+    }
+
     pub(crate) fn node(&self, number: u32) -> Arc<Process> {
         self.running.lock().get(&NodeId(number)).cloned().expect("it runs")
     }

@@ -54,6 +54,7 @@ impl Cluster {
             .await
             .expect("changes");
         sleep(SETTLING).await;
+        self.expire(1);
         let stamp = first.router().new_stamp(&plain, &|| Author::new("", "test", "drop"));
         first.router().drop_collection(&OperationContext { stamp, ..plain }, things()).await.expect("drops");
         shard
