@@ -11,9 +11,10 @@ use document::pipeline::Pipeline;
 use document::{DocRef, Variables};
 use futures::executor::block_on;
 use query::encoding::{decode_document, document_range};
+use query::evaluate::ReturnDocument;
 use query::execute::{Output, Progress, ShardRead, Slice};
 use query::position::Position;
-use segments::{Documents, Segments, Snapshot};
+use segments::{Documents, Index, Segments, Snapshot};
 use storage::derived::DerivedFolder;
 use storage::file_system::FileSystem;
 use storage::memory::MemoryFileSystem;
@@ -27,6 +28,8 @@ const DOCUMENTS: i32 = 3_000;
 struct Fixture {
     shard: Shard,
     files: MemoryFileSystem,
+    index: Arc<Index>,
+    kind: Arc<Definition>,
     snapshot: Arc<Snapshot>,
 }
 
@@ -74,7 +77,17 @@ impl Fixture {
         let snapshot = index.snapshot_at_once(&*kind, &shard.view(), &Interrupt::default(), 0);
         let snapshot = Arc::new(snapshot.expect("is sound").expect("is current"));
         assert_eq!(snapshot.segments().len(), 2);
-        Fixture { shard, files, snapshot }
+        Fixture { shard, files, index, kind, snapshot }
+    }
+
+    /// Changes most documents, so that the largest segment is a new one, and the others have dead rows with its keys.
+    fn change_most(&mut self) {
+        let (filter, update) = (doc! { "a": { "$lt": 80 } }, doc! { "$inc": { "b": 1_i64 } });
+        let update = self.shard.update_op(&filter, &update, true, None, ReturnDocument::None);
+        self.shard.write(request(vec![update.expect("is valid")]));
+        let snapshot = block_on(self.index.snapshot(&*self.kind, &self.shard.view(), &Interrupt::default()));
+        self.snapshot = Arc::new(snapshot.expect("is sound"));
+        assert_eq!(self.snapshot.segments().len(), 3);
     }
 
     fn start(
@@ -158,6 +171,19 @@ fn a_read_continues_from_its_position_and_in_another_view() {
         }
         assert_eq!(fixture.pull(&mut read, usize::MAX), expected[15..]);
     }
+}
+
+#[test]
+fn a_row_is_not_repeated_in_another_view_for_a_dead_row_with_its_key() {
+    let mut fixture = Fixture::new();
+    fixture.change_most();
+    let query = &queries()[2];
+    let mut read = fixture.start(query, Position::start(), true).0;
+    for (number, expected) in fixture.all(query, Position::start(), false).into_iter().enumerate() {
+        assert_eq!(fixture.pull(&mut read, 1), [expected], "row {number}");
+        read.resume(fixture.shard.view());
+    }
+    assert!(read.counters().columns.rows > 0);
 }
 
 #[test]

@@ -39,6 +39,8 @@ struct LaneHead {
     /// The first bytes of the key, which decide most comparisons.
     prefix: u128,
     key: Vec<u8>,
+    /// A block that begins with a dead row is read before the match with that key is returned. Otherwise the next key would stay the same.
+    is_match: bool,
     lane: usize,
 }
 
@@ -68,7 +70,7 @@ impl KeyOrder {
         for scan in scans {
             let mut keys = scan.segment.keys()?;
             let mut head = LaneHead { lane: lanes.len(), ..LaneHead::default() };
-            head.set(keys.key(scan.rest.start)?);
+            head.set(keys.key(scan.rest.start)?, false);
             heads.push(Reverse(head));
             lanes.push(Lane { scan, keys, matches: None, source: None, memory: cx.eval().memory.clone() });
         }
@@ -128,7 +130,7 @@ impl KeyOrder {
             }
             let Some(mut head) = self.heads.peek_mut() else { break };
             match lane.next_row()? {
-                Some(row) => head.0.set(lane.keys.key(row)?),
+                Some(row) => head.0.set(lane.keys.key(row)?, lane.matches.is_some()),
                 None => drop(PeekMut::pop(head)),
             }
         }
@@ -139,7 +141,8 @@ impl KeyOrder {
 }
 
 impl LaneHead {
-    fn set(&mut self, key: &[u8]) {
+    fn set(&mut self, key: &[u8], is_match: bool) {
+        self.is_match = is_match;
         let bytes = key.len().min(size_of::<u128>());
         let word = |eight: Option<&[u8; 8]>| eight.map(|eight| u128::from(u64::from_be_bytes(*eight)));
         // Two words that may overlap are cheaper than a padded copy.
