@@ -310,15 +310,19 @@ impl Link {
         }
     }
 
-    /// Connects, exchanges hellos, and checks the identity of the other node.
-    async fn open(&self, relay: Option<NodeId>) -> Result<Session, ConnectionFailure> {
+    /// Connects, exchanges hellos, and checks the identity of the other node. The timeouts assume at least `round_trip_min`.
+    async fn open(
+        &self,
+        relay: Option<NodeId>,
+        round_trip_min: Duration,
+    ) -> Result<Session, ConnectionFailure> {
         let destination = self.context.destination_through(relay, self.peer, &self.address);
         let relay = relay.filter(|_| destination.tunnel.is_some());
         let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane(), relay };
         let _closing = [&lanes.data, &lanes.leadership].map(|lane| CloseOnDrop(lane.clone()));
         // For each round trip. One limit for all of them would be too short for a far node, or too long after a partition.
-        let patience =
-            self.context.options.dead_after + self.round_trip.times(2) + self.context.way_to(relay);
+        let round_trip = self.round_trip.get().max(round_trip_min);
+        let patience = self.context.options.dead_after + 2 * round_trip + self.context.way_to(relay);
         let security = &self.context.security;
         // Otherwise the connection may have no TLS.
         let is_authenticated = security.is_tls_only() && security.tls().has_certificate();

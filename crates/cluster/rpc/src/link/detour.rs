@@ -25,10 +25,14 @@ const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The direct link is used again after it has worked so many times in a row, this far apart.
 const PROBES: u32 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Only a connection measures the round trip. So each third attempt in a row assumes the longest one that the manual allows.
+const ATTEMPTS_PER_FAR_ONE: u32 = 3;
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(500);
 
-/// The search for a relay, since the link was last up.
+/// The attempts to connect and the search for a relay, since the link was last up.
 #[derive(Default)]
 pub(super) struct Detour {
+    attempts: u32,
     /// The last search. Its result is the node that has reached the peer.
     search: Option<JoinHandle<Option<NodeId>>>,
     /// How many searches have begun, and when the next one is due.
@@ -43,8 +47,11 @@ impl Link {
             .search
             .take_if(|search| search.is_finished())
             .and_then(|search| search.now_or_never()?.ok()?);
-        match (self.open(None).await, found) {
-            (Err(reason), Some(relay)) => self.open(Some(relay)).await.map_err(|_| reason),
+        detour.attempts = detour.attempts.wrapping_add(1);
+        // A relay that was found does not wait for a patient attempt.
+        let is_patient = found.is_none() && detour.attempts.is_multiple_of(ATTEMPTS_PER_FAR_ONE);
+        match (self.open(None, if is_patient { FAR_ROUND_TRIP } else { Duration::ZERO }).await, found) {
+            (Err(reason), Some(relay)) => self.open(Some(relay), Duration::ZERO).await.map_err(|_| reason),
             (opened, _) => opened,
         }
     }
@@ -103,7 +110,7 @@ impl Link {
         let mut successes = 0;
         loop {
             sleep(PROBE_INTERVAL).await;
-            match self.open(None).await {
+            match self.open(None, Duration::ZERO).await {
                 Ok(session) if successes + 1 >= PROBES => return session,
                 Ok(_) => successes += 1,
                 Err(_) => successes = 0,

@@ -8,7 +8,7 @@ use rpc::NetworkOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::support::{LONG, Node, identity};
 
@@ -33,6 +33,16 @@ fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
 
 #[tokio::test]
 async fn a_far_node_is_connected_and_gets_the_time_to_answer() {
+    connect_through_proxy(Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn a_far_node_is_connected_through_a_proxy_that_accepts_before_it_has_connected() {
+    connect_through_proxy(ROUND_TRIP * 5 / 4).await;
+}
+
+/// The proxy forwards nothing until it has waited for `handshake`.
+async fn connect_through_proxy(handshake: Duration) {
     let one = Node::start_as(identity("blue", 1, 1), "127.0.0.1:0", NetworkOptions::default()).await;
     let (two, listener) =
         (Node::start(2).await, TcpListener::bind("127.0.0.1:0").await.expect("a free port"));
@@ -40,6 +50,7 @@ async fn a_far_node_is_connected_and_gets_the_time_to_answer() {
     let address = two.address.clone();
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
+            sleep(handshake).await;
             let (near, far) =
                 (near.into_split(), TcpStream::connect(&address).await.expect("it listens").into_split());
             forward(near.0, far.1);
