@@ -117,6 +117,17 @@ pub fn unfit_voters(catalog: &Catalog, shard: ShardId, voters: &[NodeId]) -> BTr
     }
 }
 
+/// The node of a shard's witness, once the balancer has taken it into the area of its database. That node may be dead.
+pub fn next_witness(catalog: &Catalog, shard: ShardId) -> Option<NodeId> {
+    let (record, placement) = catalog.placement(shard)?;
+    let (now, policy) = (catalog.node(placement.witness?.node)?, catalog.policies().of(&record.namespace));
+    if policy.allows(&now.facts) {
+        return Some(now.id);
+    }
+    let rule = WitnessRule::new(catalog, &policy, &catalog.confinement().policies_in_outdated(record));
+    rule.required(&placement.copyset().0, Some(now.id), &catalog.witness_counts())
+}
+
 /// Of an even number of replicas, the one that does without a vote, so that the others are spread best over regions and zones. `None` if
 /// the choice makes no difference.
 fn surplus_node(catalog: &Catalog, placed: &[ReplicaPlacement], voters: &[NodeId]) -> Option<NodeId> {

@@ -13,7 +13,7 @@ use base::id::CATALOG_SHARD;
 use base::versions::Feature;
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::{Document, doc};
-use catalog::placement::{unfit_voters, voters_among, voters_max};
+use catalog::placement::{next_witness, unfit_voters, voters_among, voters_max};
 use catalog::policy::Policy;
 use catalog::survival::{Places, Survival};
 use catalog::{CollectionRecord, ReplicaPlacement, ReshardPhase};
@@ -83,7 +83,7 @@ impl Group<'_> {
     /// The voters that a shard gets by a move, which may end at any moment.
     fn next_voters(&self, picture: &Picture<'_>) -> Option<Vec<NodeId>> {
         let (now, mut nodes) = (&self.quorum.voters, Vec::from_iter(self.placed.iter().map(|own| own.node)));
-        nodes.extend(picture.catalog.placement(self.shard).and_then(|(_, shard)| Some(shard.witness?.node)));
+        nodes.extend(next_witness(picture.catalog, self.shard));
         if self.role == GroupRole::Catalog || now.iter().all(|voter| nodes.contains(voter)) {
             return None;
         }
@@ -278,8 +278,7 @@ pub(super) fn survival<'g, 'c: 'g>(
         if let Some(voters) = group.next_voters(picture) {
             let name = || format!("{}, when its move has ended", group.name());
             // A replica gets its vote only after it has caught up, except a witness whose node is dead or full.
-            let witness =
-                catalog.placement(group.shard).and_then(|(_, shard)| catalog.node(shard.witness?.node));
+            let witness = next_witness(catalog, group.shard).and_then(|node| catalog.node(node));
             let absent = witness.filter(|node| node.dead || node.lacks_space).map(|node| node.id);
             let will_acknowledge =
                 |node| acknowledges(node) || !group.quorum.voters.contains(&node) && absent != Some(node);

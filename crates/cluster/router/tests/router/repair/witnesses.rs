@@ -411,7 +411,7 @@ async fn the_witness_of_a_kept_drop_leaves_a_dead_node_and_returns_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_loss_is_survived_once_the_witness_is_placed_on_a_dead_node() {
+async fn no_loss_is_survived_once_the_witness_must_move_to_a_dead_node() {
     let cluster = with_witness_node().await;
     cluster.replicate(2).await;
     cluster.add_node(4).await;
@@ -430,16 +430,27 @@ async fn no_loss_is_survived_once_the_witness_is_placed_on_a_dead_node() {
     let request =
         PlacementRequest { database: Some("shop".to_owned()), policy: Some(policy), is_dry_run: false };
     let moved = async {
+        let catalog = first.host().catalog().expect("it serves");
+        while catalog.state().policies().of(&things()).only.is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let before = cluster.health(1).await;
+        assert_eq!(cluster.placed().witness, placed.witness, "the balancer has not seen the policy yet");
         while cluster.placed().witness == placed.witness {
             sleep(Duration::from_millis(1)).await;
         }
-        cluster.health(1).await
+        [before, cluster.health(1).await]
     };
-    let (accepted, health) =
+    let (accepted, healths) =
         tokio::join!(first.router().placement(request), tokio::time::timeout(SETTLING, moved));
     accepted.expect("accepted");
-    let health = health.expect("the witness leaves for the area");
-    assert_eq!(health.get_document("survives").expect("judged").get_i32("nodes").ok(), Some(0), "{health}");
+    for health in healths.expect("the witness leaves for the area") {
+        assert_eq!(
+            health.get_document("survives").expect("judged").get_i32("nodes").ok(),
+            Some(0),
+            "{health}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
