@@ -55,7 +55,7 @@ use crate::witness_log;
 
 /// The advised pause between two requests, for each shard of the cluster.
 const REFRESH_PER_SHARD: Duration = Duration::from_millis(3);
-/// How long a request waits for this node's copy of the catalog, if that is behind its leader's.
+/// How long a request waits for this node's copy of the catalog, if that is behind another node's.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// With more shards, the reply is made on the query threads.
 const SERVED_SHARDS_MAX: usize = 256;
@@ -334,15 +334,19 @@ fn damaged_of(report: &NodeReport) -> impl Iterator<Item = &Document> {
     report.process.get_array("damaged").into_iter().flatten().filter_map(Bson::as_document)
 }
 
-/// The commit index that the catalog's leader has reported.
+/// The commit index that the catalog's leader has reported. Replicas that have no leader report what they have applied.
 fn catalog_commit(replies: &[survey::NodeReply]) -> Option<LogIndex> {
-    let leaders = replies.iter().filter_map(|reply| match reply {
-        Ok(PeerReply::Health(report)) => {
-            report.primaries.iter().find(|primary| primary.shard == CATALOG_SHARD)
-        }
+    let reports = replies.iter().filter_map(|reply| match reply {
+        Ok(PeerReply::Health(report)) => Some(report),
         _ => None,
     });
-    leaders.flat_map(|leader| leader.acknowledged.iter().flatten()).map(|(_, _, index)| *index).max()
+    let indexes = reports.flat_map(|report| {
+        let leaders = report.primaries.iter().filter(|primary| primary.shard == CATALOG_SHARD);
+        let acknowledged = leaders.flat_map(|leader| leader.acknowledged.iter().flatten());
+        let leaderless = report.quorums.iter().flatten().filter(|(shard, ..)| *shard == CATALOG_SHARD);
+        acknowledged.map(|(_, _, index)| *index).chain(leaderless.map(|(_, applied, _)| *applied))
+    });
+    indexes.max()
 }
 
 impl<'c> Picture<'c> {

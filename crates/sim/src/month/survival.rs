@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::id::CATALOG_SHARD;
 use base::{NodeId, ReplicaId, ShardId};
-use bson::Document;
+use bson::{Bson, Document};
 use catalog::SettingChange;
 use router::{ClusterBackend, MonitoringBackend, OperationContext};
 use storage::RaftLog;
@@ -57,6 +58,9 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
         if has_broken_link && health.get_array("unavailable").is_ok_and(|groups| !groups.is_empty()) {
             return world.count("check: health", "unavailable beside a broken link");
         }
+        if lacks_catalog_leader(&health) && !summary.contains("all data is available") {
+            return world.count("check: health", "in doubt without the catalog's leader");
+        }
         if let Err(what) = await_service(operator, Service::Reads).await {
             world.violation(format!("the health says {summary:?}, but {what}"));
         }
@@ -78,6 +82,12 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
     for node in lost {
         faults::start(world, node).await;
     }
+}
+
+/// The node may then not know all collections.
+fn lacks_catalog_leader(health: &Document) -> bool {
+    let mut groups = health.get_array("unavailable").into_iter().flatten().filter_map(Bson::as_document);
+    groups.any(|group| group.get_i64("shard").is_ok_and(|shard| shard.unsigned_abs() == CATALOG_SHARD.get()))
 }
 
 /// One loss of each kind that is said to be survived.

@@ -108,8 +108,13 @@ fn in_words(picture: &Picture<'_>, problems: &[Problem]) -> Document {
 
 fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
     let nodes = counted(picture.nodes.len(), "node", "nodes");
-    let is_in_doubt =
-        || affected(picture, GroupState::Leaderless).is_some() || !network::without_relay(picture).is_empty();
+    // Without the catalog's leader, or with an outdated copy, there may be shards that this node does not know.
+    let is_in_doubt = || {
+        affected(picture, GroupState::Leaderless).is_some()
+            || !network::without_relay(picture).is_empty()
+            || picture.primary(CATALOG_SHARD).is_none()
+            || picture.is_outdated
+    };
     match (worst, picture.copies_wanted) {
         (Some(worst), _) if worst.is_critical || is_in_doubt() => worst.what.clone(),
         (Some(worst), _) => format!("{}; all data is available", worst.what),
