@@ -128,17 +128,17 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
         Some("all") => return find_all_bugs(arguments, out),
         _ => {}
     }
-    let seeds: Seeds = match (arguments.seed, &arguments.seeds) {
-        _ if arguments.known => Box::new(known_seeds()),
-        (Some(seed), _) => Box::new(seed..seed + 1),
-        (None, Some(seeds)) => {
-            Box::new(arguments.bug.as_deref().and_then(bug_seed).into_iter().chain(seeds.clone()))
-        }
-        (None, None) => Box::new(0..100),
-    };
     let template = template(arguments)?;
+    let runs: Runs = match (arguments.seed, &arguments.seeds) {
+        _ if arguments.known => Box::new(known_runs(template)?.into_iter()),
+        (Some(seed), _) => with_seeds(template, seed..=seed),
+        (None, Some(seeds)) => {
+            with_seeds(template, arguments.bug.as_deref().and_then(bug_seed).into_iter().chain(seeds.clone()))
+        }
+        (None, None) => with_seeds(template, 0..100),
+    };
     let mut totals = Totals::default();
-    run_seeds(seeds, template, threads(arguments), |report| {
+    run_in_threads(runs, threads(arguments), |options, report| {
         let fails = !report.violations.is_empty();
         totals.runs += 1;
         totals.answered += report.answered;
@@ -150,7 +150,7 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
         if arguments.seed.is_some() || fails {
             // An injected bug only has to be detected, and `--faults` repeats a run as it is.
             let is_final = expects_failure(arguments) || arguments.faults.is_some();
-            print(&if is_final { report } else { smallest(report, template) }, arguments, out)?;
+            print(&if is_final { report } else { smallest(report, options) }, options, arguments, out)?;
         }
         Ok(!(fails && expects_failure(arguments)))
     })?;
@@ -185,7 +185,7 @@ fn find_all_bugs(arguments: &Arguments, out: &mut impl Write) -> std::io::Result
         let template = Options { bug: find_bug(Some(name))?, ..template(arguments)? };
         let mut found = None;
         let seeds = bug_seed(name).into_iter().chain(0..BUG_SEEDS_MAX);
-        run_seeds(Box::new(seeds), template, threads(arguments), |report| {
+        run_in_threads(with_seeds(template, seeds), threads(arguments), |_, report| {
             found = (!report.violations.is_empty()).then_some(report.seed);
             Ok(found.is_none())
         })?;
@@ -204,38 +204,47 @@ fn bug_seed(bug: &str) -> Option<u64> {
     Some(seed.trim().parse().expect("the list has a number behind each name"))
 }
 
-fn known_seeds() -> impl Iterator<Item = u64> + Send {
-    let numbers = KNOWN_SEEDS.lines().filter_map(|line| line.split('#').next());
-    let numbers = numbers.map(str::trim).filter(|number| !number.is_empty());
-    numbers.map(|number| number.parse().expect("the list has a number in each line"))
+/// A line of the list is a seed. It may go on with the options that this seed needs, which then replace the `usual` ones.
+fn known_runs(usual: Options) -> std::io::Result<Vec<Options>> {
+    let lines = KNOWN_SEEDS.lines().filter_map(|line| line.split('#').next()).map(str::trim);
+    let run = |line: &str| {
+        let words = ["sim", "--seed"].into_iter().chain(line.split_whitespace());
+        let arguments = Arguments::try_parse_from(words).map_err(std::io::Error::other)?;
+        let options = if line.contains(' ') { template(&arguments)? } else { usual };
+        Ok(Options { seed: arguments.seed.expect("it is the first option"), ..options })
+    };
+    lines.filter(|line| !line.is_empty()).map(run).collect()
 }
 
-type Seeds = Box<dyn Iterator<Item = u64> + Send>;
+type Runs = Box<dyn Iterator<Item = Options> + Send>;
 
-/// Runs seeds on several threads, and passes each report to the caller until it wants no more.
-fn run_seeds(
-    seeds: Seeds,
-    template: Options,
+fn with_seeds(template: Options, seeds: impl Iterator<Item = u64> + Send + 'static) -> Runs {
+    Box::new(seeds.map(move |seed| Options { seed, ..template }))
+}
+
+/// Passes each report to the caller, with the options of its run, until the caller wants no more.
+fn run_in_threads(
+    runs: Runs,
     threads: usize,
-    mut take: impl FnMut(Report) -> std::io::Result<bool>,
+    mut take: impl FnMut(Options, Report) -> std::io::Result<bool>,
 ) -> std::io::Result<()> {
-    let seeds = Mutex::new(seeds);
+    let runs = Mutex::new(runs);
     std::thread::scope(|scope| {
         let (reports, finished) = mpsc::channel();
         for _ in 0..threads {
-            let (seeds, reports) = (&seeds, reports.clone());
+            let (runs, reports) = (&runs, reports.clone());
             scope.spawn(move || {
                 loop {
-                    let Some(seed) = seeds.lock().next() else { return };
-                    if reports.send(sim::run(Options { seed, ..template })).is_err() {
+                    let Some(options) = runs.lock().next() else { return };
+                    if reports.send((options, sim::run(options))).is_err() {
                         return;
                     }
                 }
             });
         }
         drop(reports);
-        for report in finished {
-            if !take(report)? {
+        for (options, report) in finished {
+            if !take(options, report)? {
                 break;
             }
         }
@@ -244,15 +253,20 @@ fn run_seeds(
 }
 
 /// Repeats a run with fewer faults. Returns the report with the fewest faults that still has a violation.
-fn smallest(report: Report, template: Options) -> Report {
+fn smallest(report: Report, options: Options) -> Report {
     if report.violations.is_empty() {
         return report;
     }
-    let with = |faults| sim::run(Options { seed: report.seed, faults, ..template });
-    (0..template.faults).map(with).find(|fewer| !fewer.violations.is_empty()).unwrap_or(report)
+    let with = |faults| sim::run(Options { faults, ..options });
+    (0..options.faults).map(with).find(|fewer| !fewer.violations.is_empty()).unwrap_or(report)
 }
 
-fn print(report: &Report, arguments: &Arguments, out: &mut impl Write) -> std::io::Result<()> {
+fn print(
+    report: &Report,
+    options: Options,
+    arguments: &Arguments,
+    out: &mut impl Write,
+) -> std::io::Result<()> {
     let fails = !report.violations.is_empty();
     if arguments.trace || fails {
         report.tail.iter().try_for_each(|line| writeln!(out, "{line}"))?;
@@ -279,21 +293,22 @@ fn print(report: &Report, arguments: &Arguments, out: &mut impl Write) -> std::i
     if fails {
         report.schedule.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         report.violations.iter().try_for_each(|violation| writeln!(out, "  VIOLATION: {violation}"))?;
-        writeln!(out, "  repeat: {} --seed {seed}", command(arguments, *faults))?;
+        writeln!(out, "  repeat: {} --seed {seed}", command(arguments, options, *faults))?;
     }
     Ok(())
 }
 
 /// The command with all options that shape a run, except for its seed.
-fn command(arguments: &Arguments, faults: u64) -> String {
+fn command(arguments: &Arguments, options: Options, faults: u64) -> String {
     let Arguments { shards, led, .. } = arguments;
-    let program = match (&arguments.bug, arguments.witnesses) {
+    let program = match (&arguments.bug, options.witnesses) {
         (Some(bug), _) => format!("cargo run -p psdb-sim -- --bug {bug}"),
         (None, Some(witnesses)) => format!("cargo run --release -p psdb-sim -- --witnesses {witnesses}"),
         (None, None) => "cargo run --release -p psdb-sim --".to_owned(),
     };
     let rebuild = if arguments.no_rebuild { " --no-rebuild" } else { "" };
-    match (arguments.model, arguments.kind.and_then(|kind| kind.to_possible_value())) {
+    let kind = KindArgument::value_variants().iter().find(|kind| Some(Kind::from(**kind)) == options.kind);
+    match (arguments.model, kind.and_then(ValueEnum::to_possible_value)) {
         (Some(nodes), _) => format!("{program} --model {nodes} --shards {shards} --led {led}{rebuild}"),
         (None, Some(kind)) => format!("{program} --kind {} --faults {faults}", kind.get_name()),
         (None, None) => format!("{program} --faults {faults}"),
@@ -320,16 +335,20 @@ fn template(arguments: &Arguments) -> std::io::Result<Options> {
 fn kind(arguments: &Arguments) -> Option<Kind> {
     let Arguments { shards, led, no_rebuild, .. } = *arguments;
     let model = arguments.model.map(|nodes| Kind::Large(Size { nodes, shards, led, rebuilds: !no_rebuild }));
-    model.or_else(|| {
-        arguments.kind.map(|kind| match kind {
+    model.or(arguments.kind.map(Kind::from))
+}
+
+impl From<KindArgument> for Kind {
+    fn from(kind: KindArgument) -> Kind {
+        match kind {
             KindArgument::Groups => Kind::Groups,
             KindArgument::Cluster => Kind::Cluster,
             KindArgument::Keys => Kind::Keys,
             KindArgument::Search => Kind::Search,
             KindArgument::Scenario => Kind::Scenario,
             KindArgument::Month => Kind::Month,
-        })
-    })
+        }
+    }
 }
 
 /// Whether a bug is injected, which a seed must detect.
