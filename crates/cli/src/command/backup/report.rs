@@ -31,9 +31,9 @@ pub(super) fn created(summary: &create::Summary, location: &str, is_json: bool) 
         "newest": newest_ms.map(date), "complete": !is_unfinished, "damage": damage,
     };
     let stored = format!(
-        "Stored {} and {} changes ({}) in {location}",
+        "Stored {} and {} ({}) in {location}",
         output::documents(documents),
-        grouped(changes),
+        if changes == 1 { "1 change".to_owned() } else { format!("{} changes", grouped(changes)) },
         size::shown(bytes)
     );
     print(
