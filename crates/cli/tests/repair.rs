@@ -83,6 +83,8 @@ fn a_damaged_replica_is_found_and_rebuilt_while_its_node_serves() {
 fn a_node_finds_the_damage_of_an_only_copy_by_itself_and_names_the_way_out() {
     let node = NodeProcess::start(&[]);
     node.ok(&["insert", "shop.orders", &format!("{{_id: 1, text: '{}'}}", noise())]);
+    // No scrub is due at the next start.
+    node.ok(&["scrub"]);
     let files = node.stop();
     damage(&files);
     let ended = files.refuse();

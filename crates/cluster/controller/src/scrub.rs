@@ -2,7 +2,7 @@
 //!
 //! A pass reads the files of the store and of the Raft log, and then compares each replica of this node with the others
 //! of its group (`compare`). A new node begins a pass soon after its start, later ones are rare, and an operator can ask for one. A restart
-//! keeps the schedule, and continues an interrupted pass (`checkpoint`).
+//! keeps the schedule, and continues an interrupted pass (`checkpoint`). A small store is also read after each restart.
 //!
 //! Always holds: one pass runs at a time. A pass that answers a request began after it, and has checked everything in this process.
 
@@ -39,6 +39,8 @@ const INTERVAL: Duration = Duration::from_secs(7 * 24 * 3_600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Bytes of files that are read at a time.
 const FILE_STEP_BYTES: u64 = 1024 * 1024;
+/// A store up to this size is read after each restart. Files are often damaged while a node is stopped, and reading so little takes seconds.
+const SMALL_STORE_BYTES_MAX: u64 = 256 << 20;
 /// The least time between two checkpoints of the comparison.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -69,7 +71,13 @@ impl Scrubber {
     pub fn keep_scrubbed(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut checkpoint = self.cluster.host.scrub_checkpoint();
-            let mut due = Instant::now() + self.restore(&mut checkpoint).max(FIRST_DELAY);
+            let until_due = self.restore(&mut checkpoint);
+            let mut due = Instant::now() + until_due.max(FIRST_DELAY);
+            if until_due > FIRST_DELAY && self.has_small_store() {
+                let task = self.cluster.host.scheduler().begin(Kind::Scrub, None);
+                // If this fails, the node stops.
+                let _ = self.verify(&task, Files::Store).await;
+            }
             loop {
                 // A request and the end of the time lead to the same checks.
                 let _ =
@@ -166,13 +174,24 @@ impl Scrubber {
 
     async fn read_files(&self, task: &Task, checkpoint: &mut Checkpoint) -> Result<()> {
         for files in [Files::Store, Files::RaftLog] {
-            while !self.cluster.host.verify(task, files, FILE_STEP_BYTES).await? {
-                self.pace_scrub(task, FILE_STEP_BYTES).await;
-            }
+            self.verify(task, files).await?;
         }
         checkpoint.pass.get_or_insert_default().has_read_files = true;
         self.save(checkpoint).await;
         Ok(())
+    }
+
+    async fn verify(&self, task: &Task, files: Files) -> Result<()> {
+        while !self.cluster.host.verify(task, files, FILE_STEP_BYTES).await? {
+            self.pace_scrub(task, FILE_STEP_BYTES).await;
+        }
+        Ok(())
+    }
+
+    fn has_small_store(&self) -> bool {
+        let store = self.cluster.host.store();
+        let names = self.cluster.host.replicas().into_iter().map(|replica| replica.name);
+        names.filter_map(|name| store.size_bytes(name).ok()).sum::<u64>() <= SMALL_STORE_BYTES_MAX
     }
 
     /// Compares the replicas that the pass has not reached. Returns the number of all replicas, and the shards that could not be compared.
