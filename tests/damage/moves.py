@@ -103,7 +103,8 @@ def load(node):
         client.admin.command("balancerStop")
         client.shop.orders.create_index("k")
         client.shop.orders.insert_many(documents.values())
-        client.admin.command("fsync")
+        # The fault `damage` needs the documents in tables, and `fsync` writes none.
+        client.shop.command("compact", "orders")
         client.shop.orders.delete_many({"_id": {"$mod": [100, 0]}})
     return {"orders": {key: document for key, document in documents.items() if key % 100}}
 
