@@ -23,12 +23,12 @@ def states(uri, *options):
 
 
 def test_no_way_sets_a_short_password(cluster, root, tmp_path):
-    for command in [
-        {"createUser": "short", "pwd": "elevenchars", "roles": []},
-        {"updateUser": "root", "pwd": "elevenchars"},
-        {"updateUser": "root", "pwd": "0" * 32, "digestPassword": False, "mechanisms": ["SCRAM-SHA-1"]},
+    for command, reason in [
+        ({"createUser": "short", "pwd": "elevenchars", "roles": []}, "at least 12"),
+        ({"updateUser": "root", "pwd": "elevenchars"}, "at least 12"),
+        ({"updateUser": "root", "pwd": "0" * 32, "digestPassword": False, "mechanisms": ["SCRAM-SHA-1"]}, "minimum length"),
     ]:
-        assert "least" in str(refusal(root.admin.command, command))
+        assert reason in str(refusal(root.admin.command, command))
     assert "at least 12" in psdb("user", "reset-password", "root", "--data", cluster[1].data, "--password-stdin", text="short").stderr
     words = ("start", "--data", tmp_path, "--listen", "127.0.0.1:0", "--first-user", "a", "--password-min-length", "12")
     assert "at least 12" in psdb(*words, PSDB_FIRST_PASSWORD="short").stderr
