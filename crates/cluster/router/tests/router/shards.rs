@@ -3,18 +3,20 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::versions::SUPPORTED;
 use base::{Code, NodeId, SessionId};
 use bson::{Bson, Document, doc};
-use catalog::{Command, NodeState, ReshardPhase, ReshardPlan};
+use catalog::{Command, IndexSpec, NodeState, ReshardPhase, ReshardPlan};
+use document::sort::SortDirection;
 use document::{DocBuf, HashRange, ShardKey};
 use router::command::{
-    CountCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand, GetMoreCommand,
-    ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
+    CountCommand, CreateIndexesCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand,
+    GetMoreCommand, ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
 };
 use router::{
-    CursorBackend, MonitoringBackend, OperationContext, ReadBackend, ShardRequest, ShardSelector,
-    ShardingBackend, WriteBackend,
+    CursorBackend, DefinitionBackend, MonitoringBackend, OperationContext, ReadBackend, ShardRequest,
+    ShardSelector, ShardingBackend, WriteBackend,
 };
 
 use crate::repair::cluster::Cluster;
@@ -326,6 +328,43 @@ async fn a_cursor_returns_every_document_once_during_splits_merges_and_a_new_sha
     }
     let open = (node.router.open_cursors(), node.router.open_cursor_parts());
     assert_eq!(open, (0, 0), "all cursors are closed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cursor_returns_the_first_array_of_its_index_once_in_a_newer_view() {
+    for (nodes, shards) in [(1, 1), (3, 12)] {
+        let cluster = Cluster::start(nodes, SUPPORTED).await;
+        let (node, cx) = (cluster.node(1), &OperationContext::default());
+        let request = ShardRequest {
+            namespace: things(),
+            key: doc! { "_id": 1 },
+            shards: Some(shards),
+            unique_ids: None,
+        };
+        node.router().shard_collection(cx, request).await.expect("is sharded");
+        let indexes = vec![IndexSpec::new(vec![("a".to_owned(), SortDirection::Ascending)], false)];
+        node.router()
+            .create_indexes(cx, CreateIndexesCommand { namespace: things(), indexes })
+            .await
+            .expect("builds");
+        let insert = async |documents: Vec<Document>| {
+            let command = WriteCommand::new(things(), documents.iter().map(insertion).collect());
+            node.router().write(cx, command).await.expect("inserts");
+        };
+        insert((0..2_000).map(|id| doc! { "_id": id, "a": id }).collect()).await;
+        let read = ReadSpec { sort: Some(encode(&doc! { "a": 1 })), ..matching(doc! { "a": { "$gte": 0 } }) };
+        let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
+        let mut reply = node.router().find(cx, command).await.expect("finds");
+        insert(vec![doc! { "_id": 2_000, "a": [3_000, 4_000, 5_000] }]).await;
+        tokio::time::sleep(Duration::from_millis(READ_VIEW_AGE_MS_MAX)).await;
+        let mut seen = Vec::from_iter(reply.batch.iter().map(DocBuf::to_document));
+        while let Some(cursor) = reply.cursor {
+            let command = GetMoreCommand { cursor, namespace: reply.namespace, batch_size: Some(500) };
+            reply = node.router().get_more(cx, command).await.expect("continues");
+            seen.extend(reply.batch.iter().map(DocBuf::to_document));
+        }
+        assert_eq!(ids(&seen), Vec::from_iter(0..=2_000), "{shards} shards");
+    }
 }
 
 #[tokio::test]

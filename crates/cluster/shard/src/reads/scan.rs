@@ -278,11 +278,11 @@ impl Reader {
             let request = Box::new(scan.read.request().clone());
             let view = self.views.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;
             let (view, state) = view.ok_or_else(|| dropped(&scan.members.first))?;
-            if state.has_buckets() != scan.read.plan().series.is_some() {
+            if !scan.read.plan().fits(&state) {
                 // The router continues after the position, with a new plan.
                 return Err(Error::new(
                     base::Code::STALE_CONFIG,
-                    "the time series was converted during the scan",
+                    "the collection has changed during the scan, so its plan no longer fits",
                 ));
             }
             scan.read.resume(view);

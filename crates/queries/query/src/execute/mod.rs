@@ -20,7 +20,7 @@
 //! | `Observed` | the same rows, which it counts for `explain` |
 //!
 //! Always holds: no operator waits. Between two batches, a read can change to a newer view, and another read can continue from its
-//! position. Each document is returned at most once. Only a [`point_read`] has no tree.
+//! position. A document is returned at most once, unless an update moves its index entry between two views. Only a [`point_read`] has no tree.
 
 mod keys;
 mod context;

@@ -144,6 +144,17 @@ impl Plan {
         Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false, series: None, skipped: None }
     }
 
+    /// Whether a read may go on with this plan in a view that has a newer state. It cannot if a time series was converted, or if an index
+    /// has got its first array, whose document the scan would return for each element.
+    pub fn fits(&self, state: &ShardState) -> bool {
+        let would_repeat = |scan: &Arc<IndexAccess>| {
+            !scan.repeats
+                && !scan.index.is_multikey()
+                && state.index(scan.index.spec.id).is_some_and(ShardIndex::is_multikey)
+        };
+        state.has_buckets() == self.series.is_some() && !self.access.scans().iter().any(would_repeat)
+    }
+
     /// For `explain`: the rejected access paths, and those that are equivalent to one that was considered.
     pub(crate) fn alternatives(&self, request: &ReadRequest) -> Vec<Access> {
         let root = normalized(request.filter.root(), request.collation());
