@@ -117,11 +117,11 @@ pub fn unfit_voters(catalog: &Catalog, shard: ShardId, voters: &[NodeId]) -> BTr
     }
 }
 
-/// The node of a shard's witness, once the balancer has taken it into the area of its database. That node may be dead.
+/// The node of a shard's witness, once the balancer has taken it off a node that drains or is outside of the area. That node may be dead or full.
 pub fn next_witness(catalog: &Catalog, shard: ShardId) -> Option<NodeId> {
     let (record, placement) = catalog.placement(shard)?;
     let (now, policy) = (catalog.node(placement.witness?.node)?, catalog.policies().of(&record.namespace));
-    if policy.allows(&now.facts) {
+    if policy.allows(&now.facts) && now.may_witness() {
         return Some(now.id);
     }
     let rule = WitnessRule::new(catalog, &policy, &catalog.confinement().policies_in_outdated(record));
