@@ -73,7 +73,9 @@ impl Scrubber {
             let mut checkpoint = self.cluster.host.scrub_checkpoint();
             let until_due = self.restore(&mut checkpoint);
             let mut due = Instant::now() + until_due.max(FIRST_DELAY);
-            if until_due > FIRST_DELAY && self.has_small_store() {
+            let reads_files_soon =
+                until_due <= FIRST_DELAY && checkpoint.pass.is_none_or(|pass| !pass.has_read_files);
+            if !reads_files_soon && self.has_small_store() {
                 let task = self.cluster.host.scheduler().begin(Kind::Scrub, None);
                 // If this fails, the node stops.
                 let _ = self.verify(&task, Files::Store).await;
