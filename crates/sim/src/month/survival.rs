@@ -37,9 +37,7 @@ pub(super) enum Service {
 /// Asks a node for the health, and tests one of its statements.
 pub(super) async fn check(operator: &mut Operator<'_>) {
     let (world, before) = (operator.world, voters(operator.world));
-    let health =
-        operator.ask(|router| async move { router.health(&OperationContext::default(), false).await });
-    let Ok(health) = health.await else { return world.count("check: health", "no answer") };
+    let Some(health) = ask_health(operator).await else { return world.count("check: health", "no answer") };
     let Ok(survives) = health.get_document("survives") else {
         return world.violation(format!("the health does not say what is survived: {health}"));
     };
@@ -58,10 +56,10 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
         if has_broken_link && health.get_array("unavailable").is_ok_and(|groups| !groups.is_empty()) {
             return world.count("check: health", "unavailable beside a broken link");
         }
-        if lacks_catalog_leader(&health) && !summary.contains("all data is available") {
-            return world.count("check: health", "in doubt without the catalog's leader");
-        }
         if let Err(what) = await_service(operator, Service::Reads).await {
+            if !summary.contains("all data is available") && was_catalog_behind(operator, &health).await {
+                return world.count("check: health", "in doubt without the catalog's leader");
+            }
             world.violation(format!("the health says {summary:?}, but {what}"));
         }
         return world.count("check: health", "available, and survives nothing");
@@ -84,10 +82,24 @@ pub(super) async fn check(operator: &mut Operator<'_>) {
     }
 }
 
-/// The node may then not know all collections.
-fn lacks_catalog_leader(health: &Document) -> bool {
-    let mut groups = health.get_array("unavailable").into_iter().flatten().filter_map(Bson::as_document);
-    groups.any(|group| group.get_i64("shard").is_ok_and(|shard| shard.unsigned_abs() == CATALOG_SHARD.get()))
+async fn ask_health(operator: &Operator<'_>) -> Option<Document> {
+    operator.ask(|router| async move { router.health(&OperationContext::default(), false).await }).await.ok()
+}
+
+/// The groups that the health calls unavailable, and whether each has a majority.
+fn unavailable(health: &Document) -> BTreeMap<ShardId, bool> {
+    let groups = health.get_array("unavailable").into_iter().flatten().filter_map(Bson::as_document);
+    let parse = |group: &Document| {
+        Some((ShardId(group.get_i64("shard").ok()?.unsigned_abs()), group.get_bool("hasMajority").ok()?))
+    };
+    groups.filter_map(parse).collect()
+}
+
+/// Whether the catalog had no leader, and the health now names a shard without a majority that it did not know then.
+async fn was_catalog_behind(operator: &Operator<'_>, health: &Document) -> bool {
+    let (before, now) = (unavailable(health), ask_health(operator).await.unwrap_or_default());
+    before.contains_key(&CATALOG_SHARD)
+        && unavailable(&now).iter().any(|(shard, has_majority)| !has_majority && !before.contains_key(shard))
 }
 
 /// One loss of each kind that is said to be survived.
