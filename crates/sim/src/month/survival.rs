@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::{NodeId, ReplicaId, ShardId};
+use base::{Code, NodeId, ReplicaId, ShardId};
 use bson::{Bson, Document};
 use catalog::SettingChange;
 use router::{ClusterBackend, MonitoringBackend, OperationContext};
@@ -162,6 +162,10 @@ pub(super) async fn await_service(operator: &Operator<'_>, service: Service) -> 
             Ok(()) => return Ok(()),
             Err((what, failure)) if began.elapsed() > FAILOVER => {
                 return Err(format!("{what} keep failing: {failure:?}"));
+            }
+            // A failed unique index refuses writes until it is dropped. Quick probes would fill the small log of a witness meanwhile.
+            Err((_, CallFailure::Refused(error))) if error.code == Code::DUPLICATE_KEY => {
+                sleep_ms(2_000).await
             }
             Err(_) => sleep_ms(300).await,
         }
