@@ -10,9 +10,8 @@ use cluster::OperationContext;
 use cluster::command::WriteReply;
 use cluster::peer::{Operation, OperationReply};
 use parking_lot::Mutex;
-use shard::client::unexpected;
 
-use super::reply::{merge, not_as_refused, sort_results};
+use super::reply::{merge, not_as_refused, sort_results, write_reply};
 
 /// The number of those statements, and their results.
 #[derive(Default)]
@@ -44,10 +43,8 @@ impl FinishedStatements {
         positions: &[usize],
     ) -> Result<OperationReply> {
         let results = &mut self.0.lock().1;
-        match rest.map_err(|error| not_as_refused(error, results))? {
-            OperationReply::Write(rest) => merge(results, rest, positions),
-            other => return Err(unexpected(&other)),
-        }
+        let rest = write_reply(rest.map_err(|error| not_as_refused(error, results))?)?;
+        merge(results, rest, positions);
         sort_results(results);
         Ok(OperationReply::Write(std::mem::take(results)))
     }

@@ -20,7 +20,7 @@ use query::transaction::RetriedOutcome;
 use shard::client::unexpected;
 
 use super::Writes;
-use super::reply::{error_of, merge, write_reply};
+use super::reply::{error_of, merge, sort_results, write_reply};
 use super::seek::first_update;
 use super::statements::Sender;
 use crate::conflicts::ConflictRetries;
@@ -57,7 +57,7 @@ impl Writes {
                 merge(&mut reply, done, &rest);
             }
         }
-        reply.write_errors.sort_by_key(|(at, _)| *at);
+        sort_results(&mut reply);
         Ok(reply)
     }
 
