@@ -306,7 +306,7 @@ fn read(filter: &Document, is_for_one: bool) -> ReadSpec {
     ReadSpec { limit: is_for_one.then_some(1), ..ReadSpec::matching(encoded(filter)) }
 }
 
-/// `{insert: DOCUMENT}`, `{updateOne: FILTER}` or `{deleteMany: FILTER}`.
+/// `{insert: DOCUMENT}`, `{updateOne: FILTER}`, `{upsert: FILTER}` or `{deleteMany: FILTER}`.
 fn statement(described: &Document) -> WriteStatement {
     let (name, argument) = described.iter().next().expect("a statement");
     let argument = argument.as_document().expect("a document");
@@ -316,7 +316,7 @@ fn statement(described: &Document) -> WriteStatement {
         _ => WriteStatement::Update(Box::new(UpdateStatement {
             target: read(argument, true),
             update: UpdateSpec::Document(encoded(&doc! { "$inc": { "n": 1 } })),
-            upsert: false,
+            upsert: name == "upsert",
             array_filters: Vec::new(),
             constants: None,
             failed_move: None,

@@ -1,7 +1,7 @@
 //! The schedule of a write: when its statements are sent, and the request of each.
 //!
 //! Always holds: a statement with an equality on the shard key goes only to the shards that own the documents, unless it is
-//! repeated [`after_reshard`].
+//! repeated [`after_reshard`]. Any other upsert may insert into any shard, so a retry must look for its record in all of them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,9 +9,11 @@ use std::sync::Arc;
 use base::Result;
 use base::versions::Feature;
 use catalog::{CollectionRecord, ShardPlacement};
-use cluster::command::{FindAndModifyCommand, UpdateSpec, WriteCommand, WriteStatement};
+use cluster::command::{FindAndModifyCommand, ReadSpec, UpdateSpec, WriteCommand, WriteStatement};
 use cluster::peer::Operation;
 use cluster::resolve::{ShardRef, owner_of, shard_key, sole_shard};
+use document::Value;
+use document::update::has_equalities;
 
 use super::{Kind, Request, Topology, placement_key};
 
@@ -125,6 +127,12 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
     };
     let kind = if statement.is_multi() { Kind::WriteMany } else { Kind::Probe };
     let mut request = placement_key::request_of_write(kind, record, statement, target)?;
+    if statement.may_insert()
+        && request.shards.len() < record.shard_map.shards.len()
+        && (request.shards.len() > 1 || !fixes_shard_key(record, target)?)
+    {
+        request = Request::of_all(kind, record);
+    }
     // An upsert with `$expr` must fail even if it matches, which only a probe shows.
     if request.keys.is_some() && statement.may_insert() {
         request.may_look_up &= !target.parse_filter(&target.parse_variables())?.has_expression();
@@ -133,6 +141,17 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
         1 => Destination::One(request.shards.remove(0)),
         _ => Destination::Several(request),
     })
+}
+
+/// Whether a filter has an equality on each field of the shard key. The usual filters show that without being parsed.
+fn fixes_shard_key(record: &CollectionRecord, read: &ReadSpec) -> Result<bool> {
+    let is_literal = |path: &String| match read.filter.as_ref().and_then(|filter| filter.as_doc().get(path)) {
+        Some(Value::Document(fields)) => fields.iter().next().is_none_or(|(name, _)| !name.starts_with('$')),
+        Some(Value::Regex { .. }) | None => false,
+        Some(_) => true,
+    };
+    Ok(record.shard_key.iter().all(is_literal)
+        || has_equalities(&read.parse_filter(&read.parse_variables())?, &record.shard_key))
 }
 
 /// The destination of a statement for many documents that the shards of `tried` may have executed. Only one target of a reshard inherits

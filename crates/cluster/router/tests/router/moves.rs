@@ -123,6 +123,47 @@ async fn an_upsert_may_insert_another_shard_key_than_its_filter_has_and_does_so_
 }
 
 #[tokio::test]
+async fn an_upsert_with_a_choice_of_shard_keys_inserts_once() {
+    for key in ["_id", "team"] {
+        let node = Node::new().await;
+        node.shard_by(doc! { key: 1 }, 4).await;
+        // Some of the pairs are in one shard, and some in two.
+        let pairs = (1..10).map(|other| doc! { key: { "$in": [0, other] } });
+        let others = [doc! { key: { "$in": [] } }, doc! { "$or": [{ key: 1, "a": 1 }, { key: 1, "b": 1 }] }];
+        let mark = || doc! { "$set": { "new": true } };
+        let updates =
+            pairs.chain(others).flat_map(|filter| [set(filter.clone(), mark()), set_all(filter, mark())]);
+        for (number, update) in (1..).zip(updates) {
+            let command =
+                WriteCommand::new(things(), vec![updating(UpdateStatement { upsert: true, ..update })]);
+            for _ in 0..3 {
+                let reply = node.router.write(&retryable(number), command.clone()).await.expect("inserts");
+                assert_eq!(
+                    (reply.n, reply.upserted.len(), reply.write_errors),
+                    (1, 1, vec![]),
+                    "{command:?}"
+                );
+            }
+            assert_eq!(node.all(doc! {}).await.len(), number as usize, "{command:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn upserts_are_listed_in_their_order_although_some_have_moved() {
+    let node = one_document().await;
+    let upsert = |team: i32| {
+        let update =
+            set(doc! { "team": team }, doc! { "$set": { "team": if team < 10 { -team } else { team } } });
+        updating(UpdateStatement { upsert: true, ..update })
+    };
+    let command =
+        WriteCommand { ordered: false, ..WriteCommand::new(things(), (1..=10).map(upsert).collect()) };
+    let reply = node.router.write(&node.cx, command).await.expect("inserts");
+    assert_eq!(Vec::from_iter(reply.upserted.iter().map(|(at, _)| *at)), Vec::from_iter(0..10));
+}
+
+#[tokio::test]
 async fn an_ordered_insert_of_a_transaction_ends_at_its_first_error() {
     let node = one_document().await;
     node.create_index("mail", true).await.expect("is built");

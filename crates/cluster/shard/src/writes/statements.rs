@@ -259,7 +259,11 @@ impl Writer {
                 if let Some(series) = series {
                     time_series::check_update(series, statement, &update, multi)?;
                 }
-                let upsert = statement.upsert.then(|| self.cluster.ids.upsert_id(statement));
+                // The coordinator may have chosen this shard for the hash of a new `_id`.
+                let routed_id = context.found.and_then(|found| found.upsert_id.clone());
+                let upsert = statement
+                    .upsert
+                    .then(|| routed_id.unwrap_or_else(|| self.cluster.ids.upsert_id(statement)));
                 WriteOp::Update { candidates, filter, update, upsert, multi, return_document }
             }
             _ => WriteOp::Delete { candidates, filter, multi, return_document },

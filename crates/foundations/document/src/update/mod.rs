@@ -46,6 +46,7 @@ pub use self::parse::OPERATORS;
 pub use self::reach::Reach;
 pub use self::stages::STAGES;
 use self::tree::Step;
+pub use self::upsert::has_equalities;
 
 /// A pipeline gets a document with more fields as a tree, in which it finds each field without a scan.
 const SCANNED_FIELDS_MAX: usize = 256;

@@ -29,6 +29,13 @@ pub(super) fn equality_fields(filter: &Filter, scope: Scope) -> Result<Document>
     Ok(document)
 }
 
+/// Whether the filter gives the document of an upsert a value at each of these dotted paths.
+pub fn has_equalities(filter: &Filter, paths: &[String]) -> bool {
+    let mut equalities = BTreeMap::new();
+    collect(filter.root(), Scope::AllFields, &mut equalities).is_ok()
+        && paths.iter().all(|path| equalities.contains_key(path))
+}
+
 /// Collects the fields that the filter requires to equal one value.
 fn collect(node: &Node, scope: Scope, equalities: &mut BTreeMap<String, Bson>) -> Result<()> {
     match node {
