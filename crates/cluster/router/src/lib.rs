@@ -38,7 +38,7 @@ pub use controller::policies::PlacementRequest;
 pub use controller::replication::ReplicationProgress;
 pub use controller::sharding::{self, KeyCandidates, KeyRequest, ShardCount, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
-pub use coordinator::transactions::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
+pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
 pub use node::Router;
 pub use shard::directory::DirectoryMetrics;
 pub use shard::executor::index_uses::UnusedIndex;

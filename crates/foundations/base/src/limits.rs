@@ -1,5 +1,7 @@
 //! The limits of the whole product. A limit is checked before memory is allocated for the data that it limits.
 
+use std::time::Duration;
+
 /// Largest document a client may store, in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Largest document that the server itself creates (replies, pipeline results), in bytes.
@@ -71,6 +73,16 @@ pub const READ_TIME_BYTES_MAX: u64 = 512 * 1024 * 1024;
 pub const READ_TIMES_MAX: usize = 16_384;
 /// Idle time after which a session and its retry record expire, in milliseconds.
 pub const SESSION_IDLE_MS_MAX: u64 = 30 * 60 * 1000;
+/// How long a transaction may take, and how long a large transaction may pause.
+pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
+/// How long a transaction may take whose writes the shards have staged.
+pub const LARGE_TRANSACTION_LIFETIME: Duration = Duration::from_secs(10 * 60);
+/// Most documents that a transaction can write.
+pub const TRANSACTION_DOCUMENTS_MAX: u64 = 1_000_000;
+/// Most bytes of BSON that a transaction can write.
+pub const TRANSACTION_DOCUMENT_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Most bytes that a transaction can stage: also index entries, events, and versions that it has replaced.
+pub const TRANSACTION_STAGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// How far the clock of another node may be ahead of this node's, in milliseconds. Messages of a node beyond that are
 /// rejected.
 pub const CLOCK_AHEAD_MS_MAX: i64 = 10 * 60 * 1000;

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use base::limits::{TRANSACTION_DOCUMENT_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX, TRANSACTION_STAGED_BYTES_MAX};
 use base::{Code, Error, LogIndex, NodeId, ShardId, Timestamp};
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
@@ -19,13 +20,6 @@ use crate::encoding::{self, TAG_DOCUMENT, TAG_STAGED};
 use crate::layered::{ChangeScan, merge};
 use crate::reader::Reader;
 use crate::transaction_id::TransactionId;
-
-/// Most documents that a transaction can write.
-const DOCUMENTS_MAX: u64 = 1_000_000;
-/// Most bytes of their BSON.
-const DOCUMENT_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Most bytes that it can stage: also index entries, events, and versions that it has replaced.
-const STAGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 
 /// Bytes of the tag, the number of the area and the [`Part`].
 const PREFIX_BYTES: usize = 10;
@@ -75,14 +69,14 @@ impl Size {
 
     /// Fails with `TransactionTooLarge` (257) if a transaction cannot write this much.
     pub fn check(self) -> base::Result<()> {
-        let limit = if self.documents > DOCUMENTS_MAX {
+        let limit = if self.documents > TRANSACTION_DOCUMENTS_MAX {
             "a million documents".to_owned()
-        } else if self.document_bytes > DOCUMENT_BYTES_MAX {
-            format!("{} MiB of documents", DOCUMENT_BYTES_MAX >> 20)
-        } else if self.bytes > STAGED_BYTES_MAX {
+        } else if self.document_bytes > TRANSACTION_DOCUMENT_BYTES_MAX {
+            format!("{} MiB of documents", TRANSACTION_DOCUMENT_BYTES_MAX >> 20)
+        } else if self.bytes > TRANSACTION_STAGED_BYTES_MAX {
             format!(
                 "{} GiB with its index entries, change events and earlier versions",
-                STAGED_BYTES_MAX >> 30
+                TRANSACTION_STAGED_BYTES_MAX >> 30
             )
         } else {
             return Ok(());

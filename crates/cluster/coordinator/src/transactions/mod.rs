@@ -44,7 +44,7 @@ use self::settled::Settled;
 use crate::read_times::{Purpose, ReadTimes};
 
 pub(crate) use internal::{InternalTransaction, Outcome};
-pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
+pub use registry::{OpenTransaction, TransactionMetrics};
 pub(crate) use repeats::Repeats;
 
 /// Why a transaction is not known to be committed.

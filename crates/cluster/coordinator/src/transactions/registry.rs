@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::limits::{LARGE_TRANSACTION_LIFETIME, TRANSACTION_LIFETIME};
 use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, ShardId, Timestamp, UserId};
 use catalog::AccessName;
 use cluster::OperationContext;
@@ -22,10 +23,6 @@ use super::{aborted, committed};
 /// Closes a client's cursor, if it is open.
 pub(super) type CloseCursor = Box<dyn Fn(CursorId) + Send + Sync>;
 
-/// How long a transaction may take. For a large one, how long it may pause.
-pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
-/// How long a transaction may take that shards have staged.
-const LARGE_LIFETIME: Duration = Duration::from_secs(10 * 60);
 /// How long a transaction without statements keeps other transactions from its documents. Then the first one that commits wins.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// The memory that is counted for each session, also after its transaction has ended.
@@ -359,7 +356,9 @@ impl TransactionRegistry {
                 || matches!(&known.phase, Phase::Open(at) if at.writes.iter().any(|writes| writes.has_staged()))
         };
         let goes_on = age <= TRANSACTION_LIFETIME
-            || age <= LARGE_LIFETIME && now.since(known.used) <= TRANSACTION_LIFETIME && is_large();
+            || age <= LARGE_TRANSACTION_LIFETIME
+                && now.since(known.used) <= TRANSACTION_LIFETIME
+                && is_large();
         if !goes_on && self.abort_if_open(known) {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
         }

@@ -122,7 +122,7 @@ pub(super) fn log_components(settings: &Settings) -> Bson {
 /// The parameters for which `setParameter` accepts only the value that they have.
 pub(crate) fn constants() -> [Constant; 4] {
     let cursor_timeout_ms = i64::try_from(base::limits::CURSOR_IDLE_MS_MAX).unwrap_or(i64::MAX);
-    let lifetime_s = i32::try_from(router::TRANSACTION_LIFETIME.as_secs()).unwrap_or(i32::MAX);
+    let lifetime_s = i32::try_from(base::limits::TRANSACTION_LIFETIME.as_secs()).unwrap_or(i32::MAX);
     let constant = |name, value, advice| Constant { name, value, advice };
     [
         constant("allowDiskUseByDefault", Bson::Boolean(true), "set allowDiskUse to false in the command"),
