@@ -198,8 +198,11 @@ fn remove_node(catalog: &Catalog, batch: &mut KvBatch, node: NodeId) -> Result<(
             let message = format!("{} is still deleting replicas: try again", record.facts.name);
             return Err(illegal(message));
         }
-        let message =
-            format!("{} has {held} replicas: drain it first, and wait until it is empty", record.facts.name);
+        let replicas = if held == 1 { "replica" } else { "replicas" };
+        let message = format!(
+            "{} has {held} {replicas}: drain it first, and wait until it is empty",
+            record.facts.name
+        );
         return Err(illegal(message));
     }
     let mut counters = catalog.counters;
