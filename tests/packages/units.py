@@ -97,8 +97,9 @@ class Unit:
 
     def allowed_calls(self) -> str:
         allowed: set[str] = set()
-        for group in self.values("SystemCallFilter"):
-            allowed = allowed - system_calls(group[1:]) if group.startswith("~") else allowed | system_calls(group)
+        for line in self.values("SystemCallFilter"):
+            calls = set().union(*map(system_calls, line.removeprefix("~").split()))
+            allowed = allowed - calls if line.startswith("~") else allowed | calls
         # The program's own start separates its calls from those of `chroot` and `setpriv`. `?` is for calls of other architectures.
         return ",".join(f"?{name}" for name in sorted(allowed - {"execve"}))
 
