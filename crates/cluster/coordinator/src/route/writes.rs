@@ -127,12 +127,7 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
     };
     let kind = if statement.is_multi() { Kind::WriteMany } else { Kind::Probe };
     let mut request = placement_key::request_of_write(kind, record, statement, target)?;
-    if statement.may_insert()
-        && request.shards.len() < record.shard_map.shards.len()
-        && (request.shards.len() > 1 || !fixes_shard_key(record, target)?)
-    {
-        request = Request::of_all(kind, record);
-    }
+    widen_for_upsert(&mut request, statement)?;
     // An upsert with `$expr` must fail even if it matches, which only a probe shows.
     if request.keys.is_some() && statement.may_insert() {
         request.may_look_up &= !target.parse_filter(&target.parse_variables())?.has_expression();
@@ -141,6 +136,18 @@ pub(crate) fn destination(record: &Arc<CollectionRecord>, statement: &WriteState
         1 => Destination::One(request.shards.remove(0)),
         _ => Destination::Several(request),
     })
+}
+
+/// Adds the shards in which another attempt at the statement may have inserted.
+pub(crate) fn widen_for_upsert(request: &mut Request, statement: &WriteStatement) -> Result<()> {
+    let record = request.record();
+    if let Some(read) = statement.target().filter(|_| statement.may_insert())
+        && request.shards.len() < record.shard_map.shards.len()
+        && (request.shards.len() > 1 || !fixes_shard_key(record, read)?)
+    {
+        *request = Request::of_all(request.kind, record);
+    }
+    Ok(())
 }
 
 /// Whether a filter has an equality on each field of the shard key. The usual filters show that without being parsed.

@@ -30,7 +30,7 @@ use shard::writes::contention::QueueKey;
 use super::reply::merge;
 use super::seek::batch::{Part, Parts, SharedSearch, joint_call, joint_outcome};
 use super::statements::Sender;
-use crate::route::writes::{Destinations, SAVED_REQUESTS_MIN};
+use crate::route::writes::{Destinations, SAVED_REQUESTS_MIN, widen_for_upsert};
 use crate::route::{Kind, Request};
 use crate::transactions::{InternalTransaction, Outcome, Transactions};
 
@@ -194,9 +194,11 @@ impl OrderedWrite<'_> {
     /// Adds the next statement, and returns whether it would take a request of its own. `None` if it does not fit the others.
     fn extend(&self, record: &Arc<CollectionRecord>, batch: &mut Batch) -> Option<bool> {
         let (Sender { seeker, cx, command, .. }, at) = (self.sender, batch.positions.end);
-        let read = command.statements.get(at).filter(|statement| !statement.is_multi())?.target()?;
+        let statement = command.statements.get(at).filter(|statement| !statement.is_multi())?;
+        let read = statement.target()?;
         let filter = read.parse_filter(&read.parse_variables()).ok()?;
-        let request = Request::of_read(Kind::Probe, record, read, Some(&filter)).ok()?;
+        let mut request = Request::of_read(Kind::Probe, record, read, Some(&filter)).ok()?;
+        widen_for_upsert(&mut request, statement).ok()?;
         let is_targeted = request.shards.len() == 1;
         let is_named =
             is_targeted && read.hint.is_none() && read.sort.is_none() && target::ids(&filter).is_some();

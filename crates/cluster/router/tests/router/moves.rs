@@ -150,6 +150,22 @@ async fn an_upsert_with_a_choice_of_shard_keys_inserts_once() {
 }
 
 #[tokio::test]
+async fn a_retried_batch_of_such_upserts_leaves_newer_matches_alone() {
+    let node = Node::new().await;
+    node.shard_by(doc! { "team": 1 }, 12).await;
+    let upsert = |seat: i32| {
+        let update = set(doc! { "seat": seat, "team": { "$in": [1, 2] } }, doc! { "$inc": { "n": 1 } });
+        updating(UpdateStatement { upsert: true, ..update })
+    };
+    let command = WriteCommand::new(things(), (0..8).map(upsert).collect());
+    let first = node.router.write(&retryable(1), command.clone()).await.expect("inserts");
+    node.insert((0..8).map(|seat| doc! { "_id": seat, "seat": seat, "team": 1 })).await;
+    let second = node.router.write(&retryable(1), command).await.expect("is recognised");
+    assert_eq!(second.upserted, first.upserted);
+    assert_eq!(node.all(doc! { "n": 1 }).await.len(), 8);
+}
+
+#[tokio::test]
 async fn upserts_are_listed_in_their_order_although_some_have_moved() {
     let node = one_document().await;
     let upsert = |team: i32| {
