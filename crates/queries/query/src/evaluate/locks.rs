@@ -43,7 +43,7 @@ struct Held {
     documents: BTreeSet<Bytes>,
     /// The keys that the new documents will have in unique indexes: the prefix of the index, and the encoded fields.
     unique: BTreeSet<Vec<u8>>,
-    /// Of a run: its command, and its statements in this shard. Another attempt might choose other documents for them.
+    /// Of a run or a move: its command, and its statements in this shard. Another attempt might choose other documents for them.
     statements: Option<((SessionId, i64), BTreeSet<i32>)>,
 }
 
@@ -72,8 +72,9 @@ impl Locks {
     pub(super) fn update(&mut self, state: &ShardState, read: &Read<'_>) -> Result<()> {
         self.replace(state, &|prepared| {
             let waiting = prepared.waiting(read)?;
-            let run = waiting.retried.filter(|retried| matches!(retried.outcome, RetriedOutcome::Each(_)));
-            let statements = run.map(|Retried { session, number, statements, .. }| {
+            // Another attempt at an insert meets the lock of its document.
+            let retried = waiting.retried.filter(|retried| retried.outcome != RetriedOutcome::Inserted);
+            let statements = retried.map(|Retried { session, number, statements, .. }| {
                 ((session, number), statements.into_iter().collect())
             });
             Ok(Held { statements, ..Held::of(state, &waiting.changes) })
@@ -103,7 +104,7 @@ impl Locks {
         Ok(())
     }
 
-    /// Whether a prepared run has one of these statements of a command.
+    /// Whether a prepared transaction has one of these statements of a command.
     #[inline]
     pub(super) fn holds_statement(
         &self,

@@ -478,15 +478,16 @@ impl Shard<'_> {
         let Some(retried) = command.changes.as_ref().and_then(|changes| changes.retried.as_ref()) else {
             return Ok(false);
         };
+        let command = (retried.session, retried.number);
+        if self.locks.holds_statement(self.cx, command, retried.statements.iter().copied()) {
+            return Ok(true);
+        }
         if let RetriedOutcome::Each(parts) = &retried.outcome {
-            let command = (retried.session, retried.number);
             let mut fences = parts.iter().filter_map(|part| part.fence);
             let is_outranked = fences.any(|fence| {
                 !self.records.fences.allows(command, retried.statements.iter().copied(), &fence)
             }) && self.cx.bug != Some(super::EvaluationBug::RunNotFenced);
-            if is_outranked
-                || self.locks.holds_statement(self.cx, command, retried.statements.iter().copied())
-            {
+            if is_outranked {
                 return Ok(true);
             }
         }

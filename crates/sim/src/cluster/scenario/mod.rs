@@ -145,6 +145,7 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     undo::it_is_repeated_during_crashes_and_a_split,
     undo::its_pages_are_read_during_a_split,
     undo::a_dropped_collection_comes_back_during_crashes,
+    statements::a_retry_meets_a_prepared_move,
 ];
 
 const SWAP_SCENARIOS: &[(&str, Scenario)] = scenarios![

@@ -11,12 +11,14 @@ use router::command::{CreateIndexesCommand, WriteCommand, WriteStatement};
 use router::peer::Operation;
 use router::read_time::{ReadAt, TransactionStatement};
 use router::{
-    DefinitionBackend, FIRST_NODE, ShardRequest, ShardingBackend, TransactionBackend, WriteBackend,
+    DefinitionBackend, FIRST_NODE, OperationContext, ShardRequest, ShardingBackend, TransactionBackend,
+    WriteBackend,
 };
 
 use super::Outcome;
 use super::fixture::{
-    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment, insertion, open_after,
+    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, context_at, expect, increment, insertion,
+    open_after,
 };
 use crate::cluster::client::{encode, namespace, update_statement};
 use crate::world::gates::Effect;
@@ -130,6 +132,34 @@ pub(super) async fn documents_move_in_opposite_directions(fixture: &Fixture) -> 
     let (one, other, ()) = join!(moving(left, right), moving(right, left), open_after(together, 500));
     expect("the moved documents", one?.n_modified + other?.n_modified, 2)?;
     fixture.expect(HALVES, &[1, 1]).await
+}
+
+/// An upsert has inserted into the other shard. The shard of its filter has no retry record yet, but gets a matching document.
+pub(super) async fn a_retry_meets_a_prepared_move(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
+    let [left, right] = create_halves(fixture).await?;
+    // Only one of the two shards prepares.
+    for (round, from, to) in [(1, left, right), (2, right, left)] {
+        let attempt = || {
+            let cx = OperationContext { txn_number: Some(round), ..context_at(ReadAt::Now) };
+            let change =
+                doc! { "$setOnInsert": { "_id": round, "seat": round, "side": to }, "$inc": { "n": 1 } };
+            let mut statement = update_statement(doc! { "side": from, "round": round }, change, false);
+            if let WriteStatement::Update(update) = &mut statement {
+                update.upsert = true;
+            }
+            fixture.write_with(ROUTER, cx, HALVES, statement)
+        };
+        let withheld = fixture.withhold_outcomes();
+        let first = attempt().await?;
+        let retry = async {
+            let matching = doc! { "_id": -round, "seat": -round, "side": from, "round": round, "n": 0 };
+            fixture.write(HALVES, insertion(&matching)).await?;
+            expect("the retry", attempt().await?.upserted, first.upserted)
+        };
+        join!(retry, open_after(withheld, 500)).0?;
+    }
+    fixture.expect(HALVES, &[0, 0, 1, 1]).await
 }
 
 pub(super) async fn a_unique_key_is_taken_after_the_snapshot(fixture: &Fixture) -> Outcome {
