@@ -187,6 +187,11 @@ impl NodeClock {
         self.wall_ahead_ms.store(ahead_ms, Ordering::SeqCst);
     }
 
+    /// Sets the wall clock to a time, from which it drifts on.
+    pub(crate) fn set_wall_ms(&self, wall_ms: i64) {
+        self.wall_ahead_ms.fetch_add(wall_ms - self.wall_ms(), Ordering::SeqCst);
+    }
+
     /// Corrects the wall clock.
     pub(crate) fn correct_time(&self) {
         self.wall_ahead_ms.store(0, Ordering::SeqCst);

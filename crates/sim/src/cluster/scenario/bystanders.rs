@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Code, NodeId};
+use base::{Clock, Code, NodeId};
 use bson::doc;
 use router::command::{RenameCommand, RenameTarget};
 use router::read_time::{ReadAt, TransactionStatement};
@@ -43,6 +43,10 @@ async fn move_far_away(fixture: &Fixture) -> Outcome<(NodeId, BTreeSet<(NodeId, 
 pub(super) async fn far_nodes_have_another_collection(fixture: &Fixture) -> Outcome {
     let (primary, _) = move_far_away(fixture).await?;
     fixture.read(ROUTER, ReadAt::Now, ANCHOR).await?;
+    // A far node whose clock has drifted ahead may refuse the time, as in the next scenario.
+    let clocks = || fixture.world.nodes.values().map(|node| &node.clock);
+    let latest_ms = clocks().map(|clock| clock.wall_ms()).max().expect("there are nodes");
+    clocks().for_each(|clock| clock.set_wall_ms(latest_ms));
     let began = Instant::now();
     let transaction = fixture.begin(1).await?;
     expect("whether it has waited", began.elapsed().as_millis() >= u128::from(2 * FAR_MS), false)?;

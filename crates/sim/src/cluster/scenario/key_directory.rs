@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use replica::pace::Priority;
 use router::command::{FindCommand, IndexSelector, ReadSpec, WriteStatement};
 use router::peer::{DirectoryCommand, Operation};
+use router::read_time::ReadAt;
 use router::{
     DefinitionBackend, FIRST_NODE, MonitoringBackend, OperationContext, ReadBackend, ShardSelector,
     ShardingBackend,
@@ -163,6 +164,9 @@ pub(super) async fn a_key_is_registered_between_two_terms_of_its_directory_shard
 /// Clients wait for the switch without polling. Afterwards, only a table that was lost needs a scan that does not wait for them.
 pub(super) async fn splits_and_transfers_cost_few_requests(fixture: &Fixture) -> Outcome {
     let hall = Hall::occupied(fixture).await?;
+    // A router forgets a primary that has refused a request. So the read has another router than the write.
+    let read = async || expect(HALVES, fixture.read(ROUTER, ReadAt::Now, HALVES).await?, vec![0]);
+    read().await?;
     let seen = Arc::new(Mutex::new((0, BTreeSet::new())));
     let noted = Arc::clone(&seen);
     let _watch = fixture.gate(Effect::Hold, move |_, operation| {
@@ -186,8 +190,7 @@ pub(super) async fn splits_and_transfers_cost_few_requests(fixture: &Fixture) ->
             open_after(sealed, 1_000).await;
             expect("the requests of a write to one shard and a read of both", seen.lock().0, 3)
         };
-        let (written, read, counted) =
-            join!(hall.set(hall.right, doc! { "paid": true }), fixture.expect(HALVES, &[0]), count);
+        let (written, read, counted) = join!(hall.set(hall.right, doc! { "paid": true }), read(), count);
         written.and(read).and(counted)
     });
     split.and(served)?;
