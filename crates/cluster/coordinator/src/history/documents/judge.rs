@@ -210,6 +210,7 @@ impl<'w> Judgement<'w> {
         let overwritten =
             self.losses().flat_map(|part| Vec::from_iter(Balance::of_words(part.act.edit()).lost()));
         let (lost_words, mut is_found) = (BTreeSet::from_iter(overwritten), false);
+        let gone = self.overruled_removals();
         for part in self.parts.iter_mut().filter(|part| part.fate == Fate::Taken && part.write.is_chosen()) {
             let own = Balance::of([part.act]);
             let only_adds = own.only_adds();
@@ -229,11 +230,25 @@ impl<'w> Judgement<'w> {
                 is_successor
                     || !scalar.is_common && (is_from_here || is_suspect || stranded.has(scalar, only_adds))
             });
-            if is_last {
+            if is_last && !part.act.path().is_some_and(|path| gone.contains(path)) {
                 (part.fate, is_found) = (Fate::Held(WITHHELD), true);
             }
         }
         is_found
+    }
+
+    /// The fields whose newest act is an overruled removal. They are absent, so they have no copy to keep.
+    fn overruled_removals(&self) -> BTreeSet<&'w str> {
+        let (mut later, mut removed) = (BTreeMap::new(), BTreeSet::new());
+        for &Part { write, act, .. } in &self.parts {
+            let Some(path) = act.path() else { continue };
+            let is_removal = matches!(act.kind(), Some(EditKind::Removed(..)));
+            if is_removal && write.source.role == Role::Overruled && !overlaps(&later, path) {
+                removed.insert(path);
+            }
+            later.insert(path.to_owned(), ());
+        }
+        removed
     }
 
     /// Leaves the overruled acts that are in nobody's way, and the nested documents that keep fields.

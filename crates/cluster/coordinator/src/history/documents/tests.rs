@@ -302,3 +302,18 @@ fn an_amount_that_has_passed_between_fields_is_not_undone_by_half() {
     assert_eq!(undone(doc! { "_id": 1, "a": 50.1, "b": 230, "c": 320, "version": 5 }), Some(50.1));
     assert_eq!(undone(doc! { "_id": 1, "a": 0.0, "b": 999, "c": 0, "version": 5 }), Some(100.1));
 }
+
+#[test]
+fn a_repeated_forced_undo_withholds_no_field_that_is_gone() {
+    let mut model = Model::new([]);
+    model.add(Some(doc! { "_id": 1, "a": "old" }), Role::Other);
+    model.add(Some(doc! { "_id": 1, "b": "old" }), Role::Chosen);
+    model.add(Some(doc! { "_id": 1, "c": "old" }), Role::Other);
+    model.add(Some(doc! { "_id": 1, "a": "new" }), Role::Other);
+    for _ in 0..2 {
+        let (after, conflicts) = model.undone(true);
+        assert_eq!(after, Some(doc! { "_id": 1, "a": "old" }));
+        assert!(conflicts.iter().all(|conflict| conflict.is_overwritten), "{conflicts:?}");
+        model.add_undo(after, Origin::EarlierRun);
+    }
+}
