@@ -164,8 +164,8 @@ impl CatalogClient {
         None
     }
 
-    /// Repeats an attempt that needs the catalog's leader.
-    pub(super) fn retry<'a, A: Attempt + 'a>(
+    /// Repeats an attempt that needs the catalog's leader, or this node's replica.
+    pub fn retry<'a, A: Attempt + 'a>(
         &'a self,
         cx: &'a OperationContext,
         attempt: A,

@@ -143,14 +143,13 @@ impl Merge {
         if until < self.next || replica.applied_index() < catalog.applied && !is_unchecked {
             return Ok(Step::waiting(start.max(catalog.newest)));
         }
+        let read_copy = || CatalogCopy::read(&streams.cluster.catalog);
         let timeline = match &mut self.timeline {
             Some(timeline) if timeline.has_applied(replica.applied_index()) => timeline,
-            Some(timeline) => {
-                timeline.follow(&CatalogCopy::read(replica.clone()).await?, self.next).map(|()| timeline)?
-            }
+            Some(timeline) => timeline.follow(&read_copy().await?, self.next).map(|()| timeline)?,
             none => {
                 streams.cluster.threads.offload(cx).await;
-                let copy = CatalogCopy::read(replica.clone()).await?;
+                let copy = read_copy().await?;
                 none.insert(Timeline::begin(self.scope.clone(), self.next, &copy, &mut self.subscription)?)
             }
         };
@@ -158,8 +157,7 @@ impl Merge {
         if record == Some(self.next) {
             let kept =
                 streams.cluster.host.has_bug(Bug::WriteAfterDropShown).then(|| timeline.collections.clone());
-            let (changes, next) =
-                timeline.pass(&CatalogCopy::read(replica).await?, &mut self.subscription)?;
+            let (changes, next) = timeline.pass(&read_copy().await?, &mut self.subscription)?;
             timeline.collections.extend(kept.into_iter().flatten());
             self.next = next;
             self.ahead.clear();

@@ -11,8 +11,11 @@ use base::id::CATALOG_SHARD;
 use base::{CollectionId, EventPosition, LogIndex, Result, ShardId, Timestamp};
 use catalog::Catalog;
 use catalog::log::{Definition, DefinitionChange, EndedLog, LogRecord};
+use cluster::OperationContext;
+use cluster::catalog::CatalogClient;
 use cluster::command::Scope;
 use document::DocBuf;
+use futures::FutureExt;
 use query::Failure;
 use query::change_log::history_lost;
 use replica::CatalogHandle;
@@ -47,10 +50,15 @@ pub(super) struct CatalogCopy {
 }
 
 impl CatalogCopy {
-    pub(super) async fn read(replica: CatalogHandle) -> Result<CatalogCopy> {
-        let applied = replica.applied_index();
-        let (view, catalog) = replica.read_behind().await?;
-        Ok(CatalogCopy { replica, applied, view, catalog })
+    /// Waits while a snapshot replaces the replica. Drivers would not repeat the opening of a stream after that error.
+    pub(super) async fn read(client: &CatalogClient) -> Result<CatalogCopy> {
+        let attempt = || async move {
+            let replica = client.replica();
+            let applied = replica.applied_index();
+            let (view, catalog) = replica.read_behind().await?;
+            Ok(CatalogCopy { replica, applied, view, catalog })
+        };
+        client.retry(&OperationContext::default(), attempt).boxed().await
     }
 
     /// Fails with `ChangeStreamHistoryLost` (286) if no stream can continue at a position.
