@@ -143,7 +143,7 @@ impl Merge {
         if until < self.next || replica.applied_index() < catalog.applied && !is_unchecked {
             return Ok(Step::waiting(start.max(catalog.newest)));
         }
-        let read_copy = || CatalogCopy::read(&streams.cluster.catalog);
+        let read_copy = || CatalogCopy::read(&streams.cluster.catalog, cx);
         let timeline = match &mut self.timeline {
             Some(timeline) if timeline.has_applied(replica.applied_index()) => timeline,
             Some(timeline) => timeline.follow(&read_copy().await?, self.next).map(|()| timeline)?,

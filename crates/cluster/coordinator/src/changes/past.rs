@@ -82,7 +82,7 @@ impl ChangeStreams {
 
     /// The logs of the shards that have ended.
     pub(crate) async fn ended_logs(&self) -> Result<Vec<EndedLog>> {
-        CatalogCopy::read(&self.cluster.catalog).await?.ended_logs()
+        CatalogCopy::read(&self.cluster.catalog, &OperationContext::default()).await?.ended_logs()
     }
 
     /// For each of some logs on a node, the time of the newest event that it has lost, or zero. `None` if its replica does not answer. This
@@ -124,7 +124,7 @@ impl ChangeStreams {
         from: EventPosition,
         visit: &mut (dyn FnMut(EventPosition, LogRecord) + Send),
     ) -> Result<Arc<Catalog>> {
-        CatalogCopy::read(&self.cluster.catalog).await?.visit(from, visit)
+        CatalogCopy::read(&self.cluster.catalog, &OperationContext::default()).await?.visit(from, visit)
     }
 
     /// Leaves out the collections whose shards are known to have no entry from the start of a period on. This needs no change log.

@@ -51,14 +51,14 @@ pub(super) struct CatalogCopy {
 
 impl CatalogCopy {
     /// Waits while a snapshot replaces the replica. Drivers would not repeat the opening of a stream after that error.
-    pub(super) async fn read(client: &CatalogClient) -> Result<CatalogCopy> {
+    pub(super) async fn read(client: &CatalogClient, cx: &OperationContext) -> Result<CatalogCopy> {
         let attempt = || async move {
             let replica = client.replica();
             let applied = replica.applied_index();
             let (view, catalog) = replica.read_behind().await?;
             Ok(CatalogCopy { replica, applied, view, catalog })
         };
-        client.retry(&OperationContext::default(), attempt).boxed().await
+        client.retry(cx, attempt).boxed().await
     }
 
     /// Fails with `ChangeStreamHistoryLost` (286) if no stream can continue at a position.
