@@ -145,6 +145,25 @@ def test_a_retried_ordered_insert_does_not_restore_deleted_documents(client, db,
             assert sharded.delete_many({}).deleted_count == present
 
 
+@pytest.mark.parametrize("ordered", [True, False])
+@pytest.mark.parametrize("name", ["insert", "bulkWrite"])
+def test_a_retried_insert_without_ids_is_applied_once(client, db, sharded, name, ordered):
+    documents = [{"n": n} if n % 3 else {"_id": n, "n": n} for n in range(50)]
+    if name == "insert":
+        target, command = db, {"insert": sharded.name, "documents": documents}
+    else:
+        operations = [{"insert": 0, "document": document} for document in documents]
+        target, command = client.admin, {"bulkWrite": 1, "ops": operations, "nsInfo": [{"ns": sharded.full_name}]}
+    with client.start_session() as session:
+        session._materialize()
+        session._server_session.inc_transaction_id()
+        number = Int64(session._server_session.transaction_id)
+        for _ in range(3):
+            target.command(command | {"ordered": ordered, "txnNumber": number}, session=session)
+    assert sorted(found["n"] for found in sharded.find()) == list(range(50))
+    assert sharded.count_documents({"_id": {"$type": "int"}}) == 17
+
+
 def test_an_ordered_insert_may_have_more_index_entries_than_a_transaction(sharded):
     sharded.create_index("tags")
     sharded.insert_many([{"tags": list(range(2100))} for _ in range(100)])

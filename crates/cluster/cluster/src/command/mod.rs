@@ -50,6 +50,10 @@ pub struct WriteCommand {
     /// Whether its transaction goes on after a statement has failed, as that of an undo does. Since the cluster's version 19.
     #[n(11)]
     pub tolerance: Option<Tolerance>,
+    /// If the client may retry the command: the positions of the inserts whose `_id` this node has generated, in ascending order.
+    /// That `_id` is an ObjectId, and the first field. A retry gets another one.
+    #[cbor(skip)]
+    pub generated_ids: Vec<usize>,
 }
 
 /// The errors of statements that do not abort a transaction.
@@ -71,6 +75,7 @@ impl WriteCommand {
             statement_ids: Vec::new(),
             counts: false,
             tolerance: None,
+            generated_ids: Vec::new(),
         }
     }
 
@@ -87,6 +92,7 @@ impl WriteCommand {
 
     /// The command with only the statements at these positions. They keep their ids.
     pub fn part(&self, positions: &[usize]) -> WriteCommand {
+        let is_generated = |new: &usize| self.generated_ids.binary_search(&positions[*new]).is_ok();
         WriteCommand {
             namespace: self.namespace.clone(),
             statements: positions.iter().filter_map(|at| self.statements.get(*at)).cloned().collect(),
@@ -94,6 +100,7 @@ impl WriteCommand {
             statement_ids: positions.iter().map(|at| self.statement_id(*at)).collect(),
             counts: self.counts,
             tolerance: self.tolerance,
+            generated_ids: (0..positions.len()).filter(is_generated).collect(),
         }
     }
 }

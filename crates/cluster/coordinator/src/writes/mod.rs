@@ -14,6 +14,7 @@
 
 mod reply;
 mod finished;
+mod generated_ids;
 mod seek;
 mod duplicates;
 mod placement_key;
@@ -366,15 +367,22 @@ impl Attempt for WriteAttempts<'_> {
             cluster.names.note_new_collection(cx, &record).boxed().await?;
         }
         write.use_default_collation(&record);
+        let mut has_generated_ids = false;
         if let Operation::Write(command) = &mut write {
             sort_sources(cx, command, &record);
+            has_generated_ids = !command.generated_ids.is_empty();
+            if has_generated_ids {
+                generated_ids::fit_to_shards(cluster, cx, &record, command).boxed().await?;
+            }
         }
         let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
         let statements = write.statements();
         cluster.work.count(&record, statements.first().and_then(WriteStatement::target), statements.len());
         let finished = self.finished.as_deref();
-        // Another node coordinates a queued attempt. It does not know what a statement for many documents needs of earlier attempts.
-        let may_queue = || !in_transaction && !statements.iter().any(WriteStatement::is_multi);
+        // Another node coordinates a queued attempt. It does not know what a statement for many documents needs of earlier attempts,
+        // nor which ids were generated.
+        let may_queue =
+            || !in_transaction && !has_generated_ids && !statements.iter().any(WriteStatement::is_multi);
         let key = || writes.queue_key(&record, &write).filter(|_| may_queue());
         let executed = match (writes.dispatcher.local().writer.contention.join(&cluster.clock, key), finished)
         {

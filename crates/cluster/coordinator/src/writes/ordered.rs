@@ -146,13 +146,15 @@ impl OrderedWrite<'_> {
         self.send_plainly(done..count, reply).await
     }
 
-    /// The collection with its current shards and options. A long command outlasts splits.
+    /// The collection with its current shards and options. A long command outlasts splits, unless its generated ids fit only the
+    /// shards by which it was routed.
     fn current_record(&self) -> Arc<CollectionRecord> {
         let (catalog, routed) = (self.sender.dispatcher.cluster().catalog.copy(), self.routed);
         let is_same = |record: &&Arc<CollectionRecord>| {
             record.state == CollectionState::Active && record.namespace == routed.namespace
         };
-        Arc::clone(catalog.collection(routed.id).filter(is_same).unwrap_or(routed))
+        let current = catalog.collection(routed.id).filter(|_| self.sender.command.generated_ids.is_empty());
+        Arc::clone(current.filter(is_same).unwrap_or(routed))
     }
 
     async fn send_plainly(&self, positions: Range<usize>, reply: &mut WriteReply) -> Result<()> {

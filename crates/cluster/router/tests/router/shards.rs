@@ -15,8 +15,8 @@ use router::command::{
     GetMoreCommand, ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
 };
 use router::{
-    CursorBackend, DefinitionBackend, MonitoringBackend, OperationContext, ReadBackend, ShardRequest,
-    ShardSelector, ShardingBackend, WriteBackend,
+    CursorBackend, DefinitionBackend, ExecutionBackend, MonitoringBackend, OperationContext, ReadBackend,
+    ShardRequest, ShardSelector, ShardingBackend, WriteBackend,
 };
 
 use crate::repair::cluster::Cluster;
@@ -293,6 +293,57 @@ async fn a_retried_write_is_recognised_after_splits_and_merges() {
     repeat().await;
     node.merge_all().await;
     repeat().await;
+}
+
+#[tokio::test]
+async fn a_retried_insert_is_recognised_although_it_has_another_generated_id() {
+    for key in [doc! { "_id": 1 }, doc! { "group": 1, "_id": 1 }, doc! { "group": 1 }] {
+        let node = Node::new().await;
+        node.shard_by(key.clone(), 5).await;
+        let repeat = async || {
+            for (session, count, ordered) in [(1, 1, true), (2, 30, true), (3, 30, false)] {
+                let document = |n| doc! { "_id": node.router.new_object_id(), "group": session, "n": n };
+                let statements = (0..count).map(|n| insertion(&document(n))).collect();
+                let generated_ids = (0..count as usize).collect();
+                let command =
+                    WriteCommand { ordered, generated_ids, ..WriteCommand::new(things(), statements) };
+                let cx = OperationContext { session: Some(SessionId([session as u8; 16])), ..retryable(1) };
+                assert_eq!(node.router.write(&cx, command).await.expect("inserts").n, count as u64);
+                let by_id = [doc! { "$match": { "group": session } }, doc! { "$sort": { "_id": 1 } }];
+                let numbers = node.aggregate(by_id.into()).await.into_iter().flat_map(|one| one.get_i32("n"));
+                assert_eq!(Vec::from_iter(numbers), Vec::from_iter(0..count), "{key}");
+            }
+        };
+        repeat().await;
+        repeat().await;
+        node.split_at(0).await;
+        repeat().await;
+        node.reshard_by(doc! { "n": 1, "_id": 1 }, 7).await.expect("reshards");
+        repeat().await;
+    }
+}
+
+#[tokio::test]
+async fn an_upsert_without_a_valid_document_stays_refused() {
+    for is_unique in [false, true] {
+        let node = Node::new().await;
+        node.shard_by(doc! { "_id": 1 }, 4).await;
+        node.create_index("tag", is_unique).await.expect("built");
+        for tag in 1..4 {
+            let upsert = UpdateStatement {
+                upsert: true,
+                ..set(doc! { "tag": tag }, doc! { "$push": { "tag": -tag } })
+            };
+            let attempt = async || {
+                let reply =
+                    node.router.write(&retryable(tag.into()), updates(vec![upsert.clone()], true)).await;
+                Vec::from_iter(reply.expect("answers").write_errors.into_iter().map(|(_, error)| error.code))
+            };
+            assert_eq!(attempt().await, [Code::BAD_VALUE]);
+            node.insert([doc! { "_id": tag, "tag": [tag] }]).await;
+            assert_eq!(attempt().await, [Code::BAD_VALUE]);
+        }
+    }
 }
 
 #[tokio::test]

@@ -145,7 +145,8 @@ impl Seeker {
     ) -> Result<Option<OperationReply>> {
         // The document of the upsert is evaluated here, which may take long.
         self.cluster.threads.offload(cx).await;
-        let Some((target, id)) = self.upsert_shard(cx, &wanted.route.record, wanted.statement)? else {
+        // After an error, the search in all shards has the refusal recorded.
+        let Ok(Some((target, id))) = self.upsert_shard(cx, &wanted.route.record, wanted.statement) else {
             return Ok(None);
         };
         let found =

@@ -45,7 +45,7 @@ use cluster::OperationContext;
 use cluster::command::{Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
 use cluster::resolve::{ShardRef, owner_of, shard_key};
-use cluster::retry::aborts_transaction;
+use cluster::retry::{aborts_transaction, ends_command};
 use shard::client::unexpected;
 
 /// The best match so far: its sort key and document key, and its shard.
@@ -182,10 +182,13 @@ impl Seeker {
                 None => {
                     // The document of the upsert is evaluated here, which may take long.
                     self.cluster.threads.offload(cx).await;
-                    let (shard_ref, upsert_id) = match self.upsert_shard(cx, record, statement)? {
-                        Some((shard_ref, id)) => (shard_ref, Some(id)),
-                        // Nothing matches, so any shard can reply.
-                        None => (request.shards.first().cloned().expect("a request has a shard"), None),
+                    let (shard_ref, upsert_id) = match self.upsert_shard(cx, record, statement) {
+                        Ok(Some((shard_ref, id))) => (shard_ref, Some(id)),
+                        Err(error) if ends_command(&error) => return Err(error),
+                        // Any shard can record that nothing matches, or that the upsert has no valid document.
+                        Ok(None) | Err(_) => {
+                            (request.shards.first().cloned().expect("a request has a shard"), None)
+                        }
                     };
                     let fence = fences.get(&shard_ref.shard).copied();
                     (shard_ref, Found { fence, key: None, upsert_id, tentative: lost.tentative() })

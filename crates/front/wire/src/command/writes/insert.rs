@@ -89,12 +89,15 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
     let statement_ids = call.statement_ids(documents.len())?;
     let ordered = call.fields.bool("ordered").unwrap_or(true);
     let mut kept = Vec::with_capacity(documents.len());
-    let mut positions = Vec::new();
+    let (mut positions, mut generated_ids) = (Vec::new(), Vec::new());
     let (mut refusals, mut has_empty_timestamps) = (Vec::new(), false);
     for (position, document) in documents.into_iter().enumerate() {
         match prepare_document(call, document) {
             Ok((document, summary)) => {
                 has_empty_timestamps |= summary.empty_timestamps;
+                if summary.id_differs_in_retry(call) {
+                    generated_ids.push(kept.len());
+                }
                 if !refusals.is_empty() {
                     positions.push(position);
                 }
@@ -115,7 +118,8 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
         true => statement_ids,
         false => positions.iter().map(|position| statement_id(&statement_ids, *position)).collect(),
     };
-    let command = WriteCommand { ordered, statement_ids, ..WriteCommand::new(namespace, kept) };
+    let command =
+        WriteCommand { ordered, statement_ids, generated_ids, ..WriteCommand::new(namespace, kept) };
     Ok(Prepared { command, positions, refusals, has_empty_timestamps })
 }
 
@@ -175,6 +179,7 @@ fn too_large(bytes: usize) -> Error {
 
 /// The properties of a document that decide whether it is stored unchanged.
 pub(super) struct FieldSummary {
+    has_id: bool,
     /// Whether its first field is `_id`.
     id_first: bool,
     /// Whether a field other than `_id` is an empty timestamp.
@@ -184,7 +189,7 @@ pub(super) struct FieldSummary {
 impl FieldSummary {
     /// Fails if the document has more than one `_id`, because queries and storage might use different ones.
     fn of(document: &DocBuf) -> Result<FieldSummary> {
-        let mut summary = FieldSummary { id_first: false, empty_timestamps: false };
+        let mut summary = FieldSummary { has_id: false, id_first: false, empty_timestamps: false };
         let mut elements = document.as_raw().iter();
         let mut ids = 0;
         for position in 0.. {
@@ -198,7 +203,12 @@ impl FieldSummary {
         if ids > 1 {
             return Err(Error::bad_value("can't have multiple _id fields in one document"));
         }
-        Ok(summary)
+        Ok(FieldSummary { has_id: ids == 1, ..summary })
+    }
+
+    /// Whether the client may send the document again, which would then get another `_id`.
+    pub(super) fn id_differs_in_retry(&self, call: &Call<'_>) -> bool {
+        !self.has_id && call.context.txn_number.is_some()
     }
 }
 

@@ -45,11 +45,14 @@ pub(super) struct Executed {
 }
 
 /// Operations on one collection.
+#[derive(Default)]
 struct WriteGroup {
     namespace: usize,
     /// The position of each statement in the command.
     positions: Vec<usize>,
     statements: Vec<WriteStatement>,
+    /// See `WriteCommand::generated_ids`.
+    generated_ids: Vec<usize>,
 }
 
 /// Executes operations. Fails if an error concerns the whole command, such as the end of its time.
@@ -96,15 +99,15 @@ pub(super) async fn execute(
 /// Divides operations into runs of consecutive ones on the same collection, up to the first that cannot be executed.
 fn consecutive(operations: Vec<Operation>) -> (Vec<WriteGroup>, Option<(usize, Error)>) {
     let mut runs: Vec<WriteGroup> = Vec::new();
-    for (at, Operation { namespace, statement, .. }) in operations.into_iter().enumerate() {
+    for (at, Operation { namespace, statement, has_generated_id, .. }) in operations.into_iter().enumerate() {
         let statement = match statement {
             Ok(statement) => statement,
             Err(error) => return (runs, Some((at, error))),
         };
-        match runs.last_mut().filter(|run| run.namespace == namespace) {
-            Some(run) => run.add(at, statement),
-            None => runs.push(WriteGroup { namespace, positions: vec![at], statements: vec![statement] }),
-        }
+        let earlier = runs.pop_if(|run| run.namespace == namespace);
+        let mut run = earlier.unwrap_or(WriteGroup { namespace, ..WriteGroup::default() });
+        run.add(at, statement, has_generated_id);
+        runs.push(run);
     }
     (runs, None)
 }
@@ -113,12 +116,12 @@ fn consecutive(operations: Vec<Operation>) -> (Vec<WriteGroup>, Option<(usize, E
 fn by_collection(operations: Vec<Operation>) -> (Vec<WriteGroup>, Vec<(usize, Error)>) {
     let mut runs: BTreeMap<usize, WriteGroup> = BTreeMap::new();
     let mut failures = Vec::new();
-    for (at, Operation { namespace, statement, .. }) in operations.into_iter().enumerate() {
+    for (at, Operation { namespace, statement, has_generated_id, .. }) in operations.into_iter().enumerate() {
         match statement {
             Ok(statement) => runs
                 .entry(namespace)
-                .or_insert_with(|| WriteGroup { namespace, positions: Vec::new(), statements: Vec::new() })
-                .add(at, statement),
+                .or_insert_with(|| WriteGroup { namespace, ..WriteGroup::default() })
+                .add(at, statement, has_generated_id),
             Err(error) => failures.push((at, error)),
         }
     }
@@ -126,7 +129,8 @@ fn by_collection(operations: Vec<Operation>) -> (Vec<WriteGroup>, Vec<(usize, Er
 }
 
 impl WriteGroup {
-    fn add(&mut self, at: usize, statement: WriteStatement) {
+    fn add(&mut self, at: usize, statement: WriteStatement, has_generated_id: bool) {
+        self.generated_ids.extend(has_generated_id.then_some(self.statements.len()));
         self.positions.push(at);
         self.statements.push(statement);
     }
@@ -145,7 +149,7 @@ struct Batch<'b, 'c> {
 impl Batch<'_, '_> {
     /// Executes a run. Returns the positions of its operations, too.
     async fn write(&self, run: WriteGroup) -> (Vec<usize>, Result<WriteReply>) {
-        let WriteGroup { namespace, positions, statements } = run;
+        let WriteGroup { namespace, positions, statements, generated_ids } = run;
         let Some(namespace) = self.namespaces.get(namespace) else {
             return (positions, Err(Error::bad_value("an operation has an invalid nsInfo index")));
         };
@@ -155,6 +159,7 @@ impl Batch<'_, '_> {
             ordered: self.ordered,
             statement_ids: ids.collect(),
             counts: true,
+            generated_ids,
             ..WriteCommand::new(namespace.clone(), statements)
         };
         let backend = &self.call.state.backend;

@@ -9,7 +9,7 @@ use router::command::WriteStatement;
 
 use crate::call::{Call, hint_of, share};
 use crate::command::writes::delete::delete_statement;
-use crate::command::writes::insert::prepare_document;
+use crate::command::writes::insert::{FieldSummary, prepare_document};
 use crate::command::writes::update::{StatementNames, update_statement};
 use crate::fields::{
     Accepts, COLLATION, Field, Fields, SAMPLE_ID, Unless, field, integral, missing_field, refused, required,
@@ -62,6 +62,8 @@ pub(super) struct Operation {
     pub(super) namespace: usize,
     /// What to execute, or why this is not possible.
     pub(super) statement: Result<WriteStatement>,
+    /// Whether it belongs in `WriteCommand::generated_ids`.
+    pub(super) has_generated_id: bool,
 }
 
 /// What an operation does, and the position of its collection in `nsInfo`, which has `namespaces` entries.
@@ -99,8 +101,12 @@ impl Operation {
             Kind::Delete => DELETE,
         };
         let fields = Fields::read(OWNER, declared, document.as_raw())?;
+        let mut has_generated_id = false;
         let statement = match kind {
-            Kind::Insert => inserted(call, document, &fields),
+            Kind::Insert => inserted(call, document, &fields).map(|(document, summary)| {
+                has_generated_id = summary.id_differs_in_retry(call);
+                WriteStatement::Insert(document)
+            }),
             Kind::Update => {
                 check_update(&fields)?;
                 update_statement(call, document, &fields, &NAMES, variables)
@@ -111,7 +117,7 @@ impl Operation {
                 delete_statement(document, &fields, NAMES.filter, limit, variables)
             }
         };
-        Ok(Operation { kind, namespace, statement })
+        Ok(Operation { kind, namespace, statement, has_generated_id })
     }
 
     /// Whether it changes or removes all documents that match.
@@ -120,10 +126,9 @@ impl Operation {
     }
 }
 
-fn inserted(call: &Call<'_>, operation: &DocBuf, fields: &Fields<'_>) -> Result<WriteStatement> {
+fn inserted(call: &Call<'_>, operation: &DocBuf, fields: &Fields<'_>) -> Result<(DocBuf, FieldSummary)> {
     let document = fields.element("document").ok_or_else(|| missing_field(OWNER, "document"))?;
-    let document = share(operation.bytes(), document.value);
-    prepare_document(call, document).map(|(document, _)| WriteStatement::Insert(document))
+    prepare_document(call, share(operation.bytes(), document.value))
 }
 
 /// Fails if a field has a type that no update can have.
