@@ -32,8 +32,9 @@ const OLDER: Versions = Versions { min: SUPPORTED.min, max: Feature::ChangeLog.s
 /// What the last release without segments supports.
 const WITHOUT_SEGMENTS: Versions =
     Versions { min: SUPPORTED.min, max: Feature::SearchSegments.since().previous() };
-/// What the previous release supports.
-const PREVIOUS: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.previous() };
+/// What the last program without witnesses supports.
+const WITHOUT_WITNESSES: Versions =
+    Versions { min: SUPPORTED.min, max: Feature::Witnesses.since().previous() };
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 
@@ -169,9 +170,9 @@ pub(crate) fn router(
 pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
     match world.options.kind() {
-        Kind::Month => (seed % 5 == 4).then_some(PREVIOUS),
+        Kind::Month => (seed % 5 == 4).then_some(WITHOUT_WITNESSES),
         _ if world.options.has_witnesses() => None,
-        Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
+        Kind::Keys => (seed % 7 == 6).then_some(WITHOUT_WITNESSES),
         Kind::Search => (seed % 7 == 6).then_some(WITHOUT_SEGMENTS),
         _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
     }

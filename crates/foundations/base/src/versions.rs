@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(25));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(26));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,6 +172,8 @@ pub enum Feature {
     BatchedPipelines,
     /// A shard with two copies can have a witness, and a node can be only a witness.
     Witnesses,
+    /// Shards check the ballot of a transaction that moves a document.
+    FencedMoves,
 }
 
 impl Feature {
@@ -236,6 +238,7 @@ impl Feature {
             | Feature::SmoothSwitches => 23,
             Feature::Scripts | Feature::ChosenBounds | Feature::BatchedPipelines => 24,
             Feature::Witnesses => 25,
+            Feature::FencedMoves => 26,
         })
     }
 }

@@ -211,6 +211,9 @@ pub struct Retried {
     /// What each of them did.
     #[n(3)]
     pub outcome: RetriedOutcome,
+    /// Of a move whose document was searched in several shards: their permissions. From cluster version 26 on.
+    #[n(4)]
+    pub fences: Option<Vec<(ShardId, Fence)>>,
 }
 
 /// What a statement did for one document.
@@ -265,10 +268,19 @@ pub enum RunOutcome {
 impl Retried {
     /// What one shard checks and records.
     pub fn for_shard(&self, shard: ShardId) -> Retried {
-        let RetriedOutcome::Each(parts) = &self.outcome else { return self.clone() };
+        let own_fence = |all: &Vec<_>| all.iter().copied().filter(|(other, _)| *other == shard).collect();
+        let fences = self.fences.as_ref().map(own_fence);
+        let RetriedOutcome::Each(parts) = &self.outcome else { return Retried { fences, ..self.clone() } };
         let own = Vec::from_iter(parts.iter().filter(|part| part.shard == shard).cloned());
         let statements = own.iter().flat_map(|part| &part.outcomes).map(|(id, _)| *id).collect();
-        Retried { statements, outcome: RetriedOutcome::Each(own), ..*self }
+        Retried { statements, outcome: RetriedOutcome::Each(own), fences, ..*self }
+    }
+
+    /// The permissions that must still hold when the transaction is prepared or committed.
+    pub(crate) fn all_fences(&self) -> impl Iterator<Item = Fence> {
+        let parts = if let RetriedOutcome::Each(parts) = &self.outcome { parts.as_slice() } else { &[] };
+        let of_move = self.fences.iter().flatten().map(|(_, fence)| *fence);
+        parts.iter().filter_map(|part| part.fence).chain(of_move)
     }
 }
 

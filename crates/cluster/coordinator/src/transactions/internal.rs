@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::{Code, Error, Result};
+use base::{Code, Error, Result, ShardId};
 use catalog::CollectionRecord;
 use cluster::OperationContext;
 use cluster::command::ReadPreference;
@@ -13,18 +13,21 @@ use cluster::context::read_time::{ReadAt, ReadTime};
 use cluster::context::transaction::WriteBuffer;
 use cluster::retry::{aborts_transaction, is_refusal, is_stale};
 use futures::FutureExt;
+use query::evaluate::Fence;
 use query::transaction::{Retried, RetriedOutcome, TransactionId};
 
 use super::{NotCommitted, Transactions};
 use crate::read_times::Purpose;
 
-/// See the module's comment.
+/// A transaction that executes statements of a client's command.
 pub(crate) struct InternalTransaction<'a> {
     transactions: &'a Transactions,
     /// The context of the client's command.
     command: &'a OperationContext,
     /// The context of the transaction's statements.
     pub(crate) cx: OperationContext,
+    /// See `Retried::fences`.
+    pub(crate) fences: Option<Vec<(ShardId, Fence)>>,
 }
 
 /// How an internal transaction has ended.
@@ -71,7 +74,7 @@ impl Transactions {
         let at = ReadAt::Time(Arc::new(time.with_writes(Some(Arc::new(writes)))));
         let cx =
             OperationContext { at, txn_number: None, reads: ReadPreference::default(), ..command.clone() };
-        InternalTransaction { transactions: self, command, cx }
+        InternalTransaction { transactions: self, command, cx, fences: None }
     }
 }
 
@@ -85,7 +88,13 @@ impl InternalTransaction<'_> {
     pub(crate) async fn commit(self, statements: Vec<i32>, outcome: RetriedOutcome) -> Result<Outcome> {
         let (session, number) =
             self.command.retry_identity().expect("the coordinator has given the write an identity");
-        self.writes().set_retried(Retried { session, number, statements, outcome });
+        self.writes().set_retried(Retried {
+            session,
+            number,
+            statements,
+            outcome,
+            fences: self.fences.clone(),
+        });
         let id =
             TransactionId { session: self.transactions.cluster.ids.next_request().as_session(), number: 0 };
         let at = self.cx.at.chosen().expect("a transaction has a time");

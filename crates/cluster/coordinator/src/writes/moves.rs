@@ -3,6 +3,8 @@
 //!
 //! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
 //! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
+//! If several shards may have the document, another attempt could choose a document elsewhere. So the transaction then has a ballot,
+//! like any such write (`seek`).
 
 use std::sync::Arc;
 
@@ -24,7 +26,7 @@ use super::reply::{error_of, merge, sort_results, write_reply};
 use super::seek::first_update;
 use super::statements::Sender;
 use crate::conflicts::ConflictRetries;
-use crate::route::writes::Destinations;
+use crate::route::writes::{Destination, Destinations, destination};
 use crate::transactions::{InternalTransaction, Outcome};
 
 /// Whether a statement has failed because it moves a document to another shard.
@@ -87,22 +89,47 @@ impl Writes {
         loop {
             retries.begin_attempt(&self.cluster).await;
             cx.check(self.cluster.clock.monotonic())?;
-            let transaction = match self.cluster.names.collection(&record.namespace).await? {
-                Some(current) => self.transactions.begin_internal(cx, &current).await?,
+            let begun = match self.cluster.names.collection(&record.namespace).await? {
+                Some(current) => self.transactions.begin_internal(cx, &current).await?.zip(Some(current)),
                 None => None,
             };
-            // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
-            // document may have changed, so that it stays.
+            // If another attempt at the statement is in the snapshot, this finds its outcome. And the document may have changed, so
+            // that it stays.
             let plain = self.continue_in(cx, record, operation.clone()).await;
             if !error_of(&plain).is_some_and(moves_document) {
                 return plain;
             }
-            if let Some(transaction) = transaction {
+            if let Some((mut transaction, current)) = begun
+                && self.exclude_other_attempts(cx, &current, operation.clone(), &mut transaction).await?
+            {
                 let moved = self.execute_as_transaction(transaction, record, operation.clone(), statement_id);
                 if let Some(moved) = moved.await.transpose() {
                     return self.make_final(cx, record, operation, moved).await;
                 }
             }
+        }
+    }
+
+    /// Gives the transaction of a move the permissions that it needs. False if the move must begin again.
+    async fn exclude_other_attempts(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        mut operation: Operation,
+        transaction: &mut InternalTransaction<'_>,
+    ) -> Result<bool> {
+        operation.use_default_collation(record);
+        let statement = operation.statements().first().expect("a write has a statement");
+        match destination(record, statement)? {
+            Destination::Several(request) if self.cluster.catalog.has(Feature::FencedMoves) => {
+                transaction.fences = match self.seeker.permissions(cx, request, &operation).await {
+                    Err(error) if is_stale(&error) => None,
+                    permissions => permissions?,
+                };
+                Ok(transaction.fences.is_some())
+            }
+            // All attempts write to the only shard of the filter, where they conflict.
+            _ => Ok(true),
         }
     }
 
@@ -171,10 +198,15 @@ impl Writes {
             Err(error) if aborts_transaction(&error) || is_stale(&error) => return Ok(None),
             Err(error) => return Err(error),
         };
+        let is_written = |(shard, _): &(_, _)| writes.shards().iter().any(|written| written.shard == *shard);
         let outcome = match &reply {
             OperationReply::Write(done) if !done.write_errors.is_empty() => return Ok(Some(reply)),
             // In the snapshot, the statement moves nothing.
             _ if writes.shards().len() < 2 => return Ok(None),
+            // A reshard has replaced the shards that gave their permission.
+            _ if transaction.fences.as_ref().is_some_and(|fences| !fences.iter().any(is_written)) => {
+                return Ok(None);
+            }
             OperationReply::FindAndModify(done) => {
                 self.outcome_of_move(done.upserted.as_ref(), done.value.clone())?
             }

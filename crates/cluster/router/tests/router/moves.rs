@@ -1,13 +1,24 @@
 //! Updates that move documents to other shards, and statements of transactions that need several requests.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use base::versions::SUPPORTED;
 use base::{Code, SessionId};
 use bson::doc;
+use document::{DocRef, ShardKey};
 use futures::future::join_all;
-use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand};
+use futures::{FutureExt, join, poll};
+use router::command::{FindAndModifyCommand, FindCommand, UpdateStatement, WriteCommand};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{OperationContext, TransactionBackend, WriteBackend};
+use router::{
+    OperationContext, ReadBackend, ShardRequest, ShardingBackend, TransactionBackend, WriteBackend,
+};
+use tokio::time::sleep;
 
-use crate::support::{Node, insertion, set, set_all, things, updating};
+use crate::repair::cluster::Cluster;
+use crate::support::{Node, encode, insertion, matching, set, set_all, things, updating};
 
 async fn one_document() -> Node {
     let node = Node::new().await;
@@ -205,4 +216,46 @@ async fn a_later_retryable_write_of_its_session_aborts_a_transaction() {
     node.router.write(&retryable(2), later).await.expect("writes");
     let refused = node.router.commit_transaction(&cx, None).await.expect_err("is aborted");
     assert_eq!(refused.code, Code::NO_SUCH_TRANSACTION);
+}
+
+/// The first attempt hangs after each of its steps in turn. Meanwhile, its retry finds a better document in another shard.
+#[tokio::test(start_paused = true)]
+async fn overlapping_attempts_do_not_move_two_documents() {
+    let (cluster, cx) = (Cluster::start(1, SUPPORTED).await, &OperationContext::default());
+    let node = cluster.node(1);
+    let router = node.router();
+    let request =
+        ShardRequest { namespace: things(), key: doc! { "team": 1 }, shards: Some(16), unique_ids: None };
+    router.shard_collection(cx, request).await.expect("is sharded");
+    let shard_of =
+        |team: i32| ShardKey::new(["team"]).hash(DocRef::Tree(&doc! { "team": team })).expect("hashes") >> 60;
+    let are_apart = |team: &i32| BTreeSet::from([0, 1, 10, 11].map(|more| shard_of(team + more))).len() == 4;
+    let team = (0..100).find(are_apart).expect("most teams are");
+    for steps in 1.. {
+        let add_job = async |rank: i32| {
+            let job =
+                doc! { "_id": 2 * steps + rank, "round": steps, "rank": rank, "team": team + 10 * rank };
+            router.write(cx, WriteCommand::new(things(), vec![insertion(&job)])).await.expect("inserts");
+        };
+        let mut statement = set(doc! { "round": steps }, doc! { "$inc": { "team": 1 } });
+        statement.target.sort = Some(encode(&doc! { "rank": -1 }));
+        let command =
+            FindAndModifyCommand { namespace: things(), statement: updating(statement), return_new: true };
+        let attempt =
+            async || router.find_and_modify(&retryable(steps), command.clone()).await.expect("moves").value;
+        add_job(0).await;
+        let mut first = pin!(attempt());
+        for _ in 0..steps {
+            if poll!(&mut first).is_ready() {
+                return assert!(steps > 5, "a move takes more than {steps} steps");
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        add_job(1).await;
+        let (retried, first) = join!(attempt(), sleep(Duration::from_millis(100)).then(|()| first));
+        assert_eq!(first, retried, "after {steps} steps");
+        let moved = matching(doc! { "round": steps, "team": { "$in": [team + 1, team + 11] } });
+        let found = router.find(cx, FindCommand::new(things(), moved)).await.expect("finds");
+        assert_eq!(found.batch.len(), 1, "after {steps} steps");
+    }
 }

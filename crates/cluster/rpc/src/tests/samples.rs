@@ -387,6 +387,7 @@ fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
         number: 7,
         statements: vec![0, i32::MAX],
         outcome: outcome(document.clone()),
+        fences: Some(vec![(ShardId(9), Fence { ballot: Ballot::FIRST, since: time })]),
     };
     let size = Size { documents: 1, document_bytes: 2, bytes: u64::MAX };
     let staging = Some(Staging { layer: layer(), size, has_events: true });

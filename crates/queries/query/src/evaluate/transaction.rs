@@ -482,14 +482,9 @@ impl Shard<'_> {
         if self.locks.holds_statement(self.cx, command, retried.statements.iter().copied()) {
             return Ok(true);
         }
-        if let RetriedOutcome::Each(parts) = &retried.outcome {
-            let mut fences = parts.iter().filter_map(|part| part.fence);
-            let is_outranked = fences.any(|fence| {
-                !self.records.fences.allows(command, retried.statements.iter().copied(), &fence)
-            }) && self.cx.bug != Some(super::EvaluationBug::RunNotFenced);
-            if is_outranked {
-                return Ok(true);
-            }
+        let holds = |fence| self.records.fences.allows(command, retried.statements.iter().copied(), &fence);
+        if !retried.all_fences().all(holds) && self.cx.bug != Some(super::EvaluationBug::RunNotFenced) {
+            return Ok(true);
         }
         Ok(match self.records.load(self.state, self.reader, retried.session, retried.number)? {
             Ok(remembered) => retried.statements.iter().any(|id| remembered.outcome_of_one(*id).is_some()),

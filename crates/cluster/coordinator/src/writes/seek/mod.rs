@@ -65,7 +65,14 @@ struct Wanted<'a> {
     operation: &'a Operation,
 }
 
-impl Wanted<'_> {
+impl<'a> Wanted<'a> {
+    fn new(route: &'a Route, operation: &'a Operation) -> Wanted<'a> {
+        let statement = operation.statements().first().expect("a write has a statement");
+        let target = statement.target().expect("the document of an insert determines its shard");
+        let id = if let Operation::Write(command) = operation { command.statement_id(0) } else { 0 };
+        Wanted { route, id, statement, target, operation }
+    }
+
     fn search(&self, ballot: Ballot) -> Operation {
         Operation::Seek(SeekCommand {
             namespace: self.route.record.namespace.clone(),
@@ -136,11 +143,8 @@ impl Seeker {
         operation: &Operation,
     ) -> Result<OperationReply> {
         let route = self.dispatcher.plan(cx, request.clone());
-        let (record, statement) =
-            (&route.record, operation.statements().first().expect("a write has a statement"));
-        let target = statement.target().expect("the document of an insert determines its shard");
-        let id = if let Operation::Write(command) = operation { command.statement_id(0) } else { 0 };
-        let wanted = Wanted { route: &route, id, statement, target, operation };
+        let (record, wanted) = (&route.record, Wanted::new(&route, operation));
+        let Wanted { statement, target, .. } = wanted;
         let mut first = self.first_in_line(cx, &route).await;
         // The first in line must probe even if its own shard has a fence, or the others would take its place one by one.
         let claim = if first.is_none() { self.claim(cx, &wanted).await } else { None };
@@ -207,6 +211,21 @@ impl Seeker {
                 done => return done,
             }
         }
+    }
+
+    /// Asks all shards of a request for their permission to execute an operation in a transaction. `None` if another attempt has
+    /// executed the operation, or may still execute it.
+    pub(super) async fn permissions(
+        &self,
+        cx: &OperationContext,
+        request: Request,
+        operation: &Operation,
+    ) -> Result<Option<Vec<(ShardId, Fence)>>> {
+        let (route, began) = (self.dispatcher.plan(cx, request.clone()), self.fences.now());
+        let probe = Wanted::new(&route, operation).search(self.next_ballot(None));
+        let Round { executed, outranked, fences, .. } = self.search(cx, &request.shards, &probe).await?;
+        let is_granted = self.round_counts(cx, began, &fences) && executed.is_none() && outranked.is_none();
+        Ok(is_granted.then(|| fences.into_iter().collect()))
     }
 
     /// Sends a write to a shard, with what the search has found.
