@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use base::versions::Feature;
-use base::{Code, Error, Namespace, Result};
+use base::{Code, Error, Namespace, Result, ShardId};
 use bson::{Bson, doc};
 use catalog::CollectionRecord;
 use cluster::OperationContext;
@@ -87,7 +87,11 @@ impl Writes {
         let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
         let mut retries = ConflictRetries::MOVE;
         loop {
-            retries.begin_attempt(&self.cluster).await;
+            tokio::select! {
+                biased;
+                () = retries.begin_attempt(&self.cluster) => {}
+                reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
+            }
             cx.check(self.cluster.clock.monotonic())?;
             let begun = match self.cluster.names.collection(&record.namespace).await? {
                 Some(current) => self.transactions.begin_internal(cx, &current).await?.zip(Some(current)),
@@ -100,9 +104,11 @@ impl Writes {
                 return plain;
             }
             if let Some((mut transaction, current)) = begun
-                && self.exclude_other_attempts(cx, &current, operation.clone(), &mut transaction).await?
+                && let Some(asked) =
+                    self.exclude_other_attempts(cx, &current, operation.clone(), &mut transaction).await?
             {
-                let moved = self.execute_as_transaction(transaction, record, operation.clone(), statement_id);
+                let moved =
+                    self.execute_as_transaction(transaction, record, operation.clone(), statement_id, &asked);
                 if let Some(moved) = moved.await.transpose() {
                     return self.make_final(cx, record, operation, moved).await;
                 }
@@ -110,27 +116,31 @@ impl Writes {
         }
     }
 
-    /// Gives the transaction of a move the permissions that it needs. False if the move must begin again.
+    /// Gives the transaction of a move the permissions that it needs. Returns the shards that every attempt at the statement asks, or
+    /// `None` if the move must begin again.
     async fn exclude_other_attempts(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         mut operation: Operation,
         transaction: &mut InternalTransaction<'_>,
-    ) -> Result<bool> {
+    ) -> Result<Option<Vec<ShardId>>> {
         operation.use_default_collation(record);
         let statement = operation.statements().first().expect("a write has a statement");
-        match destination(record, statement)? {
-            Destination::Several(request) if self.cluster.catalog.has(Feature::FencedMoves) => {
-                transaction.fences = match self.seeker.permissions(cx, request, &operation).await {
-                    Err(error) if is_stale(&error) => None,
-                    permissions => permissions?,
-                };
-                Ok(transaction.fences.is_some())
-            }
-            // All attempts write to the only shard of the filter, where they conflict.
-            _ => Ok(true),
+        let request = match destination(record, statement)? {
+            // All attempts write to this shard, where they conflict.
+            Destination::One(shard_ref) => return Ok(Some(vec![shard_ref.shard])),
+            Destination::Several(request) => request,
+        };
+        let asked = request.shards.iter().map(|shard_ref| shard_ref.shard).collect();
+        if !self.cluster.catalog.has(Feature::FencedMoves) {
+            return Ok(Some(asked));
         }
+        transaction.fences = match self.seeker.permissions(cx, request, &operation).await {
+            Err(error) if is_stale(&error) => None,
+            permissions => permissions?,
+        };
+        Ok(transaction.fences.is_some().then_some(asked))
     }
 
     /// Has the document's shard record that a move has failed. Returns what another attempt has done if that came first.
@@ -186,6 +196,7 @@ impl Writes {
         record: &Arc<CollectionRecord>,
         operation: Operation,
         statement_id: i32,
+        asked: &[ShardId],
     ) -> Result<Option<OperationReply>> {
         let (own, writes) = (&transaction.cx, transaction.writes());
         let executed = async {
@@ -198,15 +209,12 @@ impl Writes {
             Err(error) if aborts_transaction(&error) || is_stale(&error) => return Ok(None),
             Err(error) => return Err(error),
         };
-        let is_written = |(shard, _): &(_, _)| writes.shards().iter().any(|written| written.shard == *shard);
         let outcome = match &reply {
             OperationReply::Write(done) if !done.write_errors.is_empty() => return Ok(Some(reply)),
             // In the snapshot, the statement moves nothing.
             _ if writes.shards().len() < 2 => return Ok(None),
-            // A reshard has replaced the shards that gave their permission.
-            _ if transaction.fences.as_ref().is_some_and(|fences| !fences.iter().any(is_written)) => {
-                return Ok(None);
-            }
+            // A reshard has replaced the shards that exclude other attempts.
+            _ if !writes.shards().iter().any(|written| asked.contains(&written.shard)) => return Ok(None),
             OperationReply::FindAndModify(done) => {
                 self.outcome_of_move(done.upserted.as_ref(), done.value.clone())?
             }
