@@ -40,6 +40,7 @@ use replica::bugs::Bug;
 use shard::client::unexpected;
 
 use self::finished::FinishedStatements;
+use self::generated_ids::GeneratedIds;
 use self::moves::moves_document;
 use self::ordered::OrderedWrite;
 use self::reply::{UncountedWrites, sort_results, write_reply};
@@ -236,7 +237,16 @@ impl Writes {
         own.identity.get_or_insert_with(|| self.cluster.ids.next_request());
         own.is_first_attempt &= tried.is_none();
         let finished = FinishedStatements::of(cx, &write);
-        let attempts = WriteAttempts { writes: self, cx: own, namespace, create, tried, write, finished };
+        let attempts = WriteAttempts {
+            writes: self,
+            cx: own,
+            namespace,
+            create,
+            tried,
+            write,
+            finished,
+            generated_ids: GeneratedIds::default(),
+        };
         Box::pin(
             Retries::of_write()
                 .run(&self.cluster.catalog, cx, attempts)
@@ -335,6 +345,7 @@ struct WriteAttempts<'a> {
     tried: &'a mut Option<Arc<CollectionRecord>>,
     write: Operation,
     finished: Option<Box<FinishedStatements>>,
+    generated_ids: GeneratedIds,
 }
 
 impl Attempt for WriteAttempts<'_> {
@@ -372,7 +383,7 @@ impl Attempt for WriteAttempts<'_> {
             sort_sources(cx, command, &record);
             has_generated_ids = !command.generated_ids.is_empty();
             if has_generated_ids {
-                generated_ids::fit_to_shards(cluster, cx, &record, command).boxed().await?;
+                self.generated_ids.fit(cluster, cx, &record, command).boxed().await?;
             }
         }
         let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
