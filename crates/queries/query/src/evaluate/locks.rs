@@ -14,7 +14,7 @@ use super::{EvaluationBug, Reader, Stop, WriteContext};
 use crate::index;
 use crate::staged::Layer;
 use crate::state::ShardState;
-use crate::transaction::{DocumentChange, Prepared, Read, Retried, RetriedOutcome, TransactionId};
+use crate::transaction::{DocumentChange, Prepared, Read, Retried, TransactionId};
 
 /// The locks of a shard without prepared transactions.
 pub(super) static NO_LOCKS: Locks = Locks { held: Vec::new(), staged: Vec::new() };
@@ -43,8 +43,9 @@ struct Held {
     documents: BTreeSet<Bytes>,
     /// The keys that the new documents will have in unique indexes: the prefix of the index, and the encoded fields.
     unique: BTreeSet<Vec<u8>>,
-    /// Of a run or a move: its command, and its statements in this shard. Another attempt might choose other documents for them.
-    statements: Option<((SessionId, i64), BTreeSet<i32>)>,
+    /// If it executes statements of a command: that command, and the sorted ids of the statements. Another attempt might choose
+    /// other documents for them, or generate other `_id`s.
+    statements: Option<((SessionId, i64), Vec<i32>)>,
 }
 
 impl Held {
@@ -72,10 +73,9 @@ impl Locks {
     pub(super) fn update(&mut self, state: &ShardState, read: &Read<'_>) -> Result<()> {
         self.replace(state, &|prepared| {
             let waiting = prepared.waiting(read)?;
-            // Another attempt at an insert meets the lock of its document.
-            let retried = waiting.retried.filter(|retried| retried.outcome != RetriedOutcome::Inserted);
-            let statements = retried.map(|Retried { session, number, statements, .. }| {
-                ((session, number), statements.into_iter().collect())
+            let statements = waiting.retried.map(|Retried { session, number, mut statements, .. }| {
+                statements.sort_unstable();
+                ((session, number), statements)
             });
             Ok(Held { statements, ..Held::of(state, &waiting.changes) })
         })
@@ -113,7 +113,7 @@ impl Locks {
         ids: impl Iterator<Item = i32> + Clone,
     ) -> bool {
         let mut runs = self.held.iter().filter_map(|(_, held)| held.statements.as_ref());
-        runs.any(|(of, held)| *of == command && ids.clone().any(|id| held.contains(&id)))
+        runs.any(|(of, held)| *of == command && ids.clone().any(|id| held.binary_search(&id).is_ok()))
             && cx.bug != Some(EvaluationBug::PreparedRunIgnored)
     }
 

@@ -146,6 +146,7 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     undo::its_pages_are_read_during_a_split,
     undo::a_dropped_collection_comes_back_during_crashes,
     statements::a_retry_meets_a_prepared_move,
+    statements::a_retry_with_other_ids_meets_prepared_inserts,
 ];
 
 const SWAP_SCENARIOS: &[(&str, Scenario)] = scenarios![

@@ -11,8 +11,8 @@ use router::command::{CreateIndexesCommand, WriteCommand, WriteStatement};
 use router::peer::Operation;
 use router::read_time::{ReadAt, TransactionStatement};
 use router::{
-    DefinitionBackend, FIRST_NODE, OperationContext, ShardRequest, ShardingBackend, TransactionBackend,
-    WriteBackend,
+    DefinitionBackend, ExecutionBackend, FIRST_NODE, OperationContext, ShardRequest, ShardingBackend,
+    TransactionBackend, WriteBackend,
 };
 
 use super::Outcome;
@@ -160,6 +160,30 @@ pub(super) async fn a_retry_meets_a_prepared_move(fixture: &Fixture) -> Outcome 
         join!(retry, open_after(withheld, 500)).0?;
     }
     fixture.expect(HALVES, &[0, 0, 1, 1]).await
+}
+
+/// An ordered insert is committed, but one of its shards has only prepared it. The retry's documents have other generated ids.
+pub(super) async fn a_retry_with_other_ids_meets_prepared_inserts(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
+    let key = doc! { "_id": 1 };
+    let request = ShardRequest { namespace: namespace(HALVES), key, shards: Some(2), unique_ids: None };
+    fixture.command(|router, cx| async move { router.shard_collection(&cx, request).await }).await?;
+    fixture.move_primary(HALVES, 0, PARTICIPANT_NODE).await?;
+    fixture.move_primary(HALVES, u64::MAX, ANCHOR_NODE).await?;
+    for round in 1..=4 {
+        let attempt = || {
+            fixture.call(ROUTER, move |router| async move {
+                let cx = OperationContext { txn_number: Some(round), ..context_at(ReadAt::Now) };
+                let statements = (0..6).map(|_| insertion(&doc! { "_id": router.new_object_id(), "n": 0 }));
+                let command = WriteCommand::new(namespace(HALVES), statements.collect());
+                router.write(&cx, WriteCommand { generated_ids: (0..6).collect(), ..command }).await
+            })
+        };
+        let withheld = fixture.withhold_outcomes();
+        attempt().await?;
+        expect("the retry", join!(attempt(), open_after(withheld, 500)).0?.n, 6)?;
+    }
+    fixture.expect(HALVES, &[0; 24]).await
 }
 
 pub(super) async fn a_unique_key_is_taken_after_the_snapshot(fixture: &Fixture) -> Outcome {
