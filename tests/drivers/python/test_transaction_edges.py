@@ -148,7 +148,8 @@ def test_a_retried_ordered_insert_does_not_restore_deleted_documents(client, db,
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.parametrize("name", ["insert", "bulkWrite"])
 def test_a_retried_insert_without_ids_is_applied_once(client, db, sharded, name, ordered):
-    documents = [{"n": n} if n % 3 else {"_id": n, "n": n} for n in range(50)]
+    # Few documents, so that some shards get none, and have no retry record.
+    documents = [{"n": n} if n % 3 else {"_id": n, "n": n} for n in range(1, 8)]
     if name == "insert":
         target, command = db, {"insert": sharded.name, "documents": documents}
     else:
@@ -160,8 +161,8 @@ def test_a_retried_insert_without_ids_is_applied_once(client, db, sharded, name,
         number = Int64(session._server_session.transaction_id)
         for _ in range(3):
             target.command(command | {"ordered": ordered, "txnNumber": number}, session=session)
-    assert sorted(found["n"] for found in sharded.find()) == list(range(50))
-    assert sharded.count_documents({"_id": {"$type": "int"}}) == 17
+    assert sorted(found["n"] for found in sharded.find()) == list(range(1, 8))
+    assert sharded.count_documents({"_id": {"$type": "int"}}) == 2
 
 
 def test_an_ordered_insert_may_have_more_index_entries_than_a_transaction(sharded):
