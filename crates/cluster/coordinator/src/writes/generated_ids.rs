@@ -5,9 +5,10 @@
 //! On average, that takes as many ids as the collection has shards.
 //!
 //! Always holds: all attempts go to the owner of one hash. After a reshard, the new owner of that hash has inherited the retry record.
+//! The exception is a reshard between two attempts that takes the owner of that hash across `HOME_HASHES_MIN`.
 
-use base::Result;
-use catalog::CollectionRecord;
+use base::{Result, ShardId};
+use catalog::{CollectionRecord, ShardMap};
 use cluster::command::{WriteCommand, WriteStatement};
 use cluster::resolve::shard_key;
 use cluster::{Cluster, OperationContext};
@@ -16,8 +17,13 @@ use document::{DocBuf, DocRef};
 
 /// Where a document has the value of its `_id`, if that is an ObjectId and the first field.
 const ID_BYTES: std::ops::Range<usize> = 9..21;
-/// The most ids that a command may expect to draw on the threads that serve connections.
-const SERVING_THREAD_IDS_MAX: usize = 20_000;
+/// An id for a shard with fewer hashes would take over 65,000 draws.
+const HOME_HASHES_MIN: u64 = u64::MAX >> 16;
+/// The most hashes that a statement tries, to find a shard that has enough.
+const HOME_CANDIDATES_MAX: usize = 16;
+/// The work between two checks of the deadline, in bytes of documents whose shard key is hashed. A draw adds `DRAW_BYTES` to that.
+const SLICE_BYTES: usize = 8 << 20;
+const DRAW_BYTES: usize = 512;
 
 /// The ids of a command's latest attempt on this node, in the order of `WriteCommand::generated_ids`.
 #[derive(Default)]
@@ -37,16 +43,14 @@ impl GeneratedIds {
         let (Some((session, number)), 2..) = (cx.session.zip(cx.txn_number), map.shards.len()) else {
             return Ok(());
         };
-        if command.generated_ids.len() * map.shards.len() > SERVING_THREAD_IDS_MAX {
-            cluster.threads.offload(cx).await;
-        }
         let (mut ids, mut are_kept) = (Vec::with_capacity(command.generated_ids.len()), true);
+        let mut work = 0;
         for at in command.generated_ids.clone() {
             let statement = command.statement_id(at).to_le_bytes();
-            let identity = [&session.0[..], &number.to_le_bytes(), &statement].concat();
-            let home = map.owner(document::key::hash(&identity)).shard;
+            let home = home_of(map, &[&session.0[..], &number.to_le_bytes(), &statement].concat());
             let Some(WriteStatement::Insert(document)) = command.statements.get_mut(at) else { continue };
             let mut bytes = document.bytes().to_vec();
+            let work_of_draw = DRAW_BYTES + bytes.len();
             let given = bytes[ID_BYTES].try_into().expect("an ObjectId has twelve bytes");
             let mut hash_with = |id: [u8; 12]| {
                 bytes[ID_BYTES].copy_from_slice(&id);
@@ -59,7 +63,11 @@ impl GeneratedIds {
             are_kept &= fits(id);
             let mut is_chosen = are_kept;
             while !is_chosen {
-                cx.interrupt.check()?;
+                work += work_of_draw;
+                if work > SLICE_BYTES {
+                    work = 0;
+                    cluster.threads.yield_and_check_deadline(cx).await?;
+                }
                 id = cluster.ids.new_object_id().bytes();
                 is_chosen = fits(id);
             }
@@ -69,4 +77,13 @@ impl GeneratedIds {
         self.0 = ids;
         Ok(())
     }
+}
+
+/// The shard of the statement with this identity.
+fn home_of(map: &ShardMap, identity: &[u8]) -> ShardId {
+    let first = document::key::hash(identity);
+    let hashes = std::iter::successors(Some(first), |hash| Some(document::key::hash(&hash.to_le_bytes())));
+    let mut owners = hashes.take(HOME_CANDIDATES_MAX).map(|hash| map.owner(hash));
+    let wide = owners.find(|owner| owner.hashes.last - owner.hashes.first >= HOME_HASHES_MIN);
+    wide.unwrap_or_else(|| map.owner(first)).shard
 }
