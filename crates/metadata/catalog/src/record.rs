@@ -46,6 +46,8 @@ use crate::{CollectionOptions, SearchIndexRecord};
 const HEADER_BYTES: usize = 5;
 /// The format version that this program writes.
 const FORMAT_VERSION: u8 = 1;
+/// A narrow shard has less than this part of the hashes of a mean shard.
+const NARROW_PART: u64 = 12;
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -502,6 +504,12 @@ impl ShardMap {
     pub fn owner_position(&self, hash: u64) -> usize {
         let after = self.shards.partition_point(|shard| shard.hashes.first <= hash);
         after.checked_sub(1).expect("the first shard starts at hash zero")
+    }
+
+    /// Whether a shard has far fewer hashes than the mean. Data fills all hashes evenly, unless many documents share a value. So if
+    /// such a shard is large or busy, it was split around one value again and again.
+    pub fn is_narrow(&self, shard: &ShardPlacement) -> bool {
+        shard.hashes.last - shard.hashes.first < u64::MAX / self.shards.len() as u64 / NARROW_PART
     }
 
     /// Whether the shards are in order and own every hash exactly once.

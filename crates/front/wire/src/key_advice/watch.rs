@@ -36,8 +36,6 @@ const TRIAL: Duration = Duration::from_mins(3);
 /// The wait after the first key that was given up, and the longest one.
 const BACKOFF_MIN: Duration = Duration::from_mins(10);
 const BACKOFF_MAX: Duration = Duration::from_hours(7 * 24);
-/// A shard with so many times fewer hashes than the mean was split around one value again and again.
-const NARROW: u64 = 12;
 
 /// The balancer asks after a load has lasted for longer than this period.
 const QUESTION_S: u32 = 60;
@@ -227,12 +225,7 @@ impl WireState {
                 .has_failed_since_choice()
                 .then(|| format!("{path} could not be given up before")));
         }
-        if record
-            .shard_map
-            .shards
-            .iter()
-            .any(|shard| shard.hashes.last - shard.hashes.first < u64::MAX / layout.shards / NARROW)
-        {
+        if record.shard_map.shards.iter().any(|shard| record.shard_map.is_narrow(shard)) {
             return Ok(Some(format!("one value of {path} has outgrown its shard")));
         }
         let (long, _) = workload::collect(self, cx, Some(&record.namespace), LONG_S).await?;

@@ -2,7 +2,7 @@
 //! (`docs/decisions/124-splits-side-by-side.md`).
 //!
 //! Invariants: the parts of a split are too large to be merged again unless they shrink. A lack of space splits no shard that is a
-//! small part of its nodes' disks, so a disk that fills up causes no endless splits.
+//! small part of its nodes' disks, so a disk that fills up causes no endless splits. Neither does a value that is too large for a shard.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -67,12 +67,12 @@ impl Splitter {
     ) -> Vec<Proposal> {
         let is_divisible = |shard: &usize| {
             let (held, into) = (&model.shards[*shard], parts(model, *shard));
-            let hashes = held.placement.hashes.last - held.placement.hashes.first;
             // The order of insertion of a capped collection is that of one shard.
             !held.is_busy
                 && held.is_known
                 && held.record.options.capped.is_none()
-                && held.load.documents.min(hashes) >= into
+                && held.load.documents >= into
+                && !held.record.shard_map.is_narrow(held.placement)
         };
         let mut judged =
             Vec::from_iter(shards.filter(is_divisible).map(|shard| (shard, self.cause(model, shard))));
@@ -165,7 +165,8 @@ fn parts(model: &Model<'_>, shard: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use base::NodeId;
+    use base::{CollectionId, NodeId};
+    use document::HashRange;
 
     use super::super::testing::Cluster;
     use super::super::{ShardLoad, plan};
@@ -203,6 +204,21 @@ mod tests {
         assert_eq!(splits(3, &[20 * GIB], 0, u64::MAX), [4]);
         assert_eq!(splits(9, &[400 * GIB], 0, u64::MAX), [64]);
         assert_eq!([1 << 20, 30 << 20].map(|growth| splits(1, &[9 * GIB], growth, u64::MAX)), [[2], [4]]);
+    }
+
+    #[test]
+    fn splits_around_one_large_value_end() {
+        // Of two shards, the first has this part of all hashes.
+        let is_split_again = |part: u64| {
+            let mut cluster = Cluster::new(1, &[None]).with_shards(&[vec![NodeId(1)], vec![NodeId(1)]]);
+            cluster.change_record(CollectionId(1), |record| {
+                record.shard_map.shards[0].hashes = HashRange { first: 0, last: u64::MAX / part };
+                record.shard_map.shards[1].hashes = HashRange { first: u64::MAX / part + 1, last: u64::MAX };
+            });
+            cluster.loads.values_mut().next().expect("the first shard").bytes = 9 * GIB;
+            cluster.plan().iter().any(|proposal| matches!(proposal.action, Action::Split { .. }))
+        };
+        assert_eq!([2, 23, 25, 1 << 40].map(is_split_again), [true, true, false, false]);
     }
 
     #[test]
