@@ -35,6 +35,8 @@ class Root:
         # Images for containers tell dpkg to leave out manual pages.
         for path in (self.path / "etc/dpkg/dpkg.cfg.d").iterdir():
             path.unlink()
+        # Indexing the machine's own manual pages would be three quarters of an installation's work.
+        (self.path / "var/lib/man-db/auto-update").unlink(missing_ok=True)
 
     def __truediv__(self, path: str) -> Path:
         return self.path / path.lstrip("/")
