@@ -406,7 +406,8 @@ impl Resharding {
         let command = |catalog: &Catalog| {
             let now = catalog.collection(record.id);
             let now = now.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
-            let (collection, reshards_seen) = (now.id, now.reshards);
+            // The plan has not seen the result of a running reshard, so it must be made again if that ends first.
+            let (collection, reshards_seen) = (now.id, now.reshards - u64::from(now.reshard.is_some()));
             let plan = plan(catalog, now)?;
             let plan = ReshardPlan { token, is_small: sizes.is_small(&plan), ..plan };
             Ok(Command::BeginReshard { collection, reshards_seen, plan }.stamped(cx.stamp.as_ref()))

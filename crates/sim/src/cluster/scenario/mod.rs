@@ -147,6 +147,7 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     undo::a_dropped_collection_comes_back_during_crashes,
     statements::a_retry_meets_a_prepared_move,
     statements::a_retry_with_other_ids_meets_prepared_inserts,
+    reshards::one_is_planned_during_a_split_and_proposed_after_it,
 ];
 
 const SWAP_SCENARIOS: &[(&str, Scenario)] = scenarios![
