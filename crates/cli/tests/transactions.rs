@@ -5,6 +5,7 @@ use bson::{Document, doc};
 use client::{Client, ClientTransaction, ConnectionString};
 
 use crate::process::{NodeProcess, run};
+use crate::recover::until;
 
 fn connect(uri: &str) -> Client {
     Client::new(ConnectionString::parse(uri).expect("a connection string"))
@@ -15,7 +16,7 @@ fn uri_of(user: &str, node: &NodeProcess) -> String {
     node.uri().replace("mongodb://", &format!("mongodb://{user}:secret@"))
 }
 
-/// Two nodes with the administrator root, and the users ada and bob.
+/// Two nodes with the administrator root, the users ada and bob, and the collection shop.orders.
 async fn cluster_with_users() -> [NodeProcess; 2] {
     let first = NodeProcess::start(&["--auth", "--name", "first"]);
     let created = first.run(&["user", "add", "root", "--role", "root", "--password-stdin"], "secret\n");
@@ -24,11 +25,14 @@ async fn cluster_with_users() -> [NodeProcess; 2] {
     for user in ["ada", "bob"] {
         admin(&root, doc! { "createUser": user, "pwd": "secret", "roles": ["readWriteAnyDatabase"] }).await;
     }
+    root.run_command("shop", doc! { "create": "orders" }).await.expect("creates");
     let invitation = run(&["node", "invite", "--uri", &uri_of("root", &first)], "").stdout;
     let mut options: Vec<&str> =
         invitation.split_whitespace().skip(4).filter(|word| *word != "--auth").collect();
     options.push("--auth");
     let second = NodeProcess::start_in(&first.files().for_node("second"), &options);
+    // A transaction can lose its snapshot if the shard gets a replica meanwhile.
+    until("the second replica", || first.log().contains("a snapshot has arrived shard=s100"));
     [first, second]
 }
 
