@@ -41,7 +41,7 @@ use shard::client::unexpected;
 
 use self::finished::FinishedStatements;
 use self::generated_ids::GeneratedIds;
-use self::moves::moves_document;
+use self::moves::{MoveLocks, moves_document};
 use self::ordered::OrderedWrite;
 use self::reply::{UncountedWrites, sort_results, write_reply};
 use self::seek::Seeker;
@@ -57,6 +57,7 @@ pub struct Writes {
     definitions: Arc<Definitions>,
     transactions: Arc<Transactions>,
     seeker: Seeker,
+    move_locks: MoveLocks,
 }
 
 impl Writes {
@@ -72,6 +73,7 @@ impl Writes {
             definitions: Arc::clone(definitions),
             transactions: Arc::clone(transactions),
             seeker: Seeker::new(cluster, dispatcher, transactions),
+            move_locks: MoveLocks::default(),
         }
     }
 

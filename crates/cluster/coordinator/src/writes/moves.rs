@@ -4,12 +4,13 @@
 //! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
 //! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
 //! If several shards may have the document, another attempt could choose a document elsewhere. So the transaction then has a ballot,
-//! like any such write (`seek`).
+//! like any such write (`seek`). Each ballot defeats the earlier ones, so a node runs only one attempt at a command's moves at a time.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use base::versions::Feature;
-use base::{Code, Error, Namespace, Result, ShardId};
+use base::{Code, Error, Namespace, Result, SessionId, ShardId};
 use bson::{Bson, doc};
 use catalog::CollectionRecord;
 use cluster::OperationContext;
@@ -18,6 +19,7 @@ use cluster::peer::{Operation, OperationReply};
 use cluster::retry::{aborts_transaction, ends_command, is_stale};
 use document::DocBuf;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use query::transaction::RetriedOutcome;
 use shard::client::unexpected;
 
@@ -32,6 +34,24 @@ use crate::transactions::{InternalTransaction, Outcome};
 /// Whether a statement has failed because it moves a document to another shard.
 pub(super) fn moves_document(error: &Error) -> bool {
     error.code == Code::WOULD_CHANGE_OWNING_SHARD
+}
+
+/// A lock for each retryable command that is moving a document through this node. An attempt goes on after its client has
+/// disconnected, so a client that retries after each timeout can have any number of them.
+#[derive(Default)]
+pub(super) struct MoveLocks(Mutex<BTreeMap<(SessionId, i64), Weak<MoveLock>>>);
+
+type MoveLock = tokio::sync::Mutex<()>;
+
+impl MoveLocks {
+    fn of(&self, cx: &OperationContext) -> Arc<MoveLock> {
+        let Some(command) = cx.session.zip(cx.txn_number) else { return Arc::default() };
+        let mut locks = self.0.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&command).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(command, Arc::downgrade(&lock));
+        lock
+    }
 }
 
 impl Writes {
@@ -85,6 +105,11 @@ impl Writes {
         statement_id: i32,
     ) -> Result<OperationReply> {
         let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
+        let _only_attempt = tokio::select! {
+            biased;
+            locked = self.move_locks.of(cx).lock_owned() => locked,
+            reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
+        };
         let mut retries = ConflictRetries::MOVE;
         loop {
             tokio::select! {

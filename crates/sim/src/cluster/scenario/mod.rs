@@ -148,6 +148,7 @@ const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     statements::a_retry_meets_a_prepared_move,
     statements::a_retry_with_other_ids_meets_prepared_inserts,
     reshards::one_is_planned_during_a_split_and_proposed_after_it,
+    statements::ever_more_attempts_move_one_document,
 ];
 
 const SWAP_SCENARIOS: &[(&str, Scenario)] = scenarios![

@@ -1,10 +1,13 @@
 //! Scenarios of statements on several shards. Invariants: a statement takes effect at most once, and leaves nothing behind that
 //! keeps others from writing. A key of a unique index is in one shard.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use base::Code;
 use bson::doc;
 use catalog::{CollectionOptions, IndexSpec, KeyKind, Validation};
 use document::{DocRef, ShardKey};
+use futures::future::try_join_all;
 use futures::join;
 use query::transaction::TransactionStep;
 use router::command::{CreateIndexesCommand, WriteCommand, WriteStatement};
@@ -17,11 +20,12 @@ use router::{
 
 use super::Outcome;
 use super::fixture::{
-    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, context_at, expect, increment, insertion,
-    open_after,
+    ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, context_at, expect, increment,
+    insertion, open_after,
 };
 use crate::cluster::client::{encode, namespace, update_statement};
 use crate::world::gates::Effect;
+use crate::world::sleep_ms;
 
 /// A collection with two shards by `side`, and a unique index on `seat`.
 pub(super) const HALVES: &str = "halves";
@@ -160,6 +164,32 @@ pub(super) async fn a_retry_meets_a_prepared_move(fixture: &Fixture) -> Outcome 
         join!(retry, open_after(withheld, 500)).0?;
     }
     fixture.expect(HALVES, &[0, 0, 1, 1]).await
+}
+
+/// A client retries after each timeout, while its earlier attempts go on. Many of them have waited for the end of an outage.
+pub(super) async fn ever_more_attempts_move_one_document(fixture: &Fixture) -> Outcome {
+    const AT_ONCE: u64 = 100;
+    const LATER: u64 = 50;
+    fixture.upgrade().await?;
+    let [left, right] = create_halves(fixture).await?;
+    fixture.write(HALVES, seated(left, left)).await?;
+    let is_answered = &AtomicBool::new(false);
+    let attempt = |number: u64| async move {
+        sleep_ms(number.saturating_sub(AT_ONCE) * 200).await;
+        if is_answered.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let cx = OperationContext { txn_number: Some(1), ..context_at(ReadAt::Now) };
+        let change = doc! { "$set": { "side": right }, "$inc": { "n": 1 } };
+        let statement = update_statement(doc! { "seat": left }, change, false);
+        let node = fixture.world.pick(&[FIRST_NODE, ROUTER, OTHER_ROUTER]);
+        let reply = fixture.write_with(node, cx, HALVES, statement).await?;
+        is_answered.store(true, Ordering::Relaxed);
+        expect("the moved documents", reply.n, 1).map(|()| true)
+    };
+    let were_sent = try_join_all((0..AT_ONCE + LATER).map(attempt)).await?;
+    expect("an attempt after ten seconds", were_sent.last(), Some(&false))?;
+    fixture.expect(HALVES, &[1]).await
 }
 
 /// An ordered insert is committed, but one of its shards has only prepared it. The retry's documents have other generated ids.
