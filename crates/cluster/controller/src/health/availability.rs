@@ -80,17 +80,23 @@ impl Group<'_> {
         }
     }
 
-    /// The voters that a shard gets by a move, which may end at any moment.
+    /// The voters that a shard gets by a move, or a group by further replicas. That change may end at any moment.
     fn next_voters(&self, picture: &Picture<'_>) -> Option<Vec<NodeId>> {
         let (now, mut nodes) = (&self.quorum.voters, Vec::from_iter(self.placed.iter().map(|own| own.node)));
         nodes.extend(next_witness(picture.catalog, self.shard));
-        if self.role == GroupRole::Catalog || now.iter().all(|voter| nodes.contains(voter)) {
+        let count = |nodes: &[NodeId]| voters_among(nodes.len().min(voters_max(picture.catalog, self.shard)));
+        let is_moving = self.role != GroupRole::Catalog && now.iter().any(|voter| !nodes.contains(voter));
+        if !is_moving && count(&nodes) <= now.len() {
             return None;
         }
         let unfit = unfit_voters(picture.catalog, self.shard, now);
+        if self.role == GroupRole::Catalog {
+            // The catalog also has replicas on nodes that will get no vote.
+            nodes.retain(|node| !unfit.contains(node));
+        }
         nodes.sort_by_key(|node| (unfit.contains(node), !now.contains(node)));
-        nodes.truncate(voters_among(nodes.len()));
-        Some(nodes)
+        nodes.truncate(count(&nodes));
+        (is_moving || nodes.len() > now.len()).then_some(nodes)
     }
 
     /// The nodes of the copies for which its witness keeps entries. A copy on a full disk may lack few entries, but large ones.
@@ -243,7 +249,7 @@ fn holds_copy(picture: &Picture<'_>, shard: ShardId, node: NodeId) -> bool {
         .is_some_and(|(_, shard)| shard.members().any(|placed| placed.node == node))
 }
 
-/// The losses that these groups survive as they are now, and still survive when their moves have ended.
+/// The losses that these groups survive as they are now, and still survive with their next voters.
 pub(super) fn survival<'g, 'c: 'g>(
     picture: &Picture<'c>,
     groups: impl Iterator<Item = &'g Group<'c>>,
@@ -276,7 +282,7 @@ pub(super) fn survival<'g, 'c: 'g>(
             .sets()
             .for_each(|voters| survival.add_placed(|| group.name(), voters, acknowledges, chosen));
         if let Some(voters) = group.next_voters(picture) {
-            let name = || format!("{}, when its move has ended", group.name());
+            let name = || format!("{}, when its voters have changed", group.name());
             // A replica gets its vote only after it has caught up, except a witness whose node is dead or full.
             let witness = next_witness(catalog, group.shard).and_then(|node| catalog.node(node));
             let absent = witness.filter(|node| node.dead || node.lacks_space).map(|node| node.id);
