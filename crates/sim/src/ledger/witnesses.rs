@@ -23,6 +23,9 @@ pub(crate) struct Witnesses {
     logs: BTreeMap<ReplicaId, SyncedLog>,
     /// Whether the store of each replica had data when the replica was first opened.
     has_data: BTreeMap<ReplicaId, bool>,
+    /// The replicas that their nodes have removed. While a replaced shard is removed node by node, a leader that has not yet
+    /// heard of that can create one again, from a snapshot that is older than the witness's log.
+    removed: BTreeSet<ReplicaId>,
     /// The groups that have had a witness.
     groups: BTreeSet<ShardId>,
     /// The groups whose initial state every founder can create by itself. The other groups begin as tables on one disk.
@@ -46,6 +49,9 @@ impl Witnesses {
 
     pub(super) fn note_synced(&mut self, shard: ShardId, replica: ReplicaId, writes: &ReplicaWrites) {
         let log = self.logs.entry(replica).or_default();
+        if writes.clean && writes.state.is_none() && log.truncated.is_some() {
+            self.removed.insert(replica);
+        }
         if writes.clean {
             *log = SyncedLog::default();
         }
@@ -127,6 +133,7 @@ impl Witnesses {
 
     fn lacks(&self, shard: ShardId, copy: ReplicaId, index: LogIndex, term: Term) -> bool {
         match self.logs.get(&copy) {
+            Some(_) if self.removed.contains(&copy) => false,
             Some(log) => {
                 log.truncated.is_some_and(|(end, _)| end < index) && log.terms.get(&index) != Some(&term)
             }
