@@ -164,9 +164,15 @@ fn judge<'c>(
     let is_up = |node: NodeId| picture.report(node).is_some() && !picture.damaged.contains(&(shard, node));
     let is_absent =
         |replica: &ReplicaPlacement| running.is_some_and(|running| !running.contains_key(&replica.replica));
-    let has_copy = |node: NodeId| {
-        is_up(node) && !placed.iter().any(|replica| replica.node == node && is_absent(replica))
+    // A leaving replica votes until a leader removes it, and may never have got a copy.
+    let leaving = match picture.catalog.placement(shard) {
+        _ if primary.is_some() => &[][..],
+        Some((_, shard)) => &shard.leaving,
+        None => &picture.catalog.cluster().leaving,
     };
+    let members = || placed.iter().chain(leaving);
+    let has_copy =
+        |node: NodeId| is_up(node) && !members().any(|replica| replica.node == node && is_absent(replica));
     let up_to_date = primary.iter().flat_map(|primary| &primary.up_to_date);
     let current = Vec::from_iter(up_to_date.copied().filter(|node| is_up(*node)));
     let witnesses = || picture.catalog.placement(shard).into_iter().flat_map(|(_, shard)| shard.witnesses());
@@ -185,9 +191,8 @@ fn judge<'c>(
     };
     let is_up = |node: NodeId| is_up(node) || has_witness(node);
     // A replica that joins later gets its state from a leader, so it cannot help to elect one.
-    let is_founder = |node: NodeId| {
-        placed.iter().chain(witnesses()).any(|replica| replica.node == node && replica.founder)
-    };
+    let is_founder =
+        |node: NodeId| members().chain(witnesses()).any(|replica| replica.node == node && replica.founder);
     let waits_for_node = primary.is_none()
         && !quorum.sets().flatten().all(|node| is_up(*node))
         && !quorum.is_met(|node| has_voter(node) || is_up(node) && is_founder(node));
