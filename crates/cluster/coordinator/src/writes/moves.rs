@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use base::versions::Feature;
 use base::{Code, Error, Namespace, Result, SessionId, ShardId};
@@ -22,6 +23,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use query::transaction::RetriedOutcome;
 use shard::client::unexpected;
+use tokio::sync::OwnedMutexGuard;
 
 use super::Writes;
 use super::reply::{error_of, merge, sort_results, write_reply};
@@ -43,7 +45,20 @@ pub(super) struct MoveLocks(Mutex<BTreeMap<(SessionId, i64), Weak<MoveLock>>>);
 
 type MoveLock = tokio::sync::Mutex<()>;
 
+/// While a shard has no primary, attempts would otherwise queue up faster than they fail.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
+
 impl MoveLocks {
+    /// Waits for the earlier attempts. One of them may still take effect, so the error is one after which drivers retry.
+    async fn lock(&self, cx: &OperationContext) -> Result<OwnedMutexGuard<()>> {
+        tokio::time::timeout(LOCK_WAIT_MAX, self.of(cx).lock_owned()).await.map_err(|_| {
+            Error::new(
+                Code::HOST_UNREACHABLE,
+                "an earlier attempt at this write is still moving its document",
+            )
+        })
+    }
+
     fn of(&self, cx: &OperationContext) -> Arc<MoveLock> {
         let Some(command) = cx.session.zip(cx.txn_number) else { return Arc::default() };
         let mut locks = self.0.lock();
@@ -107,7 +122,7 @@ impl Writes {
         let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
         let _only_attempt = tokio::select! {
             biased;
-            locked = self.move_locks.of(cx).lock_owned() => locked,
+            locked = self.move_locks.lock(cx) => locked?,
             reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
         };
         let mut retries = ConflictRetries::MOVE;
@@ -310,5 +325,35 @@ impl Writes {
         let cx = OperationContext { bypasses_validator: true, keeps_sources: true, ..cx.clone() };
         let reply = self.execute_write(&cx, None, command).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::retry::is_refusal;
+    use futures::future::join_all;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn attempts_behind_a_stuck_one_fail_together_and_leave_the_outcome_open() {
+        let (locks, began) = (MoveLocks::default(), Instant::now());
+        let command = |number| OperationContext {
+            session: Some(SessionId([1; 16])),
+            txn_number: Some(number),
+            ..OperationContext::default()
+        };
+        let (cx, next) = (command(1), command(2));
+        let stuck = locks.lock(&cx).await.expect("the first attempt");
+        locks.lock(&next).await.expect("another command");
+        for waited in join_all((0..5).map(|_| locks.lock(&cx))).await {
+            let error = waited.expect_err("the first attempt still runs");
+            assert!(ends_command(&error) && !is_refusal(&error), "{error}");
+            assert!(protocol::reply::is_retryable_write_error(error.code), "{error}");
+        }
+        assert_eq!(began.elapsed(), LOCK_WAIT_MAX);
+        drop(stuck);
+        locks.lock(&cx).await.expect("a later attempt");
     }
 }
