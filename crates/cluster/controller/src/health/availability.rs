@@ -166,11 +166,12 @@ fn judge<'c>(
         |replica: &ReplicaPlacement| running.is_some_and(|running| !running.contains_key(&replica.replica));
     // A leaving replica votes until a leader removes it, and may never have got a copy.
     let leaving = match picture.catalog.placement(shard) {
-        _ if primary.is_some() => &[][..],
         Some((_, shard)) => &shard.leaving,
         None => &picture.catalog.cluster().leaving,
     };
-    let members = || placed.iter().chain(leaving);
+    // A primary may have removed it since its report, unless it waits for that disk.
+    let stays = |replica: &&ReplicaPlacement| primary.is_none() || picture.is_full(replica.node);
+    let members = || placed.iter().chain(leaving.iter().filter(stays));
     let has_copy =
         |node: NodeId| is_up(node) && !members().any(|replica| replica.node == node && is_absent(replica));
     let up_to_date = primary.iter().flat_map(|primary| &primary.up_to_date);
@@ -288,11 +289,16 @@ pub(super) fn survival<'g, 'c: 'g>(
             .for_each(|voters| survival.add_placed(|| group.name(), voters, acknowledges, chosen));
         if let Some(voters) = group.next_voters(picture) {
             let name = || format!("{}, when its voters have changed", group.name());
-            // A replica gets its vote only after it has caught up, except a witness whose node is dead or full.
-            let witness = next_witness(catalog, group.shard).and_then(|node| catalog.node(node));
-            let absent = witness.filter(|node| node.dead || node.lacks_space).map(|node| node.id);
+            // A replica gets its vote only after it has caught up. On a dead or full node, a witness gets it at once, and so does a
+            // copy of a group that lacks voters.
+            let (witness, grows) =
+                (next_witness(catalog, group.shard), voters.len() > group.quorum.voters.len());
+            let is_absent = |node| {
+                (grows || witness == Some(node))
+                    && catalog.node(node).is_some_and(|node| node.dead || node.lacks_space)
+            };
             let will_acknowledge =
-                |node| acknowledges(node) || !group.quorum.voters.contains(&node) && absent != Some(node);
+                |node| acknowledges(node) || !group.quorum.voters.contains(&node) && !is_absent(node);
             survival.add_placed(name, &voters, will_acknowledge, chosen);
         }
         // Nodes of earlier versions do not report a joint configuration, so any move may be in one.
