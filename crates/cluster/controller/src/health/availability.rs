@@ -85,15 +85,17 @@ impl Group<'_> {
         let (now, mut nodes) = (&self.quorum.voters, Vec::from_iter(self.placed.iter().map(|own| own.node)));
         nodes.extend(next_witness(picture.catalog, self.shard));
         let count = |nodes: &[NodeId]| voters_among(nodes.len().min(voters_max(picture.catalog, self.shard)));
-        let is_moving = self.role != GroupRole::Catalog && now.iter().any(|voter| !nodes.contains(voter));
-        if !is_moving && count(&nodes) <= now.len() {
+        let is_catalog = self.role == GroupRole::Catalog;
+        let is_leaving = |nodes: &[NodeId]| now.iter().any(|voter| !nodes.contains(voter));
+        if !is_catalog && !is_leaving(&nodes) && count(&nodes) <= now.len() {
             return None;
         }
         let unfit = unfit_voters(picture.catalog, self.shard, now);
-        if self.role == GroupRole::Catalog {
-            // The catalog also has replicas on nodes that will get no vote.
+        if is_catalog {
+            // The catalog also has replicas on nodes that will get no vote. An unfit voter stays unless another node can take over.
             nodes.retain(|node| !unfit.contains(node));
         }
+        let is_moving = is_leaving(&nodes) && (!is_catalog || nodes.len() >= now.len());
         nodes.sort_by_key(|node| (unfit.contains(node), !now.contains(node)));
         nodes.truncate(count(&nodes));
         (is_moving || nodes.len() > now.len()).then_some(nodes)
