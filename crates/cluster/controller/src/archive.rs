@@ -180,6 +180,19 @@ impl Archiver {
         copies.any(|placed| self.cluster.roster.is_disconnected(placed.node))
     }
 
+    /// Whether a log that is in the area of an archive would leave it, because a node of the archive has got other labels.
+    fn would_leave_area(&self, holder: ShardId, archive: &CollectionRecord) -> bool {
+        let catalog = self.cluster.catalog.copy();
+        let policy = catalog.policies().of(&archive.namespace);
+        let is_abroad = |shard: ShardId| {
+            let members = catalog.placement(shard).into_iter().flat_map(|(_, shard)| shard.all_members());
+            members
+                .filter_map(|placed| catalog.node(placed.node))
+                .any(|node| node.is_member() && !policy.allows(&node.facts))
+        };
+        !is_abroad(holder) && archive.shard_map.shards.iter().any(|own| is_abroad(own.shard))
+    }
+
     /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.
     async fn archive_of(
         &self,
@@ -222,6 +235,10 @@ impl Archiver {
     ) -> Result<Option<String>> {
         let (archive, holder, mut after) =
             (self.archive_of(collection, last_database).await?, replica.shard(), None);
+        if self.would_leave_area(holder, &archive) {
+            // With this code, the log waits for the balancer only until its own disk needs the space.
+            return Err(Error::new(Code::OUT_OF_DISK_SPACE, "the archive is not in its area yet"));
+        }
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         let task = self.cluster.host.scheduler().begin(Kind::Archive, Some(shard));
         let bytes =
