@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Clock, Code, NodeId, Result};
+use base::{Clock, Code, NodeId, ReplicaId, Result};
 use futures::future::BoxFuture;
 use router::{NodeProgress, OperationContext, Router};
 
+use super::check::catalog;
 use crate::rpc::{CallFailure, call_router};
 use crate::world::World;
 
@@ -40,9 +41,12 @@ pub(super) async fn drain(world: &Arc<World>) {
         world.pause(5_000).await;
         return cancel(world, node).await;
     }
-    until_empty(world, node).await;
-    // The removal must succeed, because the node is empty.
-    remove(world, node, &[]).await;
+    let newest = until_empty(world, node).await;
+    // The removal must succeed, unless a new shard has needed the node since, because another one counts as dead.
+    let has_new_replica = || {
+        catalog(world).is_none_or(|now| now.members_on(node).any(|(_, placed)| Some(placed.replica) > newest))
+    };
+    remove(world, node, has_new_replica).await;
     let place = world.node(node);
     let _busy = place.busy.lock().await;
     place.kill();
@@ -64,14 +68,18 @@ async fn cancel(world: &Arc<World>, node: NodeId) {
     }
 }
 
-async fn until_empty(world: &Arc<World>, node: NodeId) {
+/// Returns the newest replica of the cluster at about the time at which the node was empty.
+async fn until_empty(world: &Arc<World>, node: NodeId) -> Option<ReplicaId> {
     loop {
         world.pause(500).await;
+        let newest = catalog(world).and_then(|catalog| {
+            catalog.nodes().flat_map(|any| catalog.members_on(any.id)).map(|(_, placed)| placed.replica).max()
+        });
         let work = move |router: Arc<Router>| -> BoxFuture<'static, Result<NodeProgress>> {
             Box::pin(async move { router.node_progress(node).await })
         };
         match ask(world, world.pick(&world.members()), work).await {
-            Ok(progress) if progress.replicas == 0 => return,
+            Ok(progress) if progress.replicas == 0 => return newest,
             Ok(_) => {}
             Err(failure) => note(world, &format!("reading the progress of {node}"), &failure),
         }
@@ -80,12 +88,12 @@ async fn until_empty(world: &Arc<World>, node: NodeId) {
 
 /// Removes a lost node from the cluster, once it counts as dead and all of its shards have other primaries.
 pub(super) async fn remove_dead(world: &Arc<World>, node: NodeId) {
-    remove(world, node, &[Code::ILLEGAL_OPERATION]).await;
+    remove(world, node, || true).await;
 }
 
-/// Repeats the request until it succeeds. The errors in `has_to_wait` are expected until then. A node whose drain has ended while it was
+/// Repeats the request until it succeeds. It may be refused while `may_have_replicas` holds. A node whose drain has ended while it was
 /// dead may also return, and must then delete its replicas first.
-async fn remove(world: &Arc<World>, node: NodeId, has_to_wait: &[Code]) {
+async fn remove(world: &Arc<World>, node: NodeId, may_have_replicas: impl Fn() -> bool) {
     world.schedule(&format!("{node} is removed"));
     loop {
         let others: Vec<NodeId> = world.members().into_iter().filter(|other| *other != node).collect();
@@ -98,7 +106,7 @@ async fn remove(world: &Arc<World>, node: NodeId, has_to_wait: &[Code]) {
         match ask(world, asked, work).await {
             Ok(()) => return,
             Err(CallFailure::Refused(error))
-                if has_to_wait.contains(&error.code)
+                if error.code == Code::ILLEGAL_OPERATION && may_have_replicas()
                     || error.message.contains("is still deleting replicas") =>
             {
                 world.trace(&format!("removing {node} must wait: {error}"));
