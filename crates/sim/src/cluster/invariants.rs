@@ -99,8 +99,11 @@ impl InvariantChecker {
         if Some(applied) < self.changed_at {
             return;
         }
-        let unused_nodes: BTreeSet<NodeId> =
+        let mut unused_nodes: BTreeSet<NodeId> =
             catalog.nodes().filter(|node| !node.may_witness()).map(|node| node.id).collect();
+        // A drain can begin and be cancelled between two checks.
+        unused_nodes
+            .extend(world.ledger.lock().quorums.iter().flat_map(|replay| replay.unused_until(applied)));
         // With too few remaining nodes, the groups have fewer replicas, at least until another node joins.
         if wanted < VOTERS || !unused_nodes.is_subset(&self.unused_nodes) {
             self.complete.clear();

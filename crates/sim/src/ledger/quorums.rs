@@ -28,6 +28,8 @@ const REACTION: Duration = Duration::from_secs(3);
 pub(crate) struct Quorums {
     /// A replay of the catalog's committed entries, so that no state is missed.
     catalog: Catalog,
+    /// The entry of the catalog with which each node was first drained, replaced or removed.
+    unused_since: BTreeMap<NodeId, LogIndex>,
     groups: BTreeMap<ShardId, GroupQuorum>,
     disks: BTreeMap<(ShardId, LogIndex, Term), BTreeSet<NodeId>>,
     /// The number of voters in the last membership that each replica has applied.
@@ -55,6 +57,9 @@ impl Quorums {
         let before = self.catalog.clone();
         self.catalog.apply(&entry::decode(&entry.data)?.into_batch(&|_| Ok(None))?)?;
         let (catalog, now) = (&self.catalog, Instant::now());
+        for node in catalog.nodes().filter(|node| !node.may_witness()) {
+            self.unused_since.entry(node.id).or_insert(entry.index);
+        }
         let mut ask = |shard: ShardId, asked: usize, first: usize| {
             let group =
                 self.groups.entry(shard).or_insert(GroupQuorum { asked, asked_since: now, owed: first });
@@ -77,6 +82,11 @@ impl Quorums {
             }
         }
         Ok(())
+    }
+
+    /// The nodes that were out of use up to this entry of the catalog, however briefly.
+    pub(crate) fn unused_until(&self, index: LogIndex) -> impl Iterator<Item = NodeId> {
+        self.unused_since.iter().filter(move |(_, since)| **since <= index).map(|(node, _)| *node)
     }
 
     /// Records that the disk of a node has these entries.
