@@ -1,9 +1,10 @@
-"""A node that a placement excludes erases the values from its files, and reports those that it has set aside."""
+"""A node that a placement excludes gets no further values, erases those in its files, and reports those that it has set aside."""
 
 import contextlib
 import os
 import secrets
 import shutil
+import time
 from pathlib import Path
 
 from tests.harness import Cluster, Node, Processes, until
@@ -43,3 +44,53 @@ def test_values_leave_the_log_and_the_store_despite_a_crash_and_former_data_is_r
         until(lambda: "a placement forbids" in str(client.admin.command("psdbStatus")["nodes"]), "the warning")
         assert abroad.connect(readPreference="nearest").blog.posts.distinct("_id") == ["stays"]
         assert client.shop.users.count_documents({}) == 2
+
+
+def nodes_with(client, namespace):
+    nodes = client.admin.command("psdbStatus")["nodes"]
+    return {node["name"] for node in nodes for replica in node.get("replicas", []) if (replica["collection"] or "").startswith(namespace)}
+
+
+def move_to(node, region):
+    node.stop()
+    node.options = ["--region", region]
+    node.start()
+
+
+def test_a_change_log_does_not_follow_its_archive_out_of_the_area(tmp_path):
+    with Processes(tmp_path) as processes:
+        cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=4, options=["--region", "eu"])
+        client, nodes, mark = cluster[0].connect(), {node.name: node for node in cluster}, secrets.token_urlsafe(12)
+        client.admin.command("psdbPlacement", "shop", only="eu")
+        client.admin.command("balancerStop")
+        client.shop.first.insert_one({})
+        client.shop.first.drop()
+        archive = until(lambda: len(found := nodes_with(client, "local.$")) == 3 and found, "the archive")
+        for name in "abcdefgh":
+            client.shop.create_collection(name)
+            holders = until(lambda name=name: len(found := nodes_with(client, f"shop.{name}")) == 3 and found, "the replicas")
+            if holders != archive:
+                break
+        (stranger,), (holder,) = archive - holders, holders - archive
+        client = nodes[min(archive & holders)].connect()
+        with client.shop.watch() as stream:
+            start = stream.resume_token
+        for number in range(300):
+            client.shop[name].insert_one({"_id": number, "noise": os.urandom(100_000)})
+        client.shop[name].insert_one({"_id": mark})
+        # The copy would reach the mark after 30 seconds.
+        client.admin.command("setParameter", backgroundMaxMiBPerSecond=1)
+        client.shop[name].drop()
+        # With two nodes left in the area, the archive cannot leave the stranger.
+        move_to(nodes[holder], "ap")
+        move_to(nodes[stranger], "us")
+        until(lambda: str(client.admin.command("psdbStatus")["nodes"]).count("'region': 'eu'") == 2, "the new labels")
+        client.admin.command("setParameter", backgroundMaxMiBPerSecond=1000)
+        time.sleep(8)
+        assert not folders_with(nodes[stranger], mark)
+
+        move_to(nodes[holder], "eu")
+        until(lambda: not nodes_with(client, f"shop.{name}"), "the end of the copy")
+        assert not folders_with(nodes[stranger], mark)
+        with client.shop.watch([{"$project": {"documentKey": 1}}], resume_after=start) as stream:
+            assert [stream.next()["documentKey"]["_id"] for _ in range(301)] == [*range(300), mark]

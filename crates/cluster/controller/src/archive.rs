@@ -180,19 +180,6 @@ impl Archiver {
         copies.any(|placed| self.cluster.roster.is_disconnected(placed.node))
     }
 
-    /// Whether a log that is in the area of an archive would leave it, because a node of the archive has got other labels.
-    fn would_leave_area(&self, holder: ShardId, archive: &CollectionRecord) -> bool {
-        let catalog = self.cluster.catalog.copy();
-        let policy = catalog.policies().of(&archive.namespace);
-        let is_abroad = |shard: ShardId| {
-            let members = catalog.placement(shard).into_iter().flat_map(|(_, shard)| shard.all_members());
-            members
-                .filter_map(|placed| catalog.node(placed.node))
-                .any(|node| node.is_member() && !policy.allows(&node.facts))
-        };
-        !is_abroad(holder) && archive.shard_map.shards.iter().any(|own| is_abroad(own.shard))
-    }
-
     /// The archive that takes the logs of a collection. Creates it if necessary. `last_database` is for a collection that is gone.
     async fn archive_of(
         &self,
@@ -235,10 +222,6 @@ impl Archiver {
     ) -> Result<Option<String>> {
         let (archive, holder, mut after) =
             (self.archive_of(collection, last_database).await?, replica.shard(), None);
-        if self.would_leave_area(holder, &archive) {
-            // With this code, the log waits for the balancer only until its own disk needs the space.
-            return Err(Error::new(Code::OUT_OF_DISK_SPACE, "the archive is not in its area yet"));
-        }
         let log = if holder == shard { LogId::Own } else { LogId::Archived(shard) };
         let task = self.cluster.host.scheduler().begin(Kind::Archive, Some(shard));
         let bytes =
@@ -299,6 +282,10 @@ impl Archiver {
                 .filter(|record| !catalog.confinement().is_outdated_archive(record));
             let replaced = || Error::new(Code::WRITE_CONFLICT, "the archive is being replaced");
             let shard_ref = record.and_then(sole_shard).ok_or_else(replaced)?;
+            if catalog.confinement().would_spread_abroad(source.shard(), shard_ref.shard) {
+                // With this code, the log waits for the balancer only until its own disk needs the space.
+                return Err(Error::new(Code::OUT_OF_DISK_SPACE, "the archive is not in its area yet"));
+            }
             match self.client.attempt(&cx, &shard_ref, Operation::Archive(Box::new(batch.clone()))).await {
                 Err(error) if is_stale(&error) && self.cluster.clock.monotonic() >= until => {
                     return Err(Error::new(

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use base::ShardId;
 use base::versions::Feature;
 
 use crate::policy::Policy;
@@ -128,5 +129,17 @@ impl<'c> Confinement<'c> {
             }
         }
         found
+    }
+
+    /// Whether a copy of values from one shard to another would bring them to a further node outside of the target's area.
+    pub fn would_spread_abroad(self, source: ShardId, target: ShardId) -> bool {
+        let Some((record, target)) = self.catalog.placement(target) else { return false };
+        let policy = self.catalog.policies().of(&record.namespace);
+        let holders = self.catalog.placement(source).into_iter().flat_map(|(_, source)| source.members());
+        let holders = Vec::from_iter(holders.map(|placed| placed.node));
+        let nodes = target.all_members().filter_map(|placed| self.catalog.node(placed.node));
+        nodes
+            .filter(|node| node.is_member())
+            .any(|node| !policy.allows(&node.facts) && !holders.contains(&node.id))
     }
 }
