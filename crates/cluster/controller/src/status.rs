@@ -3,6 +3,7 @@
 //! Always holds: a node that does not answer within a second is reported as down, and delays the status no further.
 //! Placements are current if the catalog's leader answers within a second.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -222,8 +223,10 @@ async fn held(replica: &ShardHandle) -> Option<Document> {
 }
 
 async fn replica_status<M: StateMachine>(replica: &ReplicaHandle<M>, collection: Option<String>) -> Document {
-    let (membership, own) = (replica.membership(), replica.replica());
-    let leads = replica.leader() == Some(own);
+    let own = replica.replica();
+    let progress = if replica.leader() == Some(own) { replica.progress().await } else { BTreeMap::new() };
+    // A replica that has stopped or stepped down meanwhile knows no members, and is no primary.
+    let (membership, leads) = (replica.membership(), !progress.is_empty());
     let mut status = doc! {
         "shard": number(replica.shard().get()),
         "collection": collection,
@@ -238,7 +241,6 @@ async fn replica_status<M: StateMachine>(replica: &ReplicaHandle<M>, collection:
         "staleMs": number(u64::try_from(replica.staleness().as_millis()).unwrap_or(u64::MAX)),
     };
     if leads {
-        let progress = replica.progress().await;
         let follower = |(replica, matched): (&ReplicaId, &LogIndex)| {
             let node = membership.nodes.get(replica).map(|node| i64::from(node.get()));
             let mut member = doc! {
