@@ -46,7 +46,7 @@ pub(super) async fn check_at_end(operator: &mut Operator<'_>) -> Result<(), Stri
     Ok(())
 }
 
-/// Follows the advice of the status for a kept drop that is abroad: sets the `only` of its database again.
+/// Gives up a kept drop that is abroad: sets the `only` of its database again.
 async fn release_kept_drops(operator: &mut Operator<'_>, database: &str) {
     let Some(catalog) = crate::cluster::check::catalog(operator.world) else { return };
     if catalog.confinement().abroad(Some(database)).iter().any(|abroad| abroad.record.kept_drop.is_some()) {
