@@ -57,6 +57,19 @@ def search_abroad(month):
                 month.counts["searches of a node abroad"] += 1
 
 
+def await_placements(month):
+    """A collection that was dropped before it had left a node abroad stays there, until the operator sets the placement again."""
+    for database in month.confined:
+        reply = month.ask({"psdbPlacement": database})
+        if reply["dropsToRelease"]:
+            month.ask({"psdbPlacement": database, **reply["placement"]})
+            month.counts["kept drops that were given up"] += len(reply["dropsToRelease"])
+        try:
+            until(lambda name=database: month.ask({"psdbPlacement": name})["pending"] == 0, f"the placement of {database}", 0.5)
+        except TimeoutError as late:
+            raise AssertionError(month.ask({"psdbPlacement": database}), month.ask({"psdbHealth": 1, "shards": True})) from late
+
+
 def cause_survivable_loss(month):
     health, up = month.ask({"psdbHealth": 1}), month.up()
     survives = health["survives"]

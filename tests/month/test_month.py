@@ -72,6 +72,6 @@ def test_a_month_keeps_its_promises(tmp_path):
         client.result()
         month.mend_all()
         checks.await_service(month, "service without faults")
-        until(lambda: all(month.ask({"psdbPlacement": name})["pending"] == 0 for name in month.confined), "the last placement", 0.5)
+        checks.await_placements(month)
         checks.search_abroad(month)
         print(*(f"{count:6} {what}" for what, count in sorted(month.counts.items())), sep="\n")
