@@ -14,6 +14,7 @@ mod check;
 mod erase;
 mod format;
 mod items;
+mod padded;
 mod record;
 mod rewrite;
 mod shrink;
@@ -165,8 +166,11 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
                 inner: file_system,
                 recorder: recorder.clone(),
                 budget: options.budget.clone(),
+                is_recovered: false.into(),
             });
-            let engine = caught("opening", || raft_engine::Engine::open_with_file_system(config, files))?;
+            let engine =
+                caught("opening", || raft_engine::Engine::open_with_file_system(config, files.clone()))?;
+            files.is_recovered.store(true, Ordering::Relaxed);
             check::sync_ends(&folder, ends)?;
             let files = Arc::new(LogFiles::new(engine, folder, recorder, ends));
             Ok((RecordThread::start(files.clone())?, files))

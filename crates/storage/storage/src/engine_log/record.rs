@@ -8,12 +8,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BufMut;
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Permission};
 
 use super::format::{self, LogFolder, Point, QUEUES};
+use super::padded::PaddedReader;
 use super::waiting::{WaitingWriter, with_space};
 use crate::codec::{self, Reader};
 use crate::files::{PRIVATE_FILE, if_present, io, synced};
@@ -48,6 +50,8 @@ pub(super) struct RecordedFiles<F> {
     pub(super) inner: Arc<F>,
     pub(super) recorder: Arc<Recorder>,
     pub(super) budget: DiskBudget,
+    /// Whether the engine is open. It then reads only blocks that it knows.
+    pub(super) is_recovered: AtomicBool,
 }
 
 impl Span {
@@ -192,7 +196,7 @@ fn decode(contents: Vec<u8>, path: &Path) -> Result<Record> {
 
 impl<F: FileSystem> FileSystem for RecordedFiles<F> {
     type Handle = F::Handle;
-    type Reader = F::Reader;
+    type Reader = PaddedReader<F::Reader>;
     type Writer = WaitingWriter<F::Writer>;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> std::io::Result<F::Handle> {
@@ -218,8 +222,11 @@ impl<F: FileSystem> FileSystem for RecordedFiles<F> {
         }
     }
 
-    fn new_reader(&self, handle: Arc<F::Handle>) -> std::io::Result<F::Reader> {
-        self.inner.new_reader(handle)
+    fn new_reader(&self, handle: Arc<F::Handle>) -> std::io::Result<Self::Reader> {
+        Ok(PaddedReader {
+            inner: self.inner.new_reader(handle)?,
+            pads: self.is_recovered.load(Ordering::Relaxed),
+        })
     }
 
     fn new_writer(&self, handle: Arc<F::Handle>) -> std::io::Result<Self::Writer> {

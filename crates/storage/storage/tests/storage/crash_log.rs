@@ -15,7 +15,7 @@ fn open(path: &Path, files: &Arc<FaultyFiles>, options: &LogOptions) -> EngineRa
 }
 
 /// Replicas of these tests.
-const REPLICAS: [u64; 3] = [5, 6, 9];
+pub(crate) const REPLICAS: [u64; 3] = [5, 6, 9];
 
 /// A batch with `count` entries from `first` on for each replica.
 pub(crate) fn batch(first: u64, count: u64) -> LogBatch {

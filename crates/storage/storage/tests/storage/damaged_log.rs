@@ -5,7 +5,7 @@ use std::path::Path;
 use base::{LogIndex, ReplicaId};
 use storage::{EngineRaftLog, FaultKind, RaftLog, ReplicaWrites};
 
-use crate::crash_log::{batch, check, compact};
+use crate::crash_log::{REPLICAS, batch, check, compact};
 use crate::support::{
     chooser, contents_of, copy_directory, damage, entry, flip_bit, purge, small_log, state, writes,
 };
@@ -82,6 +82,20 @@ fn the_scrub_finds_damage_of_an_open_log() {
         let fault =
             std::iter::repeat_with(|| log.verify(1_000)).find(|done| *done != Ok(false)).expect("it ends");
         assert_eq!(fault.expect_err(&what).kind, FaultKind::Corruption);
+    }
+}
+
+#[test]
+fn a_read_takes_a_shortened_file_for_damage() {
+    for length in [0, 300] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let log = EngineRaftLog::open(directory.path(), &small_log()).expect("a new log");
+        log.write(batch(1, 25)).expect("synced");
+        let file =
+            std::fs::File::options().write(true).open(directory.path().join("0000000000000001.raftlog"));
+        file.and_then(|file| file.set_len(length)).expect("shortened");
+        let read = log.entries(ReplicaId(REPLICAS[0]), LogIndex(1), LogIndex(26), usize::MAX);
+        assert_eq!(read.map_err(|fault| fault.kind), Err(FaultKind::Corruption), "{length}");
     }
 }
 
