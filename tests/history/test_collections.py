@@ -310,6 +310,14 @@ def test_a_part_of_a_document_stays_when_its_original_is_deleted_by_the_undo_of_
     assert (reasons(as_previewed(db, **choice)), db.fresh.count_documents({})) == (["withheld"], 1)
 
 
+def test_a_delete_from_a_replacement_withholds_nothing_once_the_original_is_back(db):
+    fill(db.a)
+    right = state(db)
+    steps = [lambda db: db.a.aggregate([{"$out": "fresh"}]), rename("fresh", "a"), copy, rename("fresh", "a"), lambda db: db.a.delete_one({})]
+    choices = [period(db, step) for step in steps]
+    assert ([as_previewed(db, **choice)["outcome"] for choice in reversed(choices)], state(db)) == (5 * ["all"], right)
+
+
 def test_neither_one_delete_nor_a_dropped_backup_blocks_the_undo_of_a_wrong_out(db):
     fill(db.a, 5)
     db.b.insert_one({"_id": "old"})

@@ -217,7 +217,9 @@ impl Search<'_> {
                 {
                     continue;
                 }
-                if self.has_last_copy(twins, *copy, None).await? {
+                let successor =
+                    self.arrangement.journal.holder(&place.namespace).and_then(Object::collection);
+                if self.has_last_copy(twins, *copy, successor.filter(|successor| *successor != id)).await? {
                     return Ok(Some(place.namespace.clone()));
                 }
             }
