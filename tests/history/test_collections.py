@@ -318,6 +318,22 @@ def test_a_delete_from_a_replacement_withholds_nothing_once_the_original_is_back
     assert ([as_previewed(db, **choice)["outcome"] for choice in reversed(choices)], state(db)) == (5 * ["all"], right)
 
 
+@pytest.mark.parametrize("empties", [True, False])
+@pytest.mark.parametrize("successor", ["a projection", "filled by the same undo"])
+def test_the_last_copy_stays_if_the_successor_of_its_original_cannot_take_its_place(cluster, db, successor, empties):
+    whole = {"_id": 0, "mail": "a0", "street": "Elm", "town": "Port"}
+    db.a.insert_one(whole)
+    since = now()
+    with cluster[0].connect(appname="mistaken") as mistaken:
+        mistaken[db.name].a.aggregate([{"$out": "b"}])
+        if empties:
+            db.a.delete_many({})
+        db.b.aggregate([{"$project": {"mail": 1}}, {"$out": "a"}])
+        if successor != "a projection":
+            mistaken[db.name].b.aggregate([{"$merge": "a"}])
+    assert (reasons(as_previewed(db, scope=db.name, since=since, application="mistaken")), db.b.find_one()) == (["withheld"], whole)
+
+
 def test_neither_one_delete_nor_a_dropped_backup_blocks_the_undo_of_a_wrong_out(db):
     fill(db.a, 5)
     db.b.insert_one({"_id": "old"})

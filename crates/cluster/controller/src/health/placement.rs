@@ -43,7 +43,7 @@ pub(super) fn abroad(picture: &Picture<'_>, sightings: &mut Sightings) -> Option
         Some(_) if record.reshard.is_some() => format!("The balancer moves it after the reshard of {}. Resume that if it is paused, or abort it.", record.namespace),
         Some(_) => format!("The balancer moves it as soon as a node in {area} can take it."),
         None if record.keeps(shard.shard) => "It is kept for an undo. Undo the drop, or delete the collection now with `psdb history --forget`.".to_owned(),
-        None => "That replica is removed once its events are copied to other archives, which need a majority and disk space.".to_owned(),
+        None => "That replica is removed once its events are copied to other archives, which need a majority, disk space, and nodes in their areas.".to_owned(),
     };
     Some(Problem {
         is_critical: false,

@@ -6,6 +6,7 @@
 //!
 //! Always holds: it changes nothing, and looks for originals only where the client may see the history.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -56,11 +57,30 @@ impl Sample {
         part
     }
 
-    /// Moves the twin of a document to another sample.
+    /// Moves the twin of a document to another sample, with the values that both have.
     fn move_twin(&mut self, document: &DocBuf, twins: &mut Sample) -> Result<()> {
-        let key = id_key(document)?;
-        if self.documents.get(&key).is_some_and(|(_, own)| are_twins(own, &rare_values(document))) {
-            twins.documents.extend(self.documents.remove_entry(&key));
+        self.move_if(document, twins, are_twins)
+    }
+
+    /// The same, only if the document has most values of its twin. A projection is a twin, but cannot take the other one's place.
+    fn move_preserved(&mut self, document: &DocBuf, twins: &mut Sample) -> Result<()> {
+        self.move_if(document, twins, |own, values| {
+            2 * own.iter().filter(|value| values.binary_search(value).is_ok()).count() > own.len()
+        })
+    }
+
+    fn move_if(
+        &mut self,
+        document: &DocBuf,
+        to: &mut Sample,
+        matches: fn(&[u64], &[u64]) -> bool,
+    ) -> Result<()> {
+        let Entry::Occupied(own) = self.documents.entry(id_key(document)?) else { return Ok(()) };
+        let values = rare_values(document);
+        if matches(&own.get().1, &values) {
+            let (key, (time, mut shared)) = own.remove_entry();
+            shared.retain(|value| values.binary_search(value).is_ok());
+            to.documents.insert(key, (time, shared));
         }
         Ok(())
     }
@@ -79,6 +99,8 @@ struct Search<'a> {
     removed: BTreeMap<CollectionId, Timestamp>,
     /// Those from which the undo removes inserted documents, each with a time before these inserts.
     filled: BTreeMap<CollectionId, Timestamp>,
+    /// Those in which it takes updates back. What their documents have now may not stay.
+    updated: BTreeSet<CollectionId>,
     /// The drops and deletes of this period count.
     period: (Timestamp, Timestamp),
 }
@@ -108,7 +130,9 @@ impl Arrangement<'_> {
         let Some(since) = since.filter(|since| *since <= now && !self.plan.withholds) else {
             return Ok(None);
         };
-        let search = Search { arrangement: self, removed, filled, period: (since, now) };
+        let updated = survey.collections.iter().filter(|(_, touched)| touched.counts.updated > 0);
+        let updated = updated.map(|(id, _)| *id).collect();
+        let search = Search { arrangement: self, removed, filled, updated, period: (since, now) };
         let loss = match search.dropped_original().boxed().await? {
             Some(name) => Some(format!("dropped or replaced {name}")),
             None => search.deleted_original().boxed().await?.map(|name| format!("deleted from {name}")),
@@ -158,7 +182,7 @@ impl Search<'_> {
                 let mut copies = copies.within(lifetime);
                 let twins = match self.readable(*id) {
                     _ if copies.documents.is_empty() => continue,
-                    Some(_) => self.take_twins(&mut copies, *id).await?,
+                    Some(_) => self.take(&mut copies, *id, Sample::move_twin).await?,
                     None => self.logged_twins(copies, *id).await?,
                 };
                 let successor = self.arrangement.journal.holder(name).and_then(Object::collection);
@@ -198,7 +222,7 @@ impl Search<'_> {
         for (id, place) in places {
             let (mut deleted, mut restored) = (Sample::default(), Sample::default());
             let mut visit = |past: &PastEvent| match (&past.logged.event.change, past.logged.event.old()) {
-                (Change::Insert(new), _) if !chooser.has(past) => deleted.move_twin(new, &mut restored),
+                (Change::Insert(new), _) if !chooser.has(past) => deleted.move_preserved(new, &mut restored),
                 (_, Some(old)) if is_foreign_delete(past) => deleted.add(old, past.logged.position.time),
                 (Change::Delete, Some(old)) if !chooser.has(past) => restored.move_twin(old, &mut deleted),
                 _ => Ok(()),
@@ -206,9 +230,8 @@ impl Search<'_> {
             self.arrangement.visit_events(id, self.period, &mut visit).await?;
             memory.set(2 * deleted.bytes)?;
             for (copy, since) in &self.removed {
-                let twins = self
-                    .take_twins(&mut deleted.within(&(*since..Timestamp::from_u64(u64::MAX))), *copy)
-                    .await?;
+                let mut later = deleted.within(&(*since..Timestamp::from_u64(u64::MAX)));
+                let twins = self.take(&mut later, *copy, Sample::move_twin).await?;
                 // The ordinary deletes of an application must not keep a replaced collection from coming back.
                 let is_in_the_way = !self.arrangement.late_removals().contains(&Object::Collection(*copy));
                 if twins.documents.is_empty()
@@ -227,7 +250,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Whether one of these documents of a copy has no twin in a collection that comes back, or in the successor of its original.
+    /// Whether one of these documents of a copy is preserved neither in a collection that comes back, nor in the successor of its original.
     async fn has_last_copy(
         &self,
         mut twins: Sample,
@@ -236,8 +259,9 @@ impl Search<'_> {
     ) -> Result<bool> {
         let known = Vec::from_iter(self.arrangement.subjects.keys().filter_map(|object| object.collection()));
         for id in known.into_iter().chain(successor) {
-            if id != copy && !self.filled.contains_key(&id) && self.arrangement.name_later(id).is_some() {
-                self.take_twins(&mut twins, id).await?;
+            let is_changed = self.filled.contains_key(&id) || self.updated.contains(&id);
+            if id != copy && !is_changed && self.arrangement.name_later(id).is_some() {
+                self.take(&mut twins, id, Sample::move_preserved).await?;
             }
         }
         Ok(!twins.documents.is_empty())
@@ -287,13 +311,18 @@ impl Search<'_> {
         Ok(inserted)
     }
 
-    /// Takes the documents that have a twin in a collection out of a sample.
-    async fn take_twins(&self, sample: &mut Sample, id: CollectionId) -> Result<Sample> {
+    /// Takes out of a sample what `moves` finds for the documents of a collection.
+    async fn take(
+        &self,
+        sample: &mut Sample,
+        id: CollectionId,
+        moves: fn(&mut Sample, &DocBuf, &mut Sample) -> Result<()>,
+    ) -> Result<Sample> {
         let (mut twins, forecast) = (Sample::default(), Forecast::default());
         let Some(record) = self.readable(id) else { return Ok(twins) };
         let (Arrangement { history, cx, .. }, mut pages) = (self.arrangement, Pages::of(record, &forecast));
         while let Some(page) = pages.next_with(history, cx, &sample.documents).await? {
-            page.iter().try_for_each(|(_, document)| sample.move_twin(document, &mut twins))?;
+            page.iter().try_for_each(|(_, document)| moves(sample, document, &mut twins))?;
         }
         Ok(twins)
     }
