@@ -100,6 +100,10 @@ def sum_is_kept(undo):
     is_restored = any(each["action"] == "restore" for each in undo.reply["collections"])
     if is_restored and any(each["reason"] == "laterWrite" and each.get("by", {}).get("shape") == "renameCollection" for each in undo.reply["conflicts"]):
         return False
+    # It also comes back if another user has dropped the result of a conversion.
+    converted = {key for step in undo.mistakes for key in step.after.keys() - step.before.keys() if key[1] is None}
+    if is_restored and any(converted & (step.before.keys() - step.after.keys()) for step in undo.steps if not step.is_mistake):
+        return False
     expected = total(undo.before) + undo.added_amount
     demand(total(undo.after) == expected, "sum", f"it is off by {total(undo.after) - expected}")
     return True
