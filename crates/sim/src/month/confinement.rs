@@ -89,7 +89,11 @@ async fn check_database(operator: &mut Operator<'_>, database: &'static str) -> 
         return false;
     }
     operator.in_place.insert(database);
-    for node in operator.up().into_iter().filter(|node| is_abroad(operator, *node, database)) {
+    let up = operator.up();
+    // A node whose last link is broken is cut off, and does not learn that its replicas have left.
+    let is_linked =
+        |node: NodeId| up.iter().any(|other| *other != node && world.network.has_link(node, *other));
+    for node in up.iter().copied().filter(|node| is_abroad(operator, *node, database) && is_linked(*node)) {
         let is_barred = world.marks.lock().barred.contains(&(node, database));
         let mut seconds = 0..if is_barred { 0 } else { DELETION_SECONDS_MAX };
         while let Some(found) = search(world, node, database).unwrap_or_else(|fault| Some(fault.to_string()))
