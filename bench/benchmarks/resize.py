@@ -30,10 +30,16 @@ SEALED = re.compile(r"sealed_ms=(\d+)")
 MIB = 1 << 20
 
 
+def has_left_over(answer):
+    """A vacated shard does not count, because it stays for as long as its change log."""
+    vacated = {replica["shard"] for _, replica in replicas(answer) if replica.get("vacated")}
+    return any(shard not in vacated for _, shard, _ in left_over(answer))
+
+
 def await_stable(client):
     """Waits until no shard is resharded or moving, and no replica is left over."""
     deadline = time.monotonic() + TIMEOUT_S
-    while any(is_resharding(client, namespace) for namespace in (NAMESPACE, SMALL)) or left_over(status(client)):
+    while any(is_resharding(client, namespace) for namespace in (NAMESPACE, SMALL)) or has_left_over(status(client)):
         if time.monotonic() > deadline:
             raise RuntimeError("the shards are still changing")
         time.sleep(POLL_S)
