@@ -5,8 +5,9 @@
   bench/run NAME OPTION...   with options of the benchmark, it only prints the figures
   bench/run NAME --help      lists those options
 
-The tables need Linux, root, `micromamba`, `cc`, valgrind and Debian's PostgreSQL. PSDB is built for them, and the other
-peers are installed in `target`. A table that fails keeps its figures, the others are still measured, and the exit code is 1."""
+The tables need Linux, root, `micromamba`, `cc`, valgrind and Debian's PostgreSQL, and those of hung nodes also HAProxy,
+iptables, Node.js, Go and Maven. PSDB is built for them, and the other peers are installed in `target`.
+A table that fails keeps its figures, the others are still measured, and the exit code is 1."""
 
 import argparse
 import dataclasses
