@@ -334,6 +334,52 @@ def test_the_last_copy_stays_if_the_successor_of_its_original_cannot_take_its_pl
     assert (reasons(as_previewed(db, scope=db.name, since=since, application="mistaken")), db.b.find_one()) == (["withheld"], whole)
 
 
+def leave_stubs(db):
+    db.a.delete_many({})
+    db.fresh.aggregate([{"$project": {"mail": 1}}, {"$merge": "a"}])
+
+
+def cap_young(db, name="a"):
+    with young(db.client):
+        db.command("convertToCapped", name, size=4096)
+
+
+@pytest.mark.parametrize("stage", ["$out", "$merge"])
+@pytest.mark.parametrize("loss", [leave_stubs, cap_young])
+def test_the_last_copy_stays_although_the_place_of_its_original_is_used(db, stage, loss):
+    db.a.insert_many({"_id": n, "mail": f"m{n}", "street": "Elm", "town": "Port"} for n in range(200))
+    choice = period(db, lambda db: db.a.aggregate([{stage: "fresh"}]))
+    loss(db)
+    assert (reasons(as_previewed(db, **choice)), db.fresh.count_documents({})) == (["withheld"], 200)
+
+
+def test_the_conversion_of_another_collection_withholds_nothing(db):
+    fill(db.a)
+    fill(db.b)
+    choice = period(db, lambda db: db.a.aggregate([{"$out": "fresh"}]))
+    cap_young(db, "b")
+    assert as_previewed(db, **choice)["outcome"] == "all"
+
+
+def test_the_last_copy_stays_if_the_id_of_its_original_was_used_before(cluster, db):
+    fill(db.a)
+    since = now()
+    with cluster[0].connect(appname="job") as job:
+        job[db.name].log.insert_one({"step": "start"})
+        db.a.delete_many({})
+        db.a.insert_one({"_id": 0, "mail": "next"})
+        job[db.name].a.aggregate([{"$out": "b"}])
+    db.a.delete_many({})
+    assert (reasons(as_previewed(db, scope=db.name, since=since, application="job")), db.b.count_documents({})) == (["withheld"], 1)
+
+
+def test_flags_with_the_same_id_are_no_copies(db):
+    db.a.insert_one({"_id": "ann", "active": True})
+    choice = period(db, lambda db: db.b.insert_one({"_id": "ann", "banned": True}))
+    db.a.delete_many({})
+    assert as_previewed(db, **choice)["outcome"] == "all"
+
+
 def test_neither_one_delete_nor_a_dropped_backup_blocks_the_undo_of_a_wrong_out(db):
     fill(db.a, 5)
     db.b.insert_one({"_id": "old"})

@@ -19,10 +19,10 @@ use futures::FutureExt;
 use query::change_log::{Change, HistoryRead, Selection};
 
 use super::Arrangement;
-use super::journal::Object;
+use super::journal::{Alteration, Object};
 use super::trace::traces;
 use crate::changes::{PastEvent, Watched};
-use crate::history::documents::{Forecast, Pages, are_twins, id_key, rare_values};
+use crate::history::documents::{Forecast, Pages, are_twins, has_most_of, id_key, rare_values};
 use crate::history::shown::events_from;
 use crate::history::survey::Survey;
 
@@ -64,9 +64,7 @@ impl Sample {
 
     /// The same, only if the document has most values of its twin. A projection is a twin, but cannot take the other one's place.
     fn move_preserved(&mut self, document: &DocBuf, twins: &mut Sample) -> Result<()> {
-        self.move_if(document, twins, |own, values| {
-            2 * own.iter().filter(|value| values.binary_search(value).is_ok()).count() > own.len()
-        })
+        self.move_if(document, twins, |own, values| has_most_of(values, own))
     }
 
     fn move_if(
@@ -86,7 +84,7 @@ impl Sample {
     }
 }
 
-/// A collection that another statement has dropped.
+/// A collection that another statement has dropped, or has cut down to a capped one.
 struct Dropped {
     id: CollectionId,
     name: Namespace,
@@ -155,14 +153,23 @@ impl Search<'_> {
     }
 
     fn drops(&self) -> Vec<Dropped> {
-        let is_near = self.is_near();
-        let traces = traces(&self.arrangement.journal.entries).into_iter();
+        let (is_near, entries) = (self.is_near(), &self.arrangement.journal.entries);
+        let capped = entries.iter().flat_map(|entry| {
+            let capped = entry.alterations.iter().filter(|(_, _, what)| *what == Alteration::Capped);
+            capped.filter_map(|(id, name, _)| {
+                Some(Dropped { id: (*id)?, name: name.clone(), lifetime: Timestamp::default()..entry.time })
+            })
+        });
+        let traces = traces(entries).into_iter();
         let dropped = traces.filter(|(_, trace)| trace.now.is_none() && trace.is_moved_by_other);
         let dropped = dropped.filter_map(|(object, trace)| {
             let (cause, name) = trace.last;
             Some(Dropped { id: object.collection()?, name: name?, lifetime: trace.first_named..cause.time })
         });
-        dropped.filter(|dropped| dropped.lifetime.end > self.period.0 && is_near(&dropped.name)).collect()
+        dropped
+            .chain(capped)
+            .filter(|dropped| dropped.lifetime.end > self.period.0 && is_near(&dropped.name))
+            .collect()
     }
 
     /// The name of a dropped collection that had the original of a copy.

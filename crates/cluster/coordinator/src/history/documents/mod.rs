@@ -54,7 +54,7 @@ pub(super) use self::goal::{Goal, Terms};
 pub(super) use self::pages::{Pages, id_key};
 use self::step::BATCH;
 pub(super) use self::step::{Remedy, Step, id_of};
-pub(super) use self::values::{are_twins, rare_values};
+pub(super) use self::values::{are_twins, has_most_of, rare_values};
 use super::History;
 use super::report::Report;
 use super::shown::Dates;

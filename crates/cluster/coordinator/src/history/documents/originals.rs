@@ -12,7 +12,7 @@ use query::change_log::{Change, Event, HistoryRead, Selection};
 use super::entry::{Entry, Origin, Role, Source};
 use super::goal::Goal;
 use super::rulings::Refusal;
-use super::values::{are_twins, rare_values};
+use super::values::{are_twins, has_most_of, rare_values};
 use crate::changes::Watched;
 use crate::history::History;
 use crate::history::report::WITHHELD;
@@ -61,14 +61,32 @@ pub(super) fn counts(goal: &Goal, Source { role, .. }: Source, event: &Event) ->
 /// How the twins of an inserted document in other collections have changed since.
 #[derive(Default)]
 pub(super) struct Twins {
+    all: Tally,
+    /// Those with most of the document's values. A stub is a twin, but cannot take the place of one of these.
+    whole: Tally,
+}
+
+#[derive(Default)]
+struct Tally {
     added: i64,
     /// Those that undos have brought back. Any other twin that an undo removes was itself only a copy.
     restored: u64,
 }
 
 impl Twins {
-    pub(super) fn add(&mut self, document: &DocBuf, Entry { source, event }: &Entry) {
-        let is_twin = |other| are_twins(&rare_values(document), &rare_values(other));
+    pub(super) fn add(&mut self, document: &DocBuf, entry: &Entry) {
+        let values = rare_values(document);
+        self.all.add(entry, |other| are_twins(&rare_values(other), &values));
+        self.whole.add(entry, |other| has_most_of(&rare_values(other), &values));
+    }
+
+    pub(super) fn is_one_lost(&self) -> bool {
+        self.all.added < 0 || self.whole.added < 0
+    }
+}
+
+impl Tally {
+    fn add(&mut self, Entry { source, event }: &Entry, is_twin: impl Fn(&DocBuf) -> bool) {
         let by_undo = u64::from(source.origin != Origin::Client);
         match (&event.change, event.old()) {
             (Change::Insert(new), _) if is_twin(new) => {
@@ -79,10 +97,6 @@ impl Twins {
             }
             _ => {}
         }
-    }
-
-    pub(super) fn is_one_lost(&self) -> bool {
-        self.added < 0
     }
 }
 

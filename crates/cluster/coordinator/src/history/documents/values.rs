@@ -159,9 +159,14 @@ pub(in crate::history) fn rare_values(document: &DocBuf) -> Vec<u64> {
         .collect()
 }
 
+/// Whether a document with the [`rare_values`] `own` has most of the `wanted` ones.
+pub(in crate::history) fn has_most_of(own: &[u64], wanted: &[u64]) -> bool {
+    2 * wanted.iter().filter(|value| own.binary_search(value).is_ok()).count() > wanted.len()
+}
+
 /// Whether one of two documents has most of the [`rare_values`] of the other one.
 pub(in crate::history) fn are_twins(one: &[u64], other: &[u64]) -> bool {
-    2 * other.iter().filter(|value| one.binary_search(value).is_ok()).count() > one.len().min(other.len())
+    has_most_of(one, other) || has_most_of(other, one)
 }
 
 pub(super) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
