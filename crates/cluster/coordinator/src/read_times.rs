@@ -34,15 +34,15 @@ const ANSWER_MS_MAX: u64 = 200;
 const SILENT_ANSWER_MS_MAX: u64 = 10;
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
 /// How far the first proposal is at least ahead of the wall clock if there are other nodes. If a node refuses it, the next one is as far
-/// ahead of the fastest clock, and each further one four times as far.
+/// ahead of the fastest clock, and further ones grow as [`RetryLead`] says.
 const LEAD_MS_MIN: i64 = 1;
 const LEAD_MS_MAX: i64 = 1_000;
 /// How far the first proposal may be ahead if earlier ones came too late.
 const FIRST_LEAD_MS_MAX: i64 = 16;
 /// A transaction does without the catalog's voters if the catalog is closed this far ahead, which its time will not pass.
 const CLOSED_AHEAD_MS_MIN: i64 = 300;
-/// The most proposals for one snapshot.
-const PROPOSALS_MAX: u32 = 8;
+/// The most proposals for one snapshot. While the catalog changes all the time, about half of them are refused, whatever their lead.
+const PROPOSALS_MAX: u32 = 32;
 /// Most times that a coordinator remembers.
 const REMEMBERED_MAX: usize = 1_024;
 /// How often, and for how long each time, a read waits until this node has adopted the client's cluster time.
@@ -112,6 +112,23 @@ impl FirstLead {
         let lead_us = if is_opened { lead_us - lead_us / 32 } else { 2 * lead_us };
         let extra_us = (lead_us - LEAD_MS_MIN * 1_000).clamp(0, (FIRST_LEAD_MS_MAX - LEAD_MS_MIN) * 1_000);
         self.0.store(extra_us, Ordering::Relaxed);
+    }
+}
+
+/// The lead of proposals after the first one, over the fastest clock. A node may keep its promise of a refused time, so each lead can
+/// advance all clocks. They must not run away from the wall clocks by that.
+#[derive(Default)]
+struct RetryLead {
+    ms: i64,
+}
+
+impl RetryLead {
+    /// Grows fourfold, but not far beyond what the last proposal `took`: that one was then refused for another reason than its delay.
+    /// Returns the pause in which the wall clock advances as far as the next proposal may advance the others.
+    fn grow(&mut self, took: Duration) -> Duration {
+        let took_ms = took.as_millis() as i64;
+        self.ms = (self.ms * 4).min(FIRST_LEAD_MS_MAX + 4 * took_ms).clamp(LEAD_MS_MIN, LEAD_MS_MAX);
+        Duration::from_millis((self.ms - LEAD_MS_MIN - took_ms).max(0).unsigned_abs())
     }
 }
 
@@ -198,13 +215,24 @@ impl ReadTimes {
     }
 
     async fn propose_times(&self, cx: &OperationContext, mut purpose: Purpose<'_>) -> Result<ReadTime> {
-        let (mut lead_ms, mut next_lead_ms, mut nodes) = (self.first_lead.ms(), LEAD_MS_MIN, BTreeSet::new());
+        let (mut retry_lead, mut proposed, mut nodes) = (RetryLead::default(), None, BTreeSet::new());
         let mut absent = BTreeSet::from_iter(self.silent.lock().keys().copied());
         if let Purpose::Transaction(far) = purpose {
             absent.extend(far);
         }
         for proposal in 0..PROPOSALS_MAX {
-            cx.check(self.cluster.clock.monotonic())?;
+            let lead_ms = match proposed {
+                None => self.first_lead.ms(),
+                Some(last) => {
+                    let pause = retry_lead.grow(self.cluster.clock.monotonic().since(last));
+                    if !pause.is_zero() {
+                        tokio::time::sleep(pause).await;
+                    }
+                    // Each answer has advanced this node's clock to that of the other node.
+                    self.cluster.clock.lead_ms().max(0) + retry_lead.ms
+                }
+            };
+            cx.check(*proposed.insert(self.cluster.clock.monotonic()))?;
             let catalog = self.cluster.catalog.copy();
             if !catalog.has(Feature::SnapshotReads) {
                 let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
@@ -236,9 +264,6 @@ impl ReadTimes {
             if proposal == 0 {
                 self.first_lead.note(opened.is_some());
             }
-            // Each answer has advanced this node's clock to that of the other node.
-            lead_ms = self.cluster.clock.lead_ms().max(0) + next_lead_ms;
-            next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
             let Some((mut chosen, logs)) = opened else { continue };
             if !chosen.silent.iter().all(|node| absent.contains(node)) {
                 absent.extend(&chosen.silent);
@@ -512,6 +537,18 @@ fn is_witness(catalog: &Catalog, node: NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_leads_cover_the_delay_of_requests_and_never_outrun_the_wall_clock() {
+        for (took_ms, last_ms) in [(0, 16), (3, 28), (100, 416), (400, 1_000)] {
+            let (mut lead, took) = (RetryLead::default(), Duration::from_millis(took_ms));
+            for _ in 1..PROPOSALS_MAX {
+                let passed = took + lead.grow(took);
+                assert!(lead.ms <= passed.as_millis() as i64 + LEAD_MS_MIN);
+            }
+            assert_eq!(lead.ms, last_ms);
+        }
+    }
 
     #[test]
     fn the_first_lead_follows_the_delay_of_requests() {
