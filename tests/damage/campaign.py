@@ -163,6 +163,16 @@ def single_trial(bed, chance, told):
     return "refused"
 
 
+def is_set_aside(damaged, path, node):
+    """Whether a file still has the damaged bytes. A node may take the end of its Raft log for a torn write, move that end to a file of its
+    own, and write on until its peers fence it."""
+    kept = path.read_bytes() if path.is_file() else None
+    if kept and damaged and path.suffix == ".raftlog" and "is fenced" in node.log.read_text():
+        torn = b"".join(end.read_bytes() for end in path.parent.glob("torn.*"))
+        return kept.startswith(damaged.rstrip(b"\0").removesuffix(torn))
+    return kept == damaged
+
+
 def cluster_trial(bed, chance, told):
     node, state = chance.choice(bed.nodes), chance.choice(["stopped", "killed", "running"])
     for each in bed.nodes:
@@ -172,7 +182,7 @@ def cluster_trial(bed, chance, told):
         wait_for("the intact cluster is healthy", bed.is_healthy)
     path, _, how = damage(node, chance, is_running=state == "running")
     told.append(f"three nodes, {node.name} {state}, {kind_of(node, path)}, {how}")
-    damaged = digest(path)
+    damaged = path.read_bytes() if state != "running" and path.is_file() else None
     if state != "running":
         for each in bed.nodes:
             each.spawn()
@@ -189,7 +199,7 @@ def cluster_trial(bed, chance, told):
     for each in bed.nodes:
         wait_for("each node serves", lambda each=each: read_everything(each, bed.expected, readPreference="nearest"))
     aside = list(node.data.glob("set-aside/*/raft"))
-    if aside and state != "running" and digest(aside[0].parent / path.relative_to(node.data)) != damaged:
+    if aside and state != "running" and not is_set_aside(damaged, aside[0].parent / path.relative_to(node.data), node):
         raise Violation("destroyed: the damaged file was not set aside")
     return "node rebuilt" if aside else "replica rebuilt" if "a replica is damaged" in node.log.read_text() else "served"
 
