@@ -12,6 +12,8 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
+from pymongo.errors import OperationFailure
+
 from tests.harness import Node, Processes, until
 from tests.javascript.test_workers import confined_worker, workers
 from tests.memory.campaign import control_group, launcher
@@ -25,6 +27,7 @@ def map_reduce(script):
     return {"mapReduce": "c", "map": script, "reduce": "function (k, v) { return v }", "out": {"inline": 1}}
 
 
+EXCEEDED_MEMORY_LIMIT = 146
 ITEMS = ["'x'.repeat(1e5) + all.length", "new Uint8Array(1e6).fill(1)", "{}", "Object.merge({}, {a: {b: 'x'.repeat(1e6)}}, true)"]
 LARGE_RESULT = {"$function": {"body": "'x'.repeat(5e6)", "args": [], "lang": "js"}}
 # The command, the number of its clients, and a part of their errors.
@@ -40,11 +43,17 @@ CASES = [
 ]
 
 
-def expect_failures(shop, running, message):
+def expect_failures(shop, running, message, fills_node=False):
     rounds = 0
     while rounds == 0 or wait(running, timeout=0.2).not_done:
         key = shop.other.insert_one({"n": 2}).inserted_id
-        assert shop.other.find_one_and_delete({"_id": key, "$where": "this.n == 2"})
+        try:
+            assert shop.other.find_one_and_delete({"_id": key, "$where": "this.n == 2"})
+        except OperationFailure as error:
+            # What scripts have emitted can fill the node's memory for a moment, and leave no room for a new worker.
+            assert fills_node and error.code == EXCEEDED_MEMORY_LIMIT and "Retry" in str(error), error
+            wait(running)
+            assert shop.other.find_one_and_delete({"_id": key, "$where": "this.n == 2"})
         assert shop.c.aggregate([{"$sortByCount": "$pad"}]).next()["count"] == 100
         rounds += 1
     errors = {str(operation.exception()).partition(", full error")[0] for operation in running}
@@ -64,7 +73,7 @@ def main():
                 shop.ballast.insert_many({"pad": os.urandom(8000)} for _ in range(1000))
             assert shop.ballast.count_documents({"pad": 1}) == 0
             for command, clients, message in CASES:
-                expect_failures(shop, [threads.submit(shop.command, command) for _ in range(clients)], message)
+                expect_failures(shop, [threads.submit(shop.command, command) for _ in range(clients)], message, "mapReduce" in command)
             until(lambda: not workers(node), "the end of the idle workers")
             endless = threads.submit(shop.command, where("for (;;);"))
             os.kill(confined_worker(node), signal.SIGKILL)
