@@ -43,6 +43,8 @@ const FIRST_LEAD_MS_MAX: i64 = 16;
 const CLOSED_AHEAD_MS_MIN: i64 = 300;
 /// The most proposals for one snapshot. While the catalog changes all the time, about half of them are refused, whatever their lead.
 const PROPOSALS_MAX: u32 = 32;
+/// Most proposals must follow an answer at once. In a pause, a node whose wall clock is ahead passes the reading that it has sent.
+const REFUSALS_PER_PAUSE: u32 = 4;
 /// Most times that a coordinator remembers.
 const REMEMBERED_MAX: usize = 1_024;
 /// How often, and for how long each time, a read waits until this node has adopted the client's cluster time.
@@ -120,15 +122,21 @@ impl FirstLead {
 #[derive(Default)]
 struct RetryLead {
     ms: i64,
+    refusals: u32,
+    /// By how much the leads have exceeded the time that has passed.
+    excess_ms: i64,
 }
 
 impl RetryLead {
     /// Grows fourfold, but not far beyond what the last proposal `took`: that one was then refused for another reason than its delay.
-    /// Returns the pause in which the wall clock advances as far as the next proposal may advance the others.
+    /// Returns the pause in which the wall clock makes up for the leads.
     fn grow(&mut self, took: Duration) -> Duration {
         let took_ms = took.as_millis() as i64;
+        (self.refusals, self.excess_ms) = (self.refusals + 1, self.excess_ms + self.ms - took_ms);
         self.ms = (self.ms * 4).min(FIRST_LEAD_MS_MAX + 4 * took_ms).clamp(LEAD_MS_MIN, LEAD_MS_MAX);
-        Duration::from_millis((self.ms - LEAD_MS_MIN - took_ms).max(0).unsigned_abs())
+        let pauses = self.refusals.is_multiple_of(REFUSALS_PER_PAUSE);
+        let pause_ms = if pauses { std::mem::take(&mut self.excess_ms).max(0) } else { 0 };
+        Duration::from_millis(pause_ms.unsigned_abs())
     }
 }
 
@@ -542,10 +550,14 @@ mod tests {
     fn later_leads_cover_the_delay_of_requests_and_never_outrun_the_wall_clock() {
         for (took_ms, last_ms) in [(0, 16), (3, 28), (100, 416), (400, 1_000)] {
             let (mut lead, took) = (RetryLead::default(), Duration::from_millis(took_ms));
-            for _ in 1..PROPOSALS_MAX {
-                let passed = took + lead.grow(took);
-                assert!(lead.ms <= passed.as_millis() as i64 + LEAD_MS_MIN);
+            let (mut led_ms, mut passed) = (0, Duration::ZERO);
+            for refusals in 1..=PROPOSALS_MAX {
+                led_ms += lead.ms;
+                let pause = lead.grow(took);
+                assert!(pause.is_zero() || refusals.is_multiple_of(REFUSALS_PER_PAUSE));
+                passed += took + pause;
             }
+            assert!(led_ms <= passed.as_millis() as i64);
             assert_eq!(lead.ms, last_ms);
         }
     }
