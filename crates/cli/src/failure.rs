@@ -1,7 +1,7 @@
 //! The error type of the command line: a message and an exit code.
 //!
 //! Every subcommand returns it, and `cli::main` prints it. Exit codes: 0 success; 1 refused or not found; 2 wrong usage
-//! (also from clap); 3 no server answered.
+//! (also from clap); 3 no server answered; 130 stopped by a signal.
 
 use std::fmt::Display;
 
@@ -30,6 +30,11 @@ impl Failure {
     /// No server answered.
     pub fn unreachable(message: impl Display) -> Failure {
         Failure { message: message.to_string(), exit_code: 3 }
+    }
+
+    /// A signal has stopped the work. The exit code is the one that a shell gives to a process that Ctrl-C has ended.
+    pub fn interrupted(message: impl Display) -> Failure {
+        Failure { message: message.to_string(), exit_code: 130 }
     }
 
     /// Puts `context` and ": " before the message, if there is one.

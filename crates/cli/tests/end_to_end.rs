@@ -2,8 +2,13 @@
 //!
 //! Every test has its own node on a free port, with its data in a temporary directory.
 
+use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::{NodeFiles, NodeProcess, reserved_address, run};
 
@@ -237,6 +242,31 @@ fn the_demo_runs_its_queries_and_stops() {
         assert!(output.stdout.contains(expected), "{expected} is missing in:\n{}", output.stdout);
     }
     assert!(!output.stdout.contains('\u{1b}'), "escape codes without a terminal");
+}
+
+#[test]
+fn a_signal_stops_the_nodes_of_the_demo_and_removes_their_data() {
+    for (signal, moment) in [(Signal::INT, "Starting n2"), (Signal::TERM, "Loaded")] {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_psdb"));
+        command.args(["demo", "--nodes", "3"]).env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+        let mut demo = command.spawn().expect("the demo starts");
+        let mut lines = BufReader::new(demo.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+        let first = lines.next().expect("a line about the first node");
+        let address = first.split(' ').find(|word| word.starts_with("127.0.0.1:")).expect("its address");
+        assert!(lines.any(|line| line.starts_with(moment)), "{moment} is missing");
+        // Another test could take the node's port afterwards, but not this connection.
+        let mut connection = TcpStream::connect(address).expect("the first node listens");
+        connection.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        kill_process(Pid::from_child(&demo), signal).expect("the demo runs");
+        lines.for_each(drop);
+
+        assert_eq!(demo.wait().expect("the demo ends").code(), Some(130), "after {moment}");
+        let end = connection.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "after {moment}: {end:?}");
+        let left: Vec<_> = temporary.path().read_dir().expect("the directory exists").collect();
+        assert!(left.is_empty(), "after {moment}: {left:?}");
+    }
 }
 
 fn root() -> PathBuf {

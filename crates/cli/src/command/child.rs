@@ -11,7 +11,6 @@ use bson::doc;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connection::connect;
 use crate::failure::Failure;
@@ -104,18 +103,10 @@ impl Server {
         Ok(self.child.kill().await?)
     }
 
-    /// Waits for Ctrl-C, SIGTERM, or the end of the child.
-    pub(super) async fn wait_for_signal(&mut self) -> Result<(), Failure> {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
-        tokio::select! {
-            _ = interrupt.recv() => Ok(()),
-            _ = terminate.recv() => Ok(()),
-            status = self.child.wait() => {
-                let status = status?;
-                Err(self.failed(&format!("the database stopped unexpectedly ({status})")))
-            }
-        }
+    /// Fails when the child ends.
+    pub(super) async fn watch(&mut self) -> Result<(), Failure> {
+        let status = self.child.wait().await?;
+        Err(self.failed(&format!("the database stopped unexpectedly ({status})")))
     }
 
     /// Stops the child cleanly and waits for its end.

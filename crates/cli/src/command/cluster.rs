@@ -199,10 +199,10 @@ impl Cluster {
         }
     }
 
-    /// Waits for Ctrl-C, SIGTERM, or the end of the first node.
-    pub(super) async fn wait_for_signal(&mut self) -> Result<(), Failure> {
+    /// Fails when the first running node ends.
+    pub(super) async fn watch(&mut self) -> Result<(), Failure> {
         match self.nodes.iter_mut().flatten().next() {
-            Some(first) => first.wait_for_signal().await,
+            Some(first) => first.watch().await,
             None => Ok(()),
         }
     }

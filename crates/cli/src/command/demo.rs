@@ -4,11 +4,12 @@
 //! are part of the binary. It runs some queries in the shell's language, undoes a mistake, measures the performance, kills the node of a
 //! primary while a client writes (`chaos`), adds a node (`growth`), and stops.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, RawBson, doc, rawdoc};
 use client::{Client, ClientError, DRIVER_OPTIONS};
+use futures::future::BoxFuture;
 use hdrhistogram::Histogram;
 use interchange::{FileName, ReadOptions, Reader, Source};
 use tempfile::TempDir;
@@ -19,6 +20,7 @@ use super::growth;
 use super::history::undo;
 use super::load::{LoadOptions, load_records};
 use super::regions::{self, REGIONS, ROUND_TRIP};
+use super::running::stop_signal;
 use super::status::{documents, nodes_table};
 use crate::bench::{empty_histogram, latency};
 use crate::collection::Collection;
@@ -74,6 +76,8 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
+    // Signals do not reach the nodes, so this process must survive a signal to stop them.
+    let mut stop = stop_signal()?;
     let temporary = match arguments.data {
         Some(_) => None,
         None => Some(TempDir::with_prefix("psdb-demo-")?),
@@ -83,28 +87,48 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         (None, Some(temporary)) => temporary.path().join("data"),
         (None, None) => return Err(Failure::refused("there is no directory for the data")),
     };
-    let mut cluster = match arguments.regions {
-        true => Cluster::start_in_regions(&directory, &REGIONS, ROUND_TRIP).await?,
-        false if arguments.witness => Cluster::start_with_witness(&directory).await?,
-        false => Cluster::start(&directory, arguments.nodes).await?,
-    };
-    let mut outcome = if arguments.regions {
-        regions::run(&mut cluster, !arguments.no_chaos).await
-    } else {
-        tour(&cluster).await
-    };
-    if outcome.is_ok() && !arguments.no_chaos {
-        outcome = change_nodes(&mut cluster, arguments.nodes).await;
-    }
-    if outcome.is_ok() && !arguments.regions {
-        outcome = output::say(what_next(&cluster.uri(DATABASE), arguments.keep));
-    }
+    let mut cluster = unless_stopped(&mut stop, start(&arguments, &directory)).await?;
+    let mut outcome = unless_stopped(&mut stop, present(&arguments, &mut cluster)).await;
     if outcome.is_ok() && arguments.keep {
-        outcome = keep_running(&mut cluster).await;
+        outcome = tokio::select! {
+            () = stop => Ok(()),
+            outcome = keep_running(&mut cluster) => outcome,
+        };
     }
     output::say("Stopping the database")?;
     let stopped = cluster.stop().await;
     outcome.and(stopped)
+}
+
+async fn unless_stopped<T>(
+    stop: &mut BoxFuture<'_, ()>,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        biased;
+        () = stop => Err(Failure::interrupted("the demo was stopped")),
+        outcome = work => outcome,
+    }
+}
+
+async fn start(arguments: &Arguments, directory: &Path) -> Result<Cluster, Failure> {
+    match arguments.regions {
+        true => Cluster::start_in_regions(directory, &REGIONS, ROUND_TRIP).await,
+        false if arguments.witness => Cluster::start_with_witness(directory).await,
+        false => Cluster::start(directory, arguments.nodes).await,
+    }
+}
+
+async fn present(arguments: &Arguments, cluster: &mut Cluster) -> Result<(), Failure> {
+    if arguments.regions {
+        regions::run(cluster, !arguments.no_chaos).await?;
+    } else {
+        tour(cluster).await?;
+    }
+    if !arguments.no_chaos {
+        change_nodes(cluster, arguments.nodes).await?;
+    }
+    if arguments.regions { Ok(()) } else { output::say(what_next(&cluster.uri(DATABASE), arguments.keep)) }
 }
 
 async fn change_nodes(cluster: &mut Cluster, nodes: u8) -> Result<(), Failure> {
@@ -121,13 +145,13 @@ async fn change_nodes(cluster: &mut Cluster, nodes: u8) -> Result<(), Failure> {
     }
 }
 
-/// Prints the address of a node's console, and waits for Ctrl-C.
+/// Prints the address of a node's console, and waits as long as the cluster runs.
 async fn keep_running(cluster: &mut Cluster) -> Result<(), Failure> {
     let status = cluster.status().await?;
     if let Some(admin) = documents(&status, "nodes").find_map(|node| node.get_str("admin").ok()) {
         output::say(format!("\nOpen the console in a browser: http://{admin}"))?;
     }
-    cluster.wait_for_signal().await
+    cluster.watch().await
 }
 
 async fn tour(cluster: &Cluster) -> Result<(), Failure> {

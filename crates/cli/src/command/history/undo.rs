@@ -23,8 +23,6 @@ const POLL: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(60);
 const STOPPED: &str = "the undo stops, and may be half done. The same command finishes it. To take it back, undo its statement \
                        psdbUndo(...), which 'psdb history' lists";
-/// The exit code that a shell gives to a process that Ctrl-C has ended.
-const INTERRUPTED: u8 = 130;
 const TEMPLATE: &str = "{bar:30} {human_pos} of {human_len} changes";
 /// The exit code with `--check` if not everything is back.
 const INCOMPLETE: u8 = 4;
@@ -174,7 +172,7 @@ async fn execute(client: &Client, command: Document, json: bool) -> Result<Outco
     let reply = tokio::select! {
         reply = send(client, command.clone()) => reply?,
         // The server stops when the connection ends.
-        _ = interrupt.recv() => return Err(Failure { message: STOPPED.to_owned(), exit_code: INTERRUPTED }),
+        _ = interrupt.recv() => return Err(Failure::interrupted(STOPPED)),
     };
     report(&reply, &command, json).map(|()| Outcome::of(&reply))
 }
