@@ -189,7 +189,7 @@ impl Controller {
             cluster: Arc::clone(cluster),
             shards: Arc::clone(shards),
             repair: Repair::new(cluster, &copies),
-            scrubber: Arc::new(Scrubber::new(cluster, client, &copies, &scrub_state)),
+            scrubber: Arc::new(Scrubber::new(cluster, &copies, &scrub_state)),
             balancer: Arc::new(Balancer::new(cluster, &disk_space, &primaries)),
             monitor: HealthMonitor::new(
                 cluster,

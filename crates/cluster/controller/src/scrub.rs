@@ -23,7 +23,6 @@ use cluster::{Cluster, OperationContext, survey};
 use futures::future::{BoxFuture, join_all};
 use replica::pace::{Kind, Priority, Task};
 use replica::scrub::{Checkpoint, Files, PassPosition};
-use shard::client::ShardClient;
 use tokio::time::{Instant, timeout_at};
 
 use self::compare::Comparison;
@@ -47,24 +46,13 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the passes of this node.
 pub struct Scrubber {
     cluster: Arc<Cluster>,
-    client: Arc<ShardClient>,
     copies: Arc<Copies>,
     state: Arc<ScrubState>,
 }
 
 impl Scrubber {
-    pub fn new(
-        cluster: &Arc<Cluster>,
-        client: &Arc<ShardClient>,
-        copies: &Arc<Copies>,
-        state: &Arc<ScrubState>,
-    ) -> Scrubber {
-        Scrubber {
-            cluster: Arc::clone(cluster),
-            client: Arc::clone(client),
-            copies: Arc::clone(copies),
-            state: Arc::clone(state),
-        }
+    pub fn new(cluster: &Arc<Cluster>, copies: &Arc<Copies>, state: &Arc<ScrubState>) -> Scrubber {
+        Scrubber { cluster: Arc::clone(cluster), copies: Arc::clone(copies), state: Arc::clone(state) }
     }
 
     /// Scrubs this node from time to time, and on request, until the task is dropped.
@@ -126,7 +114,7 @@ impl Scrubber {
         let nodes = tokio::select! {
             biased;
             nodes = join_all(asked) => nodes,
-            reason = self.client.cancelled(cx) => return Err(reason.error()),
+            reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
         };
         let is_clean = nodes.iter().all(|node| node.get_bool("clean").unwrap_or(false));
         Ok(doc! { "clean": is_clean, "nodes": nodes })

@@ -164,6 +164,20 @@ impl OperationContext {
             _ => Ok(()),
         }
     }
+
+    /// Resolves when the operation is cancelled or its deadline passes.
+    pub async fn cancelled(&self, clock: &HybridClock) -> InterruptReason {
+        let expired = async {
+            match self.deadline {
+                Some(deadline) => tokio::time::sleep(deadline.since(clock.monotonic())).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            reason = self.interrupt.raised() => reason,
+            () = expired => InterruptReason::DeadlinePassed,
+        }
+    }
 }
 
 /// For a single-document write without the shard key: the result of the search in all shards.

@@ -94,9 +94,4 @@ impl Dispatcher {
     pub(crate) fn close_cursor(&self, node: NodeId, shard: ShardId, namespace: String, cursor: CursorId) {
         self.client.close_cursor(node, shard, namespace, cursor);
     }
-
-    /// Resolves when calls for this operation are given up, because it is cancelled or its deadline has passed.
-    pub(crate) fn cancelled(&self, cx: &OperationContext) -> impl Future<Output = base::InterruptReason> {
-        self.client.cancelled(cx)
-    }
 }

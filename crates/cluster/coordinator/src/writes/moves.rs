@@ -123,14 +123,14 @@ impl Writes {
         let _only_attempt = tokio::select! {
             biased;
             locked = self.move_locks.lock(cx) => locked?,
-            reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
+            reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
         };
         let mut retries = ConflictRetries::MOVE;
         loop {
             tokio::select! {
                 biased;
                 () = retries.begin_attempt(&self.cluster) => {}
-                reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
+                reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
             }
             cx.check(self.cluster.clock.monotonic())?;
             let begun = match self.cluster.names.collection(&record.namespace).await? {

@@ -80,7 +80,7 @@ impl Writes {
             let lock = tokio::select! {
                 biased;
                 lock = tokio::time::timeout(WAIT_MAX, queue.lock()) => lock,
-                reason = self.dispatcher.cancelled(cx) => return Err(reason.error()),
+                reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
             };
             let mut attempt = self.attempt(cx, record, write, None).boxed();
             if let Ok(done) = tokio::time::timeout(EXCLUSIVE_MAX, &mut attempt).await {

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::versions::Feature;
-use base::{Code, Error, InterruptReason, LogIndex, MonoTime, NodeId, Result, ShardId};
+use base::{Code, Error, LogIndex, MonoTime, NodeId, Result, ShardId};
 use catalog::{Catalog, ShardPlacement};
 use cluster::catalog::unanswered;
 use cluster::command::{CursorId, Found, ReadMode};
@@ -371,7 +371,7 @@ impl ShardClient {
             answer = call => answer,
             // A primary also changes when replicas move, so this is not counted as a lost connection.
             () = moved => Err(PeerFailure::Unreachable(PRIMARY_CHANGED.to_owned())),
-            reason = self.cancelled(cx) => Err(PeerFailure::Refused { error: reason.error(), primary: None }),
+            reason = cx.cancelled(&self.cluster.clock) => Err(PeerFailure::Refused { error: reason.error(), primary: None }),
         };
         // A failure does not tell how long the write has waited for locks, so all of its time counts.
         if let Some((before, began)) =
@@ -380,20 +380,6 @@ impl ShardClient {
             cx.offload.note_lock_wait(before + self.cluster.clock.monotonic().since(began));
         }
         answer
-    }
-
-    /// Resolves when the operation is cancelled or its deadline passes.
-    pub async fn cancelled(&self, cx: &OperationContext) -> InterruptReason {
-        let expired = async {
-            match cx.deadline {
-                Some(deadline) => tokio::time::sleep(deadline.since(self.cluster.clock.monotonic())).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            reason = cx.interrupt.raised() => reason,
-            () = expired => InterruptReason::DeadlinePassed,
-        }
     }
 
     /// Returns the reply, and remembers the index that the replica had applied.
