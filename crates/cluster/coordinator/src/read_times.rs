@@ -33,18 +33,17 @@ const ANSWER_MS_MAX: u64 = 200;
 /// every snapshot.
 const SILENT_ANSWER_MS_MAX: u64 = 10;
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
-/// How far the first proposal is at least ahead of the wall clock if there are other nodes. If a node refuses it, the next one is as far
-/// ahead of the fastest clock, and further ones grow as [`RetryLead`] says.
+/// How far a proposal is at least ahead of the wall clock if there are other nodes, and at most ahead of the fastest clock.
 const LEAD_MS_MIN: i64 = 1;
 const LEAD_MS_MAX: i64 = 1_000;
 /// How far the first proposal may be ahead if earlier ones came too late.
 const FIRST_LEAD_MS_MAX: i64 = 16;
 /// A transaction does without the catalog's voters if the catalog is closed this far ahead, which its time will not pass.
 const CLOSED_AHEAD_MS_MIN: i64 = 300;
-/// The most proposals for one snapshot. While the catalog changes all the time, about half of them are refused, whatever their lead.
-const PROPOSALS_MAX: u32 = 32;
-/// Most proposals must follow an answer at once. In a pause, a node whose wall clock is ahead passes the reading that it has sent.
-const REFUSALS_PER_PAUSE: u32 = 4;
+/// The most proposals for one snapshot. While the catalog changes all the time, half of them or more are refused, whatever their lead.
+const PROPOSALS_MAX: u32 = 64;
+/// After so many refusals, the lead grows whatever their cause, so that no router loses to the others for ever.
+const SPARING_REFUSALS: u32 = 16;
 /// Most times that a coordinator remembers.
 const REMEMBERED_MAX: usize = 1_024;
 /// How often, and for how long each time, a read waits until this node has adopted the client's cluster time.
@@ -118,25 +117,30 @@ impl FirstLead {
 }
 
 /// The lead of proposals after the first one, over the fastest clock. A node may keep its promise of a refused time, so each lead can
-/// advance all clocks. They must not run away from the wall clocks by that.
+/// advance all clocks for good. It is therefore as small as the delay of requests allows.
 #[derive(Default)]
 struct RetryLead {
     ms: i64,
     refusals: u32,
-    /// By how much the leads have exceeded the time that has passed.
-    excess_ms: i64,
 }
 
 impl RetryLead {
-    /// Grows fourfold, but not far beyond what the last proposal `took`: that one was then refused for another reason than its delay.
-    /// Returns the pause in which the wall clock makes up for the leads.
-    fn grow(&mut self, took: Duration) -> Duration {
-        let took_ms = took.as_millis() as i64;
-        (self.refusals, self.excess_ms) = (self.refusals + 1, self.excess_ms + self.ms - took_ms);
-        self.ms = (self.ms * 4).min(FIRST_LEAD_MS_MAX + 4 * took_ms).clamp(LEAD_MS_MIN, LEAD_MS_MAX);
-        let pauses = self.refusals.is_multiple_of(REFUSALS_PER_PAUSE);
-        let pause_ms = if pauses { std::mem::take(&mut self.excess_ms).max(0) } else { 0 };
-        Duration::from_millis(pause_ms.unsigned_abs())
+    /// The lead after a refusal. The proposal `took` so long, and the fastest clock has `passed` its time by so much. The `way` to far
+    /// nodes is the least.
+    fn next(&mut self, took: Duration, passed_ms: i64, way_ms: i64) -> i64 {
+        // Rounded up, like a difference of two readings.
+        let took_ms = took.as_millis() as i64 + 1;
+        self.refusals += 1;
+        let ms = if self.refusals >= SPARING_REFUSALS {
+            (2 * self.ms).clamp(LEAD_MS_MIN, FIRST_LEAD_MS_MAX + 4 * took_ms)
+        } else if (1..=took_ms).contains(&passed_ms) {
+            (self.ms + passed_ms).min(took_ms)
+        } else {
+            // No wall clock has run that far, so a promise was kept. A lead does not prevent that.
+            0
+        };
+        self.ms = ms.min(LEAD_MS_MAX).max(way_ms);
+        self.ms
     }
 }
 
@@ -197,7 +201,11 @@ impl ReadTimes {
         purpose: Purpose<'_>,
     ) -> Result<Arc<ReadTime>> {
         let number = choices.asked.fetch_add(1, Ordering::SeqCst);
-        let mut last = choices.last.lock().await;
+        let mut last = tokio::select! {
+            biased;
+            last = choices.last.lock() => last,
+            reason = cx.cancelled(&self.cluster.clock) => return Err(reason.error()),
+        };
         if let Some((asked, time)) = last.as_ref()
             && number < *asked
         {
@@ -229,18 +237,8 @@ impl ReadTimes {
             absent.extend(far);
         }
         for proposal in 0..PROPOSALS_MAX {
-            let lead_ms = match proposed {
-                None => self.first_lead.ms(),
-                Some(last) => {
-                    let pause = retry_lead.grow(self.cluster.clock.monotonic().since(last));
-                    if !pause.is_zero() {
-                        tokio::time::sleep(pause).await;
-                    }
-                    // Each answer has advanced this node's clock to that of the other node.
-                    self.cluster.clock.lead_ms().max(0) + retry_lead.ms
-                }
-            };
-            cx.check(*proposed.insert(self.cluster.clock.monotonic()))?;
+            let began = self.cluster.clock.monotonic();
+            cx.check(began)?;
             let catalog = self.cluster.catalog.copy();
             if !catalog.has(Feature::SnapshotReads) {
                 let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
@@ -260,7 +258,15 @@ impl ReadTimes {
                 Purpose::Transaction([_, ..]) => farthest.as_millis() as i64 * 3 / 4,
                 _ => (farthest.as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0),
             };
-            let time = self.cluster.clock.ahead_by(if nodes.len() > 1 { lead_ms + way_ms } else { 0 });
+            let mut lead_ms = self.first_lead.ms() + way_ms;
+            if let Some((last_began, last_ms)) = proposed {
+                // Each answer has advanced this node's clock to that of the other node.
+                let passed_ms = self.cluster.clock.now().millis() - last_ms;
+                let retry_ms = retry_lead.next(began.since(last_began), passed_ms, way_ms);
+                lead_ms = lead_ms.max(self.cluster.clock.lead_ms() + retry_ms);
+            }
+            let time = self.cluster.clock.ahead_by(if nodes.len() > 1 { lead_ms } else { 0 });
+            proposed = Some((began, time.millis()));
             if let Purpose::Read = purpose {
                 // As routers, the other nodes need their copies of the catalog at this time.
                 self.announce_time(
@@ -547,18 +553,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_leads_cover_the_delay_of_requests_and_never_outrun_the_wall_clock() {
-        for (took_ms, last_ms) in [(0, 16), (3, 28), (100, 416), (400, 1_000)] {
-            let (mut lead, took) = (RetryLead::default(), Duration::from_millis(took_ms));
-            let (mut led_ms, mut passed) = (0, Duration::ZERO);
-            for refusals in 1..=PROPOSALS_MAX {
-                led_ms += lead.ms;
-                let pause = lead.grow(took);
-                assert!(pause.is_zero() || refusals.is_multiple_of(REFUSALS_PER_PAUSE));
-                passed += took + pause;
-            }
-            assert!(led_ms <= passed.as_millis() as i64);
-            assert_eq!(lead.ms, last_ms);
+    fn the_second_proposal_overtakes_a_wall_clock_that_is_ahead() {
+        for delay_ms in [1, 3, 100, 400] {
+            let took = Duration::from_millis(delay_ms as u64);
+            assert_eq!(RetryLead::default().next(took, delay_ms, delay_ms / 2), delay_ms);
+        }
+    }
+
+    #[test]
+    fn kept_promises_cause_no_lead_until_a_router_has_lost_many_times() {
+        // The router's own time has come back, or a much later one of another router.
+        for passed_ms in [0, 50] {
+            let mut lead = RetryLead::default();
+            let next = |_| lead.next(Duration::from_millis(2), passed_ms, 0);
+            let leads: Vec<i64> = (1..PROPOSALS_MAX).map(next).collect();
+            assert_eq!(leads[..15], [0; 15]);
+            assert_eq!(leads[15..22], [1, 2, 4, 8, 16, 28, 28]);
         }
     }
 
