@@ -59,7 +59,8 @@ class Application:
             return ["node", "--test", "--test-reporter=spec"]
         place = os.path.join(work, "venv-" + self.name)
         subprocess.run([sys.executable, "-m", "venv", place], check=True)
-        words = ["install", "--quiet", "--disable-pip-version-check", "--require-hashes", "-r", "requirements.txt"]
+        # Without --no-deps, pip 23 takes the newest release of a package that another one needs with an extra, and then refuses it.
+        words = ["install", "--quiet", "--disable-pip-version-check", "--require-hashes", "--no-deps", "-r", "requirements.txt"]
         subprocess.run([os.path.join(place, "bin", "pip"), *words], cwd=self.directory, check=True)
         return [os.path.join(place, "bin", "python"), "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]
 
