@@ -16,7 +16,7 @@ use router::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::repair::cluster::Cluster;
+use crate::repair::cluster::{Cluster, FAR_ROUND_TRIP};
 use crate::support::{insertion, matching, named, set, updating};
 
 /// Creates a collection with two shards and a unique index on `key`.
@@ -58,6 +58,23 @@ async fn a_transaction_asks_no_node_without_replicas_and_those_can_still_continu
     let time = find(1, ReadAt::Snapshot(None)).await;
     create(first.router(), "b").await;
     assert_eq!(find(4, ReadAt::Snapshot(time)).await, time);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_does_not_wait_for_the_time_of_another_one_beyond_its_deadline() {
+    let cluster = Cluster::start(3, SUPPORTED).await;
+    let node = cluster.node(1);
+    create(node.router(), "a").await;
+    *cluster.far.lock() = Some(NodeId(3));
+    let find = async |limit: Duration| {
+        let (began, deadline) = (Instant::now(), Some(node.host().clock().monotonic() + limit));
+        let cx = OperationContext { at: ReadAt::Snapshot(None), deadline, ..OperationContext::default() };
+        let found = node.router().find(&cx, FindCommand::new(named("a"), matching(doc! {}))).await;
+        (found.map(drop).map_err(|error| error.code), began.elapsed())
+    };
+    let (patient, hurried) = tokio::join!(biased; find(Duration::from_secs(10)), find(FAR_ROUND_TRIP / 10));
+    assert_eq!((patient.0, hurried.0), (Ok(()), Err(Code::MAX_TIME_MS_EXPIRED)));
+    assert!(patient.1 >= FAR_ROUND_TRIP && hurried.1 < FAR_ROUND_TRIP / 2, "{patient:?}, {hurried:?}");
 }
 
 #[tokio::test(start_paused = true)]
