@@ -43,6 +43,8 @@ pub(super) const MANY_TAG: i64 = 100;
 const SEATS: u64 = 12;
 /// Timeout of a request that must not be abandoned, in milliseconds: longer than a router retries.
 pub(super) const TIMEOUT_MS_MAX: u64 = 40_000;
+/// After so many attempts at a write, each of its statements gets the client's timeout.
+const IMPATIENT_SENDS: u64 = 100;
 
 /// A client with its own session.
 pub(super) struct Client {
@@ -543,7 +545,10 @@ impl Client {
         // by default, either.
         let timeout_ms =
             if write.namespace().collection == THINGS { self.timeout_ms } else { TIMEOUT_MS_MAX };
+        let statements = if let Write::Write(command) = write { command.statements.len() as u64 } else { 1 };
         for sent in 1.. {
+            // The retry of a batch may ask all shards for each statement, and never fit into a short timeout.
+            let timeout_ms = if sent > IMPATIENT_SENDS { statements * timeout_ms } else { timeout_ms };
             let (cx, write) = (cx.clone(), write.clone());
             let work = |router: Arc<Router>| -> BoxFuture<'static, _> {
                 Box::pin(async move { write.send(&router, &cx).await })
