@@ -348,7 +348,8 @@ def selected(output: Output, *names: str) -> Table:
 def scaling(output: Output) -> Table:
     table = selected(output, "operations a second", "against", "p99", "s from the joins", "shards at the end", "failed operations")
     gain, seconds = (output.cells(name)[0] for name in ("the end against before", "joins to the end"))
-    headline = {"throughput after three busy nodes have become nine, with nothing set": f"{figure(gain)} times, {figure(seconds)} s after the joins"}
+    title = "throughput after a saturated cluster has grown from three nodes to nine, with nothing set"
+    headline = {title: f"{figure(gain)} times, {figure(seconds)} s after the joins"}
     return dataclasses.replace(table, headlines=headline, plot=Path("target/figures/scaling/mix-1-grown/plot.svg"))
 
 
