@@ -3,20 +3,35 @@
 import os
 import threading
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.harness import Cluster, Processes
+from tests.harness import Cluster, LinkedCluster, Node, Processes
 
+PROGRAM = os.environ["PSDB_PROGRAM"]
 TRANSACTIONS = 500
 AHEAD_S_MAX = 5
 
 
 def test_changes_of_the_catalog_neither_fail_snapshots_nor_drive_the_clocks_ahead(tmp_path: Path) -> None:
-    with Processes(tmp_path) as processes, ThreadPoolExecutor(9) as threads:
-        cluster, done = Cluster(processes, os.environ["PSDB_PROGRAM"], count=3), threading.Event()
+    with Processes(tmp_path) as processes:
+        cluster = Cluster(processes, PROGRAM, count=3)
         cluster.await_replicas()
-        clients = [cluster[number].connect() for number in range(3)]
+        read_beside_changes(list(cluster))
+
+
+def test_a_far_node_that_transactions_do_not_wait_for_does_not_drive_the_clocks_ahead(tmp_path: Path) -> None:
+    with Processes(tmp_path) as processes, LinkedCluster(processes, PROGRAM, ["eu/a", "eu/b", "eu/c", "us/u"]) as cluster:
+        cluster.nodes[0].admin({"shardCollection": "abroad.orders", "key": {"_id": "hashed"}, "numInitialChunks": 4})
+        cluster.place("shop", only="eu")
+        cluster.separate_regions(0.1)
+        read_beside_changes(cluster.nodes[:3])
+
+
+def read_beside_changes(nodes: Sequence[Node]) -> None:
+    with ThreadPoolExecutor(9) as threads:
+        clients, done = [node.connect() for node in nodes], threading.Event()
         clients[0].shop.users.insert_one({})
 
         def change(number: int) -> None:

@@ -44,6 +44,8 @@ const CLOSED_AHEAD_MS_MIN: i64 = 300;
 const PROPOSALS_MAX: u32 = 64;
 /// After so many refusals, the lead grows whatever their cause, so that no router loses to the others for ever.
 const SPARING_REFUSALS: u32 = 16;
+/// A node refuses a time that equals its clock, and that looks like a kept promise. Readings are also rounded to milliseconds.
+const TIE_MARGIN_MS: i64 = 2;
 /// Most times that a coordinator remembers.
 const REMEMBERED_MAX: usize = 1_024;
 /// How often, and for how long each time, a read waits until this node has adopted the client's cluster time.
@@ -126,7 +128,7 @@ struct RetryLead {
 
 impl RetryLead {
     /// The lead after a refusal. The proposal `took` so long, and the fastest clock has `passed` its time by so much. The `way` to far
-    /// nodes is the least.
+    /// nodes is the least, if the proposal has waited for them. Otherwise refusals follow each other faster than the wall clock covers that way.
     fn next(&mut self, took: Duration, passed_ms: i64, way_ms: i64) -> i64 {
         // Rounded up, like a difference of two readings.
         let took_ms = took.as_millis() as i64 + 1;
@@ -134,12 +136,13 @@ impl RetryLead {
         let ms = if self.refusals >= SPARING_REFUSALS {
             (2 * self.ms).clamp(LEAD_MS_MIN, FIRST_LEAD_MS_MAX + 4 * took_ms)
         } else if (1..=took_ms).contains(&passed_ms) {
-            (self.ms + passed_ms).min(took_ms)
+            let advance_ms = (self.ms + passed_ms).min(took_ms);
+            advance_ms + (advance_ms / 2).min(TIE_MARGIN_MS)
         } else {
             // No wall clock has run that far, so a promise was kept. A lead does not prevent that.
             0
         };
-        self.ms = ms.min(LEAD_MS_MAX).max(way_ms);
+        self.ms = ms.min(LEAD_MS_MAX).max(if way_ms <= took_ms { way_ms } else { 0 });
         self.ms
     }
 }
@@ -554,9 +557,10 @@ mod tests {
 
     #[test]
     fn the_second_proposal_overtakes_a_wall_clock_that_is_ahead() {
-        for delay_ms in [1, 3, 100, 400] {
+        for delay_ms in [4, 5, 100, 400] {
             let took = Duration::from_millis(delay_ms as u64);
-            assert_eq!(RetryLead::default().next(took, delay_ms, delay_ms / 2), delay_ms);
+            // After the same delay, that clock's reading may have advanced by one more.
+            assert_eq!(RetryLead::default().next(took, delay_ms, delay_ms / 2), delay_ms + 2);
         }
     }
 
@@ -570,6 +574,12 @@ mod tests {
             assert_eq!(leads[..15], [0; 15]);
             assert_eq!(leads[15..22], [1, 2, 4, 8, 16, 28, 28]);
         }
+    }
+
+    #[test]
+    fn far_nodes_cause_a_lead_only_if_they_were_waited_for() {
+        let lead_ms = |took_ms| RetryLead::default().next(Duration::from_millis(took_ms), 0, 75);
+        assert_eq!((lead_ms(2), lead_ms(100)), (0, 75));
     }
 
     #[test]
