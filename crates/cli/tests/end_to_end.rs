@@ -246,11 +246,11 @@ fn the_demo_runs_its_queries_and_stops() {
 
 #[test]
 fn a_signal_stops_the_nodes_of_the_demo_and_removes_their_data() {
-    for (signal, moment) in [(Signal::INT, "Starting n2"), (Signal::TERM, "Loaded")] {
+    for (signal, moment) in [(Signal::INT, "Starting n2"), (Signal::TERM, "> db.cities")] {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let mut command = Command::new(env!("CARGO_BIN_EXE_psdb"));
         command.args(["demo", "--nodes", "3"]).env("TMPDIR", temporary.path()).stdout(Stdio::piped());
-        let mut demo = command.spawn().expect("the demo starts");
+        let mut demo = command.stderr(Stdio::piped()).spawn().expect("the demo starts");
         let mut lines = BufReader::new(demo.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
         let first = lines.next().expect("a line about the first node");
         let address = first.split(' ').find(|word| word.starts_with("127.0.0.1:")).expect("its address");
@@ -261,7 +261,9 @@ fn a_signal_stops_the_nodes_of_the_demo_and_removes_their_data() {
         kill_process(Pid::from_child(&demo), signal).expect("the demo runs");
         lines.for_each(drop);
 
-        assert_eq!(demo.wait().expect("the demo ends").code(), Some(130), "after {moment}");
+        let output = demo.wait_with_output().expect("the demo ends");
+        assert_eq!(output.status.code(), Some(130), "after {moment}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr), "psdb: the demo was stopped\n");
         let end = connection.read(&mut [0]).map_err(|error| error.kind());
         assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "after {moment}: {end:?}");
         let left: Vec<_> = temporary.path().read_dir().expect("the directory exists").collect();

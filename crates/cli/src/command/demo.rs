@@ -13,6 +13,8 @@ use futures::future::BoxFuture;
 use hdrhistogram::Histogram;
 use interchange::{FileName, ReadOptions, Reader, Source};
 use tempfile::TempDir;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
 use super::chaos;
 use super::cluster::Cluster;
@@ -95,9 +97,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             outcome = keep_running(&mut cluster) => outcome,
         };
     }
-    output::say("Stopping the database")?;
+    // Ctrl-C also ends the reader of a pipe.
+    let said = output::say("Stopping the database");
     let stopped = cluster.stop().await;
-    outcome.and(stopped)
+    outcome.and(stopped).and(said)
 }
 
 async fn unless_stopped<T>(
@@ -237,7 +240,9 @@ async fn questions(client: &Client) -> Result<(), Failure> {
 async fn show(client: &Client, title: &str, statement: &'static str) -> Result<(), Failure> {
     output::say(format!("\n{title}\n> {statement}"))?;
     let own = client.clone();
-    on_own_thread(move || Session::new(Some(own), Dialect::Psdb)?.run(statement, Origin::Typed)).await?;
+    let run = on_own_thread(move || Session::new(Some(own), Dialect::Psdb)?.run(statement, Origin::Typed));
+    // A signal must wait for the statement, whose thread would otherwise outlive the runtime that it uses.
+    block_in_place(|| Handle::current().block_on(run))?;
     Ok(())
 }
 
