@@ -113,6 +113,8 @@ class Comparison:
         if case.command.get("comment") == MEASURED:
             # Its plans depend on all documents and indexes.
             return Difference(number, case, first_answers, None)
+        if self.is_error_of_another_shard(case, first_answers):
+            return Difference(number, case, first_answers, "several documents fail, and the first shard that answers decides the error")
         answers, agreed = self.answers(case), set()
         if equal(*answers):
             # It does not repeat, for example because MongoDB returns groups in another order each time.
@@ -130,6 +132,13 @@ class Comparison:
         case = shrink(case, differs)
         answers = self.answers(case)
         return Difference(number, case, answers, self.reason(case, answers, agreed))
+
+    def is_error_of_another_shard(self, case, answers):
+        """Whether both servers fail, and both give PSDB's error for one of the documents alone. Such a case may not repeat."""
+        tested, reference = kind(answers)[:2]
+        if not self.servers[0].shards or None in (tested, reference) or tested == reference:
+            return False
+        return any(kind(self.answers(case._replace(documents=[document])))[:2] == (tested, tested) for document in case.documents)
 
     def reason(self, case, answers, agreed):
         """Why this difference is accepted. `agreed`: the errors of smaller cases on which the servers agree, or that are explained."""
