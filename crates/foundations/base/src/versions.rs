@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(26));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(27));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,6 +174,24 @@ pub enum Feature {
     Witnesses,
     /// Shards check the ballot of a transaction that moves a document.
     FencedMoves,
+    /// Nodes tell a node of another cluster that their cluster lists its address.
+    ForeignClusters,
+    /// The catalog records acknowledged writes that a shard has lost.
+    LostWrites,
+    /// Both copies of a shard without a witness vote.
+    TwoDisks,
+    /// Dropped collections that are kept for an undo move like other data.
+    MovedDrops,
+    /// Forgetting a history also erases its values from Raft logs and derived indexes.
+    Erasure,
+    /// The history has the writes to one document that changed nothing, and streams report a restored collection.
+    UnchangedWrites,
+    /// A retry finds its statement after its collection was renamed or replaced.
+    RetriesAcrossRenames,
+    /// The target of a migration refuses other writes until the cutover.
+    MigrationTargets,
+    /// The catalog records that the cluster requires access control or encryption.
+    ClusterProtection,
 }
 
 impl Feature {
@@ -239,6 +257,15 @@ impl Feature {
             Feature::Scripts | Feature::ChosenBounds | Feature::BatchedPipelines => 24,
             Feature::Witnesses => 25,
             Feature::FencedMoves => 26,
+            Feature::ForeignClusters
+            | Feature::LostWrites
+            | Feature::TwoDisks
+            | Feature::MovedDrops
+            | Feature::Erasure
+            | Feature::UnchangedWrites
+            | Feature::RetriesAcrossRenames
+            | Feature::MigrationTargets
+            | Feature::ClusterProtection => 27,
         })
     }
 }
