@@ -32,6 +32,7 @@ mod expiry_clock;
 mod expiry_failures;
 
 // The work of primaries, and the reconciler that starts it.
+mod handover;
 mod transactions;
 mod archive;
 pub mod copy_shard;

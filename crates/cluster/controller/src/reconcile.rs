@@ -39,6 +39,7 @@ use crate::background::{PENDING_INTERVAL, Running};
 use crate::change_logs::ChangeLogs;
 use crate::copy_shard::ReshardCopies;
 use crate::disk_space::DiskSpace;
+use crate::handover::hand_over;
 use crate::index_build::IndexBuilds;
 use crate::transactions::{Removal, Resolver, UNSETTLED_MAX};
 
@@ -226,6 +227,11 @@ impl Reconciler {
                 }
                 self.resolver.tend_areas(&replica);
                 self.shards.definitions.adopt_revision(record, &replica).await?;
+                // Before a reshard can replace the shard.
+                if !hand_over(&self.cluster, &replica).await {
+                    pending = true;
+                    continue;
+                }
                 self.index_builds.reconcile(record, &replica).await?;
                 self.reshard_copies.reconcile(record, &replica).await?;
                 self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);

@@ -22,6 +22,7 @@ use shard::client::ShardClient;
 use shard::client::settle::CommitClient;
 
 use crate::background::Running;
+use crate::handover::hand_over;
 
 /// How long the router has time to complete a transaction itself.
 pub(crate) const UNSETTLED_MAX: Duration = Duration::from_secs(1);
@@ -165,7 +166,7 @@ impl Resolver {
         if is_closed { Removal::Closed } else { Removal::Allowed }
     }
 
-    /// Closes the shard of a dropped collection, if this node's replica leads. Returns whether it has.
+    /// Closes the shard of a dropped collection and hands its sessions over, if this node's replica leads. Returns whether it has.
     pub(crate) async fn try_close(
         &self,
         record: &CollectionRecord,
@@ -177,6 +178,7 @@ impl Resolver {
         let epoch = if record.kept_drop.is_some() { epoch } else { epoch.max(replica.state().epoch) };
         self.cluster.replicas.is_leader(replica)
             && matches!(tokio::time::timeout(CLOSE_MAX, close(replica, epoch)).await, Ok(Ok(true)))
+            && hand_over(&self.cluster, replica).await
     }
 }
 

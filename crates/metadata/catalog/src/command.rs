@@ -7,6 +7,7 @@ use base::{
 use bson::Document;
 use serde::{Deserialize, Serialize};
 
+use crate::watermarks::{Handover, SessionNumbers};
 use crate::{
     AccessChange, BalancerSettings, CollectionOptions, CollectionRecord, Failure, IndexFailure, IndexOptions,
     IndexSpec, LogSwitch, NodeFacts, NodeRecord, ReshardPlan, SearchIndexRecord, SettingChange, TrustChange,
@@ -440,6 +441,14 @@ pub enum Command {
     ShardClosed {
         /// The shard.
         shard: ShardId,
+    },
+    /// Reports the sessions of a shard whose collection has lost its name. Has no effect unless the handover is still owed. Since the
+    /// cluster's version 27.
+    HandOverSessions {
+        /// The handover.
+        handover: Handover,
+        /// The sessions, each with its latest transaction number.
+        sessions: SessionNumbers,
     },
     /// Prepares [`crate::confinement::Confinement::open_archive_of`]. Since the cluster's version 20, as the next one.
     OpenArchive {

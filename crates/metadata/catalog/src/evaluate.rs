@@ -5,6 +5,7 @@
 mod confinement;
 mod create;
 mod drops;
+mod handovers;
 mod implicit;
 mod index_rules;
 mod indexes;
@@ -168,6 +169,9 @@ impl Catalog {
                 log::log_started(self, &mut batch, *collection, *switch)?
             }
             Command::ShardClosed { shard } => log::shard_closed(self, &mut batch, *shard),
+            Command::HandOverSessions { handover, sessions } => {
+                handovers::complete(self, &mut batch, handover, sessions, time)
+            }
             Command::CreateArchive => confinement::create_archive(self, &mut batch, None)?,
             Command::CreateArchiveIn { area } => confinement::create_archive(self, &mut batch, Some(area))?,
             Command::OpenArchive { database } => confinement::open_archive(self, &mut batch, database)?,

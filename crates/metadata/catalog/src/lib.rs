@@ -24,6 +24,7 @@ pub mod log;
 
 // The catalog in memory, and the commands that change it.
 mod shared_map;
+pub mod watermarks;
 pub mod state;
 pub mod command;
 mod gate;

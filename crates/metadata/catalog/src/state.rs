@@ -1,7 +1,7 @@
 //! The catalog in memory. It is built from its keys and values, and only changed by applying batches of them.
 //!
 //! Keys: `n` + node id, `c` + collection id (both big-endian), `k` for the counters, `s` for the cluster's record, and
-//! those in `access`, `trust`, `settings` and `log`. The leader calls [`Catalog::apply`] speculatively after evaluation, and every node calls it after commit.
+//! those in `access`, `trust`, `settings`, `watermarks` and `log`. The leader calls [`Catalog::apply`] speculatively after evaluation, and every node calls it after commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use crate::settings::{SETTING_TAG, SettingRecord, Settings};
 use crate::shared_map::SharedMap;
 use crate::trust::{AUTHORITIES_KEY, Authorities, INVITATION_TAG};
 use crate::view::{VIEW_TAG, Views, is_a_view, too_deep};
+use crate::watermarks::{WATERMARK_TAG, Watermarks};
 use crate::{
     Access, ClusterRecord, CollectionOptions, CollectionRecord, CollectionState, InvitationRecord,
     NodeRecord, ReplicaPlacement, ResolvedView, RoleRecord, ShardPlacement, Trust, UserRecord, ViewRecord,
@@ -101,6 +102,7 @@ pub struct Catalog {
     pub(crate) trust: Arc<Trust>,
     settings: Arc<Settings>,
     views: Arc<Views>,
+    watermarks: Watermarks,
     archives: Vec<CollectionId>,
     pub(crate) log_head: Option<LogHead>,
 }
@@ -120,6 +122,7 @@ impl Catalog {
     pub fn apply(&mut self, batch: &KvBatch) -> storage::Result<()> {
         batch.ops.iter().try_for_each(|op| match op {
             KvOp::Put { key, value } => self.put(key, value),
+            KvOp::Delete { key } if key.first() == Some(&WATERMARK_TAG) => self.watermarks.set(key, None),
             KvOp::Delete { key } => {
                 self.remove(key);
                 Ok(())
@@ -183,6 +186,12 @@ impl Catalog {
         let mut changed = self.clone();
         Arc::make_mut(&mut changed.settings).apply(change)?;
         Ok(changed)
+    }
+
+    /// Which writes the former collections of names have executed.
+    #[inline]
+    pub fn watermarks(&self) -> &Watermarks {
+        &self.watermarks
     }
 
     /// The view with this name.
@@ -402,6 +411,7 @@ impl Catalog {
                 let view: ViewRecord = decode(key, value)?;
                 Arc::make_mut(&mut self.views).insert(view.namespace.clone(), Arc::new(view));
             }
+            Some((&WATERMARK_TAG, _)) => self.watermarks.set(key, Some(value))?,
             Some((&INVITATION_TAG, secret_hash)) => {
                 let invitation: InvitationRecord = decode(key, value)?;
                 Arc::make_mut(&mut self.trust).invitations.insert(secret_hash.to_vec(), invitation);

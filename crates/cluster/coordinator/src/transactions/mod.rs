@@ -345,8 +345,19 @@ impl Transactions {
             // It has written nothing.
             Some(None) => Err(unknown),
             // Some drivers keep no token if the cluster looks like a replica set.
-            None => self.commits.is_committed_anywhere(cx, id).await?.then_some(()).ok_or(unknown),
+            None if self.commits.is_committed_anywhere(cx, id).await? => Ok(()),
+            None => Err(if self.has_dropped_record(id) { dropped() } else { unknown }),
         }
+    }
+
+    /// Whether a collection had an outcome of the transaction when it was dropped. The client must then not run the transaction again.
+    fn has_dropped_record(&self, id: TransactionId) -> bool {
+        let catalog = self.cluster.catalog.copy();
+        catalog.watermarks().collections_with(id.session, id.number).any(|collection| {
+            catalog
+                .collection(collection)
+                .is_none_or(|record| record.state != catalog::CollectionState::Active)
+        })
     }
 
     /// See `router::TransactionBackend::abort_transaction`.

@@ -10,10 +10,11 @@
 //!
 //! If this node leads the only shard, there is nothing to choose, and the first attempt goes straight to the shard service.
 //!
-//! Always holds: all attempts at a write have the same identity. In a transaction, only the last attempt has an effect.
+//! Always holds: all attempts at a write have the same identity, and only one collection executes them (`former_names`). In a transaction, only the last attempt has an effect.
 
 mod reply;
 mod finished;
+mod former_names;
 mod generated_ids;
 mod seek;
 mod duplicates;
@@ -25,11 +26,12 @@ mod queued;
 
 use std::sync::Arc;
 
-use base::{Code, Error, Namespace, Result};
+use base::{Error, Namespace, Result};
 use catalog::CollectionRecord;
 use cluster::collation::use_default;
 use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
 use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::ShardRef;
 use cluster::retry::{Attempt, Retries, has_moved, is_refusal, unavailable};
 use cluster::{Cluster, OperationContext};
 use controller::Definitions;
@@ -40,6 +42,7 @@ use replica::bugs::Bug;
 use shard::client::unexpected;
 
 use self::finished::FinishedStatements;
+use self::former_names::dropped_meanwhile;
 use self::generated_ids::GeneratedIds;
 use self::moves::{MoveLocks, moves_document};
 use self::ordered::OrderedWrite;
@@ -82,7 +85,7 @@ impl Writes {
     pub async fn write(&self, cx: &OperationContext, mut command: WriteCommand) -> Result<WriteReply> {
         let cx = &self.identified(cx, command.statements.len());
         let mut tried = None;
-        if let Some(shard_ref) = self.cluster.replicas.led(&command.namespace) {
+        if let Some(shard_ref) = self.led(cx, &command.namespace) {
             command.use_default_collation(&shard_ref.record);
             sort_sources(cx, &mut command, &shard_ref.record);
             let first = command.statements.first().and_then(WriteStatement::target);
@@ -116,7 +119,7 @@ impl Writes {
     ) -> Result<FindAndModifyReply> {
         let cx = &self.identified(cx, 1);
         let mut tried = None;
-        if let Some(shard_ref) = self.cluster.replicas.led(&command.namespace) {
+        if let Some(shard_ref) = self.led(cx, &command.namespace) {
             let target = command.statement.target_mut();
             target.into_iter().for_each(|target| use_default(target, &shard_ref.record));
             self.cluster.work.count(&shard_ref.record, command.statement.target(), 1);
@@ -209,6 +212,15 @@ impl Writes {
         self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
         self.transactions.between_statements(&chosen).await?;
         Ok((chosen, reply))
+    }
+
+    /// The only shard of a collection, if this node leads it and the write may go there at once.
+    #[inline]
+    fn led(&self, cx: &OperationContext, namespace: &Namespace) -> Option<ShardRef> {
+        let led = self.cluster.replicas.led(namespace);
+        led.filter(|shard_ref| {
+            former_names::is_clear(&self.cluster, cx, namespace, Some(shard_ref.record.id))
+        })
     }
 
     /// The context with an identity for a write, unless the client has identified it. Then the write ends an older
@@ -360,6 +372,10 @@ impl Attempt for WriteAttempts<'_> {
         if create && in_transaction {
             cluster.names.check_not_gone(cx, namespace).boxed().await?;
         }
+        if create && cluster.catalog.copy().find(namespace).is_none() {
+            // A retry that is refused must not create the collection.
+            former_names::check(cluster, cx, namespace, None).await?;
+        }
         let record = match create && tried.is_none() {
             true => Some(
                 cluster
@@ -372,6 +388,7 @@ impl Attempt for WriteAttempts<'_> {
         if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried.id)) {
             return Err(dropped_meanwhile(namespace));
         }
+        former_names::check(cluster, cx, namespace, record.as_ref().map(|record| record.id)).await?;
         let mut write = self.write.clone();
         let Some(record) = record else {
             return writes.dispatcher.without_collection(cx, namespace, write).await;
@@ -423,13 +440,6 @@ impl Attempt for WriteAttempts<'_> {
 /// Whether a write may have been executed although it failed.
 fn may_be_done<T>(outcome: &Result<T>) -> bool {
     !outcome.as_ref().is_err_and(is_refusal)
-}
-
-fn dropped_meanwhile(namespace: &Namespace) -> Error {
-    let message = format!(
-        "collection {namespace} was dropped or renamed during this write, which may have been executed in whole or in part"
-    );
-    Error::new(Code::QUERY_PLAN_KILLED, message)
 }
 
 /// Gives new measurements the form in which their time series stores them. Their shard may depend on it.

@@ -15,7 +15,7 @@ use storage::{KvBatch, KvOp};
 
 use super::drops::{Circumstance, Occasion};
 use super::preconditions::{active_collection, moved_on};
-use super::{confinement, drops};
+use super::{confinement, drops, handovers};
 use crate::log::{Definition, DefinitionChange, HEAD_KEY, LogHead, LogRecord, ViewMark};
 use crate::log_rules::BYTES_MAX;
 use crate::record::encode;
@@ -143,7 +143,7 @@ pub fn trim_log(
     Ok(())
 }
 
-/// Applies the batch of a command, and adds to it the command's record in the log, at this position.
+/// Applies the batch of a command, and adds to it the handovers that follow from it, and the command's record in the log, at this position.
 pub fn apply_logged(
     catalog: &mut Catalog,
     command: &Command,
@@ -153,6 +153,12 @@ pub fn apply_logged(
 ) -> storage::Result<()> {
     let (before, (command, stamp)) = (Before::new(catalog, batch), command.unstamped());
     catalog.apply(batch)?;
+    // The targets of a conversion have copied the retry records.
+    if before.converted(catalog).is_none() {
+        let mut owed = handovers::begin(catalog, &before.collections, position.time);
+        catalog.apply(&owed)?;
+        batch.ops.append(&mut owed.ops);
+    }
     if !catalog.has(Feature::ChangeLog) || catalog.cluster.is_read_only {
         return Ok(());
     }

@@ -20,6 +20,7 @@ mod read_leases;
 mod recoveries;
 mod refusals;
 mod regions;
+mod replacements;
 mod reshards;
 mod runs;
 mod series;
@@ -136,6 +137,8 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
 const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_has_caught_up,
     drops::a_source_is_dropped_when_it_is_sealed,
+    replacements::retries_follow_drops_and_renames_during_crashes,
+    replacements::a_commit_is_retried_without_its_token_after_a_drop,
     key_directory::splits_and_transfers_cost_few_requests,
     load::new_nodes_get_shards_and_a_key_in_one_copy,
     primaries::scattered_reads_gather_them_and_targeted_ones_spread_them,

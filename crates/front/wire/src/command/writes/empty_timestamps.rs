@@ -6,8 +6,8 @@
 
 use base::{Code, Error, Result};
 use bytes::BytesMut;
-use document::DocBuf;
 use document::value::RawElement;
+use document::{DocBuf, ShardKey};
 use router::command::{WriteCommand, WriteStatement};
 
 use crate::call::Call;
@@ -24,19 +24,29 @@ pub(super) async fn fill_in_inserts(call: &Call<'_>, command: &mut WriteCommand)
         _ => None,
     });
     let Some(first) = documents.next().filter(|_| !is_bypassed(call)) else { return Ok(()) };
-    let is_series = match call.state.backend.collection_record(&command.namespace).await {
-        Ok(record) => record.options.time_series.is_some(),
+    let shard_key = match call.state.backend.collection_record(&command.namespace).await {
+        Ok(record) if record.options.time_series.is_some() => return Ok(()),
+        Ok(record) => Some(ShardKey::of_names(&record.shard_key)),
         // The write creates the collection, or deals with a name that is not that of one.
         Err(Error {
             code: Code::NAMESPACE_NOT_FOUND | Code::COMMAND_NOT_SUPPORTED_ON_VIEW | Code::NOT_IMPLEMENTED,
             ..
-        }) => false,
+        }) => None,
         Err(error) => return Err(error),
     };
-    if !is_series {
-        std::iter::once(first)
-            .chain(documents)
-            .for_each(|document| *document = fill_in_time(call, document.clone()));
+    let is_retryable = call.context.txn_number.is_some();
+    let shard_key = shard_key.filter(|key| is_retryable && !key.acts_as_id());
+    for document in std::iter::once(first).chain(documents) {
+        let filled = fill_in_time(call, document.clone());
+        if shard_key
+            .as_ref()
+            .is_some_and(|key| key.hash(filled.as_doc()).ok() != key.hash(document.as_doc()).ok())
+        {
+            let message = "A retryable insert cannot have an empty timestamp in its shard key, because a retry would get another time, \
+                           and be executed again in another shard. Give the field a value";
+            return Err(Error::bad_value(message));
+        }
+        *document = filled;
     }
     Ok(())
 }
