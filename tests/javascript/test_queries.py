@@ -1,5 +1,7 @@
 """Scripts in all kinds of statements, on three nodes, with one shard and with 12. `psdb` must be on the PATH."""
 
+import datetime
+import re
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -198,6 +200,38 @@ def test_map_reduce(db, orders):
     run({"reduce": name}, query={"kind": 1})
     assert run({"merge": name, "db": db.name}, query={"_id": 2})["result"] == {"db": db.name, "collection": name}
     assert values(db[name].find(), "value") == {0: 80, 1: 160, 2: 2}
+
+
+@pytest.mark.parametrize("script", [
+    "emit(0, ++number)",
+    "if (this._id == 77) number = 1; emit(0, 1)",
+    "try { number++ } catch (error) {} emit(0, 1)",
+    "if (!seen[this.kind]) emit(this.kind, seen[this.kind] = 1)",
+    "nested.list[0].isOdd = !nested.list[0].isOdd; emit(0, 1)",
+    "emit(0, nested.list.push(1))",
+    "globalThis.own = (globalThis.own ?? 0) + 1; emit(0, own)",
+    "(globalThis.own ??= new Set()).add(this._id); emit(0, own.size)",
+])
+def test_map_reduce_refuses_to_carry_state_between_calls(db, orders, script):
+    scope = {"number": 0, "seen": {}, "nested": {"list": [{"isOdd": False}]}}
+    with pytest.raises(OperationFailure, match="changes the global variable"):
+        db.command("mapReduce", orders.name, **{**COUNTING, "map": f"function () {{ {script} }}", "scope": scope}, out={"inline": 1})
+
+
+def test_a_function_cannot_number_its_calls(orders):
+    with pytest.raises(OperationFailure, match="changes the global variable 'row'"):
+        list(orders.aggregate([{"$set": {"v": function("try { row += 1 } catch (error) { row = 0 } return row")}}]))
+
+
+def test_global_variables_may_be_temporary_or_constant(db, orders):
+    script = """function () {
+        sum = 0; parts = []; globalThis.table ??= {one: 1};
+        for (i = 0; i < rates.list.length; i++) { sum += rates.list[i]; parts.push(i) }
+        if (pattern.test("ab")) emit(0, sum * table.one + parts.length + since.getTime())
+    }"""
+    scope = {"rates": {"list": [1, 2]}, "pattern": re.compile("a"), "since": datetime.datetime(1970, 1, 1)}
+    reply = db.command("mapReduce", orders.name, **{**COUNTING, "map": script, "scope": scope}, out={"inline": 1})
+    assert values(reply["results"], "value") == {0: 5 * COUNT}
 
 
 def test_stages_and_conditions_on_elements_refuse_where(db):

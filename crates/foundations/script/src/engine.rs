@@ -22,12 +22,13 @@ pub(crate) const STACK_BYTES: usize = 2 * 1024 * 1024;
 pub(crate) const TURN: Duration = Duration::from_millis(100);
 
 /// Each module imports only those before it. `js/bridge.js` follows.
-const MODULES: [(&str, &str); 6] = [
+const MODULES: [(&str, &str); 7] = [
     ("host", include_str!("js/host.js")),
     ("types", include_str!("js/types.js")),
     ("documents", include_str!("js/documents.js")),
     ("helpers", include_str!("js/helpers.js")),
     ("legacy", include_str!("js/legacy.js")),
+    ("globals", include_str!("js/globals.js")),
     ("roles", include_str!("js/roles.js")),
 ];
 
@@ -38,6 +39,30 @@ pub(crate) struct Engine {
     programs: BTreeMap<Vec<u8>, Persistent<Function<'static>>>,
     context: Context,
     heap_bytes: usize,
+    globals: GlobalsCheck,
+}
+
+/// Decides when `js/globals.js` looks for changed global variables: at the end of each batch, and after the first calls, because a
+/// batch may change a value and change it back.
+#[derive(Default)]
+struct GlobalsCheck {
+    calls: u64,
+    /// Whether scripts have made global variables of their own.
+    is_watching: bool,
+}
+
+impl GlobalsCheck {
+    fn begin_call(&mut self, bridge: &Object<'_>) -> Result<()> {
+        self.calls += 1;
+        if self.is_watching { call(bridge, "beginCall", ()) } else { Ok(()) }
+    }
+
+    fn end_call(&mut self, bridge: &Object<'_>, ends_batch: bool) -> Result<()> {
+        if ends_batch || self.calls.is_power_of_two() {
+            self.is_watching = call(bridge, "checkGlobals", ())?;
+        }
+        Ok(())
+    }
 }
 
 impl Engine {
@@ -53,7 +78,13 @@ impl Engine {
             Ok(bridge) => Ok(Persistent::save(&ctx, bridge)),
             Err(error) => Err(failure(rquickjs::CaughtError::from_error(&ctx, error).to_string())),
         })?;
-        Ok(Engine { bridge, programs: BTreeMap::new(), context, heap_bytes })
+        Ok(Engine {
+            bridge,
+            programs: BTreeMap::new(),
+            context,
+            heap_bytes,
+            globals: GlobalsCheck::default(),
+        })
     }
 
     /// Adds the results of the first calls to the reply, up to one that fails.
@@ -62,8 +93,9 @@ impl Engine {
             let bridge = self.bridge.clone().restore(&ctx).expect("it belongs to this runtime");
             let function = self.compiled(&bridge, program);
             let spreads = matches!(RawDoc::new(program).get("role"), Some(Stored::String("function")));
-            function.and_then(|function| run_calls(&bridge, &function, spreads, calls, reply)).map_err(
-                |error| {
+            function
+                .and_then(|function| run_calls(&bridge, &function, spreads, calls, &mut self.globals, reply))
+                .map_err(|error| {
                     describe(&bridge, &error).unwrap_or_else(|| {
                         let message = format!(
                             "The script ran out of memory. Its limit is {} MiB",
@@ -71,8 +103,7 @@ impl Engine {
                         );
                         Error::new(Code::JS_INTERPRETER_FAILURE, message)
                     })
-                },
-            )
+                })
         })
     }
 
@@ -91,18 +122,23 @@ fn run_calls<'js>(
     function: &Function<'js>,
     spreads: bool,
     calls: &[Bytes],
+    globals: &mut GlobalsCheck,
     reply: &mut Message,
 ) -> Result<()> {
     let (began, mut bytes) = (Instant::now(), 0);
-    for arguments in calls {
+    for (done, arguments) in (1..).zip(calls) {
+        globals.begin_call(bridge)?;
         let value: Value<'js> = match spreads {
             true => function.call_arg(spread(bridge, arguments)?)?,
             false => function.call((field(bridge, arguments, VALUE_FIELD)?,))?,
         };
         let result = encode(bridge, &value)?;
         bytes += result.len();
+        let ends_batch = done == calls.len() || bytes >= REPLY_BYTES || began.elapsed() >= TURN;
+        // The earlier results of the batch may depend on the change.
+        globals.end_call(bridge, ends_batch).inspect_err(|_| reply.documents.clear())?;
         reply.documents.push(result);
-        if bytes >= REPLY_BYTES || began.elapsed() >= TURN {
+        if ends_batch {
             break;
         }
     }

@@ -1,6 +1,7 @@
 // Compiles a program of `document::script` to a function that takes the array of one call.
 
 import { bridge, fail } from "./host.js";
+import { defineScope } from "./globals.js";
 import { keepLastMatch } from "./legacy.js";
 
 /** The kinds of entries in `document::pipeline::accumulator::scripted`. The remaining kind is a state. */
@@ -89,7 +90,7 @@ const roles = {
 const readsLastMatch = (code) => /RegExp\s*[.[]/.test(code);
 
 export function prepare({ role, sources, scope }) {
-  Object.assign(globalThis, scope);
+  defineScope(scope);
   const functions = sources.map(compile);
   if ([...sources, ...Object.values(scope ?? {}).filter((value) => typeof value === "function")].some(readsLastMatch)) keepLastMatch();
   return roles[role](...functions);
