@@ -93,6 +93,12 @@ def test_a_dump_restores_a_time_series(uri, db, tmp_path):
     assert contents(db) == before
 
 
+def test_equal_measurements_get_buckets_with_different_ids(db):
+    """MongoDB refuses a second bucket with the same id, and mongorestore then goes on without it."""
+    time_series(db).insert_many([{"_id": 1, "t": DAY, "degrees": degrees} for degrees in (1.2, 1.2, 1.7) * 100])
+    assert len({found["_id"] for found in db["system.buckets.weather"].find()}) == 300
+
+
 @pytest.mark.parametrize("ordered, inserted, errors, ids", [(True, 2, [(2, 2)], 4), (False, 3, [(2, 2)], 5)])
 def test_the_reply_to_an_insert_counts_buckets(db, ordered, inserted, errors, ids):
     weather = time_series(db)

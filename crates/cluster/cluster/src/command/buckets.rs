@@ -88,16 +88,16 @@ fn rounded_down(number: &Document, step: i64) -> Document {
     doc! { "$subtract": [number, { "$mod": [{ "$add": [{ "$mod": [number, step] }, step] }, step] }] }
 }
 
-/// An object id with the seconds of `$$start`, and then a 64-bit hash of the measurement, whose `_id` others may have too.
+/// An object id with the seconds of `$$start`, and then 64 random bits. Measurements may be equal, and `mongorestore` skips a
+/// bucket whose `_id` it has seen, so the id cannot follow from the measurement.
 fn bucket_id() -> Document {
     let hexadecimal = |number: Document| {
         let bytes = doc! { "$convert": { "input": number, "to": "binData", "byteOrder": "big" } };
         doc! { "$convert": { "input": bytes, "to": "string", "format": "hex" } }
     };
-    // The hash ignores the fractions of numbers, so ids that may contain some get a random part.
-    let may_have_fraction = doc! { "$in": [{ "$type": "$_id" }, ["double", "decimal", "object"]] };
-    let salt = doc! { "$cond": [may_have_fraction, { "$multiply": [{ "$rand": {} }, 1_i64 << 53] }, 0] };
-    let hash = hexadecimal(doc! { "$toHashedIndexKey": { "id": "$$ROOT", "salt": salt } });
+    // The hash ignores the fractions of numbers.
+    let random = || doc! { "$multiply": [{ "$rand": {} }, 1_i64 << 53] };
+    let hash = hexadecimal(doc! { "$toHashedIndexKey": { "first": random(), "second": random() } });
     let seconds = hexadecimal(doc! { "$toLong": { "$divide": ["$$start", 1_000] } });
     doc! { "$toObjectId": { "$concat": [{ "$substrBytes": [seconds, 8, 8] }, hash] } }
 }
