@@ -56,8 +56,11 @@ def test_only_readers_of_a_collection_see_the_values_of_its_statements(tmp_path)
             root.bank.cards.update_one({"pin": SECRET}, [{"$set": {"old": SECRET, "notes": "x" * 60_000}}], upsert=True)
             root.bank.cards.replace_one({"pin": {"$regex": f"^{SECRET}"}}, {"pin": SECRET})
             root.bank.cards.delete_many({"pin": {"$in": [SECRET]}})
+            root.bank.cards.find_one({"pin": SECRET})
+            root.bank.cards.find_one_and_update({"pin": "none"}, {"$set": {"pin": SECRET}})
+            root.bank.command("explain", {"count": "cards", "query": {"pin": SECRET}})
             root.bank.branches.delete_one({"town": "Ghent"})
-            cards = {"coll": "cards", "pipeline": [{"$match": {"notes": "x" * 2000, "pin": SECRET}}]}
+            cards = {"coll": "cards", "pipeline": [{"$match": {"pin": SECRET}}]}
             root.bank.branches.aggregate([{"$unionWith": cards}])
 
         # A filter must not reveal a value by what it selects.
@@ -69,7 +72,7 @@ def test_only_readers_of_a_collection_see_the_values_of_its_statements(tmp_path)
         keeper.bank.command("profile", 0, slowms=100)
         root.bank.command("create", "history", viewOn="system.profile", pipeline=[])
 
-        assert [SECRET in str(entry) for entry in root.bank.system.profile.find({"ns": "bank.cards"})] == [True] * 3
+        assert [SECRET in str(entry) for entry in root.bank.system.profile.find({"ns": "bank.cards"})] == [True] * 5
         assert [entry["command"]["q"] for entry in keeper.bank.system.profile.find({"op": "remove"})] == [{"pin": {"$in": ["?"]}}, {"town": "Ghent"}]
         seen = [
             list(keeper.bank.system.profile.find()),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::{ActionSet, Securable, actions, user_digest};
+use access::user_digest;
 use base::{MonoTime, Namespace, NodeId, Result, SessionId};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
@@ -24,8 +24,9 @@ use crate::command::diagnostics::{psdb_log, psdb_unused_indexes, server_status};
 use crate::history::Periods;
 use crate::metrics::LatencyKind;
 use crate::monitor::{LONGEST_MAX, query_statistics};
+use crate::profiler::shown_command::{self, ShownCommand};
 use crate::state::WireState;
-use crate::summary::{EXAMPLE, effective_users, example, kind, long, shown, shown_user};
+use crate::summary::{EXAMPLE, SHOWN_BYTES_MAX, effective_users, example, kind, long, shown_user};
 
 /// Bits of the counter in an operation's number. The connection's id is above them.
 const COUNTER_BITS: u32 = 20;
@@ -115,16 +116,14 @@ impl ClientOperations for WireState {
         Box::pin(query_statistics::rows(self, cx, seconds))
     }
 
-    fn may_read(&self, cx: &OperationContext, namespace: &str) -> bool {
-        const FIND: ActionSet = actions("find");
-        if !self.settings.authorization {
-            return true;
-        }
-        let (Some(roles), Some((database, collection))) = (&cx.roles, namespace.split_once('.')) else {
-            return false;
-        };
-        access::roles::privileges(&self.backend.access(), &**roles)
-            .allow(Securable::Collection(database, collection), FIND)
+    fn reveal_values(&self, cx: &OperationContext, operations: &mut [Document]) {
+        let privileges = self.settings.authorization.then(|| {
+            let granted =
+                cx.roles.as_ref().map(|roles| access::roles::privileges(&self.backend.access(), &**roles));
+            granted.unwrap_or_default()
+        });
+        let reader = cx.user_name.as_ref().map(|user| shown_user(user));
+        shown_command::reveal_values(operations, privileges.as_ref(), reader.as_ref());
     }
 
     fn effort(&self) -> (u64, base::DurationReading) {
@@ -244,14 +243,16 @@ fn describe(state: &WireState, node: NodeId, client: &Client, idle: bool) -> Opt
     let elapsed = state.clock.monotonic().since(command.started);
     let id = OperationId { node, number: number_of(client, &running) };
     let body = RawDoc::new(&command.body);
+    let ShownCommand { public, withheld } = ShownCommand::of(command.name, body, SHOWN_BYTES_MAX);
     entry.extend(doc! {
         "opid": id.to_string(),
         "secs_running": long(elapsed.as_secs()),
         "microsecs_running": i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX),
         "op": kind(command.name),
         "ns": namespace(body),
-        "command": shown(command.name, body),
+        "command": public,
     });
+    entry.extend(withheld);
     if let Some((stamp, output)) = &command.statement {
         let target = || output.as_ref().map_or_else(|| namespace(body), Namespace::full_name);
         let statement = doc! {

@@ -32,8 +32,8 @@ pub const VIEWS_COLLECTION: &str = "system.views";
 
 /// The collection of every database that shows what the profiler has recorded.
 pub const PROFILE_COLLECTION: &str = "system.profile";
-/// The field of a recorded entry that replaces its `command` for users who may read its collection. Clients never see it.
-pub const PROFILE_FULL_COMMAND: &str = "fullCommand";
+/// The field of a recorded or running operation that replaces its `command` for users who may read its collection. Clients never see it.
+pub const FULL_COMMAND: &str = "fullCommand";
 
 /// Flips the sign bit. Hashes and the signed numbers that represent them in bounds are in the same order.
 const SIGN: u64 = 1 << 63;

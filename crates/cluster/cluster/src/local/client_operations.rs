@@ -4,7 +4,6 @@
 //! A node knows only the operations of its own clients, including what other nodes execute for them. `wire` lists and
 //! cancels them through [`ClientOperations`]. Cancelling an operation also cancels its requests to other nodes.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -21,7 +20,7 @@ use super::members::Roster;
 use super::options::RouterOptions;
 use super::survey::{NodeAnswer, Survey, members, reason};
 use crate::OperationContext;
-use crate::command::config_database::PROFILE_FULL_COMMAND;
+use crate::command::config_database::FULL_COMMAND;
 use crate::peer::{ClientRequest, PeerReply, PeerRequest, Peers};
 
 /// How long other nodes may take to reply.
@@ -48,9 +47,9 @@ pub trait ClientOperations: Send + Sync + 'static {
         Default::default()
     }
 
-    /// Whether the client of an operation may read the collection with this full name.
-    fn may_read(&self, _cx: &OperationContext, _namespace: &str) -> bool {
-        false
+    /// Puts the values into the commands of listed operations, where the client of `cx` may see them.
+    fn reveal_values(&self, _cx: &OperationContext, operations: &mut [Document]) {
+        withhold_values(operations);
     }
 
     /// The rows of `$queryStats`, for the clients of all nodes.
@@ -232,7 +231,7 @@ impl ClusterClients {
         // An older node would show the field to every reader.
         if matches!(request, ClientRequest::ListProfile(_)) && !self.catalog.has(Feature::ProfiledStatements)
         {
-            listed.iter_mut().for_each(|entry| drop(entry.remove(PROFILE_FULL_COMMAND)));
+            withhold_values(&mut listed);
         }
         self.reply_with(request, listed)
     }
@@ -249,18 +248,21 @@ impl ClusterClients {
     pub async fn profile_entries(&self, cx: &OperationContext, database: &str) -> Result<Vec<Document>> {
         let mut entries = self.execute(None, ClientRequest::ListProfile(database.to_owned())).await?;
         entries.sort_by_key(|entry| entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()));
-        let (clients, mut readable) = (self.local.get().and_then(Weak::upgrade), BTreeMap::new());
-        let may_read =
-            |namespace: &String| clients.as_ref().is_some_and(|clients| clients.may_read(cx, namespace));
-        for entry in &mut entries {
-            let Some(full) = entry.remove(PROFILE_FULL_COMMAND) else { continue };
-            let namespace = entry.get_str("ns").unwrap_or_default().to_owned();
-            if *readable.entry(namespace).or_insert_with_key(may_read) {
-                entry.insert("command", full);
-            }
-        }
+        self.reveal_values(cx, &mut entries);
         Ok(entries)
     }
+
+    /// See [`ClientOperations::reveal_values`].
+    pub fn reveal_values(&self, cx: &OperationContext, operations: &mut [Document]) {
+        match self.local.get().and_then(Weak::upgrade) {
+            Some(clients) => clients.reveal_values(cx, operations),
+            None => withhold_values(operations),
+        }
+    }
+}
+
+fn withhold_values(operations: &mut [Document]) {
+    operations.iter_mut().for_each(|operation| drop(operation.remove(FULL_COMMAND)));
 }
 
 /// The documents in a node's reply.

@@ -92,6 +92,7 @@ async fn operation_rows(reads: &Reads, cx: &OperationContext, options: &Document
     {
         operations.retain(|operation| users_of(operation).contains(&own));
     }
+    reads.cluster.clients.reveal_values(cx, &mut operations);
     Ok(operations)
 }
 

@@ -4,35 +4,31 @@
 //! command has its duration and its plans. Always holds: [`Entry::public`] has no values of the statements that it describes.
 
 use bson::{Bson, DateTime, Document, doc};
-use document::{DocBuf, RawDoc, Value};
 use protocol::reply::Effects;
 use router::PlanStatistics;
-use router::config_database::PROFILE_FULL_COMMAND;
 
 use super::Ended;
-use super::shape::{self, statements};
-use crate::summary::{SHOWN_BYTES_MAX, effective_users, kind, shown, shown_within};
+use super::shape::statements;
+use super::shown_command::ShownCommand;
+use crate::summary::{effective_users, kind};
 
 /// The most statements of one command that get an entry.
 const STATEMENTS_MAX: usize = 1_000;
 /// The longest command that a reader of the collection sees as a document, as in MongoDB.
 const FULL_BYTES_MAX: usize = 50 * 1024;
-/// The commands that are shown up to that length. Others may have values of other collections than their entry names.
-const OF_ONE_COLLECTION: &[&str] = &["aggregate", "count", "distinct", "find", "findAndModify"];
-const JOINS_AND_WRITES: &[&str] = &["$lookup", "$graphLookup", "$unionWith", "$merge", "$out"];
 
 /// An entry of `system.profile`.
 pub(super) struct Entry {
     /// What every reader of `system.profile` sees.
     pub(super) public: Document,
-    /// Its `command` for those who may read the collection, if that differs.
-    full_command: Option<Document>,
+    /// The fields with the values of its `command`.
+    withheld: Document,
 }
 
 impl Entry {
     /// The entry as it is kept. The router shows or removes the full command.
     pub(super) fn into_document(mut self) -> Document {
-        self.public.extend(self.full_command.map(|full| (PROFILE_FULL_COMMAND.to_owned(), full.into())));
+        self.public.extend(self.withheld);
         self.public
     }
 }
@@ -49,8 +45,11 @@ pub(super) fn entries<'e>(ended: &'e Ended<'_>, now: DateTime) -> impl Iterator<
     let counted = ended.reply.map(|reply| &reply.statements[..]).filter(|counted| !counted.is_empty());
     let executed = counted.into_iter().flatten().copied().chain(counted.is_none().then_some((0, effects)));
     executed.take(STATEMENTS_MAX).enumerate().map(move |(number, (at, effects))| {
-        let of_statement = all.get(at).map(|statement| shown_statement(ended, *statement));
-        let (command, full_command) = of_statement.unwrap_or_else(|| shown_command(ended));
+        let body = ended.request.body.as_raw();
+        let ShownCommand { public: command, withheld } = match all.get(at) {
+            Some(statement) => ShownCommand::of_statement(ended.name, body, *statement, FULL_BYTES_MAX),
+            None => ShownCommand::of(ended.name, body, FULL_BYTES_MAX),
+        };
         let mut public = doc! { "op": kind(ended.name), "ns": &ended.namespace, "command": command };
         public.extend(ended.plans.iter().filter(|_| number == 0).flat_map(plan_fields));
         public.extend(effect_fields(ended.name, &effects));
@@ -61,50 +60,8 @@ pub(super) fn entries<'e>(ended: &'e Ended<'_>, now: DateTime) -> impl Iterator<
             if number == 0 { u64::try_from(ended.elapsed.as_millis()).unwrap_or(u64::MAX) } else { 0 };
         public.extend(doc! { "protocol": "op_msg", "millis": long(millis), "ts": now });
         public.extend(client_fields(ended));
-        Entry { public, full_command }
+        Entry { public, withheld }
     })
-}
-
-/// A command for all readers, and for those of its collection.
-fn shown_command(ended: &Ended<'_>) -> (Document, Option<Document>) {
-    let body = ended.request.body.as_raw();
-    let is_cut = body.bytes().len() > SHOWN_BYTES_MAX
-        && OF_ONE_COLLECTION.contains(&ended.name)
-        && !body.get("pipeline").is_some_and(|stages| names_collections(&stages));
-    (shown(ended.name, body), is_cut.then(|| shown_within(body, FULL_BYTES_MAX)))
-}
-
-/// Whether a part of a pipeline may concern another collection. The depth of a command is limited.
-fn names_collections(part: &Value<'_>) -> bool {
-    match part {
-        Value::Document(fields) => {
-            fields.iter().any(|(name, value)| JOINS_AND_WRITES.contains(&name) || names_collections(&value))
-        }
-        Value::Array(elements) => elements.iter().any(|element| names_collections(&element)),
-        _ => false,
-    }
-}
-
-/// The same for a statement, in MongoDB's form: with its defaults and the comment of its command.
-fn shown_statement(ended: &Ended<'_>, statement: RawDoc<'_>) -> (Document, Option<Document>) {
-    let mut full = shown_within(statement, FULL_BYTES_MAX);
-    let mut masked = shape::masked(ended.name, statement);
-    // Each entry has a copy of it, so a long one is left out.
-    let comment =
-        ended.request.body.as_raw().get("comment").map(|comment| comment.to_bson()).filter(|comment| {
-            DocBuf::encode(&doc! { "": comment })
-                .is_ok_and(|encoded| encoded.bytes().len() <= SHOWN_BYTES_MAX)
-        });
-    for shown in [&mut masked, &mut full] {
-        if let Some(hint @ Bson::String(_)) = shown.get_mut("hint") {
-            *hint = doc! { "$hint": hint.clone() }.into();
-        }
-        for flag in ["multi", "upsert"].into_iter().filter(|_| ended.name == "update") {
-            shown.insert(flag, matches!(statement.get(flag), Some(Value::Boolean(true))));
-        }
-        shown.extend(comment.clone().map(|comment| ("comment".to_owned(), comment)));
-    }
-    (masked, Some(full))
 }
 
 /// The fields of an entry about its plans. As in MongoDB, `hasSortStage` is never false.

@@ -5,16 +5,17 @@
 //! databases are profiled. Each node keeps the entries of its own clients, and `cluster::client_operations` collects them when a client reads
 //! `system.profile`.
 //!
-//! Always holds: only who may read `system.profile` sees entries, and only who may also read the collection sees the values of updates
-//! and deletes. The log contains the names of fields, but no values except comments. Neither contains passwords.
+//! Always holds: only who may read `system.profile` sees entries, and only who may also read the collection sees the values of a
+//! command (`shown_command`). The log contains the names of fields, but no values except comments. Neither contains passwords.
 
 mod config;
-mod describe;
 mod entries;
 mod errors;
 pub(crate) mod shape_totals;
 pub(crate) mod timeline;
 pub(crate) mod shape;
+pub(crate) mod shown_command;
+mod describe;
 pub(crate) mod shape_statistics;
 pub(crate) mod slow_queries;
 

@@ -88,6 +88,15 @@ pub(super) fn masked(command: &'static str, fields: RawDoc<'_>) -> Document {
         .masked()
 }
 
+/// A command with placeholders for its values. It keeps its first field, if that names a collection.
+pub(super) fn masked_command(command: &'static str, body: RawDoc<'_>) -> Document {
+    let Some((name, Value::String(target))) = body.iter().next() else { return masked(command, body) };
+    let content = Content::AfterTarget(body);
+    let mut fields = doc! { name: target };
+    fields.extend(Statement { command, database: "", collection: b"", content, share: (1, 1) }.masked());
+    fields
+}
+
 /// The shape of a command.
 pub(crate) fn of(name: &str, request: &Request) -> String {
     if is_secret(name) {

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use protocol::value::is_truthy;
-use router::ClientRequest;
+use router::{ClientOperations, ClientRequest};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::rules;
@@ -29,7 +29,8 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let (filter, context) = (filter(call)?, call.eval_context());
         let idle = call.body().get("$all").is_some_and(|flag| is_truthy(&flag));
-        let listed = call.state.backend.client_operations(None, ClientRequest::List { idle }).await?;
+        let mut listed = call.state.backend.client_operations(None, ClientRequest::List { idle }).await?;
+        call.state.reveal_values(&call.context, &mut listed);
         let own = own_operations(call).then(|| effective_users(call.client));
         let mut matching = Vec::new();
         for operation in listed {

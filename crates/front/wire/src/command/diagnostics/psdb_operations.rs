@@ -8,7 +8,7 @@ use bson::doc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
-use router::ClientRequest;
+use router::{ClientOperations, ClientRequest};
 
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::metrics::LatencyKind;
@@ -32,6 +32,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut survey = call.state.backend.survey(None, ClientRequest::ListLongest).await?;
         let mut operations = monitor::with_nodes(&mut survey);
         keep_largest(&mut operations, "microsecs_running", LONGEST_MAX);
+        call.state.reveal_values(&call.context, &mut operations);
         let advised = advice::add(call.state, &mut operations).await;
         Ok(monitor::reply(doc! { "operations": operations }, survey, advised))
     }
