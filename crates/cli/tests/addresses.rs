@@ -118,7 +118,7 @@ fn the_first_node_rejoins_after_the_loss_of_its_disk() {
 }
 
 #[test]
-fn a_second_cluster_is_abandoned_while_it_is_empty_and_only_causes_warnings_afterwards() {
+fn a_second_cluster_is_abandoned_while_it_is_empty_and_serves_nobody_afterwards_until_an_operator_decides() {
     let machines = Machines::new();
     let [first, second, third] = machines.cluster();
     second.kill();
@@ -132,6 +132,18 @@ fn a_second_cluster_is_abandoned_while_it_is_empty_and_only_causes_warnings_afte
     await_text("expects node #1 of cluster", || first.log());
     await_text("a node of another cluster", || second.log());
     await_output("expects node #1 of cluster", || machines.ask(0, &["status"]));
+    second.kill();
+    first.kill();
+    let first = machines.start(0, &[]);
+    let (refused, status) = (machines.ask(0, &["find", "a.b"]), machines.ask(0, &["status"]));
+    assert!(refused.code == 1 && refused.stderr.contains("psdb node keep-address"), "{}", refused.stderr);
+    await_text("Reads and writes are refused on n1: another cluster", || status.stdout.clone());
+    await_text("psdb node keep-address", || first.log());
+    Section::named("Two clusters at one address").replace("10.0.0.1", &machines.ips[0]).ok();
+    assert_eq!(machines.ask(0, &["node", "keep-address"]).code, 1, "nothing is left to decide");
+    first.kill();
+    let (first, second) = (machines.start(0, &[]), machines.start(1, &[]));
+    await_text("expects node #1 of cluster", || first.log());
     assert!(machines.ask(0, &["find", "a.b"]).stdout.contains("mistake"));
 
     second.kill();
@@ -141,6 +153,20 @@ fn a_second_cluster_is_abandoned_while_it_is_empty_and_only_causes_warnings_afte
     assert_eq!(machines.ask(0, &["count", "a.b"]).stdout, "0\n");
     let _others = [1, 2].map(|node| machines.start(node, &[]));
     await_output(DOCUMENT, || machines.ask(0, &["find", "a.b"]));
+}
+
+#[test]
+fn the_command_line_refuses_the_nodes_of_two_clusters() {
+    let nodes = [(); 2].map(|()| NodeProcess::start(&[]));
+    let uri = format!("{},{}/a", nodes[0].uri(), nodes[1].uri().trim_start_matches("mongodb://"));
+    let script = "for (let n = 0; n < 4; n++) db.b.insertOne({})";
+    let refused = run(&["shell", &uri, "--eval", script], "");
+    assert!(
+        refused.code != 0 && refused.stderr.contains("belong to different clusters"),
+        "{}",
+        refused.stderr
+    );
+    assert!(nodes.iter().any(|node| node.ok(&["count", "a.b"]) == "0\n"));
 }
 
 #[test]

@@ -115,6 +115,43 @@ fn a_node_on_a_snapshot_of_its_running_disk_is_rebuilt() {
 }
 
 #[test]
+fn writes_that_a_snapshot_has_lost_are_set_aside_and_reported_until_an_operator_dismisses_them() {
+    let ([one, two, three], [first, second, third]) = cluster();
+    third.stop();
+    second.stop();
+    two.save();
+    let second = two.start(&[]);
+    first.ok(&["insert", "shop.orders", "{_id: 'lost'}"]);
+    first.kill();
+    second.kill();
+    two.restore();
+    let (second, _third) = (two.start(&[]), three.start(&[]));
+    second.ok(&["insert", "shop.orders", "{_id: 'later'}"]);
+
+    let _first = one.start(&[]);
+    let reports_loss = || second.run(&["status"], "").stdout.contains("Acknowledged writes may be lost");
+    let began = Instant::now();
+    while !reports_loss() {
+        assert!(began.elapsed() < CLUSTER_TIMEOUT, "{}", second.log());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    await_copies(&second, [2, 3, 4], 2);
+    assert!(second.ok(&["find", "shop.orders"]).contains("later") && reports_loss());
+
+    let (reader, file) = (Machine::new(), one.files.path("former.jsonl"));
+    std::os::unix::fs::symlink(one.files.data().join("set-aside/1"), reader.files.data()).expect("linked");
+    let mut manual = Section::named("Writes were lost with an old directory");
+    manual.replace("127.0.0.1:28000", &reader.listen).replace("127.0.0.1:27017", &two.listen);
+    let _reader = manual.replace("former.jsonl", &file).start(&reader.files);
+    manual.ok();
+    let former = std::fs::read_to_string(file).expect("exported");
+    assert!(former.contains("lost") && !former.contains("later"), "{former}");
+    assert_eq!(second.run(&["node", "dismiss-loss", "n3"], "").code, 1);
+    assert!(manual.ok().contains("set-aside/1"));
+    assert!(!reports_loss() && one.has_set_aside());
+}
+
+#[test]
 fn the_original_is_fenced_while_its_copy_runs_and_is_rebuilt_afterwards() {
     let ([_, machine, _], [first, second, _third]) = cluster();
     second.stop();

@@ -109,6 +109,21 @@ enum Action {
         #[arg(long)]
         yes: bool,
     },
+    /// Let a node serve clients again although another cluster lists its address.
+    #[command(after_help = "Examples:\n  psdb node keep-address --uri 10.0.0.1\n\n\
+        First take the address out of the other cluster's connection strings: its clients would get this cluster's data.")]
+    KeepAddress {
+        #[command(flatten)]
+        target: ServerArgs,
+    },
+    /// End the report of the lost writes that a node has set aside. Its former data stays on its disk.
+    #[command(after_help = "Examples:\n  psdb node dismiss-loss n1")]
+    DismissLoss {
+        #[command(flatten)]
+        target: ServerArgs,
+        /// The name of the node.
+        name: String,
+    },
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -139,6 +154,22 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Action::Drain { target, names, cancel: false, yes } => {
             drain(&target.connect()?, &distinct(names), yes).await
+        }
+        Action::KeepAddress { target } => {
+            target.connect()?.run_command("admin", doc! { "psdbNode": 1, "keepAddress": true }).await?;
+            output::say(
+                "The node serves clients again. Remove it from the other cluster with 'psdb node remove' there",
+            )
+        }
+        Action::DismissLoss { target, name } => {
+            let reply = ask(&target.connect()?, "dismissLoss", &name).await?;
+            let folders = Vec::from_iter(
+                reply.get_array("folders").into_iter().flatten().filter_map(bson::Bson::as_str),
+            );
+            output::say(format!(
+                "The report is dismissed. The former data of {name} stays in {} until you delete it",
+                folders.join(" and ")
+            ))
         }
         Action::Replication { target, factor } => replication(&target.connect()?, factor).await,
         Action::Remove { target, names, yes } => {

@@ -118,15 +118,16 @@ async fn read_status(client: &Client, patience: Duration) -> Result<Document, Fa
     let server = client.run_command("admin", doc! { "serverStatus": 1 }).await?;
     let has_damage = documents(&health, "nodes").any(|node| documents(node, "damaged").next().is_some());
     let lacks_copies = has_damage || documents(&health, "silent").next().is_some();
-    let is_removed = health.get_bool("removed").unwrap_or(false);
+    let is_claimed = documents(&health, "nodes").any(|node| node.contains_key("refusalAdvice"));
+    let serves_nothing = is_claimed || health.get_bool("removed").unwrap_or(false);
     // The sizes would wait for shards that are unavailable.
-    let databases = if is_removed || lacks_majority || (text(&health, "level") == "critical" && lacks_copies)
-    {
-        None
-    } else {
-        let limit = if unavailable.is_empty() { Duration::MAX } else { ELECTION_TIME };
-        tokio::time::timeout(limit, read_databases(client)).await.ok().transpose()?
-    };
+    let databases =
+        if serves_nothing || lacks_majority || (text(&health, "level") == "critical" && lacks_copies) {
+            None
+        } else {
+            let limit = if unavailable.is_empty() { Duration::MAX } else { ELECTION_TIME };
+            tokio::time::timeout(limit, read_databases(client)).await.ok().transpose()?
+        };
     let mut seen =
         doc! { "cluster": cluster, "health": health, "server": server, "unavailableShards": unavailable };
     seen.extend(databases.map(|databases| ("databases".to_owned(), Bson::from(databases))));

@@ -10,6 +10,7 @@
 mod availability;
 mod expiry;
 mod impairment;
+mod lost_writes;
 mod network;
 mod placement;
 mod readiness;
@@ -286,7 +287,10 @@ impl HealthMonitor {
             ];
             let mut reply = match self.is_removed(&catalog) {
                 true => verdict::of_removed_node(&picture, sightings),
-                false => verdict::of(&picture, &backups, others.into_iter().flatten(), sightings),
+                false => {
+                    let others = lost_writes::problems(&picture).chain(others.into_iter().flatten());
+                    verdict::of(&picture, &backups, others, sightings)
+                }
             };
             reply.extend(incomplete.describe());
             reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));

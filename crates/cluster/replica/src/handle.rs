@@ -80,6 +80,13 @@ impl<M: StateMachine> ReplicaHandle<M> {
         Term(self.shared.term.get())
     }
 
+    /// When this replica has won a term, once its first entry in that term is applied. A majority has then heard of this time before it
+    /// votes again, so no later leader has an earlier time.
+    pub fn elected_at(&self, term: Term) -> Option<base::Timestamp> {
+        let (won, first, time) = (*self.shared.election.lock())?;
+        (won == term && self.applied_index() >= first).then_some(time)
+    }
+
     /// The term before this one and the node of its leader, if that leader has asked this replica to take over. It does not change
     /// while this replica leads.
     pub fn transferred_from(&self, term: Term) -> Option<(Term, NodeId)> {

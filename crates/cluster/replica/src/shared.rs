@@ -86,6 +86,8 @@ pub(crate) struct Shared<S> {
     pub(crate) durable: Mark,
     /// Current term.
     pub(crate) term: Mark,
+    /// The last term that this replica has won, its first entry in that term, and the node's clock then.
+    pub(crate) election: Mutex<Option<(Term, LogIndex, Timestamp)>>,
     /// The term and the node of the last leader that has asked this replica to take over.
     pub(crate) transfer: Mutex<Option<(Term, base::NodeId)>>,
     /// The lease of this replica, if it leads.
@@ -174,6 +176,7 @@ impl<S> Shared<S> {
             logged: Mark::default(),
             durable: Mark::default(),
             term: Mark::new(term.get()),
+            election: Mutex::default(),
             transfer: Mutex::default(),
             lease: Lease::default(),
             read_lease: HeldLease::default(),

@@ -17,7 +17,9 @@ pub use backend::{
     ExecutionBackend, HistoryBackend, MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend,
     WriteBackend,
 };
-pub use cluster::client_operations::{ClientOperations, OperationId, REFUSALS, REFUSES_CLIENTS};
+pub use cluster::client_operations::{
+    ClientOperations, OperationId, REFUSAL_ADVICE, REFUSALS, REFUSES_CLIENTS,
+};
 pub use cluster::command::search_index::{SearchIndexChange, SearchIndexSelector};
 pub use cluster::command::{buckets, config_database};
 pub use cluster::context::{offload, read_time, transaction};

@@ -2,8 +2,10 @@
 //! (`replica::history`), nodes that were replaced, and nodes from the other side of a recovery.
 //!
 //! Both ends of a connection check the other's hello. The end that learns that it is the outdated one is fenced: it accepts
-//! nothing more, and tells its [`Local`] node, which stops. Always holds: only a node with a certificate of the cluster can
-//! fence this one, or change what it remembers.
+//! nothing more, and tells its [`Local`] node, which stops. The two sides of a fork refuse each other, because neither is outdated. As
+//! soon as one side has a leader of the catalog, it fences the nodes of the other side.
+//!
+//! Always holds: only a node with a certificate of the cluster can fence this one, or change what it remembers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +16,7 @@ use base::{BootId, NodeId};
 use catalog::Catalog;
 use minicbor::{Decode, Encode};
 use parking_lot::{Mutex, RwLock};
-use replica::history::{HistoryKeeper, Mark};
+use replica::history::{History, HistoryKeeper, Mark};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -28,8 +30,22 @@ pub trait Local: Send + Sync + 'static {
     /// This node's copy of the catalog, if it has one.
     fn catalog(&self) -> Option<Arc<Catalog>>;
 
-    /// Stops this node. Called at most once, with a sentence for the operator, and whether a recovery has left it behind.
-    fn fence(&self, reason: String, is_left_behind: bool);
+    /// Whether this node knows a leader of the catalog.
+    fn has_leader(&self) -> bool;
+
+    /// Stops this node. Called at most once, with a sentence for the operator.
+    fn fence(&self, reason: String, cause: FenceCause);
+}
+
+/// Why a node is fenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceCause {
+    /// Its directory is an old one, or a copy.
+    Outdated,
+    /// The cluster was recovered without it.
+    LeftBehind,
+    /// The cluster has gone on from an earlier state, so this directory may have the only copy of acknowledged writes.
+    Fork,
 }
 
 /// See the module's comment. It checks nothing until it is started.
@@ -39,6 +55,7 @@ pub struct Fence {
 }
 
 struct Started {
+    node: NodeId,
     keeper: Arc<HistoryKeeper>,
     local: Arc<dyn Local>,
     is_fenced: AtomicBool,
@@ -64,6 +81,16 @@ pub(crate) enum Refusal {
     /// The refusing node has gone through these recoveries.
     #[n(2)]
     Recoveries(#[n(0)] Vec<i64>),
+    /// The two nodes know different sides of a fork. Since version 27.
+    #[n(3)]
+    Fork {
+        /// The node that has two histories.
+        #[n(0)]
+        node: NodeId,
+        /// Whether the refusing node knows a leader of the catalog.
+        #[n(1)]
+        has_leader: bool,
+    },
 }
 
 /// An open stream of another node.
@@ -78,8 +105,8 @@ impl std::fmt::Debug for Fence {
 
 impl Fence {
     /// Starts to check hellos. Call it before the node connects to others or accepts them.
-    pub fn start(&self, keeper: Arc<HistoryKeeper>, local: Arc<dyn Local>) {
-        let started = Started { keeper, local, is_fenced: false.into(), callers: Mutex::default() };
+    pub fn start(&self, node: NodeId, keeper: Arc<HistoryKeeper>, local: Arc<dyn Local>) {
+        let started = Started { node, keeper, local, is_fenced: false.into(), callers: Mutex::default() };
         *self.started.write() = Some(Arc::new(started));
     }
 
@@ -101,12 +128,17 @@ impl Fence {
     pub(crate) fn complete(&self, hello: Hello) -> Hello {
         let Some(started) = self.started() else { return hello };
         let (history, seen) = (Some(started.keeper.history()), started.keeper.mark_of(hello.to));
-        Hello { history, seen, recoveries: started.recoveries(), ..hello }
+        let histories = started.keeper.peer_histories();
+        let (peer_histories, has_leader) = (Some(histories), Some(started.local.has_leader()));
+        Hello { history, seen, recoveries: started.recoveries(), peer_histories, has_leader, ..hello }
     }
 
-    /// The count that accompanies a frame or a ping of this node.
-    pub(crate) fn writes(&self) -> Option<u64> {
-        self.started.read().as_ref().map(|started| started.keeper.writes())
+    /// The counts that accompany a frame or a ping of this node: that of the last append, and that of all writes.
+    pub(crate) fn counts(&self) -> (Option<u64>, Option<u64>) {
+        let started = self.started.read();
+        started
+            .as_ref()
+            .map_or((None, None), |started| (started.keeper.appended(), Some(started.keeper.writes())))
     }
 
     /// Checks the hello of another node of the cluster.
@@ -120,6 +152,7 @@ impl Fence {
         }
         started.check_recoveries(hello)?;
         if is_authenticated {
+            started.check_fork(hello)?;
             hello.seen.iter().for_each(|seen| started.consider(from, &Refusal::Lacks(*seen)));
         }
         started.check_running()?;
@@ -149,6 +182,13 @@ impl Fence {
             .filter(|open| open.boot == history.boot())
             .unwrap_or_else(|| Arc::new(Process { boot: history.boot(), heard: Mutex::new(Instant::now()) }));
         callers.insert(from, Arc::downgrade(&process));
+        for (node, history) in hello.peer_histories.iter().flatten() {
+            if *node != hello.to {
+                let is_heard =
+                    callers.get(node).and_then(Weak::upgrade).is_some_and(|open| is_running(&open));
+                started.keeper.learn(*node, history, is_heard);
+            }
+        }
         Ok(Admitted(Some((Arc::downgrade(&started), from, process))))
     }
 
@@ -182,12 +222,35 @@ impl Started {
         Err(refusal(Code::FailedPrecondition, message, &Refusal::Recoveries(own)))
     }
 
+    /// Fails if the sender knows the other side of a fork. Their logs may differ under the same terms, so no Raft message must pass.
+    fn check_fork(&self, hello: &Hello) -> Result<(), Status> {
+        let Some(theirs) = &hello.peer_histories else { return Ok(()) };
+        let mut known = self.keeper.peer_histories();
+        known.insert(hello.to, self.keeper.history());
+        let is_fork = |(node, history): &(&NodeId, &History)| {
+            known.get(*node).is_some_and(|own| own.is_fork_of(history))
+        };
+        let senders = hello.history.iter().map(|history| (&hello.node, history));
+        let Some((&node, _)) = senders.chain(theirs).find(is_fork) else { return Ok(()) };
+        let has_leader = hello.has_leader == Some(true);
+        self.consider(hello.node, &Refusal::Fork { node, has_leader });
+        let [own, from, forked] = [hello.to, hello.node, node].map(|node| self.name_of(node));
+        let message = format!(
+            "{own} and {from} have different writes, because {forked} has run on an old or copied directory. The side that \
+             has a majority goes on. If neither gets one, stop all nodes and choose a side with 'psdb recover'"
+        );
+        let has_leader = self.local.has_leader() && !self.is_fenced.load(Ordering::SeqCst);
+        Err(refusal(Code::FailedPrecondition, message, &Refusal::Fork { node, has_leader }))
+    }
+
     /// Fences this node if what another one says shows that it is outdated.
     fn consider(&self, from: NodeId, said: &Refusal) {
         let is_before = |theirs: &[i64]| {
             self.recoveries().is_some_and(|own| own.len() < theirs.len() && theirs.starts_with(&own))
         };
         let from = self.name_of(from);
+        // Two copies of a directory may each have a majority. Both then stop, and the cluster goes on with neither.
+        let yields = |forked: NodeId| !self.local.has_leader() || forked == self.node;
         let reason = match said {
             Refusal::Lacks(mark) if !self.keeper.history().contains(*mark) => format!(
                 "{from} has seen a later state of this node than its data directory has: the directory is an old one, \
@@ -202,10 +265,20 @@ impl Started {
             Refusal::Recoveries(theirs) if is_before(theirs) => {
                 format!("{from} reports that the cluster was recovered without this data directory")
             }
-            Refusal::Lacks(_) | Refusal::Recoveries(_) => return,
+            Refusal::Fork { node, has_leader: true } if yields(*node) => format!(
+                "{} has run on an old or copied directory, and {from} has gone on with another state of it than this node \
+                 knows. This directory may have the only copy of acknowledged writes",
+                self.name_of(*node)
+            ),
+            Refusal::Lacks(_) | Refusal::Recoveries(_) | Refusal::Fork { .. } => return,
+        };
+        let cause = match said {
+            Refusal::Lacks(_) | Refusal::ReplacedBy(_) => FenceCause::Outdated,
+            Refusal::Recoveries(_) => FenceCause::LeftBehind,
+            Refusal::Fork { .. } => FenceCause::Fork,
         };
         if !self.is_fenced.swap(true, Ordering::SeqCst) {
-            self.local.fence(reason, matches!(said, Refusal::Recoveries(_)));
+            self.local.fence(reason, cause);
         }
     }
 
@@ -224,8 +297,8 @@ impl Admitted {
         started.map_or_else(|| Catalog::unnamed(node), |started| started.name_of(node))
     }
 
-    /// Takes the count of a frame or a ping, before the rest of it. Fails if the stream must end.
-    pub(crate) fn hear(&self, writes: Option<u64>) -> Result<(), Status> {
+    /// Takes the counts of a frame or a ping, before the rest of it. Fails if the stream must end.
+    pub(crate) fn hear(&self, writes: Option<u64>, appended: Option<u64>) -> Result<(), Status> {
         let Some((started, node, process)) = &self.0 else { return Ok(()) };
         let Some(started) = started.upgrade() else { return Ok(()) };
         started.check_running()?;
@@ -237,7 +310,7 @@ impl Admitted {
                 started.name_of(*node)
             ))
         };
-        started.keeper.hear(*node, mark).map_err(superseded)
+        started.keeper.hear(*node, mark, appended).map_err(superseded)
     }
 }
 
@@ -247,23 +320,31 @@ fn refusal(code: Code, message: String, refusal: &Refusal) -> Status {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use base::{LogIndex, ReplicaId, Term};
     use storage::memory::{MemoryDisk, MemoryLogWriter};
-    use storage::{LogBatch, LogWriter};
+    use storage::{LogBatch, LogEntry, LogWriter, ReplicaWrites};
 
     use super::*;
     use crate::messages::hello::Identity;
 
     /// A node without a catalog that records why it was fenced.
     #[derive(Default)]
-    struct Reasons(Mutex<Vec<String>>);
+    struct Reasons {
+        causes: Mutex<Vec<FenceCause>>,
+        has_leader: AtomicBool,
+    }
 
     impl Local for Reasons {
         fn catalog(&self) -> Option<Arc<Catalog>> {
             None
         }
 
-        fn fence(&self, reason: String, _: bool) {
-            self.0.lock().push(reason);
+        fn has_leader(&self) -> bool {
+            self.has_leader.load(Ordering::SeqCst)
+        }
+
+        fn fence(&self, _: String, cause: FenceCause) {
+            self.causes.lock().push(cause);
         }
     }
 
@@ -280,7 +361,7 @@ pub(crate) mod tests {
             let writer = Arc::new(MemoryLogWriter::new(log.clone()));
             let keeper = Arc::new(HistoryKeeper::open(log.as_ref(), writer, BootId(boot)).expect("opens"));
             let (fence, reasons) = (Fence::default(), Arc::new(Reasons::default()));
-            fence.start(keeper.clone(), reasons.clone());
+            fence.start(NodeId(node), keeper.clone(), reasons.clone());
             let identity = Identity { cluster_id: "blue".to_owned(), node: NodeId(node), boot: BootId(boot) };
             Node { identity, fence, keeper, reasons }
         }
@@ -290,8 +371,63 @@ pub(crate) mod tests {
         }
 
         fn is_fenced(&self) -> bool {
-            !self.reasons.0.lock().is_empty()
+            !self.reasons.causes.lock().is_empty()
         }
+
+        /// Opens a stream to another node, and ends it. Returns whether both have admitted each other.
+        fn call(&self, other: &Node) -> bool {
+            let (own, to) = (self.identity.node, other.identity.node);
+            let checked = other.fence.check(&self.hello(to.get()), true);
+            checked.inspect_err(|status| self.fence.refused(to, status)).is_ok()
+                && self.fence.check(&other.hello(own.get()), true).is_ok()
+        }
+
+        /// Both nodes append an entry, and tell each other.
+        fn commit_with(&self, other: &Node) {
+            assert!(self.call(other));
+            for node in [self, other] {
+                let replica = ReplicaId(node.identity.boot.0 * 1_000 + node.keeper.writes());
+                let entry =
+                    LogEntry { index: LogIndex(1), term: Term(1), kind: 0, data: bytes::Bytes::new() };
+                let changes = ReplicaWrites { entries: vec![entry], ..ReplicaWrites::default() };
+                node.keeper.submit(
+                    LogBatch { replicas: vec![(replica, changes)], node: Vec::new() },
+                    Box::new(drop),
+                );
+            }
+            assert!(self.call(other));
+        }
+    }
+
+    /// Node 1 has committed with node 2 while node 3 was away. Node 2 is then started on an earlier copy of its disk.
+    fn after_a_restore() -> [Node; 3] {
+        let disk = MemoryDisk::new();
+        let [first, third] = [1, 3].map(|node: u32| Node::start(node, node.into(), &MemoryDisk::new()));
+        let second = Node::start(2, 2, &disk);
+        second.commit_with(&third);
+        let snapshot = disk.copy();
+        second.commit_with(&first);
+        [first, Node::start(2, 4, &snapshot), third]
+    }
+
+    #[test]
+    fn the_sides_of_a_fork_refuse_each_other_until_one_has_a_leader_and_fences_the_other() {
+        for (caller, callee) in [(0, 1), (1, 0), (0, 2), (2, 0)] {
+            let nodes = after_a_restore();
+            nodes[1].commit_with(&nodes[2]);
+            assert!(!nodes[caller].call(&nodes[callee]) && !nodes.iter().any(Node::is_fenced));
+            nodes[1..].iter().for_each(|node| node.reasons.has_leader.store(true, Ordering::SeqCst));
+            assert!(!nodes[caller].call(&nodes[callee]) && !nodes[1..].iter().any(Node::is_fenced));
+            assert_eq!(*nodes[0].reasons.causes.lock(), [FenceCause::Fork]);
+        }
+    }
+
+    #[test]
+    fn a_restored_node_that_has_appended_nothing_is_fenced_also_by_hearsay() {
+        let [first, restored, third] = after_a_restore();
+        assert!(restored.call(&third) && first.call(&third));
+        assert!(!restored.call(&third) && !first.is_fenced() && !third.is_fenced());
+        assert_eq!(*restored.reasons.causes.lock(), [FenceCause::Outdated]);
     }
 
     /// A hello with all fields.
@@ -323,7 +459,7 @@ pub(crate) mod tests {
         call();
         assert!(!copy.is_fenced(), "the original may have just crashed");
         original.keeper.submit(LogBatch::default(), Box::new(drop));
-        stream.hear(original.fence.writes()).expect("it is still the node");
+        stream.hear(original.fence.counts().1, None).expect("it is still the node");
         call();
         assert!(copy.is_fenced() && !original.is_fenced());
     }

@@ -106,7 +106,7 @@ impl Incoming {
                     return None;
                 }
             };
-            if let Err(status) = self.admitted.hear(frame.writes) {
+            if let Err(status) = self.admitted.hear(frame.writes, frame.appended) {
                 return Some(status);
             }
             self.presence.note(self.from);

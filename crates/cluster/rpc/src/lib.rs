@@ -70,7 +70,7 @@ mod tests;
 
 pub use callers::{Call, Callers};
 pub use context::{NetworkOptions, SnapshotCounts};
-pub use fence::{Fence, Local};
+pub use fence::{Fence, FenceCause, Local};
 pub use introduction::Introducer;
 pub use lane::FrameCounts;
 pub use link::PeerHealth;

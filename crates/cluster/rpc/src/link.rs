@@ -341,7 +341,10 @@ impl Link {
         let endpoint = kept_alive(endpoint(&self.address)?, patience.max(BULK_PATIENCE));
         let frames = |lane: &Arc<Lane>| {
             let counting = security.clone();
-            lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame })
+            lane.clone().frames().map(move |frame| {
+                let (appended, writes) = counting.fence().counts();
+                Frame { writes, appended, ..frame }
+            })
         };
         let mut client = PeerClient::new(destination.connect(&endpoint, patience).await?);
         let greeted = async {
@@ -365,7 +368,9 @@ impl Link {
         let (pings, mut outgoing) = mpsc::channel(2);
         let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));
         let hello = Some(self.context.hello(self.peer));
-        pings.try_send(Ping { hello, number: 0, writes: None }).map_err(|error| error.to_string())?;
+        pings
+            .try_send(Ping { hello, number: 0, writes: None, appended: None })
+            .map_err(|error| error.to_string())?;
         let (mut voting, mut pinging) = (PeerClient::new(channel.clone()), PeerClient::new(channel));
         let streams =
             futures::future::try_join(voting.exchange(frames(&lanes.leadership)), pinging.beat(outgoing));
@@ -431,8 +436,8 @@ impl Link {
                     if silence.less(self.round_trip.get() + lag.patience(now.elapsed())).is_over(&self.context.options) {
                         return format!("nothing received for {} ms", silence.here.as_millis());
                     }
-                    let writes = self.context.security.fence().writes();
-                    let next = Ping { hello: None, number: ping.0 + 1, writes };
+                    let (appended, writes) = self.context.security.fence().counts();
+                    let next = Ping { hello: None, number: ping.0 + 1, writes, appended };
                     let is_due = silence.asks(&self.context.options) || now >= ping.1 + MEASURE_EVERY;
                     // If earlier pings still wait to be sent, another one would be useless.
                     if is_due && pings.try_send(next).is_ok() {

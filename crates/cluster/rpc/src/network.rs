@@ -162,7 +162,7 @@ impl Network {
     pub async fn dismiss(&self, node: NodeId, address: &str) -> bool {
         let context = &self.inner.context;
         let patience = context.options.dead_after;
-        let ping = Ping { hello: Some(context.hello(node)), number: 0, writes: None };
+        let ping = Ping { hello: Some(context.hello(node)), number: 0, writes: None, appended: None };
         let refusal = async {
             let channel = connection::connect(context.destination(node, address), patience).await.ok()?;
             PeerClient::new(channel).beat(futures::stream::iter([ping])).await.err()

@@ -221,7 +221,7 @@ impl Node {
                     ping = pings.message() => ping.transpose()?,
                     _ = stopped.wait_for(|stopped| *stopped) => Err(stopping()),
                 };
-                let ping = ping.and_then(|ping| admitted.hear(ping.writes).map(|()| ping));
+                let ping = ping.and_then(|ping| admitted.hear(ping.writes, ping.appended).map(|()| ping));
                 let pong = ping
                     .inspect(|_| presence.note(from))
                     .map(|ping| Pong { number: ping.number, boot: identity.boot });

@@ -250,13 +250,14 @@ impl Reply {
         }
     }
 
-    /// `operationTime` and `$clusterTime`. The signature is the one that MongoDB sends if authentication is disabled.
-    pub fn times(&mut self, operation: base::Timestamp, time: base::Timestamp) {
+    /// `operationTime` and `$clusterTime`. The signature has no hash, as in MongoDB without authentication. Its `keyId` names the cluster.
+    pub fn times(&mut self, operation: base::Timestamp, time: base::Timestamp, cluster_key: i64) {
         self.timestamp("operationTime", operation);
         self.begin_document("$clusterTime");
         self.timestamp("clusterTime", time);
         self.begin_document("signature");
         self.fields_of(no_signature());
+        self.i64("keyId", cluster_key);
         self.end();
         self.end();
     }
@@ -389,12 +390,12 @@ impl ArrayIndex {
     }
 }
 
-/// An encoded document with the fields `hash` and `keyId` of an empty signature.
+/// An encoded document with the field `hash` of an empty signature.
 fn no_signature() -> &'static [u8] {
     static ENCODED: OnceLock<Vec<u8>> = OnceLock::new();
     ENCODED.get_or_init(|| {
         let hash = bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: vec![0; 20] };
-        let signature = bson::doc! { "hash": hash, "keyId": 0_i64 };
+        let signature = bson::doc! { "hash": hash };
         signature.to_vec().expect("a constant document encodes")
     })
 }

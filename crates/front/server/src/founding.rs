@@ -2,16 +2,16 @@
 //!
 //! The members of a cluster call a missing one several times a second, and their first bytes name it. So a node that
 //! would create a cluster listens first, and holds back its first write a little longer. If it is called before that
-//! write, it abandons its empty cluster and joins the callers, who check it like any other node that joins.
+//! write, it abandons its empty cluster and joins the callers, who check it like any other node that joins. If it is called
+//! later, it serves no clients until an operator decides (`claims`).
 //!
-//! Invariants: a cluster is either used or abandoned, never both. A call proves nothing, so it only causes a warning
-//! on a node whose cluster is in use.
+//! Invariants: a cluster is either used or abandoned, never both. A call proves nothing, so it never changes data.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error};
-use router::Router;
+use router::{ClusterBackend, Router};
 use rpc::{Call, Security};
 use storage::DataDirectory;
 use tokio::sync::watch;
@@ -20,6 +20,7 @@ use tracing::{info, warn};
 
 use crate::Failure;
 use crate::address::is_loopback;
+use crate::claims::Claims;
 use crate::failure::describe_call;
 use crate::options::Settings;
 use crate::warnings::Warnings;
@@ -54,6 +55,10 @@ pub(crate) struct Founding {
     /// When the node began to listen.
     opened: Instant,
     state: watch::Sender<State>,
+    /// Whether members of another cluster may know this node's address.
+    may_be_known: bool,
+    /// Whether clients must sign in.
+    is_protected: bool,
 }
 
 /// Whether members of a cluster may know this node's address. They cannot know a port that the system has just chosen.
@@ -112,6 +117,12 @@ fn allowed(call: &Call, has_secret: bool) -> Vec<String> {
     told.map(|(address, _)| address.clone()).collect()
 }
 
+/// Whether a call stops the clients of a node whose cluster has so many members. Anybody can call, so strangers on other machines must not
+/// be able to stop a protected cluster. A node that has created a cluster by mistake is alone, unless others were admitted to it.
+fn is_believed(call: &Call, is_protected: bool, members: usize) -> bool {
+    !is_protected || members <= 1 || call.machine.is_loopback()
+}
+
 /// Tells the operator how a node rejoins the members at these addresses.
 pub(crate) fn advice<'a>(mut members: impl Iterator<Item = &'a String>) -> String {
     let member = members.next().map_or("HOST:PORT (the peer address of a member)", String::as_str);
@@ -134,9 +145,14 @@ impl Founding {
     ) -> Arc<Founding> {
         let is_unused = may_be_known(settings) && router.is_unused().await.unwrap_or(false);
         let state = watch::Sender::new(if is_unused { State::Unused } else { State::Kept });
-        let founding =
-            Founding { cluster_id: cluster_id.to_owned(), security: security.clone(), opened, state };
-        let founding = Arc::new(founding);
+        let founding = Arc::new(Founding {
+            cluster_id: cluster_id.to_owned(),
+            security: security.clone(),
+            opened,
+            state,
+            may_be_known: may_be_known(settings),
+            is_protected: settings.auth,
+        });
         if is_unused {
             founding.listen_until(opened + LISTEN_BEFORE_SERVING).await;
             let guard = founding.clone();
@@ -145,12 +161,14 @@ impl Founding {
         founding
     }
 
-    /// The recent call of another cluster, always the same one if there are several.
+    /// The recent calls of other clusters.
+    fn strangers<'c>(&self, calls: &'c [Call]) -> impl Iterator<Item = &'c Call> {
+        calls.iter().filter(|call| call.cluster_id != self.cluster_id && call.last.elapsed() < CALL_SHOWN)
+    }
+
+    /// One of them, always the same.
     fn stranger(&self, calls: &[Call]) -> Option<Call> {
-        let recent = calls
-            .iter()
-            .filter(|call| call.cluster_id != self.cluster_id && call.last.elapsed() < CALL_SHOWN);
-        recent.min_by_key(|call| &call.cluster_id).cloned()
+        self.strangers(calls).min_by_key(|call| &call.cluster_id).cloned()
     }
 
     /// Waits for a call until the deadline, and abandons the cluster if there is one.
@@ -202,8 +220,13 @@ impl Founding {
         }
     }
 
-    /// For the whole life of the node: abandons an unused cluster when another one calls, and warns in other cases.
-    pub(crate) async fn watch(self: Arc<Founding>, warnings: Arc<Warnings>) {
+    /// For the whole life of the node: abandons an unused cluster when another one calls, and records the claim in other cases.
+    pub(crate) async fn watch(
+        self: Arc<Founding>,
+        router: Arc<Router>,
+        claims: Arc<Claims>,
+        warnings: Arc<Warnings>,
+    ) {
         let mut calls = self.security.callers().calls();
         loop {
             let call = self.stranger(&calls.borrow_and_update());
@@ -216,12 +239,14 @@ impl Founding {
             if self.is_abandoned() {
                 return;
             }
+            let (recent, members) = (calls.borrow().clone(), router.members().nodes.len());
+            self.strangers(&recent)
+                .filter(|call| self.may_be_known && is_believed(call, self.is_protected, members))
+                .for_each(|call| claims.open(call));
             let text = format!(
-                "{}. This node belongs to another cluster, so clients that use both see different data. If it is {} \
-                 after the loss of its data, export what was written here, move the data directory away, and start it \
-                 with --join",
-                describe_call(&call),
-                call.expected
+                "{}. Clients of that cluster would find other data here. If its member is gone, take this address out of its \
+                 connection strings, and remove the member there with 'psdb node remove'",
+                describe_call(&call)
             );
             warnings.set("called", text);
             sleep(WARNING_INTERVAL).await;
@@ -248,5 +273,19 @@ mod tests {
         };
         assert_eq!(allowed(&call, false), ["127.0.0.1:1"]);
         assert_eq!(allowed(&call, true).len(), 4);
+    }
+
+    #[test]
+    fn no_other_machine_stops_a_protected_cluster_of_several_nodes() {
+        let call = |machine: &str| Call {
+            cluster_id: "blue".to_owned(),
+            expected: NodeId(1),
+            machine: machine.parse().expect("valid"),
+            addresses: Default::default(),
+            last: Instant::now(),
+        };
+        let (near, far) = (call("127.0.0.1"), call("192.0.2.1"));
+        assert!(!is_believed(&far, true, 2));
+        assert!(is_believed(&far, true, 1) && is_believed(&far, false, 2) && is_believed(&near, true, 2));
     }
 }

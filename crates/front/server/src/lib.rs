@@ -52,6 +52,7 @@ mod certificates;
 mod address_book;
 mod peers;
 mod locator;
+mod claims;
 mod founding;
 mod place;
 

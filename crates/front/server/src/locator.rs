@@ -277,9 +277,9 @@ impl Locator {
                         .catalog_state()
                         .map_or_else(|| catalog::Catalog::unnamed(node), |catalog| catalog.name_of(node));
                     let text = format!(
-                        "a node of another cluster ({}) answers at {address}, the address of {name}. Clients that use it \
-                         see other data. If it is {name} after the loss of its data, export what was written there, move \
-                         its data directory away, and start it with --join {}",
+                        "a node of another cluster ({}) answers at {address}, the address of {name}. If it is {name} on \
+                         an empty volume, stop it, mount its volume or move its data directory away, and start it with --join {}. \
+                         Otherwise take its address out of your connection strings, and remove {name}",
                         cluster.chars().take(64).collect::<String>().escape_debug(),
                         self.introducer.address
                     );

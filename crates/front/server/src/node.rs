@@ -30,6 +30,7 @@ use self::foundation::Foundation;
 use self::recorder::Recorder;
 use self::spare::SpareKeeper;
 use crate::admin::Admin;
+use crate::claims::Claims;
 use crate::encryption::Encryption;
 use crate::erasure::{Erasure, protect_temporary_files};
 use crate::founding::Founding;
@@ -124,8 +125,13 @@ impl Server {
             () = &mut locating => unreachable!("the locator runs for as long as the node"),
             fault = host.faulted() => return Err(fault.into()),
         };
+        let claims = Arc::new(Claims::load(
+            ground.directory.clone(),
+            &place.identity.cluster_id,
+            ground.warnings.clone(),
+        )?);
         // Before other nodes get answers: the console asks only once for the past of a node that is up again.
-        let state = ground.wire_state(&engines, &host, &router, recent.clone());
+        let state = ground.wire_state(&engines, &host, &router, claims.clone(), recent.clone());
         Recorder::restore(state.clone(), ground.directory.clone()).await;
         ground.service.set_router(router.clone());
         if let Some(parameters) = &ground.settings.mongod {
@@ -136,7 +142,7 @@ impl Server {
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(spawn(locating));
         background.push(spawn(protect_temporary_files(spill, host.clone(), place.identity.node_id)));
-        background.push(spawn(founding.clone().watch(ground.warnings.clone())));
+        background.push(spawn(founding.clone().watch(router.clone(), claims, ground.warnings.clone())));
         if let Some(user) = &ground.settings.first_user {
             // Before any client is served: it could not sign in, or could create the first user itself.
             tokio::select! {

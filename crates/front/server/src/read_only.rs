@@ -95,6 +95,8 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         audit_log: audit::open(&settings)?,
         access: settings.access.clone(),
         memory,
+        // Nothing else has this data.
+        cluster_key: wire::cluster_key(&OsEntropy.next_u64().to_string(), &[]),
         tls: client_tls(&settings, &host)?,
         ..wire::Settings::default()
     };

@@ -226,12 +226,14 @@ async fn execute<'r>(
     };
     client.end();
     // Only sessions use these times.
-    if call.context.session.is_some() {
+    if call.context.session.is_some()
+        && crate::other_cluster::tells_time(&call, reply.effects.failure.is_some())
+    {
         // A client may wait for the event of its write by this time, or watch for what its read lacks.
         let now = state.backend.operation_time();
         let offload = &call.context.offload;
         let cutoff = || offload.cutoff().filter(|_| !spec.writes);
-        reply.times(offload.event_time().or_else(cutoff).unwrap_or(now), now);
+        reply.times(offload.event_time().or_else(cutoff).unwrap_or(now), now, state.settings.cluster_key);
     }
     reply
 }
@@ -287,6 +289,7 @@ async fn check_and_run<'c, 'r>(
         call.state.backend.offload(&call.context).await;
     }
     crate::removed_node::check(call)?;
+    crate::other_cluster::check(call)?;
     authorization::check(call)?;
     *authorized = Some(call.database);
     *audited = AuditedCommand::begin(call)?;

@@ -21,6 +21,7 @@ mod write_concern;
 
 // What a node keeps about its clients and their commands, and the state that has all of it.
 mod clients;
+mod address_claim;
 mod refusals;
 mod turns;
 mod encryption;
@@ -47,6 +48,7 @@ mod encrypted_fields;
 mod collection_uuid;
 mod read_only;
 mod removed_node;
+mod other_cluster;
 mod query_settings;
 mod monitor;
 mod key_advice;
@@ -74,6 +76,7 @@ mod startup_parameters;
 mod service;
 
 pub use access_policy::{AccessPolicy, SignInPolicy};
+pub use address_claim::{AddressClaim, CLAIM_ADVICE};
 pub use doctor::{AccessSetup, CertificateExpiry, NodeSetup};
 pub use early_clients::answer_early_clients;
 pub use encryption::{KeyRequests, NodeEncryption};
@@ -81,6 +84,7 @@ pub use facts::{Effort, Facts, LogEntry, Machine, ProcessRequest};
 pub use history::{DiskSpace, SAMPLE_INTERVAL};
 pub use issuer_keys::IssuerKeys;
 pub use listener::serve;
+pub use other_cluster::cluster_key;
 pub use password_reset::PasswordReset;
 pub use replica_set::{OwnNode, REPLICA_SET_LABEL};
 pub use startup_parameters::StartupParameters;

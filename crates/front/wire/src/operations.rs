@@ -146,6 +146,9 @@ impl ClientOperations for WireState {
         if let Some(reason) = self.refusal() {
             status.insert(router::REFUSES_CLIENTS, reason);
         }
+        if self.is_claimed() {
+            status.insert(router::REFUSAL_ADVICE, crate::address_claim::CLAIM_ADVICE);
+        }
         status
     }
 }

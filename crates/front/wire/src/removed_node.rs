@@ -16,8 +16,9 @@ pub(crate) fn check(call: &Call<'_>) -> Result<()> {
     Err(Error::new(Code::SHUTDOWN_IN_PROGRESS, message))
 }
 
+/// Whether a node that serves no data still answers this command.
 #[cold]
-fn is_answered(call: &Call<'_>) -> bool {
+pub(crate) fn is_answered(call: &Call<'_>) -> bool {
     match call.spec.name {
         "hello" => is_command_line(call).unwrap_or(false),
         "psdbHealth" | "psdbStatus" | "serverStatus" | "shutdown" => true,

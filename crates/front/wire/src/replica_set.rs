@@ -1,7 +1,7 @@
 //! The cluster as a replica set, for drivers that are configured for one (`docs/decisions/050-replica-set.md`).
 //!
 //! A node that was started with a name for the set has it as a label in the catalog, so all nodes know it. The primary is the node of
-//! the catalog's leader, and the election is its term. Every node still executes every command.
+//! the catalog's leader, and `electionId` is the time of its election. Every node still executes every command.
 //! A node that is only a witness looks like an arbiter, of which drivers are not told.
 //!
 //! Always holds: the counter of the topology rises whenever what `hello` says of the set changes.
@@ -49,6 +49,8 @@ pub(crate) struct ReplicaSet {
     pub(crate) own: NodeId,
     primary: Option<NodeId>,
     term: Term,
+    /// See [`Members::election`].
+    election: Option<u64>,
     /// The labels of this node, by which read preferences select it.
     tags: Document,
 }
@@ -74,7 +76,9 @@ impl ReplicaSet {
         let witnesses = witnesses_among(nodes);
         // A witness hands the catalog over in a moment.
         let primary = members.leader.filter(|leader| !witnesses.contains(leader));
-        Some(ReplicaSet { name, hosts, witnesses, own: members.own, primary, term: members.term, tags })
+        let (own, term, election) = (members.own, members.term, members.election);
+        let primary = primary.filter(|primary| *primary != own || election.is_some());
+        Some(ReplicaSet { name, hosts, witnesses, own, primary, term, election, tags })
     }
 
     /// The set that the status commands show while `hello` shows routers. It has the name of the cluster.
@@ -83,8 +87,8 @@ impl ReplicaSet {
         let nodes = nodes.chain(own.map(|own| (members.own, &own.facts)));
         let witnesses = witnesses_among(nodes.clone());
         let hosts = nodes.map(|(id, facts)| (id, facts.listen.clone())).collect();
-        let Members { cluster: name, own, leader: primary, term, .. } = members;
-        ReplicaSet { name, hosts, witnesses, own, primary, term, tags: Document::new() }
+        let Members { cluster: name, own, leader: primary, term, election, .. } = members;
+        ReplicaSet { name, hosts, witnesses, own, primary, term, election, tags: Document::new() }
     }
 
     /// The change by which the only node gets this address.
@@ -144,8 +148,8 @@ impl ReplicaSet {
         if !self.tags.is_empty() {
             set.insert("tags", self.tags.clone());
         }
-        if self.is_primary() {
-            let [a, b, c, d, e, f, g, h] = self.term.0.to_be_bytes();
+        if let Some(election) = self.election.filter(|_| self.is_primary()) {
+            let [a, b, c, d, e, f, g, h] = election.to_be_bytes();
             set.insert("electionId", ObjectId::from_bytes([0x7f, 0xff, 0xff, 0xff, a, b, c, d, e, f, g, h]));
         }
         let (time, date) = (self.operation_time(now), DateTime::from_millis(now.millis()));

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::access_policy::{AccessPolicy, SignInPolicy};
+use crate::address_claim::{AddressClaim, CLAIM_REASON};
 use crate::clients::{Client, Clients};
 use crate::cursor_sessions::CursorSessions;
 use crate::facts::Facts;
@@ -62,6 +63,10 @@ pub struct Settings {
     pub session_timeout_minutes: Option<i32>,
     /// This node. `None` if it only reads a copy of a directory: it must not send clients to the nodes of the original.
     pub node: Option<OwnNode>,
+    /// What `$clusterTime` calls this cluster.
+    pub cluster_key: i64,
+    /// `None` if no other cluster can reach this node.
+    pub address_claim: Option<Arc<dyn AddressClaim>>,
 }
 
 impl Settings {
@@ -96,6 +101,8 @@ impl Default for Settings {
             sign_in: SignInPolicy::default(),
             session_timeout_minutes: None,
             node: None,
+            cluster_key: 0,
+            address_claim: None,
         }
     }
 }
@@ -242,8 +249,16 @@ impl WireState {
 
     /// Why this node refuses reads and writes that another node would execute, if it does.
     pub fn refusal(&self) -> Option<&'static str> {
+        if self.is_claimed() {
+            return Some(CLAIM_REASON);
+        }
         let audits_data = !self.settings.access.audit_filter.is_empty();
         (audits_data && self.audit_log()?.is_blocking()).then_some("the required audit log cannot be written")
+    }
+
+    /// Whether another cluster lists this node's address, and no operator has decided on that.
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.settings.address_claim.as_ref().is_some_and(|claim| claim.is_open())
     }
 
     /// Why this node sends its clients to other nodes, if it does.

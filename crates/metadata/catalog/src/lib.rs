@@ -32,6 +32,7 @@ mod log_rules;
 mod hold;
 mod history;
 mod forgotten;
+mod lost_writes;
 mod cbor;
 
 // Where replicas belong.
@@ -60,6 +61,7 @@ pub use history::{RunningUndo, Undos};
 pub use hold::{Hold, Holds};
 pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
 pub use log_rules::LogRules;
+pub use lost_writes::LostWrites;
 pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,
 };

@@ -83,6 +83,8 @@ struct ServerState {
     idle: Vec<Socket>,
     /// Why the server is not available, if it is not.
     failure: Option<String>,
+    /// The cluster on its newest connection, unless it has failed since or serves no data.
+    cluster_key: Option<i64>,
 }
 
 /// A connection from the pool of a server. It is closed when dropped, unless it is released.
@@ -221,12 +223,28 @@ impl Servers {
         if socket.server.is_impaired {
             self.avoid(position);
         }
+        self.check_cluster(position, socket.server)?;
         let signing_in = sign_in(&mut socket, &self.options.sign_in, &self.keys);
         match timeout(limit.saturating_sub(began.elapsed()).max(SIGN_IN_TIME_MIN), signing_in).await {
             Ok(Ok(())) => Ok(Ok(socket)),
             Ok(Err(ClientError::Lost(reason))) => Ok(Err(reason)),
             Ok(Err(refused)) => Err(refused),
             Err(_) => Ok(Err(NO_ANSWER.to_owned())),
+        }
+    }
+
+    /// Fails if the server belongs to another cluster than one that is in use. Commands would go to both.
+    fn check_cluster(&self, position: usize, described: ServerDescription) -> Result<(), ClientError> {
+        let (server, key) = (self.server(position), described.cluster_key.filter(|_| !described.is_removed));
+        server.state.lock().cluster_key = key;
+        let differs =
+            |other: &&Server| other.state.lock().cluster_key.zip(key).is_some_and(|(one, two)| one != two);
+        match self.servers.iter().find(differs) {
+            Some(other) => Err(ClientError::Invalid(format!(
+                "{} and {} belong to different clusters: list only the nodes of one cluster, which 'psdb node list' shows",
+                other.host, server.host
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -374,6 +392,7 @@ impl Servers {
     fn mark_failed(self: &Arc<Self>, position: usize, reason: String) {
         let mut state = self.server(position).state.lock();
         state.idle.clear();
+        state.cluster_key = None;
         if state.failure.replace(reason).is_none() {
             tokio::spawn(recover(Arc::downgrade(self), position));
         }
@@ -470,7 +489,9 @@ async fn recover(servers: Weak<Servers>, position: usize) {
             Err(_) => Some(Vec::new()),
         };
         if let Some(idle) = idle {
-            *server.state.lock() = ServerState { idle, failure: None };
+            let mut state = server.state.lock();
+            (state.idle, state.failure) = (idle, None);
+            drop(state);
             servers.recovered.notify_waiters();
             return;
         }

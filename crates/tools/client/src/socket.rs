@@ -59,6 +59,8 @@ pub(crate) struct ServerDescription {
     pub(crate) is_impaired: bool,
     /// Behind a load balancer: the node at the other end.
     pub(crate) service_id: Option<ObjectId>,
+    /// Names the cluster of a PSDB node. Earlier releases name none.
+    pub(crate) cluster_key: Option<i64>,
 }
 
 /// An open connection.
@@ -129,6 +131,7 @@ impl Socket {
             is_removed: false,
             is_impaired: false,
             service_id: None,
+            cluster_key: None,
         };
         let mut socket = Socket {
             stream,
@@ -271,7 +274,16 @@ fn describe(hello: DocRef<'_>) -> ServerDescription {
         is_removed: is_set("removed"),
         is_impaired: is_set("psdbImpaired"),
         service_id,
+        cluster_key: cluster_key(hello),
     }
+}
+
+/// MongoDB has a hash beside its `keyId`, which changes with its keys.
+fn cluster_key(hello: DocRef<'_>) -> Option<i64> {
+    let signature = hello.get("$clusterTime")?.to_bson();
+    let signature = signature.as_document()?.get_document("signature").ok()?;
+    let has_no_hash = signature.get_binary_generic("hash").ok()?.iter().all(|byte| *byte == 0);
+    signature.get_i64("keyId").ok().filter(|key| *key != 0 && has_no_hash)
 }
 
 /// The first compressor in the server's list that the connection string has too.

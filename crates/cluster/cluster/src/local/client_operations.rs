@@ -31,6 +31,8 @@ const OPERATIONS: &str = "operations";
 pub const REFUSALS: &str = "refusesConnections";
 /// The field of a node's status that says why it refuses the reads and writes of its clients, while it does.
 pub const REFUSES_CLIENTS: &str = "refusesClients";
+/// The field that says what the operator can do about that, unless only the node's log has it.
+pub const REFUSAL_ADVICE: &str = "refusalAdvice";
 
 /// The operations of one node's clients.
 pub trait ClientOperations: Send + Sync + 'static {

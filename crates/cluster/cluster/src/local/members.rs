@@ -29,6 +29,8 @@ pub struct Members {
     pub leader: Option<NodeId>,
     /// The term of the catalog's group. Each new leader has a higher one.
     pub term: Term,
+    /// If this node is the established leader: a number that no later leader falls below, not even one of another cluster.
+    pub election: Option<u64>,
     /// The state of the catalog's replica from which this was read: its applied index, and its leader.
     pub source: (LogIndex, Option<ReplicaId>),
 }
@@ -59,7 +61,21 @@ impl Roster {
         let (leader, term) = (replica.leader_node(), replica.term());
         let catalog = self.catalog.copy();
         let nodes = catalog.nodes().filter(|node| node.is_member()).cloned().collect();
-        Members { cluster: catalog.cluster().name.clone(), own: self.node, nodes, leader, term, source }
+        let election = match catalog.has(base::versions::Feature::ForeignClusters) {
+            true => replica.elected_at(term).map(base::Timestamp::to_u64),
+            // Drivers would take a leader of an earlier release for outdated, once they have seen a time.
+            false => Some(term.get()),
+        };
+        let election = election.filter(|_| leader == Some(self.node));
+        Members {
+            cluster: catalog.cluster().name.clone(),
+            own: self.node,
+            nodes,
+            leader,
+            term,
+            election,
+            source,
+        }
     }
 
     /// Waits until the members may differ from `known`.

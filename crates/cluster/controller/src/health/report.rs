@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{LogIndex, MonoTime, NodeId, ReplicaId, ShardId};
-use cluster::client_operations::{REFUSALS, REFUSES_CLIENTS};
+use cluster::client_operations::{REFUSAL_ADVICE, REFUSALS, REFUSES_CLIENTS};
 use cluster::peer::{NodeReport, PrimaryReport, Quorum};
 use futures::future::BoxFuture;
 use replica::{ReplicaHandle, StateMachine};
@@ -68,7 +68,7 @@ impl HealthMonitor {
                     .clients
                     .status()
                     .into_iter()
-                    .filter(|(name, _)| name == REFUSALS || name == REFUSES_CLIENTS),
+                    .filter(|(name, _)| [REFUSALS, REFUSES_CLIENTS, REFUSAL_ADVICE].contains(&name.as_str())),
             );
             process.insert(BACKGROUND, background_status::describe(&self.cluster));
             let waiting = self.disk_space.waiting_for_space();

@@ -10,7 +10,7 @@ use base::id::CATALOG_SHARD;
 use base::{NodeId, ShardId};
 use bson::{Bson, Document, doc};
 use catalog::policy::Policy;
-use cluster::client_operations::REFUSALS;
+use cluster::client_operations::{REFUSAL_ADVICE, REFUSALS};
 use cluster::command::BackupStatus;
 
 use super::availability::{Group, GroupRole, GroupState};
@@ -329,6 +329,7 @@ fn too_few_voters(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Pr
 fn refusing_nodes(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
     let refusing = Vec::from_iter(picture.nodes.iter().filter(|seen| seen.refusal().is_some()));
     let reason = refusing.first()?.refusal()?;
+    let advice = refusing.first()?.report.as_ref().ok()?.process.get_str(REFUSAL_ADVICE);
     Some(Problem {
         is_critical: picture
             .nodes
@@ -336,7 +337,11 @@ fn refusing_nodes(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Pr
             .all(|seen| seen.report.is_err() || seen.record.facts.witness || seen.refusal().is_some()),
         what: format!("Reads and writes are refused on {}: {reason}", names(&refusing)),
         duration: sightings.see("refusing nodes", 0).0,
-        advice: "The node's log has the cause. Until it is removed, send clients to other nodes.".to_owned(),
+        advice: format!(
+            "{}.",
+            advice
+                .unwrap_or("The node's log has the cause. Until it is removed, send clients to other nodes")
+        ),
         command: None,
     })
 }

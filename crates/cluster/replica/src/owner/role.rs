@@ -93,6 +93,7 @@ impl<M: StateMachine> Owner<M> {
         self.serve_early();
         self.context.metrics.elections_won.fetch_add(1, Ordering::Relaxed);
         let (term, first) = (self.group.term(), self.group.last_index());
+        *self.shared.election.lock() = Some((term, first, self.context.options.clock.now()));
         let overlay = std::mem::take(&mut self.fault_injection.lost_overlay);
         let share = BacklogShare::new(self.context.backlog.clone());
         self.role = Role::Leader(Box::new(Leader::new(term, first, overlay, share)));

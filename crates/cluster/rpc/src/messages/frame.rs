@@ -34,6 +34,9 @@ pub(crate) struct Frame {
     /// The number of writes to the sender's Raft log (`replica::history`). From the caller only. Since version 4.
     #[n(6)]
     pub(crate) writes: Option<u64>,
+    /// The count of the last of these writes that had Raft entries. Since version 27.
+    #[n(7)]
+    pub(crate) appended: Option<u64>,
 }
 
 impl Frame {
@@ -80,6 +83,9 @@ pub(crate) struct Ping {
     /// As in a frame.
     #[n(2)]
     pub(crate) writes: Option<u64>,
+    /// As in a frame.
+    #[n(3)]
+    pub(crate) appended: Option<u64>,
 }
 
 /// The reply to a ping.

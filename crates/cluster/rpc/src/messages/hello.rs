@@ -4,6 +4,8 @@
 //! nothing that is meant for another node. A node that has lost its data directory returns with a new id, and what is
 //! sent to its old id must not reach it.
 
+use std::collections::BTreeMap;
+
 use base::versions::{SUPPORTED, Versions};
 use base::{BootId, NodeId};
 use minicbor::{Decode, Encode};
@@ -56,6 +58,12 @@ pub(crate) struct Hello {
     /// The sender's wall clock and times of expiry, in a stream of frames. Since version 11.
     #[n(11)]
     pub(crate) clocks: Option<base::clock_filter::ClockState>,
+    /// The histories of the other nodes, also of former ones, as far as the sender knows them. Since version 27.
+    #[n(12)]
+    pub(crate) peer_histories: Option<BTreeMap<NodeId, History>>,
+    /// Whether the sender knows a leader of the catalog. Since version 27.
+    #[n(13)]
+    pub(crate) has_leader: Option<bool>,
 }
 
 impl Identity {
@@ -72,6 +80,8 @@ impl Identity {
             seen: None,
             recoveries: None,
             clocks: None,
+            peer_histories: None,
+            has_leader: None,
         }
     }
 

@@ -52,6 +52,7 @@ pub(super) fn start(
         spawn(follow_names(host.clone(), recent.clone())),
         spawn(watch_peers(host.clone(), network.clone())),
         spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
+        spawn(super::rebuild::report_lost_writes(ground.directory.clone(), router.clone(), host.clone())),
         match ground.settings.no_change_log {
             true => spawn(update_facts_without_log(router.clone(), host.clone(), ground.facts())),
             false => spawn(update_facts(router.clone(), ground.facts())),

@@ -143,7 +143,11 @@ impl Foundation {
         host.load_meter().measure_with(Arc::new(SystemCpu::for_balancer()));
         engines.store.pace_with(Box::new(Compactions(host.scheduler().clone())));
         let (identity, directory) = (place.identity.clone(), self.directory.clone());
-        self.security.fence().start(keeper, Arc::new(LocalNode { identity, directory, host: host.clone() }));
+        self.security.fence().start(
+            identity.node_id,
+            keeper,
+            Arc::new(LocalNode { identity, directory, host: host.clone() }),
+        );
         Ok(host)
     }
 

@@ -5,6 +5,7 @@
 //! 2. Before it opens an engine, the node shows its certificate to a member, and asks to be replaced. The cluster agrees if no
 //!    other process runs as this node, and all of its groups have a majority elsewhere (`Router::replace_node`).
 //! 3. It saves its new identity, sets its data aside, and starts like a node that has just joined.
+//! 4. If it was on the losing side of a fork, it reports in the catalog where its former data is.
 //!
 //! Invariants: no data is moved before the cluster has agreed, and a rebuild deletes none. A node that was fenced never opens
 //! its replicas again, not even after a restart. A start after a crash in step 3 completes that step.
@@ -15,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, NodeId};
-use catalog::Catalog;
-use router::Host;
+use catalog::{Catalog, LostWrites};
 use router::peer::PeerFailure;
-use rpc::{JoinRequest, Network, Security};
+use router::{ClusterBackend, Host, Router};
+use rpc::{FenceCause, JoinRequest, Network, Security};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::{DataDirectory, Fault, FaultKind, Identity};
@@ -33,6 +34,8 @@ use crate::{Failure, certificates};
 pub(crate) const FENCED_FILE: &str = "fenced";
 /// The saved file of a node that the cluster has replaced, until it has its new identity.
 pub(crate) const SUCCESSOR_FILE: &str = "successor";
+/// The saved file with the former identities whose data may have lost writes, until the catalog has their reports.
+const LOST_WRITES_FILE: &str = "lost-writes";
 /// The variable in which a process tells its next program the number of rebuilds in a row, a space, and the fault.
 const FAULT_VARIABLE: &str = "PSDB_INTERNAL_REBUILD";
 /// A node that needs more rebuilds in a row has a bad disk. Each one leaves a copy of its data behind.
@@ -57,6 +60,9 @@ struct Fenced {
     reason: String,
     /// Whether the cluster was recovered without this directory.
     is_left_behind: bool,
+    /// Whether it may have the only copy of acknowledged writes.
+    #[serde(default)]
+    has_lost_writes: bool,
 }
 
 /// The contents of [`SUCCESSOR_FILE`].
@@ -82,9 +88,18 @@ impl rpc::Local for LocalNode {
         self.host.catalog_state()
     }
 
-    fn fence(&self, reason: String, is_left_behind: bool) {
+    fn has_leader(&self) -> bool {
+        self.host.catalog().is_some_and(|catalog| catalog.leader().is_some())
+    }
+
+    fn fence(&self, reason: String, cause: FenceCause) {
         let reason = format!("{} is fenced, because {reason}", self.identity.node_id);
-        let fenced = Fenced { identity: self.identity.clone(), reason: reason.clone(), is_left_behind };
+        let fenced = Fenced {
+            identity: self.identity.clone(),
+            reason: reason.clone(),
+            is_left_behind: cause == FenceCause::LeftBehind,
+            has_lost_writes: cause == FenceCause::Fork,
+        };
         let saved = save(&self.directory, FENCED_FILE, &fenced);
         self.host.fault_latch().set(saved.err().unwrap_or_else(|| Fault::corruption(reason)));
     }
@@ -103,6 +118,35 @@ pub(crate) async fn dismiss_given_up(host: Host, network: Network) {
             }
         }
         tokio::time::sleep(DISMISSAL_INTERVAL).await;
+    }
+}
+
+/// Records in the catalog where this node has set lost writes aside. After a crash, it may repeat a report that was just dismissed.
+pub(crate) async fn report_lost_writes(directory: Arc<DataDirectory>, router: Arc<Router>, host: Host) {
+    let report = async {
+        let Some(formers) = load::<Vec<Identity>>(&directory, LOST_WRITES_FILE)? else { return Ok(()) };
+        let (folders, catalog) = (directory.data_set_aside()?, host.catalog_state());
+        for former in formers {
+            let aside = folders.iter().find(|aside| aside.identity.as_ref() == Some(&former));
+            let folder = aside.map_or_else(|| directory.path().to_owned(), |aside| aside.folder.clone());
+            let folder = folder.canonicalize().unwrap_or(folder).display().to_string();
+            let former = former.node_id;
+            let node =
+                catalog.as_ref().map_or_else(|| Catalog::unnamed(former), |catalog| catalog.name_of(former));
+            error!(
+                "acknowledged writes may be lost. Read them with 'psdb start --data {folder} --read-only'"
+            );
+            let lost = LostWrites { former, node, folder, since_ms: host.clock().wall_ms() };
+            let change = lost.record().expect("BSON has all its types");
+            while let Err(error) = router.change_settings(vec![change.clone()]).await {
+                tracing::debug!(%error, "cannot report the lost writes yet");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+        directory.unsave(LOST_WRITES_FILE)
+    };
+    if let Err(fault) = report.await {
+        error!(%fault, "cannot report lost writes: look at the folder set-aside of the data directory");
     }
 }
 
@@ -170,7 +214,14 @@ pub(crate) async fn if_needed(
             else {
                 return Ok(None);
             };
+            let has_lost_writes = fenced.as_ref().is_some_and(|fenced| fenced.has_lost_writes);
             let place = ask_for_successor(directory, node, &former, &reason, fenced).await?;
+            if has_lost_writes {
+                let mut formers = load::<Vec<Identity>>(directory, LOST_WRITES_FILE)?.unwrap_or_default();
+                formers.retain(|other| *other != former);
+                formers.push(former.clone());
+                save(directory, LOST_WRITES_FILE, &formers)?;
+            }
             let certificate =
                 place.certificate.map(|(credential, authority)| (credential.to_pem(), authority));
             let successor =

@@ -18,6 +18,7 @@ use super::foundation::Foundation;
 use super::recorder::Recorder;
 use super::spare::SpareKeeper;
 use crate::admin::{Admin, Running};
+use crate::claims::Claims;
 use crate::engines::{Engines, write_port_file};
 use crate::erasure::Erasure;
 use crate::facts::ProcessFacts;
@@ -34,6 +35,7 @@ impl Foundation {
         engines: &Engines,
         host: &Host,
         router: &Arc<Router>,
+        claims: Arc<Claims>,
         recent: Arc<RecentLog>,
     ) -> Arc<wire::WireState> {
         let writer = engines.writer.clone();
@@ -49,9 +51,14 @@ impl Foundation {
             is_mongod: self.settings.mongod.is_some(),
             nodes_listed: self.settings.others.len() + 1,
         };
+        let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
+        let catalog =
+            host.catalog_state().expect("a node has a replica of the catalog before it has a router");
         let parameters = self.settings.mongod.clone().unwrap_or_default();
         let wire_settings = wire::Settings {
             node: Some(node),
+            cluster_key: wire::cluster_key(&identity.cluster_id, &catalog.cluster().recoveries),
+            address_claim: Some(claims),
             connections_max: self.settings.max_connections.min(self.files.clients),
             lacks_files: self.files.clients < self.settings.max_connections,
             test_commands: self.settings.test_commands,

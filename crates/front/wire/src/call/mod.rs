@@ -411,6 +411,15 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// The time in `$clusterTime`, and the `keyId` of its signature.
+    pub(crate) fn gossiped_time(&self) -> Option<(base::Timestamp, i64)> {
+        let given = self.common("$clusterTime")?;
+        match (given.get("clusterTime")?, given.get("signature")?.as_document()?.get("keyId")?) {
+            (Value::Timestamp(time), Value::Int64(key)) => Some((time, key)),
+            _ => None,
+        }
+    }
+
     fn read_session(&mut self) -> Result<()> {
         let invalid = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
         self.context.user = self.authority.as_ref().and_then(|authority| authority.user());

@@ -567,6 +567,7 @@ impl ClusterBackend for Recorder {
             nodes: Vec::new(),
             leader: Some(own),
             term,
+            election: Some(1),
             source: (base::LogIndex(0), None),
         }
     }

@@ -79,6 +79,7 @@ pub(in crate::tests) fn frames() -> Vec<Frame> {
                 ..crate::fence::tests::hello_after_restart()
             }),
             writes: Some(9),
+            appended: Some(8),
             ..Frame::default()
         },
     ]
@@ -86,8 +87,8 @@ pub(in crate::tests) fn frames() -> Vec<Frame> {
 
 pub(in crate::tests) fn pings() -> Vec<Ping> {
     vec![
-        Ping { hello: Some(hello()), number: 0, writes: None },
-        Ping { hello: None, number: u64::MAX, writes: Some(9) },
+        Ping { hello: Some(hello()), number: 0, writes: None, appended: None },
+        Ping { hello: None, number: u64::MAX, writes: Some(9), appended: Some(8) },
     ]
 }
 

@@ -1,7 +1,7 @@
 //! `psdbNode`: drains a node, removes it from the cluster, or returns the progress; invites nodes. For `psdb node`.
 
 use base::{Code, Error, Result};
-use catalog::NodeState;
+use catalog::{LostWrites, NodeState};
 use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,14 +13,16 @@ use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 /// The actions, and their [`OPTIONS`]. The value of an action is the name of a node, except that
-/// `invite` has the number of nodes that may join, and `drain` may have several names.
+/// `invite` has the number of nodes that may join, and `drain` may have several names. `keepAddress` is about the node that answers.
 const FIELDS: &[Field] = &[
     field("authorities", Accepts::Bool),
     field("cancelDrain", Accepts::String),
+    field("dismissLoss", Accepts::String),
     field("drain", Accepts::StringOrArray),
     field("expireAfterSeconds", Accepts::Integer),
     field("force", Accepts::Bool),
     field("invite", Accepts::Integer),
+    field("keepAddress", Accepts::Bool),
     field("progress", Accepts::String),
     field("remove", Accepts::String),
     field("replaceAuthority", Accepts::Bool),
@@ -45,7 +47,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let wanted: Vec<&str> = wanted.collect();
         let [action] = wanted.as_slice() else {
             let message = "psdbNode requires exactly one of: drain, cancelDrain, remove, progress, invite, authorities, \
-                           replaceAuthority";
+                           replaceAuthority, keepAddress, dismissLoss";
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         };
         if let Some((option, of)) = OPTIONS.iter().find(|(option, of)| is_given(option) && of != action) {
@@ -66,6 +68,8 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
                 backend.remove_node(&call.context, node).await?;
                 return Ok(Reply::new().ok());
             }
+            "keepAddress" => return keep_address(call),
+            "dismissLoss" => return dismiss_loss(call, node).await,
             "invite" => return invitation::invite(call).await,
             "authorities" => return invitation::authorities(call).await,
             "replaceAuthority" => return invitation::replace_authority(call).await,
@@ -74,6 +78,35 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         progress(call, node).await
     }
     .boxed()
+}
+
+/// Lets this node serve clients although other clusters list its address.
+fn keep_address(call: &Call<'_>) -> Result<Reply> {
+    if call.fields.bool("keepAddress") != Some(true) {
+        return Err(Error::bad_value("psdbNode: keepAddress must be true"));
+    }
+    let claim = call.state.settings.address_claim.as_ref();
+    let clusters = claim.map(|claim| claim.reject()).transpose()?.unwrap_or_default();
+    if clusters.is_empty() {
+        let message = "no other cluster claims the address of this node: connect only to the node that refuses its clients";
+        return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+    }
+    let mut reply = Reply::new();
+    reply.strings("clusters", clusters.iter().map(String::as_str));
+    Ok(reply.ok())
+}
+
+/// Removes the reports of the lost writes that a node has set aside. The data stays.
+async fn dismiss_loss(call: &Call<'_>, node: &str) -> Result<Reply> {
+    let settings = call.state.backend.settings();
+    let reports = Vec::from_iter(LostWrites::all(&settings).filter(|lost| lost.node == node));
+    if reports.is_empty() {
+        return Err(Error::bad_value(format!("no lost writes are reported for a node named '{node}'")));
+    }
+    call.state.change_settings(reports.iter().map(LostWrites::dismiss).collect()).await?;
+    let mut reply = Reply::new();
+    reply.strings("folders", reports.iter().map(|lost| lost.folder.as_str()));
+    Ok(reply.ok())
 }
 
 /// The names in `drain`, if that is an array.

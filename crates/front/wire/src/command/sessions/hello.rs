@@ -176,8 +176,8 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     reply.i32("minWireVersion", 0);
     reply.i32("maxWireVersion", WIRE_VERSION_MAX);
     reply.bool("readOnly", false);
-    // Only the command line gets this far on such a node (`removed_node`), and then prefers the other nodes.
-    if call.state.backend.is_removed() {
+    // Only the command line gets this far on such a node (`removed_node`, `other_cluster`), and then prefers the other nodes.
+    if call.state.backend.is_removed() || call.state.is_claimed() {
         reply.bool("removed", true);
     }
     if call.state.impairment().is_some() {
@@ -191,7 +191,7 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     // A handshake has no session, and drivers take their first cluster time from it.
     if call.context.session.is_none() {
         let now = call.state.backend.operation_time();
-        reply.times(now, now);
+        reply.times(now, now, call.state.settings.cluster_key);
     }
     reply.ok()
 }
