@@ -71,11 +71,18 @@ class Deployment:
         node = LinkedNode(self.proxy, self.joined, self.processes, self.program, options, next(iter(self.up()), None))
         lasting = list(node.options)
         if not self.places:
-            node.options += ["--first-user", USER, "--first-password-file", self.file("password"), "--authorities-file", self.file("ca")]
+            node.options += self.first_user(self.file("ca"))
         node.start().options = lasting
-        self.clients[node] = node.connect(tlsCAFile=str(self.file("ca")), username=USER, password=self.file("password").read_text().strip())
+        self.clients[node] = self.connect(node, self.file("ca"))
         self.places[node] = place
         self.joined += 1
+
+    def first_user(self, authority):
+        """The options of a node that creates a cluster."""
+        return ["--first-user", USER, "--first-password-file", self.file("password"), "--authorities-file", authority]
+
+    def connect(self, node, authority):
+        return node.connect(tlsCAFile=str(authority), username=USER, password=self.file("password").read_text().strip())
 
     def up(self):
         return [node for node in list(self.places) if node.is_running()]

@@ -4,13 +4,17 @@ Invariants: the home region keeps three nodes and the factor stays at two or mor
 a witness. Lasting faults leave the catalog its majority.
 """
 
+import contextlib
 import math
 import shutil
 
-from pymongo.errors import DuplicateKeyError
+import pymongo
+import pytest
+from pymongo.errors import DuplicateKeyError, PyMongoError
 
+from tests.harness import until
 from tests.harness.links import NODES_MAX
-from tests.month.deployment import DATABASES, HOME, eventually
+from tests.month.deployment import DATABASES, HOME, REQUEST_TIMEOUT_S, eventually
 
 RUNNING_NODES_MAX = 5
 COLLECTIONS_MAX = 4
@@ -113,6 +117,43 @@ def lose_node(month):
     eventually(lambda: any(each["dead"] for each in month.client().admin.command("psdbHealth")["nodes"]), f"the death of {node.name}")
 
 
+def empty_first_node(month):
+    """After a power cut, the node without --join is up first, and its volume is not mounted. Later the operator mounts it."""
+    first, *others = month.places
+    if month.faults:
+        raise Impossible
+    volume, options = month.file("volume"), first.options
+    for node in month.up():
+        node.kill()
+    first.data.rename(volume)
+    # The first user makes it a cluster in use. Clients of the real cluster would not trust its authority.
+    first.options = [*options, *month.first_user(month.file("second-ca"))]
+    with contextlib.closing(month.connect(first.start(), month.file("second-ca"))) as client:
+        client.shop.mistakes.insert_one({})
+        logged = len(first.log.read_text())
+        for node in others:
+            node.start()
+        until(lambda: "psdb node keep-address" in first.log.read_text()[logged:], "the claim of the real cluster")
+        with pytest.raises(PyMongoError, match="another cluster lists the address"), pymongo.timeout(REQUEST_TIMEOUT_S):
+            client.shop.mistakes.insert_one({})
+    first.kill()
+    shutil.rmtree(first.data)
+    volume.rename(first.data)
+    first.options = options
+    first.start()
+
+
+def lose_first_disk(month):
+    """The node without --join returns on an empty directory while the others run."""
+    first = next(iter(month.places))
+    health = month.ask({"psdbHealth": 1})
+    if month.faults or health["survives"]["nodes"] == 0 or health["tasks"]:
+        raise Impossible
+    first.kill()
+    shutil.rmtree(first.data)
+    first.start()
+
+
 def fill_disk(month):
     if "full" in month.faults:
         raise Impossible
@@ -147,5 +188,5 @@ def mend(month):
 WEIGHTS = {
     confine: 3, release: 1, change_factor: 1, switch_balancer: 1, add_node: 2, retire_node: 2,
     create: 3, reshard: 3, fail_index: 2, drop: 2, rename: 1,
-    lose_node: 4, fill_disk: 2, break_link: 2, mend: 4,
+    lose_node: 4, fill_disk: 2, break_link: 2, mend: 4, empty_first_node: 2, lose_first_disk: 1,
 }
