@@ -58,12 +58,7 @@ def search_abroad(month):
 
 
 def await_placements(month):
-    """A collection that was dropped before it had left a node abroad stays there, until the operator sets the placement again."""
     for database in month.confined:
-        reply = month.ask({"psdbPlacement": database})
-        if reply["dropsToRelease"]:
-            month.ask({"psdbPlacement": database, **reply["placement"]})
-            month.counts["kept drops that were given up"] += len(reply["dropsToRelease"])
         try:
             until(lambda name=database: month.ask({"psdbPlacement": name})["pending"] == 0, f"the placement of {database}", 0.5)
         except TimeoutError as late:

@@ -1,11 +1,12 @@
 //! A month of operation: operators' commands, definitions and lasting faults in any order, while clients work.
 //!
 //! Each step is drawn from the state that the last one left, and no fault ends by itself. So commands meet a cluster that is already
-//! degraded, and settings are changed a second time. Three promises are checked from outside:
+//! degraded, and settings are changed a second time. Four promises are checked from outside:
 //!
 //! - A majority is one of the replication factor. The ledger counts the disks at each acknowledgement.
 //! - `only` means only. [`confinement`] searches the nodes abroad after each step.
 //! - What the health calls survivable is survived. [`survival`] causes such a loss after each step.
+//! - A drain keeps the history. [`history`] lists it whenever a node has become empty.
 //!
 //! In the end all faults are mended, every group must reach its voters, and no acknowledged write may be missing.
 
@@ -14,6 +15,7 @@ mod clients;
 mod operator;
 mod confinement;
 mod survival;
+mod history;
 mod faults;
 mod nodes;
 mod settings;
@@ -47,6 +49,7 @@ pub(crate) async fn run(world: &Arc<World>) {
         for _ in 0..world.options.faults * STEPS_PER_FAULT {
             take_step(&mut operator).await;
             world.pause(world.pick(&[0, 300, 2_500])).await;
+            history::check(&mut operator).await;
             confinement::check(&mut operator).await;
             survival::check(&mut operator).await;
         }
@@ -122,6 +125,7 @@ async fn end(operator: &mut Operator<'_>) -> Result<(), String> {
     }
     await_none(RECOVERY_SECONDS_MAX, || lacking_voters(world)).await?;
     confinement::check_at_end(operator).await?;
+    history::check(operator).await;
     world.members().into_iter().for_each(|node| world.node(node).power_off(world));
     sleep_ms(1).await;
     for node in world.members() {

@@ -3,7 +3,7 @@
 //!
 //! The node of the shard's primary does it, and the next one starts again. Always holds: the catalog records the end only when the
 //! log is final. The replicas are removed after that record, so a reader finds the events in them or in the archive, or learns that
-//! they are lost.
+//! they are lost. A log waits for its archive however long that takes. If space is what it waits for, its shard deletes its documents.
 
 mod in_place;
 mod replace;
@@ -22,6 +22,7 @@ use cluster::resolve::sole_shard;
 use cluster::retry::is_stale;
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::change_log::{ArchiveBatch, LogHead, LogId};
+use query::evaluate::ShardCommand;
 use query::staged::Area;
 use query::{Failure, change_log};
 use replica::bugs::Bug;
@@ -34,8 +35,8 @@ use crate::transactions::{Resolver, can_have_primary};
 use crate::transfers::Transfers;
 use crate::witness_log;
 
-/// After this time without an answer of the archive, a log is discarded. Its shard's documents take space until then.
-const UNAVAILABLE_MAX: Duration = Duration::from_secs(5 * 60);
+/// After this time without an answer of the archive, the copy frees its read view and begins again.
+const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A larger log stays in its shard while a copy of the archive is away, because the archive's witness would have to keep it.
 const WITNESSED_BYTES_MAX: u64 = 256 << 10;
@@ -135,31 +136,25 @@ impl Archiver {
             self.cluster.replicas.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
         let mut area = self.cluster.catalog.has(Feature::Confinement).then(|| NO_ARCHIVE.to_owned());
         if head.bytes > 0 {
-            let copied = self.copy_log(replica, view, (collection, shard), None).await;
-            let needs_space = copied.as_ref().is_err_and(|error| error.code == Code::OUT_OF_DISK_SPACE)
-                && (self.needs_space_of(shard) || self.fills_witness_log(replica).await);
-            match copied {
-                Err(error) if needs_space || error.code == Code::EXCEEDED_TIME_LIMIT => {
-                    tracing::warn!(%error, %shard, "the change log of an ended shard is discarded; streams that need it fail");
+            match self.copy_log(replica, view, (collection, shard), None).await {
+                Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
+                Err(error) if self.fills_witness_log(replica).await => {
+                    tracing::warn!(%error, %shard, "the change log of a dropped collection is discarded, so that writes can go on");
                 }
-                copied => area = copied?,
+                Err(error) => {
+                    if !state.is_vacated
+                        && state.may_be_vacated()
+                        && self.cluster.catalog.has(Feature::ParallelSplits)
+                    {
+                        replica.write_internal(ShardCommand::Vacate).await?;
+                    }
+                    return Err(error);
+                }
+                Ok(key) => area = key,
             }
         }
         let newest = head.newest.map(|newest| newest.time);
         self.cluster.catalog.change(Command::LogArchived { shard, newest, area }).await.map(drop)
-    }
-
-    /// Whether a running node with a replica of an ended shard lacks space. Otherwise its log can wait until the archive has room.
-    fn needs_space_of(&self, shard: ShardId) -> bool {
-        let catalog = self.cluster.catalog.copy();
-        let mut members = catalog
-            .placement(shard)
-            .into_iter()
-            .flat_map(|(_, placement)| placement.members())
-            .filter(|placed| !self.cluster.roster.is_disconnected(placed.node));
-        !catalog.has(Feature::FullNodes)
-            || !self.cluster.host.disk().allows(storage::Purpose::Background)
-            || members.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space))
     }
 
     /// Whether writes are refused for a full log, of which the dropped collection of this shard has a large part.
@@ -267,14 +262,14 @@ impl Archiver {
         })
     }
 
-    /// Fails with `ExceededTimeLimit` (262) if the archive does not answer for long.
+    /// Fails if the archive does not answer for long.
     async fn send_to_archive(
         &self,
         source: &ShardHandle,
         batch: &ArchiveBatch,
         archive: CollectionId,
     ) -> Result<()> {
-        let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
+        let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + ATTEMPT_MAX);
         while self.cluster.replicas.is_leader(source) && !source.is_stopped() {
             let catalog = self.cluster.catalog.copy();
             let record = catalog
@@ -283,15 +278,13 @@ impl Archiver {
             let replaced = || Error::new(Code::WRITE_CONFLICT, "the archive is being replaced");
             let shard_ref = record.and_then(sole_shard).ok_or_else(replaced)?;
             if catalog.confinement().would_spread_abroad(source.shard(), shard_ref.shard) {
-                // With this code, the log waits for the balancer only until its own disk needs the space.
+                // With this code, the shard deletes its documents while its log waits for the balancer.
                 return Err(Error::new(Code::OUT_OF_DISK_SPACE, "the archive is not in its area yet"));
             }
             match self.client.attempt(&cx, &shard_ref, Operation::Archive(Box::new(batch.clone()))).await {
                 Err(error) if is_stale(&error) && self.cluster.clock.monotonic() >= until => {
-                    return Err(Error::new(
-                        Code::EXCEEDED_TIME_LIMIT,
-                        format!("the archive does not answer: {}", error.message),
-                    ));
+                    tracing::warn!(%error, shard = %source.shard(), "a change log waits for its archive, which does not answer");
+                    return Err(error);
                 }
                 Err(error) if is_stale(&error) => tokio::time::sleep(RETRY_PAUSE).await,
                 sent => return sent.map(drop),

@@ -497,11 +497,8 @@ impl Balancer {
             }
         }
         // A shard without a primary must first get one.
-        let all = catalog
-            .active()
-            .chain(catalog.archives())
-            .flat_map(|record| record.kept_shards())
-            .map(|placement| placement.shard);
+        let all =
+            catalog.collections().flat_map(|record| catalog.kept_of(record)).map(|placement| placement.shard);
         observed.unsettled.extend(all.filter(|shard| !led.contains(shard)));
         self.memory.lock().operations.retain(|(shard, _), _| led.contains(shard));
         self.memory.lock().growth.retain(|shard| catalog.placement(shard).is_some());

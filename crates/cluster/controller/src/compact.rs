@@ -10,10 +10,11 @@ use std::time::Duration;
 use base::versions::Feature;
 use base::{Code, Error, Interrupt, Namespace, NodeId, Result};
 use cluster::peer::{CompactCommand, CompactRequest, PeerFailure, PeerReply, PeerRequest};
-use cluster::shard_machine::ShardHandle;
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
 use tokio::time::timeout;
+
+use crate::catch_up::catch_up;
 
 /// A node that answers pings gets all the time that it needs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -99,7 +100,7 @@ impl Compactor {
         let replicas: Vec<_> =
             shards.filter_map(|placement| self.cluster.host.shard(placement.shard)).collect();
         let work = async {
-            join_all(replicas.iter().map(|replica| timeout(CATCH_UP_TIMEOUT, self.catch_up(replica)))).await;
+            join_all(replicas.iter().map(|replica| catch_up(&self.cluster, replica, CATCH_UP_TIMEOUT))).await;
             // The compressor may just have been changed through another node. Without an answer, this node's copy must do.
             let _ = timeout(CATCH_UP_TIMEOUT, self.cluster.catalog.now()).await;
             self.cluster.replicas.follow_compressors();
@@ -125,19 +126,5 @@ impl Compactor {
             freed = work => freed,
             reason = interrupt.raised() => Err(reason.error()),
         }
-    }
-
-    /// Waits until a replica has applied what was acknowledged, if its primary answers.
-    async fn catch_up(&self, replica: &ShardHandle) {
-        let index = match replica.leader_node() {
-            Some(primary) if primary != self.cluster.node => self
-                .cluster
-                .replicas
-                .ask_index(primary, replica.shard(), &OperationContext::default())
-                .await
-                .ok(),
-            _ => None,
-        };
-        replica.applied(index.unwrap_or_else(|| replica.commit_index())).await;
     }
 }

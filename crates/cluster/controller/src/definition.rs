@@ -35,6 +35,7 @@ use self::views::describe_view;
 use crate::change_logs::ChangeLogs;
 use crate::disk_space::check_space_for_shards;
 use crate::indexes::Indexes;
+use crate::kept_drops::find_large;
 use crate::reconcile::Reconciler;
 
 /// Executes the commands that define collections, views and databases.
@@ -158,7 +159,9 @@ impl Definitions {
             self.await_removals(cx, &namespace).await?;
             return Err(Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"));
         };
-        let command = Command::DropCollection { collection: record.id }.stamped(cx.stamp.as_ref());
+        let large = find_large(&self.cluster, cx, &catalog, vec![&record]).await;
+        let command =
+            Command::DropCollection { collection: record.id }.stamped_with(cx.stamp.as_ref(), &large);
         let dropped = self.cluster.catalog.change(command).await?;
         // The shards as of the drop. They may have been resharded since this node read the catalog.
         match dropped {
@@ -252,10 +255,12 @@ impl Definitions {
         for record in catalog.active().filter(|record| in_steps && is_in(&record.namespace)) {
             self.cluster.catalog.change(Command::DropCollection { collection: record.id }).await?;
         }
+        let records = catalog.active().filter(|record| is_in(&record.namespace)).collect();
+        let large = find_large(&self.cluster, cx, catalog, records).await;
         let drop = |catalog: &Catalog| {
             let command =
                 Command::DropDatabase { database: database.to_owned(), drops_seen: catalog.drops() };
-            Ok(command.stamped(cx.stamp.as_ref()))
+            Ok(command.stamped_with(cx.stamp.as_ref(), &large))
         };
         self.cluster.catalog.change_seen(&drop).await?;
         let catalog = self.cluster.catalog.now().await?;

@@ -503,6 +503,8 @@ impl<'c> Picture<'c> {
 
     fn describe_node(&self, seen: &SeenNode<'_>, held: Holdings) -> Document {
         let NodeRecord { facts, state, dead, slow, .. } = seen.record;
+        // A drain also waits for the replicas of ended shards, whose logs are not archived yet.
+        let left = if *state == NodeState::Draining { self.catalog.left_to_drain(seen.record) } else { 0 };
         let mut described = doc! {
             "name": &facts.name,
             "listen": &facts.listen,
@@ -515,7 +517,7 @@ impl<'c> Picture<'c> {
             "draining": *state == NodeState::Draining,
             "dead": *dead,
             "storage": facts.storage,
-            "replicas": held.replicas,
+            "replicas": held.replicas.max(number(left as u64) - held.witnesses),
             "primaries": held.primaries,
             "dataBytes": held.data_bytes(),
         };

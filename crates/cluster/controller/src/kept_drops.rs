@@ -1,25 +1,78 @@
-//! Gives up dropped collections that were kept for an undo.
+//! Finds the young collections that a drop must keep for an undo, and gives kept collections up.
 //!
-//! Each node does that for those of which it has a replica. Always holds: a kept collection goes before any write waits for space, and
-//! while its shards can still archive their logs. Streams, backups and commits need those logs, and nobody rebuilds a copy of a kept shard.
+//! Each node gives up those of which it has a replica. Always holds: a kept collection goes before any write waits for space.
+//! Neither a drain nor a dead node ends it.
 
-use base::Timestamp;
-use catalog::{Catalog, CollectionRecord, CollectionState, Command, NodeState, ShardPlacement};
-use cluster::Cluster;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{CollectionId, ShardId, Timestamp};
+use catalog::{Catalog, CollectionRecord, CollectionState, Command, ShardPlacement};
+use cluster::{Cluster, OperationContext};
+use futures::future::join_all;
 use storage::Purpose;
 
+use crate::catch_up::catch_up;
+use crate::loads::{replica_size, survey_loads};
 use crate::witness_log::is_filled_here_by;
+
+/// From so many documents or bytes on, a young collection is kept. Test suites drop thousands of smaller ones.
+const LARGE_DOCUMENTS: u64 = 1_000;
+const LARGE_BYTES: u64 = 16 << 20;
+/// How long a drop waits for the size of a replica on its node.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+/// The young ones among these collections that are large, or whose size no primary tells.
+pub(crate) async fn find_large(
+    cluster: &Cluster,
+    cx: &OperationContext,
+    catalog: &Catalog,
+    records: Vec<&Arc<CollectionRecord>>,
+) -> Vec<CollectionId> {
+    if cx.stamp.is_none() || !catalog.has(Feature::MovedDrops) {
+        return Vec::new();
+    }
+    let (mut young, now) = (records, cluster.clock.now());
+    young.retain(|record| record.may_be_kept() && catalog.is_young(record, now));
+    let shards =
+        Vec::from_iter(young.iter().flat_map(|record| &record.shard_map.shards).map(|own| own.shard));
+    let sizes = sizes_of(cluster, catalog, &shards).await;
+    let is_large = |record: &&Arc<CollectionRecord>| {
+        let mut shards = record.shard_map.shards.iter().map(|own| sizes.get(&own.shard));
+        let size = shards.try_fold((0, 0), |sum, size| size.map(|size| (sum.0 + size.0, sum.1 + size.1)));
+        size.is_none_or(|(documents, bytes)| documents >= LARGE_DOCUMENTS || bytes >= LARGE_BYTES)
+    };
+    young.into_iter().filter(is_large).map(|record| record.id).collect()
+}
+
+/// The documents and bytes of shards, with all acknowledged writes. Surveys the nodes only if this one lacks a current replica.
+async fn sizes_of(cluster: &Cluster, catalog: &Catalog, shards: &[ShardId]) -> BTreeMap<ShardId, (u64, u64)> {
+    let here = |shard: ShardId| async move {
+        let replica = cluster.host.shard(shard)?;
+        catch_up(cluster, &replica, CATCH_UP_MAX).await.then_some(())?;
+        Some((shard, replica_size(cluster, &replica).await?))
+    };
+    let mut sizes =
+        BTreeMap::from_iter(join_all(shards.iter().copied().map(here)).await.into_iter().flatten());
+    if sizes.len() < shards.len() {
+        for led in survey_loads(cluster, catalog).await.values().flat_map(|node| &node.shards) {
+            sizes.entry(led.shard).or_insert((led.load.documents, led.load.bytes));
+        }
+    }
+    sizes
+}
 
 /// Releases the collections that were dropped up to a time, and those that cannot stay.
 pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timestamp) {
-    let is_draining = catalog.node(cluster.node).is_some_and(|node| node.state != NodeState::InUse);
-    // A witness would hold up a drain, but frees space only in a full log.
+    // A witness frees space only in a full log.
     let is_here = |record: &CollectionRecord| {
         record
             .shard_map
             .shards
             .iter()
-            .flat_map(|shard| shard.members().chain(shard.witnesses().filter(|_| is_draining)))
+            .flat_map(ShardPlacement::members)
             .any(|placed| placed.node == cluster.node)
     };
     // One collection makes enough room in a full log: one that is being deleted anyway, or else the oldest.
@@ -36,8 +89,7 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
         let reason = match () {
             () if dropped <= until => "its events are too old",
             () if !catalog.logging().keeps_history() => "the history is switched off",
-            () if is_draining => "a node with its replicas is drained",
-            () if has_lost_replica(catalog, record) => "one of its replicas is lost",
+            () if !record.can_be_restored() => "most replicas of one of its shards are lost",
             // The oldest one may free enough.
             () if position == 0 && !cluster.host.disk().allows(Purpose::Background) => {
                 "the disk is nearly full"
@@ -51,29 +103,4 @@ pub(crate) async fn release(cluster: &Cluster, catalog: &Catalog, until: Timesta
             tracing::info!(namespace = %record.namespace, reason, "a dropped collection can no longer be brought back");
         }
     }
-}
-
-/// Whether a shard has fewer live replicas than a repair would give it. While no node can take the place of a dead one, it is as safe as the
-/// shards in use.
-fn has_lost_replica(catalog: &Catalog, record: &CollectionRecord) -> bool {
-    // Of an even number, one was joining or leaving.
-    let voters = record.kept_drop.as_ref().map_or(0, |kept| kept.replicas.saturating_sub(1) | 1) as usize;
-    let is_alive = |node| catalog.node(node).is_some_and(|node| !node.dead && node.replaced_by.is_none());
-    let policy = catalog.policies().of(&record.namespace);
-    let allowed = || catalog.nodes().filter(|node| is_alive(node.id) && policy.allows(&node.facts));
-    let has_witness_node = record.shard_map.shards.iter().any(|shard| shard.witness.is_some())
-        && allowed().any(|node| node.facts.witness && node.may_witness());
-    let voters =
-        voters.min(allowed().filter(|node| node.is_in_use()).count() + usize::from(has_witness_node));
-    let lacks_only_witness = |shard: &ShardPlacement| {
-        shard.replicas.iter().all(|placed| is_alive(placed.node))
-            && catalog.policies().repairs_kept_witness(record, shard)
-    };
-    // A witness that is moving has one vote.
-    let live = |shard: &ShardPlacement| {
-        shard.members().filter(|placed| is_alive(placed.node)).count()
-            + usize::from(shard.witnesses().any(|placed| is_alive(placed.node)))
-    };
-    !record.can_be_restored()
-        || record.shard_map.shards.iter().any(|shard| live(shard) < voters && !lacks_only_witness(shard))
 }

@@ -23,6 +23,7 @@ mod number;
 mod background;
 mod transfers;
 mod adoption;
+mod catch_up;
 mod vitals;
 mod witness_log;
 pub mod loads;
@@ -60,6 +61,7 @@ pub mod replication;
 pub mod nodes;
 pub mod access;
 pub mod compact;
+pub mod purge;
 
 // Changes that the cluster makes by itself.
 mod expire;

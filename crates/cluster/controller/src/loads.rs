@@ -8,7 +8,7 @@ use base::{CollectionId, NodeId, ShardId};
 use bson::{Bson, Document, doc};
 use catalog::balance::{CpuReport, Disk, ShardLoad, Work};
 use catalog::placement::voters_among;
-use catalog::{Catalog, ShardPlacement};
+use catalog::{Catalog, ErasureRequest, ShardPlacement};
 use cluster::peer::{PeerReply, PeerRequest};
 use cluster::{Cluster, ShardHandle};
 use query::execute::collection_count;
@@ -40,6 +40,8 @@ pub(crate) struct ReportedNode {
     pub(crate) has_filling_log: bool,
     /// See [`witness_log::awaits_erasure`].
     pub(crate) is_erasing: bool,
+    /// Whether its files have no value of a removed history. `None` from a release that does not erase them.
+    pub(crate) has_erased_histories: Option<bool>,
 }
 
 pub(crate) struct ReportedShard {
@@ -73,7 +75,7 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
 /// collections, each as `[id, scattered, targeted, slices]`, and from version 17 on its `vitals`, and after a shard's fields the node of a learner.
 /// From version 23 on, work ends with `same keys, same filters`, and there may be its `cpu` and `copySecondsLeft`.
-/// A node with witnesses adds their `witnessLog`, and may be `erasing` some.
+/// A node with witnesses adds their `witnessLog`, and may be `erasing` some. `historiesErased` tells whether its files have no removed history.
 pub async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog.copy();
     let mut shards = Vec::new();
@@ -129,6 +131,11 @@ pub async fn loads_here(cluster: &Cluster) -> Document {
                 .map(|time| ("copySecondsLeft".to_owned(), long(time.as_secs()))),
         );
     }
+    let done = ErasureRequest::decode_all(&cluster.host.erased_histories().unwrap_or_default());
+    loads.insert(
+        "historiesErased",
+        !catalog.forgotten().erasures().iter().any(|request| request.is_due(&done)),
+    );
     loads.extend(witness_log::report(cluster));
     if witness_log::awaits_erasure(cluster, &catalog) {
         loads.insert("erasing", true);
@@ -203,6 +210,7 @@ fn loads_of(answer: &Document) -> ReportedNode {
         vitals: answer.get_document("vitals").ok().and_then(Counts::read),
         cpu: answer.get("cpu").and_then(|cpu| bson::deserialize_from_bson(cpu.clone()).ok()),
         has_filling_log: witness_log::read(answer).is_some_and(|log| witness_log::is_filling(&log)),
+        has_erased_histories: answer.get_bool("historiesErased").ok(),
         is_erasing: answer.get_bool("erasing").unwrap_or(false),
         copy_time_left: answer
             .get_i64("copySecondsLeft")

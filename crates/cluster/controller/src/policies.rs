@@ -114,15 +114,13 @@ pub async fn placement(
     Ok(reply)
 }
 
-/// Gives up the kept drops outside of the area. Only this command does, after its preview: a wrong label must not end an undo.
+/// Gives up the kept drops outside of the area, until the cluster can move them. Only this command does, after its preview: a wrong label must not end an undo.
 /// Returns the catalog that still has them, so that the reply names them.
 async fn release_drops(cluster: &Cluster, database: Option<&str>) -> Result<Arc<Catalog>> {
     let catalog = cluster.catalog.now().await?;
-    let kept = catalog
-        .confinement()
-        .abroad(database)
-        .into_iter()
-        .filter(|abroad| abroad.record.keeps(abroad.shard.shard));
+    let kept = catalog.confinement().abroad(database).into_iter().filter(|abroad| {
+        abroad.record.keeps(abroad.shard.shard) && catalog.kept(abroad.shard.shard).is_none()
+    });
     let kept = BTreeSet::from_iter(
         kept.filter_map(|abroad| Some((abroad.record.id, abroad.record.kept_drop.as_ref()?.time))),
     );

@@ -321,7 +321,7 @@ impl Reconciler {
         let mut pending = false;
         for placement in record.all_shards() {
             self.end_witness(record, placement).await?;
-            pending |= self.adopt_kept_witness(record, placement).await?;
+            pending |= self.step_kept(placement.shard).await?;
             for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
                 // Open cursors have views that would keep the collection's files on the disk until the cursors
                 // expire.
@@ -346,6 +346,18 @@ impl Reconciler {
         Ok(pending)
     }
 
+    /// Moves and repairs the replicas of a kept drop, if this node leads the shard. Returns whether further steps are pending.
+    async fn step_kept(&self, shard: ShardId) -> Result<bool> {
+        let catalog = self.cluster.catalog.copy();
+        let led = self.cluster.host.shard(shard).filter(|replica| self.cluster.replicas.is_leader(replica));
+        match catalog.kept(shard).zip(led) {
+            Some((placement, replica)) => {
+                self.step_shard(placement, &self.quorum(&catalog, shard), &replica).await
+            }
+            None => Ok(false),
+        }
+    }
+
     /// Whether this node's replica of a dropped shard must stay: while its collection is kept, and until its log is archived. Its primary
     /// closes it and does that.
     async fn keeps_for_log(
@@ -355,7 +367,7 @@ impl Reconciler {
         pending: &mut bool,
     ) -> Result<bool> {
         let shard = placement.shard;
-        if record.must_archive(shard) && record.must_close(shard) {
+        if record.must_archive(shard) && record.must_close(shard) || record.keeps(shard) {
             self.start_replica(placement).await?;
         }
         let Some(replica) = self.archiver.replica_to_archive(record, placement) else {
@@ -439,10 +451,7 @@ impl Reconciler {
         let leaving = Leaving { replicas: &cluster.leaving, witnesses: &[], cancels_seen: 0 };
         let mut pending = self.step_group(&wanted, leaving, &replica).await? || is_witness;
         self.change_logs.switch_logs(catalog, due);
-        let of_kept = due.iter().flat_map(|record| balance::repair_kept(catalog, record));
-        for Proposal { action, reason } in
-            Vec::from_iter(balance::repairs(catalog).into_iter().chain(of_kept))
-        {
+        for Proposal { action, reason } in balance::repairs(catalog) {
             if self.has_better_node(catalog, &action) {
                 continue;
             }

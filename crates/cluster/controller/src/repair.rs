@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
-use catalog::{Catalog, CollectionState, Command, ReplicaPlacement, ReshardStep, ShardPlacement};
+use catalog::{Catalog, Command, ReplicaPlacement, ReshardStep, ShardPlacement};
 use cluster::peer::{CopyReply, CopyRequest, GroupReport};
 use cluster::{Cluster, OperationContext};
 use futures::future::join_all;
@@ -113,7 +113,7 @@ impl Repair {
                 tracing::info!(%shard, %replica, "a damaged replica is no longer needed, and was removed");
                 continue;
             }
-            let placement = kept_placement(&catalog, shard);
+            let placement = catalog.kept(shard);
             if let Some(rebuild) = rebuild_of_unborn(&catalog, shard) {
                 if is_current {
                     self.cluster.catalog.change(rebuild).await?;
@@ -155,7 +155,7 @@ impl Repair {
         let is_here = |at: &ShardPlacement| at.members().any(|placed| placed.node == self.cluster.node);
         let (shard, replica, copy) = (damage.name.shard, damage.name.replica, self.cluster.catalog.copy());
         // The log of a witness is needed until it has left its group. A copy on its node is not its successor.
-        let placement = kept_placement(current.unwrap_or(&copy), shard);
+        let placement = current.unwrap_or(&copy).kept(shard);
         if placement.is_some_and(|at| at.witnesses().any(|placed| placed.replica == replica)) {
             return false;
         }
@@ -223,16 +223,9 @@ impl Repair {
     }
 }
 
-/// The placement of a shard that is in use, or will be.
-fn kept_placement(catalog: &Catalog, shard: ShardId) -> Option<&ShardPlacement> {
-    let (record, _) =
-        catalog.placement(shard).filter(|(record, _)| record.state == CollectionState::Active)?;
-    record.kept_shards().find(|placement| placement.shard == shard)
-}
-
 /// The command that replaces a whole shard, if that is an unborn target. It may have no other copy yet, but its sources have all its data.
 fn rebuild_of_unborn(catalog: &Catalog, shard: ShardId) -> Option<Command> {
-    let target = kept_placement(catalog, shard).filter(|target| target.is_unborn())?;
+    let target = catalog.kept(shard).filter(|target| target.is_unborn())?;
     let (record, _) = catalog.placement(shard)?;
     let step =
         ReshardStep::Rebuild { target: shard, builder: catalog::possible_builders(catalog, target).next() };

@@ -401,6 +401,10 @@ impl Resharding {
         check_space_for_shards(&self.cluster)?;
         let record = self.cluster.names.existing(namespace).await?;
         let sizes = self.shard_sizes(&record).await;
+        // A conversion drops what it replaces.
+        let large =
+            crate::kept_drops::find_large(&self.cluster, cx, &self.cluster.catalog.copy(), vec![&record])
+                .await;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(BALANCER_TOKEN + 1);
         let command = |catalog: &Catalog| {
@@ -410,7 +414,8 @@ impl Resharding {
             let (collection, reshards_seen) = (now.id, now.reshards - u64::from(now.reshard.is_some()));
             let plan = plan(catalog, now)?;
             let plan = ReshardPlan { token, is_small: sizes.is_small(&plan), ..plan };
-            Ok(Command::BeginReshard { collection, reshards_seen, plan }.stamped(cx.stamp.as_ref()))
+            Ok(Command::BeginReshard { collection, reshards_seen, plan }
+                .stamped_with(cx.stamp.as_ref(), &large))
         };
         loop {
             match self.cluster.catalog.change_seen(&command).await {

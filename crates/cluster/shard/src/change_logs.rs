@@ -12,7 +12,7 @@ use cluster::peer::{LogPages, PeerFailure, ReportReply, ReportRequest, ShardRead
 use cluster::{Cluster, OperationContext, ShardHandle};
 use query::Failure;
 use query::change_log::{self, ArchiveBatch, LogPage, TrimLimits};
-use query::evaluate::ShardCommand;
+use query::evaluate::{ShardCommand, ShardReply};
 use replica::activity::ChangeNumber;
 use replica::bugs::Bug;
 use replica::pace::Kind;
@@ -143,6 +143,11 @@ impl LogReader {
         limits: TrimLimits,
     ) -> Result<()> {
         self.cluster.threads.offload(cx).await;
+        let mut has_replies = limits.forgets_replies == Some(true);
+        while has_replies {
+            let reply = replica.write_internal(ShardCommand::ForgetReplies { until: limits.until }).await?;
+            has_replies = matches!(reply, ShardReply::Expired { done: false, .. });
+        }
         loop {
             cx.check(self.cluster.clock.monotonic())?;
             let (view, _) = replica.read_internal().await?;

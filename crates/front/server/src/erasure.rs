@@ -3,15 +3,16 @@
 //!
 //! One pass covers all removals before it. Invariants: passes take a bounded share of the time, however many replicas are removed. An
 //! erasure that cannot end is a warning of the node. Entries that are kept for an absent replica delay an erasure, unless a placement
-//! excludes this node or a history was removed.
+//! excludes this node. `history` erases the values of removed histories.
 
 mod set_aside;
+mod history;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::{NodeId, ReplicaId, Timestamp};
+use base::{NodeId, ReplicaId};
 use parking_lot::Mutex;
 use router::Host;
 use storage::{DataDirectory, DiskStore, EngineRaftLog, FaultKind, LogErasure, TemporaryFiles};
@@ -53,8 +54,6 @@ struct Work {
     /// Since when each step has left something.
     unfinished_since: Option<Instant>,
     former: FormerData,
-    /// The last removal of a history that the catalog has shown.
-    forgotten: Option<Timestamp>,
 }
 
 impl Erasure {
@@ -107,9 +106,6 @@ impl Erasure {
             return None;
         }
         let catalog = self.host.catalog_state();
-        if let Some(catalog) = &catalog {
-            self.release_forgotten(&mut work.forgotten, catalog.forgotten().last_time());
-        }
         let is_urgent = catalog
             .zip(self.directory.identity())
             .is_some_and(|(catalog, own)| is_excluded(&catalog, own.node_id));
@@ -141,22 +137,6 @@ impl Erasure {
         };
         self.warn(SET_ASIDE_WARNING, doubt.unwrap_or_else(failed));
         of_log.ok().flatten()
-    }
-
-    /// The kept entries of any shard would keep the files with the values of a removed history.
-    fn release_forgotten(&self, released: &mut Option<Timestamp>, last: Timestamp) {
-        let is_due = match *released {
-            Some(released) => Ok(released < last),
-            None if last == Timestamp::default() => Ok(false),
-            // A release is not recorded, and the node may have stopped before its compactions.
-            None => self.host.has_entry_until(last),
-        };
-        // A compaction can remove an entry while it is read. The next step looks again.
-        let Ok(is_due) = is_due else { return };
-        *released = Some(last);
-        if is_due {
-            self.host.release_logs("a history was removed");
-        }
     }
 
     fn erase_log(

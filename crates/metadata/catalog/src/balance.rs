@@ -52,7 +52,6 @@ pub use outlook::{MoreNodes, MoveSpeed, NodeOutlook, Outlook};
 pub use preview::Preview;
 pub use slow::{SlowWatch, Vitals};
 pub use weights::{Disk, WeightWatch};
-pub use witnesses::repair_kept;
 pub use work::{Gathering, Work};
 
 /// The size and load of a shard, as reported by its primary.

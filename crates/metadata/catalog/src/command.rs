@@ -488,12 +488,15 @@ pub enum Command {
         /// The time up to which records are old.
         until: Timestamp,
     },
-    /// A command of a client. Collections that it drops are kept, unless they are young. Since the cluster's version 19, as the next two.
+    /// A command of a client. Collections that it drops are kept, unless they are young and small. Since the cluster's version 19, as the next two.
     Stamped {
         /// Its statement.
         stamp: Stamp,
         /// The command.
         command: Box<Command>,
+        /// The young collections in which the proposer has found many documents. Since the cluster's version 27.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        large: Vec<CollectionId>,
     },
     /// Brings kept collections back, all or none. Has no effect if it was already done. Fails with `NamespaceNotFound` if one is no longer
     /// kept, with `NamespaceExists` if a name is taken, and with `WriteConflict` as `CreateCollection` does.
@@ -540,8 +543,16 @@ impl Command {
     /// The command with the stamp of its client, if that has one.
     #[must_use]
     pub fn stamped(self, stamp: Option<&Stamp>) -> Command {
+        self.stamped_with(stamp, &[])
+    }
+
+    /// The same for a command that may drop these `large` collections.
+    #[must_use]
+    pub fn stamped_with(self, stamp: Option<&Stamp>, large: &[CollectionId]) -> Command {
         match stamp {
-            Some(stamp) => Command::Stamped { stamp: stamp.clone(), command: Box::new(self) },
+            Some(stamp) => {
+                Command::Stamped { stamp: stamp.clone(), command: Box::new(self), large: large.to_vec() }
+            }
             None => self,
         }
     }
@@ -549,7 +560,7 @@ impl Command {
     /// The inverse.
     pub fn unstamped(&self) -> (&Command, Option<&Stamp>) {
         match self {
-            Command::Stamped { stamp, command } => (command, Some(stamp)),
+            Command::Stamped { stamp, command, .. } => (command, Some(stamp)),
             command => (command, None),
         }
     }

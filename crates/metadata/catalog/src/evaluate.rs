@@ -48,8 +48,9 @@ impl Catalog {
 
     /// Returns the batch and the result of a command in an entry of this time. [`Catalog::apply`] applies the batch to the catalog.
     pub fn evaluate_at(&self, command: &Command, time: Timestamp) -> Result<(KvBatch, Reply)> {
+        let large = if let Command::Stamped { large, .. } = command { large.as_slice() } else { &[] };
         let (mut batch, (command, stamp)) = (KvBatch::default(), command.unstamped());
-        let occasion = Occasion { time, stamp };
+        let occasion = Occasion { time, stamp, large };
         let reply = match command {
             Command::Found { name, replication_factor, node } => {
                 join::found(self, &mut batch, name, *replication_factor, node)?

@@ -1,7 +1,7 @@
 //! What the cluster remembers of the histories that `psdb history --forget` has removed: times, and nothing else.
 //!
 //! Each collection has a setting. Reads use it to refuse older snapshots. An undo uses it to find out that it needs none of the removed
-//! events. Always holds: the settings are limited in number and size, and a refused snapshot stays refused when its setting makes room.
+//! events. Each node uses it to find out which of its files it must erase. Always holds: the settings are limited in number and size, and a refused snapshot stays refused when its setting makes room.
 
 use base::{CollectionId, Result, Timestamp};
 use bson::spec::BinarySubtype;
@@ -70,6 +70,45 @@ pub struct Forgotten {
     pub written: TimeSpans,
     /// The times of the statements that may have written to other collections too.
     pub shared: TimeSpans,
+    /// When all logs had removed these events. Nodes then erase their files. Earlier releases do not record it.
+    pub trimmed: Option<Timestamp>,
+}
+
+/// Asks each node to erase what its files still have of a removed history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ErasureRequest {
+    /// `None` for any collection whose setting has made room.
+    pub collection: Option<CollectionId>,
+    /// No later Raft entry has a removed value.
+    pub time: Timestamp,
+}
+
+impl ErasureRequest {
+    /// The requests as a node stores them.
+    pub fn encode_all(requests: &[ErasureRequest]) -> Vec<u8> {
+        let numbers = |own: &ErasureRequest| [own.collection.map_or(u64::MAX, |id| id.0), own.time.to_u64()];
+        requests.iter().flat_map(numbers).flat_map(u64::to_be_bytes).collect()
+    }
+
+    /// The inverse.
+    pub fn decode_all(bytes: &[u8]) -> Vec<ErasureRequest> {
+        let pairs =
+            bytes.as_chunks::<8>().0.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_be_bytes));
+        let request = |[id, time]: [u64; 2]| ErasureRequest {
+            collection: (id != u64::MAX).then_some(CollectionId(id)),
+            time: Timestamp::from_u64(time),
+        };
+        pairs.map(request).collect()
+    }
+
+    /// Whether a node that has carried out the requests in `done` must still carry out this one.
+    pub fn is_due(self, done: &[ErasureRequest]) -> bool {
+        match self.collection {
+            Some(_) => !done.contains(&self),
+            // Only a node that has missed all later requests can have missed one that made room for them.
+            None => done.iter().all(|done| done.time < self.time),
+        }
+    }
 }
 
 /// The histories that were removed on request.
@@ -90,16 +129,19 @@ impl<'c> ForgottenHistories<'c> {
     pub fn of(self, collection: CollectionId) -> Option<Forgotten> {
         let stored = self.setting(collection.0)?;
         let spans = |name| Some(TimeSpans::decode(stored.as_document()?.get_binary_generic(name).ok()?));
-        Some(Forgotten { until: until_of(stored)?, written: spans("written")?, shared: spans("shared")? })
+        let (until, trimmed) = (until_of(stored)?, trimmed_of(stored));
+        Some(Forgotten { until, written: spans("written")?, shared: spans("shared")?, trimmed })
     }
 
-    /// The time of the last removal of any history.
-    pub fn last_time(self) -> Timestamp {
-        self.settings
-            .with_prefix(SETTING)
-            .filter_map(|(_, stored)| until_of(stored))
-            .max()
-            .unwrap_or_default()
+    /// The last request for each collection.
+    pub fn erasures(self) -> Vec<ErasureRequest> {
+        let request = |(name, stored): (&str, &Bson)| {
+            Some(ErasureRequest {
+                collection: name.parse().ok().map(CollectionId),
+                time: trimmed_of(stored)?,
+            })
+        };
+        self.settings.with_prefix(SETTING).filter_map(request).collect()
     }
 
     /// Whether the events of a collection at this time were removed on request.
@@ -121,12 +163,16 @@ impl<'c> ForgottenHistories<'c> {
         others.truncate(others.len().saturating_sub(COLLECTIONS_MAX - 1));
         let mut changes =
             Vec::from_iter(others.iter().map(|(_, name)| SettingChange::reset(format!("{SETTING}{name}"))));
-        let with_time = |until: Timestamp| doc! { "until": until.to_u64().cast_signed() };
+        let with_times = |until: Timestamp, trimmed: Option<Timestamp>| {
+            doc! { "until": until.to_u64().cast_signed(), "trimmed": trimmed.map(|time| time.to_u64().cast_signed()) }
+        };
         if let Some((until, _)) = others.last() {
             let until = self.setting(EVICTED).and_then(until_of).max(*until).unwrap_or_default();
-            changes.push(SettingChange::set(format!("{SETTING}{EVICTED}"), with_time(until))?);
+            let evicted = others.iter().map(|(_, name)| *name).chain([EVICTED]);
+            let trimmed = evicted.filter_map(|name| trimmed_of(self.setting(name)?)).max();
+            changes.push(SettingChange::set(format!("{SETTING}{EVICTED}"), with_times(until, trimmed))?);
         }
-        let mut stored = with_time(known.until);
+        let mut stored = with_times(known.until, known.trimmed);
         stored.extend(doc! { "written": known.written.encode(), "shared": known.shared.encode() });
         changes.push(SettingChange::set(format!("{SETTING}{own}"), stored)?);
         Ok(changes)
@@ -140,12 +186,40 @@ impl<'c> ForgottenHistories<'c> {
 }
 
 fn until_of(stored: &Bson) -> Option<Timestamp> {
-    Some(Timestamp::from_u64(stored.as_document()?.get_i64("until").ok()?.cast_unsigned()))
+    time_in(stored, "until")
+}
+
+fn trimmed_of(stored: &Bson) -> Option<Timestamp> {
+    time_in(stored, "trimmed")
+}
+
+fn time_in(stored: &Bson, field: &str) -> Option<Timestamp> {
+    Some(Timestamp::from_u64(stored.as_document()?.get_i64(field).ok()?.cast_unsigned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_node_that_has_missed_an_evicted_request_erases_all_collections() {
+        let (mut catalog, mut absent, mut present) = (Catalog::default(), Vec::new(), Vec::new());
+        for number in 1..=COLLECTIONS_MAX as u64 + 2 {
+            let time = Timestamp::from_u64(number);
+            let known = Forgotten { until: time, trimmed: Some(time), ..Forgotten::default() };
+            for change in catalog.forgotten().remember(CollectionId(number), &known).expect("valid") {
+                catalog = catalog.with_setting(&change).expect("valid");
+            }
+            let requests = catalog.forgotten().erasures();
+            let due = Vec::from_iter(requests.iter().filter(|request| request.is_due(&present)));
+            assert_eq!(due, [&ErasureRequest { collection: Some(CollectionId(number)), time }]);
+            present = ErasureRequest::decode_all(&ErasureRequest::encode_all(&requests));
+            if number == 1 {
+                absent.clone_from(&present);
+            }
+        }
+        assert!(present.iter().any(|request| request.collection.is_none() && request.is_due(&absent)));
+    }
 
     #[test]
     fn spans_keep_every_time_and_the_long_pauses() {

@@ -55,7 +55,7 @@ pub use compressor::CompressorName;
 pub use evaluate::{
     DamagedCatalog, NewIds, apply_logged, check_search_indexes, possible_builders, recover, trim_log,
 };
-pub use forgotten::{Forgotten, ForgottenHistories, TimeSpans};
+pub use forgotten::{ErasureRequest, Forgotten, ForgottenHistories, TimeSpans};
 pub use gate::VersionGate;
 pub use history::{RunningUndo, Undos};
 pub use hold::{Hold, Holds};

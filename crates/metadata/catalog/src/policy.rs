@@ -12,7 +12,7 @@ use bson::{Bson, Document};
 
 use crate::locality::{Domain, Locality};
 use crate::record::archive_key;
-use crate::{Catalog, CollectionRecord, NodeFacts, NodeRecord, SettingChange, ShardPlacement};
+use crate::{Catalog, NodeFacts, NodeRecord, SettingChange};
 
 /// The start of the names of these settings. The name of a database follows, or nothing for the cluster.
 const SETTING: &str = "placement:";
@@ -249,15 +249,6 @@ impl<'c> Policies<'c> {
         let mut allowed =
             self.catalog.nodes().filter(|node| node.may_witness() && policy.allows(&node.facts));
         self.catalog.cluster().has_witnesses && self.replicas_under(policy) == 2 && allowed.nth(2).is_some()
-    }
-
-    /// Whether a shard belongs to a kept drop, and gets another witness if it loses its own. Its copies are never replaced.
-    pub fn repairs_kept_witness(self, record: &CollectionRecord, shard: &ShardPlacement) -> bool {
-        record.kept_drop.is_some()
-            && shard.replicas.len() == 2
-            && shard.leaving.is_empty()
-            && self.wants_witness(&self.of(&record.namespace))
-            && record.keeps(shard.shard)
     }
 
     /// The intended number of voters of a shard with this policy.

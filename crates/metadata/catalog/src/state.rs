@@ -250,12 +250,30 @@ impl Catalog {
         self.kept(shard).map(|placed| placed.replicas.as_slice())
     }
 
-    /// A current or future shard.
+    /// A shard whose replicas are moved and repaired: a current or future one, or one of a kept drop.
     pub fn kept(&self, shard: ShardId) -> Option<&ShardPlacement> {
         let (collection, position) = self.shards.get(&shard)?;
-        let record =
-            self.collections.get(collection).filter(|record| record.state == CollectionState::Active)?;
-        record.kept_shards().nth(*position)
+        let record = self.collections.get(collection)?;
+        record.kept_shards().nth(*position).filter(|_| *position < self.count_kept(record))
+    }
+
+    /// Those shards of a collection.
+    pub fn kept_of<'r>(
+        &self,
+        record: &'r CollectionRecord,
+    ) -> impl Iterator<Item = &'r ShardPlacement> + use<'r> {
+        record.kept_shards().take(self.count_kept(record))
+    }
+
+    pub(crate) fn count_kept(&self, record: &CollectionRecord) -> usize {
+        let is_moved = record.state == CollectionState::Active || self.has(Feature::MovedDrops);
+        if is_moved { record.lasting_shards() } else { 0 }
+    }
+
+    /// Whether a collection is so new at this time that a drop keeps it only if it is large.
+    pub fn is_young(&self, record: &CollectionRecord, time: base::Timestamp) -> bool {
+        let age_ms_min = i64::from(self.settings().number(crate::settings::HISTORY_DROP_MIN_SECONDS)) * 1000;
+        record.created.is_some_and(|created| time.millis() - created.millis() < age_ms_min)
     }
 
     /// The collection with this name.
@@ -314,7 +332,7 @@ impl Catalog {
         self.members_on(node.id).filter(|(shard, _)| !node.dead || self.needs_replicas_of(*shard)).count()
     }
 
-    /// Whether a shard serves, will serve, or has a change log that is not archived.
+    /// Whether a shard serves, will serve, is kept for an undo, or has a change log that is not archived.
     pub(crate) fn needs_replicas_of(&self, shard: ShardId) -> bool {
         self.kept(shard).is_some()
             || self.placement(shard).is_some_and(|(record, _)| record.must_archive(shard))
@@ -525,9 +543,8 @@ impl Catalog {
 
 /// All shards of a collection, each with its placement if that counts as a copyset.
 fn shards_with_copysets(record: &CollectionRecord) -> Vec<(ShardId, Option<&ShardPlacement>)> {
-    let is_active = record.state == CollectionState::Active;
-    let kept = record.kept_shards().map(|placed| (placed.shard, is_active.then_some(placed)));
-    kept.chain(record.retired.iter().map(|placed| (placed.shard, None))).collect()
+    let (lasting, all) = (record.lasting_shards(), record.all_shards().enumerate());
+    all.map(|(position, placed)| (placed.shard, (position < lasting).then_some(placed))).collect()
 }
 
 pub(crate) fn put_node(batch: &mut KvBatch, record: &NodeRecord) {

@@ -363,9 +363,9 @@ impl ShardState {
         self.sealed && self.noting.is_none()
     }
 
-    /// Whether a reshard has sealed the shard, and no transaction needs it any more.
+    /// Whether a reshard or a drop has sealed the shard, and no transaction needs it any more.
     pub fn may_be_vacated(&self) -> bool {
-        self.sealed && self.noting.is_some() && self.is_settled() && !self.has_open_transactions()
+        self.sealed && self.is_settled() && !self.has_open_transactions()
     }
 
     /// Whether the shard takes part in transactions whose outcome some shard does not know, or has not written yet.

@@ -38,28 +38,10 @@ pub(super) async fn check_at_end(operator: &mut Operator<'_>) -> Result<(), Stri
         let mut seconds = 0..RECOVERY_SECONDS_MAX;
         while !check_database(operator, database).await {
             seconds.next().ok_or_else(|| format!("the placement of {database} stays pending"))?;
-            // The command is refused until the catalog knows that the disks have room again.
-            release_kept_drops(operator, database).await;
             sleep_ms(1_000).await;
         }
     }
     Ok(())
-}
-
-/// Gives up a kept drop that is abroad: sets the `only` of its database again.
-async fn release_kept_drops(operator: &mut Operator<'_>, database: &str) {
-    let Some(catalog) = crate::cluster::check::catalog(operator.world) else { return };
-    if catalog.confinement().abroad(Some(database)).iter().any(|abroad| abroad.record.kept_drop.is_some()) {
-        let policy = catalog::policy::Policy {
-            home: None,
-            survive: None,
-            ..catalog.policies().of_database(Some(database))
-        };
-        let request =
-            PlacementRequest { database: Some(database.to_owned()), policy: Some(policy), is_dry_run: false };
-        let reply = operator.ask(|router| async move { router.placement(request).await }).await;
-        operator.world.trace(&format!("the placement of {database} is set again: {reply:?}"));
-    }
 }
 
 /// Lifts the bars of the nodes that are not abroad by what the operator is about to command.

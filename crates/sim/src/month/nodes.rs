@@ -170,6 +170,7 @@ fn give_up(operator: &mut Operator<'_>, node: NodeId) {
     world.node(node).wipe();
     world.remove_member(node);
     operator.machines.remove(&node);
+    operator.history.note_destroyed(node);
     operator.faults.retain(|fault| match fault {
         LastingFault::Down(other) | LastingFault::FullDisk(other) => *other != node,
         LastingFault::BrokenLink(ends, _) => !ends.contains(&node),

@@ -66,6 +66,23 @@ pub(super) enum LastingFault {
     BrokenLink([NodeId; 2], oneshot::Sender<()>),
 }
 
+/// What may have cost a part of the history, and which drains were checked.
+#[derive(Default)]
+pub(super) struct HistoryWatch {
+    /// A disk with replicas was destroyed. It may have had the last copy of a log or of a kept drop.
+    pub(super) has_lost_disk: bool,
+    /// A full disk gives kept drops up, and so do the nodes of the previous release.
+    pub(super) may_lack_drops: bool,
+    pub(super) checked: Vec<NodeId>,
+}
+
+impl HistoryWatch {
+    /// Notes that the disk of a node is destroyed.
+    pub(super) fn note_destroyed(&mut self, node: NodeId) {
+        self.has_lost_disk |= !self.checked.contains(&node);
+    }
+}
+
 /// The state from which the next step is drawn.
 pub(super) struct Operator<'a> {
     pub(super) world: &'a Arc<World>,
@@ -78,6 +95,7 @@ pub(super) struct Operator<'a> {
     /// The confined databases of which the cluster has said that nothing is pending.
     pub(super) in_place: BTreeSet<&'static str>,
     pub(super) kept_drops: Vec<(Stamp, Collection)>,
+    pub(super) history: HistoryWatch,
     /// Whether the cluster has the present version.
     pub(super) is_upgraded: bool,
 }
@@ -95,6 +113,7 @@ impl<'a> Operator<'a> {
             placements,
             in_place,
             kept_drops,
+            history: HistoryWatch::default(),
             is_upgraded,
         }
     }

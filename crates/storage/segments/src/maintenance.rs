@@ -88,6 +88,29 @@ impl Index {
         Ok(())
     }
 
+    /// Builds the segments again that have rows of documents which the store no longer has. Readers go on meanwhile, and a file stays
+    /// until its last reader ends.
+    pub async fn purge(&self, kind: &dyn Kind) -> Result<()> {
+        let _merging = self.merging.lock().await;
+        let writer = self.writer.lock().await;
+        let Some(Ok(view)) = self.node.store.upgrade().map(|store| store.view(self.keyspace)) else {
+            return Ok(());
+        };
+        let (job, from) = (self.job(kind, &view, &Interrupt::default()), self.state.lock().clone());
+        let state = self.derive(&job, &from, Vec::new(), true).await?;
+        self.save()?;
+        let mut stale = state.segments.to_vec();
+        stale.retain(|segment| segment.live().count() < segment.rows());
+        drop((from, state, writer));
+        // One by one, so that the disk needs little room.
+        while let Some(input) = stale.pop() {
+            let input = std::slice::from_ref(&input);
+            self.replace(input, index_again(&job, input).await?).await?;
+        }
+        let _writer = self.writer.lock().await;
+        self.save()
+    }
+
     async fn work(&self, kind: &dyn Kind, task: Task) -> Result<()> {
         let writer = self.writer.lock().await;
         // A view from before the lock could be older than the state that a reader has left.

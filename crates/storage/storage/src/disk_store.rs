@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use base::LogIndex;
+use base::{LogIndex, ShardId};
 use parking_lot::{Mutex, RwLock};
 
 use crate::legacy::fjall_store::{self, FjallStore};
-use crate::lsm::{LsmStore, SalvagedStore};
+use crate::lsm::{LsmStore, SalvagedStore, TableErasure};
 use crate::{
     CompactionDone, Compressors, Fault, KeyspaceName, KvBatch, Purpose, Result, Store, StoreOptions,
     StoreStatistics, View,
@@ -116,6 +116,17 @@ impl DiskStore {
     /// A store of format 1 leaves that to its migration.
     pub fn erase_dropped(&self) -> Result<bool> {
         self.current.get().map_or(Ok(true), LsmStore::erase_dropped)
+    }
+
+    /// Begins to erase the tables of these shards that compactions have replaced, and those of dropped keyspaces.
+    pub fn begin_erasure(&self, shards: &BTreeSet<ShardId>) -> Result<TableErasure> {
+        let earlier = || Fault::io("the store is still being converted from an earlier format");
+        self.current.get().ok_or_else(earlier)?.begin_erasure(shards)
+    }
+
+    /// Takes a step of that. Returns whether no file has them any more.
+    pub fn finish_erasure(&self, erasure: &TableErasure) -> Result<bool> {
+        self.current.get().map_or(Ok(true), |store| store.finish_erasure(erasure))
     }
 
     /// Removes the damaged copies of the manifest that were kept. They have some keys of each keyspace.

@@ -59,7 +59,7 @@ pub use legacy::fjall_store::{FjallOptions, FjallStore};
 pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWrites, WriteDone};
 pub use lost_range::LostRange;
 pub use lsm::export::{export, import, import_reusing};
-pub use lsm::{SalvagedStore, fuzz};
+pub use lsm::{SalvagedStore, TableErasure, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use pacer::{CompactionPacer, PacedCompaction};
 pub use progress::Progress;

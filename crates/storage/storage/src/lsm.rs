@@ -77,6 +77,7 @@ use std::time::Instant;
 use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
+pub use self::erase::TableErasure;
 use self::file::{FileNumber, Files, TableFile};
 use self::ingest::Pairs;
 use self::job::Job;

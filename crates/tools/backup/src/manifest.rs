@@ -167,6 +167,9 @@ pub(crate) struct Base {
     pub(crate) expected: u64,
     /// The log has its events from here on.
     pub(crate) from: EventPosition,
+    /// The log lacks some of them before this position, because its history was removed. The others must not be applied then.
+    #[serde(default)]
+    pub(crate) forgotten_until: Option<EventPosition>,
     /// The moment after its last snapshot, or that at which it was given up. `None` while it is open.
     pub(crate) until: Option<EventPosition>,
     pub(crate) is_complete: bool,
@@ -374,7 +377,10 @@ impl Generation {
             (Some(open), _) => (open.until, open.ranges) = (Some(at), Vec::new()),
             (None, _) => {}
         }
-        self.bases.extend(now.zip(cause).map(|(now, cause)| Base::new(id, now, cause, at)));
+        let forgotten_until = before.and_then(|before| before.forgotten_until);
+        self.bases.extend(
+            now.zip(cause).map(|(now, cause)| Base { forgotten_until, ..Base::new(id, now, cause, at) }),
+        );
     }
 
     /// Notes that the collections which have no log now are left out, if the writer `skips` them.
@@ -409,6 +415,7 @@ impl Base {
             is_capped: now.is_capped(),
             expected,
             from,
+            forgotten_until: None,
             until,
             is_complete: false,
             ranges,

@@ -170,6 +170,12 @@ impl Manifest {
             .gaps(generation, selection)
             .filter(waits)
             .max_by_key(|base| (base.until.is_none(), base.until));
+        if let Some(base) = base.filter(|base| base.forgotten_until.is_some()) {
+            return format!(
+                "the history of {} was removed before the backup had read it; other collections can be restored",
+                base.name()
+            );
+        }
         match base.map(|base| (base.cause, base.name())) {
             Some((Cause::Unlogged, name)) => {
                 format!("{name} had no change log; other collections can be restored")

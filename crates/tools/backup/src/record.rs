@@ -104,6 +104,8 @@ pub(crate) struct Before {
     pub(crate) name: String,
     /// Whether the log has all changes of its documents up to here, and through this change.
     pub(crate) is_continuous: bool,
+    /// The position after its events that were removed on request, if those are what the log lacks.
+    pub(crate) forgotten_until: Option<EventPosition>,
 }
 
 impl Collection {
@@ -259,7 +261,11 @@ impl<'r> Fields<'r> {
         let before = all.get_document("before").ok().and_then(|before| {
             let name = before.get_str("name").ok()?.to_owned();
             let is_continuous = before.get_bool("logged").ok()? && !before.get_bool("rewritten").ok()?;
-            Some(Before { name, is_continuous })
+            let forgotten_until = before
+                .get_binary_generic("forgottenUntil")
+                .ok()
+                .and_then(|bytes| EventPosition::from_bytes(bytes));
+            Some(Before { name, is_continuous, forgotten_until })
         });
         let decoded = |value: &Bson| match value {
             Bson::Binary(binary) => Some(into_document(binary.bytes.clone().into()).ok()?.to_document()),
@@ -280,7 +286,11 @@ impl<'r> Fields<'r> {
         };
         // It has had documents that no backup has seen.
         let hidden = |before: Before| match is_being_restored(&before.name) {
-            true => now.as_ref().map(|now| Before { name: now.name.clone(), is_continuous: false }),
+            true => now.as_ref().map(|now| Before {
+                name: now.name.clone(),
+                is_continuous: false,
+                forgotten_until: None,
+            }),
             false => Some(before),
         };
         Some(Record::Collection { at: self.at(), id: self.id()?, before: before.and_then(hidden), now })

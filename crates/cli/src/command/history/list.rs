@@ -38,6 +38,9 @@ pub(crate) struct Arguments {
     /// Remove the history of the collection for good, with all old values and dropped collections of its name.
     #[arg(long, requires = "scope", conflicts_with_all = ["id", "limit", "user", "application", "since", "until"])]
     forget: bool,
+    /// With --forget: only the dropped collections of this name. The one that has the name now keeps its history.
+    #[arg(long, requires = "forget")]
+    dropped: bool,
     /// Do not ask before the history is removed.
     #[arg(long, short, requires = "forget")]
     yes: bool,
@@ -47,12 +50,12 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let Arguments { target, scope, choice, id, limit, unfold, forget, yes, json } = arguments;
+    let Arguments { target, scope, choice, id, limit, unfold, forget, dropped, yes, json } = arguments;
     let client = target.connect()?;
     if let Some(namespace) = scope.as_deref().filter(|_| forget || id.is_some()) {
         split_namespace(namespace)?;
         if forget {
-            return remove(&client, namespace, yes, json).await;
+            return remove(&client, namespace, dropped, yes, json).await;
         }
     }
     let mut command =
@@ -121,28 +124,44 @@ fn describe(reply: &Document, unfold: bool) -> Vec<String> {
     lines
 }
 
-async fn remove(client: &Client, namespace: &str, yes: bool, json: bool) -> Result<(), Failure> {
+async fn remove(
+    client: &Client,
+    namespace: &str,
+    dropped: bool,
+    yes: bool,
+    json: bool,
+) -> Result<(), Failure> {
+    let (what, others) = match dropped {
+        true => (format!("the dropped collections called {namespace}, with their history"), ""),
+        false => (
+            format!("the history of {namespace}"),
+            " That includes both the present collection and the dropped ones of this name; --dropped spares the present one.",
+        ),
+    };
     if !yes {
         output::warn(format!(
-            "This removes the history of {namespace} for good. Change streams and backups that have not read it cannot continue, \
-             and its open cursors, snapshots and transactions end."
+            "This removes {what} for good.{others} Change streams that have not read it cannot continue, backups copy the collection \
+             again, and its open cursors, snapshots and transactions end."
         ));
         confirm()?;
     }
-    let reply = client.run_command("admin", doc! { "psdbHistory": namespace, "forget": true }).await?;
+    let mut command = doc! { "psdbHistory": namespace, "forget": true };
+    command.extend(dropped.then(|| ("dropped".to_owned(), true.into())));
+    let reply = client.run_command("admin", command).await?;
     if json {
         output::json_line(&reply)?;
     }
-    for node in reply.get_array("notReached").into_iter().flatten().filter_map(Bson::as_str) {
-        output::warn(format!(
-            "psdb: {node} has not confirmed that its snapshots have ended; run this again when all nodes are up and upgraded"
-        ));
+    let names = |field| Vec::from_iter(reply.get_array(field).into_iter().flatten().filter_map(Bson::as_str));
+    for node in names("notReached") {
+        output::warn(format!("psdb: {node} has not confirmed that its snapshots have ended"));
     }
-    if let Some(reason) = reply.get_array("notCompacted").ok().and_then(|all| all.first()) {
+    let unerased = names("notErased");
+    if !unerased.is_empty() {
         return Err(Failure::refused(format!(
-            "the history is gone, but some files may still have its bytes; run this again. {}",
-            literal::print::line(reason)
+            "the history is gone, but the files of {} may still have its values. Each node erases them by itself once it runs and is \
+             upgraded, and 'psdb status' warns if it cannot",
+            unerased.join(", ")
         )));
     }
-    if json { Ok(()) } else { output::say(format!("Removed the history of {namespace}")) }
+    if json { Ok(()) } else { output::say(format!("Removed {what}")) }
 }

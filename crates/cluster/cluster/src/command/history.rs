@@ -91,7 +91,12 @@ pub enum HistoryCommand {
     /// The undos in batches that have not ended.
     Unfinished,
     /// Removes the history of the collections that have or had this name.
-    Forget(Namespace),
+    Forget {
+        /// The name.
+        namespace: Namespace,
+        /// Whether the collection that has the name now keeps its history.
+        only_dropped: bool,
+    },
     /// How far back the history of the cluster reaches.
     Reach,
 }

@@ -71,7 +71,13 @@ impl LocalReplicas {
     /// The node of a shard's primary: according to this node's replica, or else to other nodes.
     pub fn known_primary(&self, shard: ShardId) -> Option<NodeId> {
         let here = self.host.with_shard(shard, |replica| replica.leader_node());
-        here.unwrap_or_else(|| self.reported_primaries.lock().get(&shard).copied())
+        here.unwrap_or_else(|| self.reported_primary(shard))
+    }
+
+    /// The node that others have reported as the primary of a shard without a replica here. A report that names this node is from before
+    /// its replica has left, and no reply would ever correct it.
+    pub fn reported_primary(&self, shard: ShardId) -> Option<NodeId> {
+        self.reported_primaries.lock().get(&shard).copied().filter(|node| *node != self.node)
     }
 
     /// Fails as stale if this node's replica does not lead.

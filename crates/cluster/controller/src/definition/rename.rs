@@ -14,6 +14,7 @@ use cluster::command::{RenameCommand, RenameTarget};
 
 use super::Definitions;
 use crate::adoption::{await_reshard_end, await_shards};
+use crate::kept_drops::find_large;
 
 impl Definitions {
     /// Errors:
@@ -30,7 +31,10 @@ impl Definitions {
         super::check_system_name(&command.to)?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
-        let change = |catalog: &Catalog| Ok(rename(catalog, &command, token)?.stamped(cx.stamp.as_ref()));
+        let catalog = self.cluster.catalog.now().await?;
+        let large = find_large(&self.cluster, cx, &catalog, Vec::from_iter(catalog.find(&command.to))).await;
+        let change =
+            |catalog: &Catalog| Ok(rename(catalog, &command, token)?.stamped_with(cx.stamp.as_ref(), &large));
         loop {
             match self.cluster.catalog.change_seen(&change).await {
                 Ok(_) => break,

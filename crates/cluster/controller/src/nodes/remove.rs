@@ -203,7 +203,10 @@ impl Nodes {
 /// The shards that must work without a node before its data is given up. An unborn target has no group to ask, and is built again.
 pub(super) fn shards_relying_on(catalog: &Catalog, node: NodeId) -> Vec<ShardId> {
     let held = catalog.members_on(node).map(|(shard, _)| shard);
-    held.filter(|shard| catalog.kept(*shard).is_some_and(|kept| !kept.is_unborn())).collect()
+    // Dropping a collection that has lost its majority must let its nodes go.
+    let in_use =
+        held.filter(|shard| catalog.placement(*shard).is_some_and(|(record, _)| record.kept_drop.is_none()));
+    in_use.filter(|shard| catalog.kept(*shard).is_some_and(|kept| !kept.is_unborn())).collect()
 }
 
 fn has_returned(node: &NodeRecord) -> Error {

@@ -209,11 +209,7 @@ impl Reconciler {
         let catalog = self.cluster.catalog.now().await?;
         let (unfit, voters_max) =
             (self.unfit_voters(&catalog, shard, membership), voters_max(&catalog, shard));
-        let kept = catalog.placement(shard).filter(|(record, placement)| {
-            placement.witness.is_some() && catalog.policies().repairs_kept_witness(record, placement)
-        });
-        let placed = catalog.placed(shard).or(kept.map(|(_, placement)| placement.replicas.as_slice()));
-        let Some(placed) = placed else { return Ok(None) };
+        let Some(placed) = catalog.placed(shard) else { return Ok(None) };
         let quorum = &self.quorum(&catalog, shard);
         let witness = catalog.placement(shard).and_then(|(_, placement)| placement.witness);
         let wanted = GroupWanted { shard, placed, witness, unfit: &unfit, voters_max, quorum };

@@ -48,30 +48,6 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Gives a new witness of a kept drop its vote, if this node leads the shard. Returns whether further steps are pending.
-    pub(super) async fn adopt_kept_witness(
-        &self,
-        record: &CollectionRecord,
-        placement: &ShardPlacement,
-    ) -> Result<bool> {
-        let catalog = self.cluster.catalog.copy();
-        if placement.witness.is_none() || !catalog.policies().repairs_kept_witness(record, placement) {
-            return Ok(false);
-        }
-        // A copy that had not joined before the drop is not built.
-        let led = self.cluster.host.shard(placement.shard).filter(|replica| {
-            let members = replica.membership();
-            self.cluster.replicas.is_leader(replica)
-                && placement.replicas.iter().all(|placed| members.nodes.contains_key(&placed.replica))
-        });
-        match led {
-            Some(replica) => {
-                self.step_shard(placement, &self.quorum(&catalog, placement.shard), &replica).await
-            }
-            None => Ok(false),
-        }
-    }
-
     /// Removes this node's witness of a dropped or replaced shard, unless it is still needed, and tells the catalog.
     pub(super) async fn end_witness(
         &self,

@@ -5,16 +5,19 @@
 //! collection, and of the targets of a reshard, before it passes their first event.
 //!
 //! Always holds: all events before [`Merge::next`] were returned once, in order, and no other. A step may be cancelled at any await.
+//! The merge of a backup is the exception: it passes over a history that was removed on request, and says so first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::{Code, CollectionId, EventPosition, LogIndex, NodeId, Result, ShardId, Timestamp};
+use base::{Code, CollectionId, Error, EventPosition, LogIndex, NodeId, Result, ShardId, Timestamp};
+use catalog::CollectionState;
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::peer::{LogPages, PeerFailure, PeerReply, PeerRequest, ShardRead, ShardReads};
+use document::DocBuf;
 use futures::future::join_all;
 use query::change_log::{Authors, HistoryRead, LogId, LogRead, LoggedEvent, history_lost};
 use replica::bugs::Bug;
@@ -23,6 +26,7 @@ use shard::change_logs::{READ_BYTES_MAX, SERVED_BYTES_MAX};
 use super::ChangeStreams;
 use super::change::{Change, Watched, What};
 use super::feed::Subscription;
+use super::raw;
 use super::timeline::{CatalogCopy, Timeline};
 
 /// How long another node may take for a read. One that is silent fails earlier.
@@ -45,6 +49,8 @@ pub(super) struct Merge {
     ahead: BTreeMap<ShardId, ReadAhead>,
     /// Whether the last step had to leave events for the next one.
     is_behind: bool,
+    /// Of a backup: the collections whose removed history it passes over, each with the position after that.
+    skipped: BTreeMap<CollectionId, EventPosition>,
     /// `None` for change streams.
     pub(super) history: Option<HistoryMerge>,
 }
@@ -89,6 +95,16 @@ pub(super) struct Step {
     pub(super) changes: Vec<Arc<Change>>,
     /// What the next step must wait for. `None` if it need not wait.
     pub(super) wait: Option<Wait>,
+    /// The record that tells a backup to copy a collection again. It has no position of its own.
+    pub(super) notice: Option<DocBuf>,
+}
+
+/// The log of a collection lacks events that a merge needs.
+struct Lost {
+    collection: CollectionId,
+    /// The merge needs those from this time on.
+    from: Timestamp,
+    error: Error,
 }
 
 /// What keeps a merge from going on.
@@ -102,7 +118,7 @@ pub(super) struct Wait {
 
 impl Step {
     fn waiting(time: Timestamp) -> Step {
-        Step { changes: Vec::new(), wait: Some(Wait { time, has_failed: false }) }
+        Step { wait: Some(Wait { time, has_failed: false }), ..Step::default() }
     }
 }
 
@@ -120,6 +136,7 @@ impl Merge {
             next,
             ahead: BTreeMap::new(),
             is_behind: false,
+            skipped: BTreeMap::new(),
             history: None,
         }
     }
@@ -161,20 +178,68 @@ impl Merge {
             timeline.collections.extend(kept.into_iter().flatten());
             self.next = next;
             self.ahead.clear();
-            return Ok(Step { changes, wait: None });
+            return Ok(Step { changes, ..Step::default() });
         }
         until = record.unwrap_or(until);
         let mut newest = catalog.newest;
-        let sources =
-            sources(&streams, timeline, self.history.as_mut(), (self.next, &mut until), &mut newest)?;
+        let found = sources(
+            &streams,
+            timeline,
+            self.history.as_mut(),
+            &self.skipped,
+            (self.next, &mut until),
+            &mut newest,
+        );
+        let sources = match found {
+            Ok(sources) => sources,
+            Err(lost) => return self.pass_over(cx, lost).await,
+        };
         if until <= self.next {
             return Ok(Step::waiting(newest));
         }
-        let has_failed = !self.read(cx, &sources, until).await?;
+        let has_failed = match self.read(cx, &sources, until).await {
+            Ok(have_answered) => !have_answered,
+            Err(lost) => return self.pass_over(cx, lost).await,
+        };
         let changes = self.take(&sources, until);
         let has_more = self.next < until || record == Some(self.next);
         self.is_behind = self.next < until;
-        Ok(Step { changes, wait: (has_failed || !has_more).then_some(Wait { time: newest, has_failed }) })
+        Ok(Step {
+            changes,
+            wait: (has_failed || !has_more).then_some(Wait { time: newest, has_failed }),
+            notice: None,
+        })
+    }
+
+    /// Lets a backup go on without the events of a collection if they were removed on request, or it was dropped since. Fails for any other loss.
+    async fn pass_over(
+        &mut self,
+        cx: &OperationContext,
+        Lost { collection, from, error }: Lost,
+    ) -> Result<Step> {
+        if self.scope != Scope::Everything || self.history.is_some() {
+            return Err(error);
+        }
+        let catalog = &self.streams.cluster.catalog;
+        let now = catalog.now().await?;
+        // The catalog remembers the removals of only a few of the collections that have had a name.
+        let is_dropped =
+            now.collection(collection).is_none_or(|record| record.state != CollectionState::Active);
+        let forgotten = now.forgotten().of(collection).map(|own| own.until).filter(|until| *until >= from);
+        let Some(until) = forgotten.or_else(|| is_dropped.then(|| self.streams.cluster.clock.now())) else {
+            return Err(error);
+        };
+        let definition = CatalogCopy::read(catalog, cx).await?.definition_at(collection, self.next)?;
+        let end = EventPosition::first_after(until);
+        let Some(definition) = definition.filter(|_| self.skipped.insert(collection, end) != Some(end))
+        else {
+            return Err(error);
+        };
+        self.ahead.clear();
+        Ok(Step {
+            notice: Some(DocBuf::encode(&raw::of_forgotten(self.next..end, &definition))?),
+            ..Step::default()
+        })
     }
 
     /// Reads the logs of which nothing is left. Returns whether all have answered.
@@ -183,9 +248,18 @@ impl Merge {
         cx: &OperationContext,
         sources: &[Source],
         until: EventPosition,
-    ) -> Result<bool> {
+    ) -> Result<bool, Lost> {
         let (mut due, mut large) = (Vec::new(), None);
         for source in sources {
+            if let Some(next) =
+                self.skipped.get(&source.collection.id).copied().filter(|end| *end > self.next)
+            {
+                self.ahead.entry(source.shard).or_insert(ReadAhead {
+                    events: VecDeque::new(),
+                    next,
+                    is_stuck: false,
+                });
+            }
             match self.ahead.get(&source.shard) {
                 // Only the large event that is next in the order is read.
                 Some(ahead) if ahead.is_stuck && ahead.next <= self.next => {
@@ -242,7 +316,7 @@ impl Merge {
                     Err(PeerFailure::Refused { error, .. })
                         if error.code == Code::CHANGE_STREAM_HISTORY_LOST =>
                     {
-                        return Err(error);
+                        return Err(Lost { collection: source.collection.id, from: from.time, error });
                     }
                     Err(_) => have_answered = false,
                 }
@@ -281,9 +355,10 @@ fn sources(
     streams: &ChangeStreams,
     timeline: &Timeline,
     mut history: Option<&mut HistoryMerge>,
+    skipped: &BTreeMap<CollectionId, EventPosition>,
     (from, until): (EventPosition, &mut EventPosition),
     newest: &mut Timestamp,
-) -> Result<Vec<Source>> {
+) -> Result<Vec<Source>, Lost> {
     let (mut sources, reports) = (Vec::new(), streams.feed.reports());
     let is_wanted = |history: &Option<&mut HistoryMerge>, collection: &Watched| {
         history.as_ref().is_none_or(|history| (history.is_wanted)(collection))
@@ -312,7 +387,8 @@ fn sources(
         }
     }
     for (shard, (collection, last, area)) in &timeline.ended {
-        let is_read = *last >= from.time && !streams.cluster.host.has_bug(Bug::EndedShardSkipped);
+        let needed = skipped.get(collection).map_or(from, |end| from.max(*end)).time;
+        let is_read = *last >= needed && !streams.cluster.host.has_bug(Bug::EndedShardSkipped);
         let Some(collection) =
             timeline.collections.get(collection).filter(|own| is_read && is_wanted(&history, own))
         else {
@@ -324,8 +400,10 @@ fn sources(
             history.note_loss(collection, *last);
             continue;
         }
-        let archive =
-            archive.ok_or_else(|| history_lost("the events of a shard that has ended were discarded"))?.shard;
+        let Some(archive) = archive.map(|archive| archive.shard) else {
+            let error = history_lost("the events of a shard that has ended were discarded");
+            return Err(Lost { collection: collection.id, from: needed, error });
+        };
         match reports.closed(archive) {
             Some(closed) => sources.push(Source {
                 shard: *shard,

@@ -160,7 +160,7 @@ impl PastReader {
         while self.merge.next < goal {
             cluster.threads.yield_and_check_deadline(cx).await?;
             let mut reports = feed.changes();
-            let Step { changes, wait } = self.merge.step(cx).await?;
+            let Step { changes, wait, .. } = self.merge.step(cx).await?;
             let events = changes.into_iter().filter(|change| change.position < goal).filter_map(into_event);
             let events = Vec::from_iter(events);
             if !events.is_empty() {

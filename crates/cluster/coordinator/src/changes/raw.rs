@@ -63,6 +63,15 @@ pub(super) fn of_change(
     Some(record)
 }
 
+/// The record of a collection whose events at these positions were removed on request. For an earlier `psdb backup`, it was rewritten.
+pub(super) fn of_forgotten(lost: std::ops::Range<EventPosition>, definition: &Definition) -> Document {
+    let mut record = of_collection(definition);
+    let (name, end) = (definition.namespace.full_name(), binary(lost.end.to_bytes().to_vec()));
+    record.insert("before", doc! { "name": name, "logged": true, "rewritten": true, "forgottenUntil": end });
+    record.insert("at", binary(lost.start.to_bytes().to_vec()));
+    record
+}
+
 pub(crate) fn of_collection(definition: &Definition) -> Document {
     let mut options = definition.options.to_document();
     options

@@ -216,6 +216,13 @@ impl Stream {
         cx: &OperationContext,
         taken_bytes: &mut usize,
     ) -> Result<bool> {
+        if self.watch.scope == Scope::Everything {
+            // They do not move the token, so a backup that resumes before them gets them again.
+            self.ready.extend(self.window.take_notices().into_iter().map(|notice| (self.reached, notice)));
+            if !self.ready.is_empty() {
+                return Ok(true);
+            }
+        }
         let count = if self.shown.after == Image::Lookup { LOOKUP_SLICE_CHANGES } else { SLICE_CHANGES };
         let (changes, next) = loop {
             self.choose_window();
@@ -244,8 +251,9 @@ impl Stream {
             if made_bytes > DOCUMENT_BYTES_MAX {
                 return Ok(true);
             }
-            // A window can still have events that the log has lost.
+            // A window can still have events that the log has lost. That of a backup has only what its last step has read.
             if let What::Document { collection, .. } = &change.what
+                && self.watch.scope != Scope::Everything
                 && catalog.forgotten().covers(collection.id, change.position.time)
             {
                 return Err(history_lost("the history of a collection was removed"));

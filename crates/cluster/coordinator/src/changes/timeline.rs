@@ -82,6 +82,25 @@ impl CatalogCopy {
         catalog::log::ended_logs(records, name_of).map_err(|fault| self.stop(fault))
     }
 
+    /// The definition that a collection has for a reader at a position.
+    pub(super) fn definition_at(
+        self,
+        collection: CollectionId,
+        position: EventPosition,
+    ) -> Result<Option<Definition>> {
+        let mut first = None;
+        let catalog = self.visit(position, &mut |_, record| {
+            for change in record.changes {
+                if let DefinitionChange::Collection { before, after, .. } = change
+                    && before.as_ref().or(after.as_ref()).is_some_and(|own| own.id == collection)
+                {
+                    first.get_or_insert(before.map(|before| *before));
+                }
+            }
+        })?;
+        Ok(first.unwrap_or_else(|| Definition::of(catalog.collection(collection)?)))
+    }
+
     /// Passes the records from a position on to `visit`, and returns the catalog after them.
     pub(super) fn visit(
         self,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use base::{EventPosition, MonoTime, Reservation, Result, Timestamp};
 use cluster::OperationContext;
 use cluster::command::Scope;
+use document::DocBuf;
 use parking_lot::Mutex;
 
 use super::ChangeStreams;
@@ -56,6 +57,8 @@ struct Kept {
     from: EventPosition,
     next: EventPosition,
     changes: VecDeque<Arc<Change>>,
+    /// What the backup that owns the window must get before any further change.
+    notices: Vec<DocBuf>,
     bytes: usize,
     memory: Reservation,
     /// When the last step has caught up with changes.
@@ -72,6 +75,11 @@ impl Windows {
         own: Option<&Arc<Window>>,
         position: EventPosition,
     ) -> Arc<Window> {
+        // Only one stream can take the notices of a window.
+        if *scope == Scope::Everything {
+            let own = own.filter(|own| *own.range().start() <= position);
+            return own.cloned().unwrap_or_else(|| Arc::new(Window::new(streams, scope, position)));
+        }
         let mut all = self.0.lock();
         all.get_mut(scope).into_iter().for_each(|windows| windows.retain(|window| window.strong_count() > 0));
         // Of windows that are equally far, the oldest. So their streams gather in one.
@@ -95,7 +103,16 @@ impl Window {
         let merge = Merge::new(Arc::clone(streams), scope.clone(), from);
         let (next, memory) = (merge.next, streams.cluster.memory.reservation());
         let (changes, slots) = (VecDeque::new(), Default::default());
-        let kept = Kept { from: next, next, changes, bytes: 0, memory, caught_up_at: None, slots };
+        let kept = Kept {
+            from: next,
+            next,
+            changes,
+            notices: Vec::new(),
+            bytes: 0,
+            memory,
+            caught_up_at: None,
+            slots,
+        };
         Window {
             streams: Arc::clone(streams),
             scope: scope.clone(),
@@ -113,6 +130,11 @@ impl Window {
     /// Its scope.
     pub(super) fn scope(&self) -> &Scope {
         &self.scope
+    }
+
+    /// Removes the notices for a backup.
+    pub(super) fn take_notices(&self) -> Vec<DocBuf> {
+        std::mem::take(&mut self.kept.lock().notices)
     }
 
     /// The slot of a shape. `None` if other shapes have all slots.
@@ -183,7 +205,7 @@ impl Window {
                 step = merge.step(cx) => step?,
                 reason = cx.interrupt.raised() => return Err(reason.error()),
             };
-            let (wait, has_changes) = (step.wait, !step.changes.is_empty());
+            let (wait, has_changes) = (step.wait, !step.changes.is_empty() || step.notice.is_some());
             self.add(&merge, step)?;
             if has_changes || is_done() {
                 return Ok(());
@@ -234,8 +256,9 @@ impl Window {
     }
 
     /// Adds the result of a step. Fails with `ExceededMemoryLimit` (146) after it has done so.
-    fn add(self: &Arc<Self>, merge: &Merge, Step { changes, wait }: Step) -> Result<()> {
+    fn add(self: &Arc<Self>, merge: &Merge, Step { changes, wait, notice }: Step) -> Result<()> {
         let mut kept = self.kept.lock();
+        kept.notices.extend(notice);
         kept.next = merge.next;
         // A single stream has taken all earlier changes.
         let bytes_max = match Arc::strong_count(self) {

@@ -1,7 +1,7 @@
 //! Removes the history of a collection for good.
 //!
 //! Always holds: on return, no log has an event of it from before the command, and no dropped collection with its name is kept. Every node
-//! that answers refuses older snapshots and cursors of it (`catalog::Forgotten`).
+//! that answers refuses older snapshots and cursors of it (`catalog::Forgotten`), and each node will erase its files (`server::erasure`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use access::{Authority, actions};
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
 use bson::{Document, doc};
-use catalog::{Catalog, CollectionRecord, Command, Forgotten};
+use catalog::{Catalog, CollectionRecord, CollectionState, Command, Forgotten};
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::peer::{Operation, PeerRequest};
@@ -33,23 +33,45 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Of the collections that have had the name, only so many of the newest are remembered.
 const REMEMBERED_MAX: usize = 8;
 
+/// The collections whose history is removed: the one that has a name, and those that were dropped with it.
+#[derive(Clone, Copy)]
+struct Target<'n> {
+    name: &'n Namespace,
+    spared: Option<CollectionId>,
+}
+
+impl Target<'_> {
+    fn records(self, catalog: &Catalog) -> impl Iterator<Item = &Arc<CollectionRecord>> {
+        catalog.collections().filter(move |record| self.has(record.id, &record.namespace))
+    }
+
+    /// Whether a collection has the name, or has lost it only for a merge.
+    fn has(self, id: CollectionId, own: &Namespace) -> bool {
+        Some(id) != self.spared && (own == self.name || *own == side_name(self.name, id))
+    }
+}
+
 impl History {
     pub(super) async fn forget(
         &self,
         cx: &OperationContext,
         name: &Namespace,
+        only_dropped: bool,
         authority: Option<Arc<Authority>>,
     ) -> Result<Document> {
         let scope = Scope::Collection(name.clone());
         Sight::new(&scope, authority)?.check_undo(name, const { actions("remove") })?;
         let limits = TrimLimits::new(self.changes.present(cx, &scope).await?, u64::MAX);
-        self.remember(cx, name, limits.until).await?;
-        let not_reached = self.inform_nodes().await;
+        let spared =
+            self.cluster.catalog.now().await?.find(name).filter(|_| only_dropped).map(|record| record.id);
+        let target = Target { name, spared };
+        let ids = self.remember(cx, target, limits.until).await?;
+        let mut not_reached = self.inform_nodes(&[]).await;
         let mut released = 0;
         // It may be dropped meanwhile.
         loop {
-            self.with_retries(cx, name, || self.trim_own_logs(cx, name, limits)).await?;
-            for record in named(self.cluster.catalog.now().await?.as_ref(), name) {
+            self.with_retries(cx, name, || self.trim_own_logs(cx, target, limits)).await?;
+            for record in target.records(self.cluster.catalog.now().await?.as_ref()) {
                 if let Some(kept) = &record.kept_drop {
                     self.cluster
                         .catalog
@@ -62,31 +84,37 @@ impl History {
                 let is_archived = |record: &CollectionRecord| {
                     record.logging_shards().all(|shard| catalog.kept(shard).is_some())
                 };
-                named(catalog, name)
+                target
+                    .records(catalog)
                     .all(|record| is_archived(record) || record.kept_drop.is_some())
                     .then(|| lasting_archives(catalog, name))?
             };
             let archives = self.cluster.catalog.wait_for(cx, is_settled).await?;
-            self.with_retries(cx, name, || self.trim_archives(cx, name, limits)).await?;
+            self.with_retries(cx, name, || self.trim_archives(cx, target, limits)).await?;
             let catalog = self.cluster.catalog.now().await?;
-            if named(&catalog, name).all(|record| record.kept_drop.is_none())
+            if target.records(&catalog).all(|record| record.kept_drop.is_none())
                 && lasting_archives(&catalog, name) == Some(archives)
             {
-                self.check_forgotten(cx, name, limits.until).await?;
+                self.check_forgotten(cx, target, limits.until).await?;
+                self.request_erasure(&ids).await?;
+                not_reached.extend(self.inform_nodes(&not_reached).await);
                 return Ok(doc! { "droppedCollections": released, "notReached": not_reached });
             }
         }
     }
 
-    /// Stores in the catalog when statements have written the events that are about to be removed.
-    async fn remember(&self, cx: &OperationContext, name: &Namespace, until: Timestamp) -> Result<()> {
+    /// Stores in the catalog when statements have written the events that are about to be removed. Returns their collections.
+    async fn remember(
+        &self,
+        cx: &OperationContext,
+        target: Target<'_>,
+        until: Timestamp,
+    ) -> Result<Vec<CollectionId>> {
         let (catalog, ended) = (self.cluster.catalog.now().await?, self.changes.ended_logs().await?);
-        let dropped = ended
-            .iter()
-            .filter(|log| belongs_to(name, log.collection, &log.namespace))
-            .map(|log| log.collection);
-        let mut ids = Vec::from_iter(named(&catalog, name).map(|record| record.id).chain(dropped));
-        let current = catalog.find(name).map(|record| record.id);
+        let dropped =
+            ended.iter().filter(|log| target.has(log.collection, &log.namespace)).map(|log| log.collection);
+        let mut ids = Vec::from_iter(target.records(&catalog).map(|record| record.id).chain(dropped));
+        let current = catalog.find(target.name).map(|record| record.id);
         ids.sort_unstable_by_key(|id| std::cmp::Reverse((Some(*id) == current, *id)));
         ids.dedup();
         ids.truncate(REMEMBERED_MAX);
@@ -110,7 +138,7 @@ impl History {
         }
         let age_ms = u64::try_from(self.cluster.clock.now().millis() - newest.millis()).unwrap_or(0);
         tokio::time::sleep(GRACE.saturating_sub(Duration::from_millis(age_ms))).await;
-        let losses = reader.into_losses();
+        let (losses, ids) = (reader.into_losses(), Vec::from_iter(all.keys().copied()));
         for (id, mut known) in all {
             // Nothing is known of the events that were lost in another way.
             if let Some((_, lost)) = losses.collections.get(&id).filter(|(_, lost)| *lost > known.until) {
@@ -126,11 +154,22 @@ impl History {
                     .await?;
             }
         }
+        Ok(ids)
+    }
+
+    /// Records that the logs have removed the events of these collections. A node that is down finds that when it returns.
+    async fn request_erasure(&self, ids: &[CollectionId]) -> Result<()> {
+        for id in ids {
+            let catalog = self.cluster.catalog.now().await?;
+            let Some(known) = catalog.forgotten().of(*id) else { continue };
+            let known = Forgotten { trimmed: Some(self.cluster.clock.tick()), ..known };
+            self.cluster.catalog.change_settings(catalog.forgotten().remember(*id, &known)?).await?;
+        }
         Ok(())
     }
 
-    /// Waits until the other nodes have the current catalog. Returns the names of those that have not confirmed it.
-    async fn inform_nodes(&self) -> Vec<String> {
+    /// Waits until the other nodes have the current catalog, except the `silent` ones. Returns the names of those that have not confirmed it.
+    async fn inform_nodes(&self, silent: &[String]) -> Vec<String> {
         let catalog = &self.cluster.catalog.copy();
         let inform = |node| async move {
             let has_confirmed = catalog.has(Feature::WholeUndos)
@@ -142,17 +181,25 @@ impl History {
                     .is_ok();
             (!has_confirmed).then(|| catalog.name_of(node))
         };
-        let others = catalog.nodes().filter(|node| node.is_member() && node.id != self.cluster.node);
+        let others = catalog.nodes().filter(|node| {
+            node.is_member() && node.id != self.cluster.node && !silent.contains(&node.facts.name)
+        });
         let asked = Vec::from_iter(others.map(|node| inform(node.id)));
         join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Fails if events under the name are left, which are those of a collection that was renamed since.
-    async fn check_forgotten(&self, cx: &OperationContext, name: &Namespace, until: Timestamp) -> Result<()> {
+    async fn check_forgotten(
+        &self,
+        cx: &OperationContext,
+        target: Target<'_>,
+        until: Timestamp,
+    ) -> Result<()> {
+        let Target { name, spared } = target;
         let (own, all) = (name.clone(), HistoryRead::Outlines(Selection { until, ..Selection::default() }));
-        let mut reader = self
-            .changes
-            .read_past((Timestamp::default(), until), all, move |watched| watched.namespace == own);
+        let mut reader = self.changes.read_past((Timestamp::default(), until), all, move |watched| {
+            watched.namespace == own && Some(watched.id) != spared
+        });
         while let Some(events) = reader.next(cx).await? {
             if !events.is_empty() {
                 let message = format!(
@@ -176,20 +223,36 @@ impl History {
             .map_err(|error| unavailable(name, error))
     }
 
-    async fn trim_own_logs(&self, cx: &OperationContext, name: &Namespace, limits: TrimLimits) -> Result<()> {
+    async fn trim_own_logs(
+        &self,
+        cx: &OperationContext,
+        target: Target<'_>,
+        limits: TrimLimits,
+    ) -> Result<()> {
         let (catalog, mut shards) = (self.cluster.catalog.now().await?, Vec::new());
-        for record in named(&catalog, name) {
-            let logging = record.all_shards().filter(|placement| record.must_archive(placement.shard));
+        for record in target.records(&catalog) {
+            // A shard without a log has retry records too.
+            let serving =
+                if record.state == CollectionState::Active { record.shard_map.shards.len() } else { 0 };
+            let all = record.all_shards().enumerate();
+            let logging =
+                all.filter(|(at, own)| *at < serving || record.must_archive(own.shard)).map(|(_, own)| own);
             shards.extend(logging.map(|placement| ShardRef::of_placement(record, placement)));
         }
+        let limits = TrimLimits { forgets_replies: Some(true), ..limits };
         let trim = |shard| ShardCall::new(shard, Operation::TrimLogs(limits));
         self.dispatcher.call_all(cx, shards.into_iter().map(trim).collect()).await.map(drop)
     }
 
-    async fn trim_archives(&self, cx: &OperationContext, name: &Namespace, limits: TrimLimits) -> Result<()> {
+    async fn trim_archives(
+        &self,
+        cx: &OperationContext,
+        target: Target<'_>,
+        limits: TrimLimits,
+    ) -> Result<()> {
         let catalog = self.cluster.catalog.now().await?;
         for log in self.changes.ended_logs().await? {
-            if belongs_to(name, log.collection, &log.namespace)
+            if target.has(log.collection, &log.namespace)
                 && let Some(archive) = catalog.archive(log.archive.as_deref()).and_then(sole_shard)
             {
                 let trim = Operation::TrimLogs(TrimLimits { only: Some(log.shard), ..limits });
@@ -207,14 +270,4 @@ fn lasting_archives(catalog: &Catalog, name: &Namespace) -> Option<Vec<Collectio
         .archives_of(&name.database)
         .map(|archive| (!catalog.confinement().is_outdated_archive(archive)).then_some(archive.id))
         .collect()
-}
-
-/// The collection that has a name, and those that were dropped with it.
-fn named<'c>(catalog: &'c Catalog, name: &'c Namespace) -> impl Iterator<Item = &'c Arc<CollectionRecord>> {
-    catalog.collections().filter(move |record| belongs_to(name, record.id, &record.namespace))
-}
-
-/// Whether a collection has a name, or has lost it only for a merge.
-fn belongs_to(name: &Namespace, id: CollectionId, own: &Namespace) -> bool {
-    own == name || *own == side_name(name, id)
 }

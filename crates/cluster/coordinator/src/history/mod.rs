@@ -72,7 +72,9 @@ impl History {
                 return self.versions(cx, (&namespace, id), &choice, limit, authority).await;
             }
             HistoryCommand::Unfinished => self.list_unfinished(authority).await,
-            HistoryCommand::Forget(namespace) => self.forget(cx, &namespace, authority).await,
+            HistoryCommand::Forget { namespace, only_dropped } => {
+                self.forget(cx, &namespace, only_dropped, authority).await
+            }
             HistoryCommand::Reach => self.reach(cx, &Sight::new(&Scope::Everything, authority)?).await,
         };
         Ok(HistoryReply { fields: fields?, ..HistoryReply::default() })

@@ -2,7 +2,9 @@
 //!
 //! Always holds: a removal is recorded in the batch that cleans the replica's log, also by earlier programs. So no crash hides one.
 
-use base::{ReplicaId, Timestamp};
+use std::collections::BTreeSet;
+
+use base::{ReplicaId, ShardId, Timestamp};
 use bytes::Bytes;
 use storage::LogBatch;
 
@@ -13,6 +15,8 @@ use crate::open::REMOVED_KEY;
 
 /// The key among the node's values in the Raft log with the last removed replica that an erasure has covered.
 const ERASED_KEY: &str = "erased";
+/// The key with the requests to erase removed histories that the node has carried out.
+const ERASED_HISTORIES_KEY: &str = "erased histories";
 
 impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// The replica that was removed last, unless its erasure is recorded.
@@ -25,11 +29,27 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         Ok(removed.filter(|_| removed != erased))
     }
 
-    /// Whether the log of a shard still has a write of this time, or an older one. Blocks on disk.
-    pub fn has_entry_until(&self, time: Timestamp) -> storage::Result<bool> {
+    /// What [`HostOf::note_erased_histories`] has last recorded.
+    pub fn erased_histories(&self) -> storage::Result<Bytes> {
+        Ok(self.inner.context.options.raft_log.node_value(ERASED_HISTORIES_KEY)?.unwrap_or_default())
+    }
+
+    /// Records which removed histories the files of this node no longer have.
+    pub async fn note_erased_histories(&self, requests: Bytes) -> base::Result<()> {
+        self.write_node_value(ERASED_HISTORIES_KEY, requests).await
+    }
+
+    /// Lets the store flush now, so that the logs can drop all applied entries.
+    pub fn want_flush(&self) {
+        self.inner.context.flush_wanted.notify_one();
+    }
+
+    /// Whether the log of one of these shards still has a write of this time, or an older one. Blocks on disk.
+    pub fn has_entry_until(&self, shards: &BTreeSet<ShardId>, time: Timestamp) -> storage::Result<bool> {
         let log = &self.inner.context.options.raft_log;
-        let witnesses = self.witnesses().into_iter().map(|witness| witness.replica);
-        for replica in self.shards().iter().map(|shard| shard.replica()).chain(witnesses) {
+        let witnesses = shards.iter().filter_map(|shard| Some(self.witness(*shard)?.replica));
+        for replica in shards.iter().filter_map(|shard| Some(self.shard(*shard)?.replica())).chain(witnesses)
+        {
             let Some((mut index, last)) = log.bounds(replica)? else { continue };
             let mut oldest = None;
             while oldest.is_none() && index <= last {
@@ -47,7 +67,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     /// Records that this replica is erased, and all that were removed before it.
     pub async fn note_erased(&self, replica: ReplicaId) -> base::Result<()> {
-        let node = vec![(ERASED_KEY.to_owned(), Bytes::copy_from_slice(&replica.get().to_be_bytes()))];
+        self.write_node_value(ERASED_KEY, Bytes::copy_from_slice(&replica.get().to_be_bytes())).await
+    }
+
+    async fn write_node_value(&self, key: &str, value: Bytes) -> base::Result<()> {
+        let node = vec![(key.to_owned(), value)];
         let written = self.inner.context.write_log(LogBatch { replicas: Vec::new(), node }).await;
         written.map_err(|fault| self.fail(fault))
     }

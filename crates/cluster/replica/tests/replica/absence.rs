@@ -123,8 +123,11 @@ async fn a_wanted_compaction_keeps_the_entries_and_a_release_does_not() {
     settle().await;
     assert_eq!(kept(&cluster), [MISSED; 2]);
     let host = &cluster.node(leader(&cluster)).host;
-    let has_entries =
-        || [1, u64::MAX].map(|time| host.has_entry_until(base::Timestamp::from_u64(time)).expect("readable"));
+    let has_entries = || {
+        [1, u64::MAX].map(|time| {
+            host.has_entry_until(&[SHARD].into(), base::Timestamp::from_u64(time)).expect("readable")
+        })
+    };
     assert_eq!(has_entries(), [false, true]);
     host.release_logs("a test");
     settle().await;

@@ -22,6 +22,8 @@ pub trait HistoryBackend: Send + Sync + 'static {
         command: HistoryCommand,
         authority: Option<Arc<Authority>>,
     ) -> BoxFuture<'a, Result<HistoryReply>>;
+    /// Waits for a while until the nodes have erased the removed histories from their files. Returns the names of those that have not.
+    fn await_erasure<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Vec<String>>>;
     /// The fields of the reply to `psdbUndo`.
     fn undo<'a>(
         &'a self,
@@ -43,6 +45,10 @@ impl HistoryBackend for Router {
         authority: Option<Arc<Authority>>,
     ) -> BoxFuture<'a, Result<HistoryReply>> {
         Box::pin(self.coordinator.history.history(cx, command, authority))
+    }
+
+    fn await_erasure<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Vec<String>>> {
+        Box::pin(controller::purge::await_erasure(&self.cluster, cx))
     }
 
     fn undo<'a>(

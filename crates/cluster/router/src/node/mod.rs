@@ -6,8 +6,10 @@ mod members;
 mod scripts;
 mod serve;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
+use base::{ReplicaId, ShardId};
 use cluster::{ClientOperations, Cluster, RouterOptions};
 use controller::Controller;
 use coordinator::Coordinator;
@@ -64,6 +66,15 @@ impl Router {
     /// Looks for damage in this node's files and replicas, from time to time and on request, until the task is dropped.
     pub fn keep_scrubbed(&self) -> BoxFuture<'static, ()> {
         self.controller.scrubber.clone().keep_scrubbed()
+    }
+
+    /// Rewrites this node's replicas without the values of removed histories. See [`controller::purge::purge`].
+    pub fn purge<'a>(
+        &'a self,
+        requests: &'a [catalog::ErasureRequest],
+        done: &'a mut BTreeSet<ReplicaId>,
+    ) -> BoxFuture<'a, base::Result<BTreeSet<ShardId>>> {
+        controller::purge::purge(&self.cluster, requests, done).boxed()
     }
 
     /// Says how large this node's disk is, of which the change logs may take a part.

@@ -276,8 +276,8 @@ impl ShardClient {
         if let Some(replica) = here {
             return replica.leader_node();
         }
-        if let Some(known) = self.cluster.replicas.reported_primaries.lock().get(&placement.shard) {
-            return Some(*known);
+        if let Some(known) = self.cluster.replicas.reported_primary(placement.shard) {
+            return Some(known);
         }
         let others =
             placement.members().map(|replica| replica.node).filter(|node| *node != self.cluster.node);

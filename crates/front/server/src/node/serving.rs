@@ -113,6 +113,7 @@ impl Foundation {
         }
         let erasure = Erasure::new(self.directory.clone(), &engines, host.clone(), self.warnings.clone());
         background.push(spawn(erasure.clone().run()));
+        background.push(spawn(erasure.clone().erase_histories(router.clone())));
         router.set_disk_size(self.directory.disk_bytes()?);
         let cluster_health = Arc::new(crate::admin::ClusterHealth::default());
         background.push(spawn(cluster_health.clone().keep(router.clone())));

@@ -17,7 +17,12 @@ const TRANSFERS_MAX: usize = 16;
 /// Earlier collections choose first, and later ones avoid their nodes.
 pub(super) fn plan(model: &mut Model<'_>, observed: &Observed) -> Vec<Proposal> {
     let mut shards: BTreeMap<CollectionId, Vec<usize>> = BTreeMap::new();
-    for (at, shard) in model.shards.iter().enumerate().filter(|(_, shard)| shard.is_pinned) {
+    for (at, shard) in model
+        .shards
+        .iter()
+        .enumerate()
+        .filter(|(_, shard)| shard.is_pinned && shard.record.kept_drop.is_none())
+    {
         shards.entry(shard.record.id).or_default().push(at);
     }
     let (mut proposals, mut taken) = (Vec::new(), vec![0; model.nodes.len()]);

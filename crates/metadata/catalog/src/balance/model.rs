@@ -77,7 +77,8 @@ pub(crate) struct Shard<'a> {
     pub(super) primary: Option<usize>,
     /// Whether the shard is changing or one of its nodes is unreachable, so that it must not be moved for the balance.
     pub(super) is_busy: bool,
-    /// Whether the primaries of its collection stay together or are being spread, so that only `gather` transfers them.
+    /// Whether the primaries of its collection stay together or are being spread, so that only `gather` transfers them. The primaries of
+    /// a kept drop have no work, and count for nothing.
     pub(super) is_pinned: bool,
     /// Whether its group matches its placement, and is not being resharded.
     pub(super) is_settled: bool,
@@ -170,10 +171,10 @@ impl<'a> Model<'a> {
     pub(super) fn observed(catalog: &'a Catalog, observed: &Observed) -> Model<'a> {
         let mut model = Model::without_shards(catalog, observed);
         let of_node = model.node_positions();
-        for record in catalog.collections().filter(|record| record.state == CollectionState::Active) {
+        for record in catalog.collections().filter(|record| catalog.count_kept(record) > 0) {
             let fit = model.add_policy(catalog.policies().of(&record.namespace));
             model.firsts.insert(record.id, model.shards.len());
-            for placement in record.kept_shards() {
+            for placement in catalog.kept_of(record) {
                 model.add_shard((record, fit), placement, &of_node, observed);
             }
         }
@@ -202,9 +203,11 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// The positions of the shards in a collection's map.
+    /// The positions of the shards in the map of a collection in use.
     pub(super) fn mapped_shards(&self, collection: CollectionId) -> Option<Range<usize>> {
-        let shards = &self.catalog.collection(collection)?.shard_map.shards;
+        let record =
+            self.catalog.collection(collection).filter(|record| record.state == CollectionState::Active)?;
+        let shards = &record.shard_map.shards;
         let first = *self.firsts.get(&collection).filter(|_| !shards.is_empty())?;
         Some(first..first + shards.len())
     }
@@ -229,7 +232,8 @@ impl<'a> Model<'a> {
         let primary = load.primary.as_ref().and_then(at).filter(|node| replicas.contains(node));
         let is_unsettled = observed.unsettled.contains(&placement.shard);
         let is_moving = is_unsettled || !placement.leaving.is_empty();
-        let is_resharded = record.reshard.as_ref().is_some_and(|reshard| {
+        let is_dropped = record.state == CollectionState::Dropping;
+        let is_resharded = record.reshard.as_ref().filter(|_| !is_dropped).is_some_and(|reshard| {
             let is_target = reshard.targets.iter().any(|target| target.shard == placement.shard);
             is_target || reshard.sources.contains(&placement.shard)
         });
@@ -245,7 +249,9 @@ impl<'a> Model<'a> {
             is_warming_up: demand.is_some_and(|demand| !demand.warm_up_left.is_zero()),
             has_hot_key: demand.is_some_and(|demand| demand.mix.hot_share() > HOT),
             is_known: known.is_some(),
-            is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),
+            is_pinned: is_dropped
+                || observed.gathered.contains(&record.id)
+                || observed.spreading.contains(&record.id),
             is_busy: is_moving
                 || !placement.leaving_witnesses.is_empty()
                 || is_resharded

@@ -23,9 +23,9 @@ pub(super) fn plan(model: &mut Model<'_>, observed: &Observed) -> Vec<Proposal> 
         // All shards of a collection are consecutive.
         let record = shard.record;
         let shards = first..first + record.shard_map.shards.len();
-        first += record.kept_shards().count();
+        first += record.lasting_shards();
         let is_resharding = record.reshard.is_some() || model.resharding.contains(&record.id);
-        if is_resharding {
+        if is_resharding || record.kept_drop.is_some() {
             continue;
         }
         let may_begin = begun < at_most;

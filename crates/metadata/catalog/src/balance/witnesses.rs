@@ -11,7 +11,7 @@ use base::NodeId;
 use super::{Action, Model, Observed, Proposal};
 use crate::policy::Policy;
 use crate::witness::{COPIES, WitnessMisfit, WitnessRule, count_move, count_on};
-use crate::{Catalog, CollectionRecord, NodeState};
+use crate::{Catalog, NodeState};
 
 /// Most proposals of one rule in a plan. Each costs two entries of the catalog, and two of the shard.
 const MOVES_MAX: usize = 32;
@@ -74,39 +74,6 @@ pub(super) fn repair(model: &mut Model<'_>) -> Vec<Proposal> {
         proposals.push(propose(model, shard, required, &why));
     }
     proposals
-}
-
-/// Replaces the witnesses of a kept drop that are dead or gone, and moves them to nodes that they fit better. A model has no dropped
-/// shards, because their copies stay where they are.
-pub fn repair_kept(catalog: &Catalog, record: &CollectionRecord) -> Vec<Proposal> {
-    if record.kept_drop.is_none() || !catalog.cluster().has_witnesses {
-        return Vec::new();
-    }
-    let rule = WitnessRule::new(catalog, &catalog.policies().of(&record.namespace), &[]);
-    let shards =
-        record.shard_map.shards.iter().filter(|shard| catalog.policies().repairs_kept_witness(record, shard));
-    let mut counts = catalog.witness_counts();
-    let proposals = shards.filter_map(|placement| {
-        let (copies, now) = placement.copyset();
-        let live = rule.choices(&copies).filter(|(misfit, _)| !misfit.is_dead);
-        let (best, to) = live.min_by_key(|(misfit, node)| (*misfit, count_on(&counts, *node), *node))?;
-        let why = match now.and_then(|node| rule.misfit(&copies, node)).filter(|misfit| !misfit.is_dead) {
-            None => "its witness is lost",
-            Some(misfit) if best < misfit && catalog.cluster().balancer.enabled => {
-                "another node suits its witness better"
-            }
-            Some(_) => return None,
-        };
-        count_move(&mut counts, now, Some(to));
-        let (shard, from) = (placement.shard, placement.witness.map(|placed| placed.replica));
-        let reason = format!(
-            "{why}: shard {shard} of the dropped {} gets a witness on {}",
-            record.namespace,
-            catalog.name_of(to)
-        );
-        Some(Proposal { action: Action::MoveWitness { shard, from, to: Some(to) }, reason })
-    });
-    proposals.take(MOVES_MAX).collect()
 }
 
 /// Whether a working witness may move. While the balancer is off, that takes a policy.

@@ -8,15 +8,19 @@ use storage::KvBatch;
 
 use super::preconditions::active_collection;
 use super::{nodes, reshard};
-use crate::settings::HISTORY_DROP_MIN_SECONDS;
-use crate::state::{Catalog, Counters, put_collection, put_counters};
+use crate::state::{Catalog, Counters, put_counters};
 use crate::{CollectionRecord, CollectionState, KeptDrop, Reply};
+
+/// No further young collection is kept that is replaced under a name with so many kept ones. A job may do that every minute.
+const REPLACED_MAX: usize = 3;
 
 /// When a command is evaluated, and for which statement.
 #[derive(Clone, Copy)]
 pub(super) struct Occasion<'a> {
     pub(super) time: Timestamp,
     pub(super) stamp: Option<&'a Stamp>,
+    /// The young collections that have many documents.
+    pub(super) large: &'a [CollectionId],
 }
 
 /// What a statement does besides the drop of one collection.
@@ -31,11 +35,17 @@ pub(super) enum Circumstance<'a> {
     Converted,
 }
 
-/// Whether a collection is kept if a client drops it at this time.
-pub(super) fn is_worth_keeping(catalog: &Catalog, record: &CollectionRecord, time: Timestamp) -> bool {
-    let age_ms_min = i64::from(catalog.settings().number(HISTORY_DROP_MIN_SECONDS)) * 1000;
-    let is_old = record.created.is_none_or(|created| time.millis() - created.millis() >= age_ms_min);
-    is_old && !record.log.switch.is_unused() && !record.namespace.is_temporary()
+/// Whether a collection is kept if a client drops it.
+pub(super) fn is_worth_keeping(catalog: &Catalog, record: &CollectionRecord, occasion: Occasion<'_>) -> bool {
+    record.may_be_kept() && (!catalog.is_young(record, occasion.time) || occasion.large.contains(&record.id))
+}
+
+fn is_replaced_often(catalog: &Catalog, record: &CollectionRecord) -> bool {
+    let replaced = catalog.collections().filter(|other| {
+        other.kept_drop.as_ref().is_some_and(|kept| kept.successor.is_some())
+            && other.namespace == record.namespace
+    });
+    replaced.count() >= REPLACED_MAX
 }
 
 /// Writes and returns the record of a collection after its drop.
@@ -43,7 +53,7 @@ pub(super) fn put_dropped(
     catalog: &Catalog,
     batch: &mut KvBatch,
     record: &CollectionRecord,
-    Occasion { time, stamp }: Occasion<'_>,
+    occasion @ Occasion { time, stamp, .. }: Occasion<'_>,
     circumstance: &Circumstance<'_>,
 ) -> CollectionRecord {
     let (together, successor) = match circumstance {
@@ -53,7 +63,10 @@ pub(super) fn put_dropped(
     };
     let is_kept = match circumstance {
         Circumstance::Undo | Circumstance::Converted => !record.log.switch.is_unused(),
-        _ => is_worth_keeping(catalog, record, time),
+        Circumstance::ReplacedBy(_) if catalog.is_young(record, time) => {
+            is_worth_keeping(catalog, record, occasion) && !is_replaced_often(catalog, record)
+        }
+        _ => is_worth_keeping(catalog, record, occasion),
     };
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let replicas = record
@@ -92,7 +105,8 @@ pub(super) fn release_collection(
     if let Some(record) = catalog.collection(collection)
         && record.kept_drop.as_ref().is_some_and(|kept| kept.time == dropped)
     {
-        put_collection(batch, &CollectionRecord { kept_drop: None, ..CollectionRecord::clone(record) });
+        let mut record = CollectionRecord { kept_drop: None, ..CollectionRecord::clone(record) };
+        nodes::forget_replicas(batch, &mut record, |placed| nodes::is_on_former_node(catalog, placed));
     }
     Reply::Done
 }

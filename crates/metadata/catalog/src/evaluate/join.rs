@@ -10,7 +10,7 @@ use super::{confinement, nodes, settings, witnesses};
 use crate::record::encode;
 use crate::settings::HISTORY_ENABLED;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Counters, put_collection, put_node};
-use crate::{Catalog, ClusterRecord, CollectionState, NodeFacts, NodeRecord, Reply, SettingChange};
+use crate::{Catalog, ClusterRecord, NodeFacts, NodeRecord, Reply, SettingChange};
 
 pub(super) fn found(
     catalog: &Catalog,
@@ -113,12 +113,12 @@ fn replace_node(
     put_node(batch, &NodeRecord { replaced_by: Some(node), ..gone.clone() });
     for record in catalog.collections.values() {
         let mut record = record.as_ref().clone();
-        if record.state == CollectionState::Dropping {
+        if nodes::is_given_up_on(catalog, &record, gone.id) {
             nodes::forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
             continue;
         }
-        // Its replicas of retired shards were lost with its data.
-        let mut changed = nodes::forget_retired(&mut record, |placed| placed.node == gone.id);
+        // Its replicas of ended shards were lost with its data.
+        let mut changed = nodes::forget_ended(&mut record, gone.id);
         for shard in record.all_shards_mut() {
             if let Some(lost) = shard.witness.take_if(|placed| placed.node == gone.id) {
                 shard.leaving_witnesses.push(lost);

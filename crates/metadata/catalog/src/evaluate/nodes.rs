@@ -228,11 +228,11 @@ fn reassign_replicas(
     let mut model = Model::new(catalog);
     for record in catalog.collections.values().filter(|record| record.all_shards().any(holds)) {
         let mut record = CollectionRecord::clone(record);
-        if record.state == CollectionState::Dropping {
+        if is_given_up_on(catalog, &record, gone.id) {
             forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
             continue;
         }
-        forget_retired(&mut record, |placed| placed.node == gone.id);
+        forget_ended(&mut record, gone.id);
         let (namespace, rule) = (record.namespace.clone(), witnesses::witness_rule(&after, &record));
         for shard in record.all_shards_mut().filter(|shard| holds(shard)) {
             if shard.members().any(|placed| placed.node == gone.id) && !is_elsewhere(catalog, shard, gone.id)
@@ -252,6 +252,29 @@ fn reassign_replicas(
         put_collection(batch, &record);
     }
     Ok(())
+}
+
+/// Whether nothing replaces the replicas that a collection has had on a lost node: it was dropped, and is not kept or cannot be repaired.
+pub(super) fn is_given_up_on(catalog: &Catalog, record: &CollectionRecord, gone: NodeId) -> bool {
+    let is_lost = |placed: &&ReplicaPlacement| {
+        placed.node == gone || catalog.node(placed.node).is_none_or(|node| node.dead)
+    };
+    let is_beyond_repair = |shard: &ShardPlacement| {
+        2 * shard.all_members().filter(is_lost).count() > shard.all_members().count()
+    };
+    record.state == CollectionState::Dropping
+        && (catalog.count_kept(record) == 0 || record.shard_map.shards.iter().any(is_beyond_repair))
+}
+
+/// Removes the replicas on a lost node from the shards of a collection that no longer need them. Returns whether there were any.
+pub(super) fn forget_ended(record: &mut CollectionRecord, gone: NodeId) -> bool {
+    let (lasting, mut is_changed) = (record.lasting_shards(), false);
+    for shard in record.all_shards_mut().skip(lasting) {
+        is_changed |= shard.all_members().any(|placed| placed.node == gone);
+        shard.forget(|placed| placed.node == gone);
+    }
+    record.retired.retain(|shard| shard.members().next().is_some());
+    is_changed
 }
 
 /// Whether a replica is on a node that was removed from the cluster. Such a replica may be a member of its group
@@ -277,7 +300,7 @@ pub(super) fn shard_to_change(catalog: &Catalog, shard: ShardId) -> Result<(Coll
     if shard == CATALOG_SHARD {
         return Err(illegal("the catalog has a replica on every node".to_owned()));
     }
-    let found = catalog.placement(shard).filter(|(record, _)| record.state == CollectionState::Active);
+    let found = catalog.placement(shard).filter(|_| catalog.kept(shard).is_some());
     let found = found.and_then(|(record, _)| {
         let position = record.kept_shards().position(|placed| placed.shard == shard)?;
         Some((record.as_ref().clone(), position))
@@ -459,6 +482,9 @@ fn replica_left(
         placement.all_members_mut().for_each(|placed| placed.founder = false);
     }
     if record.state == CollectionState::Dropping {
+        if catalog.kept(shard).is_some() {
+            record.note_shrunk(placement);
+        }
         forget_replicas(batch, &mut record, |placed| placed.replica == replica);
     } else {
         forget_retired(&mut record, |placed| placed.replica == replica);

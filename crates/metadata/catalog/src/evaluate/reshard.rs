@@ -79,7 +79,7 @@ pub(super) fn begin_reshard(
     let has_buckets = catalog.uses_buckets(&record.options);
     let stamp =
         occasion.stamp.filter(|_| plan.options.is_some() && catalog.has(Feature::WholeUndos)).cloned();
-    let successor = (stamp.is_some() && drops::is_worth_keeping(catalog, &record, occasion.time))
+    let successor = (stamp.is_some() && drops::is_worth_keeping(catalog, &record, occasion))
         .then_some(counters.collection);
     counters.collection = successor.map_or(counters.collection, CollectionId::next);
     note_birth(&mut record, plan, groups, has_buckets, successor);
@@ -212,7 +212,7 @@ fn keep_converted(catalog: &Catalog, batch: &mut KvBatch, record: &mut Collectio
     let mut former =
         CollectionRecord { last_reshard: record.last_reshard.clone(), ..CollectionRecord::clone(former) };
     let stamp = former.reshard.take().and_then(|reshard| reshard.stamp);
-    let occasion = Occasion { time, stamp: stamp.as_ref() };
+    let occasion = Occasion { time, stamp: stamp.as_ref(), large: &[] };
     drops::put_dropped(catalog, batch, &former, occasion, &Circumstance::Converted);
     put_counters(batch, &Counters { drops: catalog.counters.drops + 1, ..catalog.counters });
     (record.id, record.retired, record.log.archived) = (id, Vec::new(), Vec::new());

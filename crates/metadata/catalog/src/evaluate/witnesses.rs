@@ -65,12 +65,7 @@ pub(super) fn move_witness(
     (from, to): (Option<ReplicaId>, Option<NodeId>),
     cancels_seen: u32,
 ) -> Result<()> {
-    let mut record = match catalog.placement(shard) {
-        Some((record, placed)) if catalog.policies().repairs_kept_witness(record, placed) => {
-            CollectionRecord::clone(record)
-        }
-        _ => nodes::shard_to_change(catalog, shard)?.0,
-    };
+    let (mut record, _) = nodes::shard_to_change(catalog, shard)?;
     let rule = witness_rule(catalog, &record);
     let Some(placement) = record.all_shards_mut().find(|placed| placed.shard == shard) else { return Ok(()) };
     let (copies, now) = placement.copyset();

@@ -33,12 +33,15 @@ pub struct TrimLimits {
     /// The only archived log that is trimmed.
     #[n(3)]
     pub only: Option<ShardId>,
+    /// Whether retry records lose their documents too, because the history is removed on request. Earlier releases ignore it.
+    #[n(4)]
+    pub forgets_replies: Option<bool>,
 }
 
 impl TrimLimits {
     /// The limits for all logs of a keyspace.
     pub fn new(until: Timestamp, bytes_max: u64) -> TrimLimits {
-        TrimLimits { until, bytes_max, held: None, only: None }
+        TrimLimits { until, bytes_max, held: None, only: None, forgets_replies: None }
     }
 }
 

@@ -284,7 +284,12 @@ impl Evaluator {
         if let Some((session, record, taken)) = record {
             self.records.keep(session, record, taken);
         }
-        if matches!(command, ShardCommand::ExpireSessions { .. } | ShardCommand::Receive(_)) {
+        if matches!(
+            command,
+            ShardCommand::ExpireSessions { .. }
+                | ShardCommand::ForgetReplies { .. }
+                | ShardCommand::Receive(_)
+        ) {
             self.records.forget_sessions();
         }
         Ok((batch, reply))

@@ -147,6 +147,11 @@ pub enum ShardCommand {
         /// Removes records whose last write was in an entry of this time or an earlier one.
         until: Timestamp,
     },
+    /// Removes the documents from retry records. A retry of their statements then fails, and is still not executed again.
+    ForgetReplies {
+        /// Only from records whose last write was in an entry of this time or an earlier one.
+        until: Timestamp,
+    },
 }
 
 /// One client command's writes for one shard.
@@ -427,7 +432,7 @@ pub enum ShardReply {
         /// Whether all notes are removed.
         done: bool,
     },
-    /// To `ExpireSessions`.
+    /// To `ExpireSessions` and `ForgetReplies`.
     Expired {
         /// The number of records that were removed.
         sessions: u64,
@@ -557,6 +562,7 @@ fn evaluate(
         }
         ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
+        ShardCommand::ForgetReplies { until } => retry::forget_replies(reader, *until),
         ShardCommand::Series(command) => series::evaluate(state, cx, reader, command),
         ShardCommand::Receive(batch) => receive::evaluate(state, derived.count, reader, batch),
         ShardCommand::Probe(probe)

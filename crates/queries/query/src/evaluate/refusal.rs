@@ -46,8 +46,17 @@ pub(super) fn final_outcome(
     }
 }
 
+/// MongoDB's `IncompleteTransactionHistory`. It is recorded for a statement that was executed, in place of a reply that was forgotten.
+pub(super) const REPLY_FORGOTTEN: Code = Code(217);
+
 /// The error for a recorded refusal whose reason is gone.
 pub fn earlier_refusal(code: Code) -> Error {
+    if code == REPLY_FORGOTTEN {
+        return Error::new(
+            code,
+            "This write was executed, but its reply was removed with the history of its collection",
+        );
+    }
     let reason = if code == Code::DUPLICATE_KEY { "E11000 duplicate key error: an" } else { "An" };
     Error::new(
         code,

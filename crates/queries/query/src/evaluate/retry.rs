@@ -21,6 +21,8 @@ use crate::transaction::PreparedRecord;
 
 /// The number of removed pages after which an `ExpireSessions` ends.
 const EXPIRE_MAX: usize = 10_000;
+/// The number of rewritten pages after which a `ForgetReplies` ends.
+const FORGET_MAX: usize = 256;
 
 /// How long the decisions of prepared transactions are kept, from the time of their snapshots.
 const DECISION_MS_MAX: u64 = 20 * 60 * 1000;
@@ -58,6 +60,23 @@ pub(super) fn expire(state: &ShardState, reader: &dyn Reader, until: Timestamp) 
         new.origins = Arc::default();
     }
     Ok(with_state(state, new, expiry.batch, ShardReply::Expired { sessions, done }))
+}
+
+/// Replaces the outcomes that have a document or an `_id` in the records up to a time.
+pub(super) fn forget_replies(reader: &dyn Reader, until: Timestamp) -> Result<Evaluation> {
+    let mut batch = KvBatch::default();
+    for entry in reader.scan(encoding::retry_range(), Direction::Forward) {
+        let (key, value) = entry?;
+        let page = RetryPage::decode(&key, &value)?;
+        if let Some(value) = (page.time <= until).then(|| page.without_values()).flatten() {
+            batch.put(key, value);
+        }
+        if batch.ops.len() >= FORGET_MAX {
+            break;
+        }
+    }
+    let reply = ShardReply::Expired { sessions: batch.ops.len() as u64, done: batch.ops.len() < FORGET_MAX };
+    Ok(Evaluation::new(batch, Ok(reply)))
 }
 
 /// Removes the decisions of prepared transactions that no snapshot is old enough for. Returns whether it has removed all.

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use document::{DocBuf, DocRef, RawDoc};
 use storage::{Direction, Result};
 
+use super::refusal::REPLY_FORGOTTEN;
 use super::{Outcome, Reader};
 use crate::encoding::{self, RetryKey};
 
@@ -215,6 +216,17 @@ impl RetryRecord {
 }
 
 impl RetryPage {
+    /// The stored form in which complete statements have no values of documents. `None` if they have none anyway.
+    pub(super) fn without_values(mut self) -> Option<Bytes> {
+        let has_values = |run: &OutcomeRun| run.position.is_none() && !is_counts_only(&run.outcome);
+        self.runs.iter().any(has_values).then(|| {
+            for run in Arc::make_mut(&mut self.runs).iter_mut().filter(|run| has_values(run)) {
+                run.outcome = Outcome::Refused(REPLY_FORGOTTEN);
+            }
+            self.encode()
+        })
+    }
+
     /// The stored form.
     fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(16 + 32 * self.runs.len());

@@ -1,6 +1,6 @@
-//! Deletes the documents and indexes of a shard that a reshard has replaced. The shard stays for its change log.
+//! Deletes the documents and indexes of a shard that has ended for good. The shard stays for its change log.
 //!
-//! Always holds: one entry deletes all of them and marks the state, and only in a shard that a reshard has sealed.
+//! Always holds: one entry deletes all of them and marks the state, and only in a sealed shard.
 
 use base::{Code, Error};
 use storage::{KeyRange, KvBatch};
@@ -12,7 +12,7 @@ use crate::state::ShardState;
 
 pub(super) fn evaluate(state: &ShardState, count: Count) -> Evaluation {
     if !state.may_be_vacated() {
-        let message = "Only a shard that a reshard has sealed, and that has no transactions, can be vacated";
+        let message = "Only a sealed shard that has no transactions can be vacated";
         return Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message));
     }
     let mut batch = KvBatch::default();

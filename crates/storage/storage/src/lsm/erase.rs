@@ -1,4 +1,4 @@
-//! Erases what dropped keyspaces have left: their tables in files that others share, and their first and last keys in the manifest
+//! Erases what dropped keyspaces, and on request the replaced tables of others, have left: their tables in files that others share, and their first and last keys in the manifest
 //! (`docs/decisions/108-erasing-removed-replicas.md`).
 //!
 //! Invariant: the labels in a file tell whose tables it has, so no record is needed over a restart. Only small tables share files, and
@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::Ordering;
+
+use base::ShardId;
 
 use super::file::FileNumber;
 use super::run::TableRun;
@@ -17,7 +19,27 @@ use crate::{KeyspaceName, Purpose, Result, StoreOptions};
 /// The commits of one call. Each rewrites one table of each keyspace.
 const ROUNDS_MAX: usize = 16;
 
+/// The files that had replaced tables of some keyspaces when their erasure began.
+#[derive(Debug, Default)]
+pub struct TableErasure(BTreeSet<FileNumber>);
+
 impl LsmStore {
+    pub(crate) fn begin_erasure(&self, shards: &BTreeSet<ShardId>) -> Result<TableErasure> {
+        // This removes the files that only replaced tables have used.
+        commit::execute(&self.shared, Vec::new())?;
+        let is_dropped = |name: &KeyspaceName| self.shared.get(*name).is_err();
+        self.files_with_dead(|name| shards.contains(&name.shard) || is_dropped(name)).map(TableErasure)
+    }
+
+    pub(crate) fn finish_erasure(&self, erasure: &TableErasure) -> Result<bool> {
+        let is_done = self.empty_files(&erasure.0)?;
+        if is_done {
+            self.shared.manifest.lock().note_replaced_keys();
+            self.erase_manifest()?;
+        }
+        Ok(is_done)
+    }
+
     /// The keyspaces in the manifest of a store that is not open.
     pub(crate) fn keyspaces_in(folder: &Path, options: &StoreOptions) -> Result<Vec<KeyspaceName>> {
         Ok(manifest::read(&*options.file_system, folder, &options.keyring)?.into_keys().collect())
@@ -42,15 +64,21 @@ impl LsmStore {
         let shared = &self.shared;
         // This makes the drops durable, and removes the files that a crash has left.
         commit::execute(shared, Vec::new())?;
-        {
-            let mut manifest = shared.manifest.lock();
-            shared.check_poison()?;
-            if let Some(bytes) = manifest.bytes_to_erase() {
-                let _space = shared.options.budget.reserve(Purpose::Compaction, bytes)?;
-                shared.poison_on_fault(manifest.rewrite())?;
-            }
-        }
-        let (files, mut bytes) = (self.files_with_dropped()?, 0);
+        self.erase_manifest()?;
+        self.empty_files(&self.files_with_dead(|name| shared.get(*name).is_err())?)
+    }
+
+    fn erase_manifest(&self) -> Result<()> {
+        let (shared, mut manifest) = (&self.shared, self.shared.manifest.lock());
+        shared.check_poison()?;
+        let Some(bytes) = manifest.bytes_to_erase() else { return Ok(()) };
+        let _space = shared.options.budget.reserve(Purpose::Compaction, bytes)?;
+        shared.poison_on_fault(manifest.rewrite())
+    }
+
+    /// Rewrites some live tables of these files. Returns whether the files are gone.
+    fn empty_files(&self, files: &BTreeSet<FileNumber>) -> Result<bool> {
+        let (shared, mut bytes) = (&self.shared, 0);
         for _ in 0..ROUNDS_MAX {
             let more = self.rewrite_tables(|table| files.contains(&table.file.number))?;
             bytes += more;
@@ -61,8 +89,8 @@ impl LsmStore {
         Ok(!shared.files.all().iter().any(|file| files.contains(&file.number)))
     }
 
-    /// The files that may have a table of a dropped keyspace, also those that only views still read.
-    fn files_with_dropped(&self) -> Result<BTreeSet<FileNumber>> {
+    /// The files that may have an unused table of a meant keyspace, also those that only views still read.
+    fn files_with_dead(&self, is_meant: impl Fn(&KeyspaceName) -> bool) -> Result<BTreeSet<FileNumber>> {
         let mut live = BTreeMap::<FileNumber, (u64, u64)>::new();
         for keyspace in self.shared.all() {
             for table in keyspace.version().runs.iter().flat_map(TableRun::tables) {
@@ -79,9 +107,7 @@ impl LsmStore {
             if length <= bytes || length == bytes + label_bytes {
                 continue;
             }
-            let owners = label::keyspaces_of(&file)?;
-            let present = self.shared.keyspaces.read();
-            if owners.is_none_or(|owners| owners.iter().any(|name| !present.contains_key(name))) {
+            if label::keyspaces_of(&file)?.is_none_or(|owners| owners.iter().any(&is_meant)) {
                 found.insert(file.number);
             }
         }

@@ -172,6 +172,11 @@ impl Manifest {
         self.remove_damaged()
     }
 
+    /// Notes that the first and last keys of replaced tables must be erased, like those of a dropped keyspace.
+    pub(super) fn note_replaced_keys(&mut self) {
+        self.has_dropped = true;
+    }
+
     /// About what a rewrite writes, if the copies may have keys of a dropped keyspace.
     pub(super) fn bytes_to_erase(&self) -> Option<u64> {
         self.has_dropped.then_some(2 * (HEADER_BYTES as u64 + self.records_bytes))

@@ -175,7 +175,7 @@ impl<'c> Replay<'c> {
                 else {
                     continue;
                 };
-                if base.is_none_or(|base| at >= base.from)
+                if base.is_none_or(|base| at >= base.forgotten_until.unwrap_or(base.from))
                     && let Record::Event(event) = Record::parse(&segment.name, &record)?
                 {
                     let (size, is_later) =

@@ -454,7 +454,7 @@ async fn no_loss_is_survived_once_the_witness_must_move_to_a_dead_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kept_drop_is_released_for_a_dead_copy_while_its_witness_moves() {
+async fn a_dead_copy_of_a_kept_drop_is_rebuilt_while_its_witness_moves() {
     let cluster = with_witness_node().await;
     cluster.replicate(2).await;
     let shard = cluster.keep_drop().await;
@@ -472,6 +472,43 @@ async fn a_kept_drop_is_released_for_a_dead_copy_while_its_witness_moves() {
     sleep(SETTLING).await;
     assert_eq!(record(), Some((true, 2)), "the new witness waits for the silent copy");
     cluster.propose(Command::MarkDead { node: NodeId(2) }).await;
+    sleep(4 * SETTLING).await;
+    assert_eq!(record(), Some((true, 1)));
+    let members = cluster.node(1).host().shard(shard).expect("it is kept").membership();
+    assert!(
+        members.voters.len() == 3 && members.nodes.values().all(|node| *node != NodeId(2)),
+        "{members:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_drop_follows_a_drain_and_a_lower_factor() {
+    let cluster = filled(3, SUPPORTED).await;
+    let (shard, first) = (cluster.keep_drop().await, cluster.node(1));
+    cluster.add_node(4).await;
+    (2..=4).for_each(|node| cluster.expire(node));
+    cluster.balance();
+    first.router().drain_node(NodeId(3)).await.expect("drains");
+    cluster.expect_kept(shard, [1, 2, 4]).await;
+    assert_eq!(first.router().node_progress(NodeId(3)).await.expect("a node").replicas, 0);
+    first.router().set_replication_factor(1).await.expect("valid");
+    sleep(4 * SETTLING).await;
+    let catalog = first.host().catalog().expect("it serves").state();
+    let (record, placed) = catalog.placement(shard).expect("it is kept");
+    assert!(record.can_be_restored() && placed.members().count() == 1, "{record:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_waits_for_a_full_archive_without_its_documents() {
+    let cluster = filled(3, SUPPORTED).await;
+    let (first, shard) = (cluster.node(1), cluster.shard(1));
+    (1..=3).for_each(|node| cluster.set_free_mib(node, FULL_MIB));
+    sleep(SETTLING).await;
+    first.router().drop_collection(&OperationContext::default(), things()).await.expect("drops");
+    sleep(Duration::from_mins(7)).await;
+    assert!(first.host().shard(shard).expect("it stays for its log").state().is_vacated);
+    (1..=3).for_each(|node| cluster.set_free_mib(node, 1 << 20));
+    cluster.balance();
     sleep(2 * SETTLING).await;
-    assert!(record().is_none_or(|(is_kept, _)| !is_kept));
+    assert!(first.host().shard(shard).is_none());
 }

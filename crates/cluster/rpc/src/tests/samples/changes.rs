@@ -81,6 +81,7 @@ pub(super) fn operations() -> [Operation; 4] {
             bytes_max: u64::MAX,
             held: Some(TIME),
             only: Some(ShardId(4)),
+            forgets_replies: None,
         }),
         Operation::Archive(Box::new(batch)),
         Operation::Archive(Box::new(empty)),

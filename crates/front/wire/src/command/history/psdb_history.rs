@@ -1,14 +1,12 @@
 //! `psdbHistory`: the largest statements of a period, the versions of a document, or the unfinished undos. Also removes a history.
 
 use access::{Authority, actions};
-use base::{Code, Error, Namespace, Result};
-use bson::Document;
+use base::{Code, Error, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::Scope;
 use router::command::history::{HistoryCommand, HistoryReply};
-use router::peer::CompactCommand;
 
 use super::choice::{self, APPLICATION, LIMIT, SINCE, UNTIL, USER};
 use crate::call::{Audit, Call, Needs, Spec};
@@ -17,6 +15,7 @@ use crate::metrics::LatencyKind;
 
 const FIELDS: &[Field] = &[
     APPLICATION,
+    field("dropped", Accepts::Bool),
     field("forget", Accepts::Bool),
     field("id", Accepts::Any),
     LIMIT,
@@ -53,8 +52,8 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let command = parse(call)?;
         let HistoryReply { mut fields, versions, earlier, memory } =
             call.state.backend.history(&call.context, command.clone(), call.authority.clone()).await?;
-        if let HistoryCommand::Forget(namespace) = command {
-            compact(call, &namespace, &mut fields).await?;
+        if matches!(command, HistoryCommand::Forget { .. }) {
+            fields.insert("notErased", call.state.backend.await_erasure(&call.context).await?);
         }
         // Half of the memory is for the message, which must not double its buffer.
         let mut reply = Reply::with_capacity(memory.used() / 2);
@@ -81,14 +80,19 @@ fn parse(call: &Call<'_>) -> Result<HistoryCommand> {
     let limit = choice::limit(call, LIMIT_DEFAULT, LIMIT_MAX)? as usize;
     let invalid = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
     let is_set = |name| call.fields.bool(name) == Some(true);
-    let is_alone = FIELDS.iter().filter(|field| call.fields.element(field.name).is_some()).count() == 1;
+    let given =
+        FIELDS.iter().filter(|field| field.name != "dropped" && call.fields.element(field.name).is_some());
+    let is_alone = given.count() == 1;
     match (choice.scope.clone(), call.fields.value("id")) {
+        _ if is_set("dropped") && !is_set("forget") => invalid("'dropped' needs 'forget'"),
         _ if (is_set("forget") || is_set("unfinished")) && !is_alone => {
             invalid("'forget' and 'unfinished' take no other option")
         }
         (Scope::Everything, _) if is_set("unfinished") => Ok(HistoryCommand::Unfinished),
         _ if is_set("unfinished") => invalid("'unfinished' is for the whole cluster: {psdbHistory: 1}"),
-        (Scope::Collection(namespace), _) if is_set("forget") => Ok(HistoryCommand::Forget(namespace)),
+        (Scope::Collection(namespace), _) if is_set("forget") => {
+            Ok(HistoryCommand::Forget { namespace, only_dropped: is_set("dropped") })
+        }
         (Scope::Collection(namespace), Some(id)) => {
             Ok(HistoryCommand::Versions { namespace, id: id.to_bson(), choice, limit })
         }
@@ -97,17 +101,4 @@ fn parse(call: &Call<'_>) -> Result<HistoryCommand> {
         }
         _ => Ok(HistoryCommand::Statements(choice, limit)),
     }
-}
-
-/// Compacts the collection, whose files still have the removed events. Adds the nodes that could not to the reply.
-async fn compact(call: &Call<'_>, namespace: &Namespace, fields: &mut Document) -> Result<()> {
-    let command = CompactCommand { is_dry_run: false, unused_bytes_min: 0 };
-    let skipped = match call.state.backend.compact(&call.context, namespace.clone(), command).await {
-        Ok(compacted) => compacted.skipped,
-        Err(error) if error.code == Code::NAMESPACE_NOT_FOUND => Vec::new(),
-        Err(error) if error.code == Code::OUT_OF_DISK_SPACE => vec![error.message],
-        Err(error) => return Err(error),
-    };
-    fields.insert("notCompacted", skipped);
-    Ok(())
 }

@@ -28,6 +28,10 @@ impl HistoryBackend for Recorder {
         )
     }
 
+    fn await_erasure<'a>(&'a self, _: &'a OperationContext) -> BoxFuture<'a, Result<Vec<String>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     fn undo<'a>(
         &'a self,
         cx: &'a OperationContext,
