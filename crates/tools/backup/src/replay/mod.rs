@@ -8,6 +8,7 @@
 //! Always holds: the memory does not grow with the data, and the same contents give the same documents in the same order.
 
 mod contents;
+mod spill;
 mod sort;
 mod versions;
 
@@ -128,7 +129,8 @@ impl<'c> Replay<'c> {
             async move { Ok((at, range, buffers.read(repository, range).await?)) }
         }));
         let ranges = futures::stream::iter(reads).buffered(RANGES_AT_A_TIME).boxed();
-        let sorting = || Sorting(Some(Sorter::new(folder, SORT_BYTES)), None);
+        let surroundings = &repository.files.location.surroundings;
+        let sorting = || Sorting(Some(Sorter::new(folder, surroundings.clone(), SORT_BYTES)), None);
         let mut replay = Replay {
             contents,
             filter: vec![0; FILTER_WORDS],

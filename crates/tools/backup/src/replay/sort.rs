@@ -1,29 +1,27 @@
 //! Sorts more pairs of bytes than fit into memory, by their keys.
 //!
-//! All sorted runs are in one temporary file without a name, so their number is not limited by that of open files.
+//! All sorted runs are in one temporary file (`spill`), so their number is not limited by that of open files.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::{Error, Result};
-
-const READ_BUFFER_BYTES: usize = 32 * 1024;
+use super::spill::{RunReader, SpillFile};
+use crate::{Error, Result, Surroundings};
 
 pub(super) type Pair = (Vec<u8>, Vec<u8>);
 
 /// Takes pairs.
 pub(super) struct Sorter {
     folder: PathBuf,
+    surroundings: Arc<dyn Surroundings>,
     bytes_max: usize,
     bytes: Vec<u8>,
     /// Where each pair begins in `bytes`, where its value does, and where it ends.
     places: Vec<[usize; 3]>,
-    file: Option<Arc<File>>,
+    file: Option<Arc<SpillFile>>,
     /// Where each run ends in the file.
     ends: Vec<u64>,
 }
@@ -31,20 +29,16 @@ pub(super) struct Sorter {
 /// Returns them in order.
 pub(super) struct Sorted {
     sorter: Sorter,
-    runs: Vec<BufReader<SpilledRun>>,
+    runs: Vec<RunReader>,
     /// The next key of each run. The one in memory has the last number. Values may be large, and are read when they are due.
     heads: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
 }
 
-struct SpilledRun {
-    file: Arc<File>,
-    left: std::ops::Range<u64>,
-}
-
 impl Sorter {
-    pub(super) fn new(folder: &Path, bytes_max: usize) -> Sorter {
+    pub(super) fn new(folder: &Path, surroundings: Arc<dyn Surroundings>, bytes_max: usize) -> Sorter {
         Sorter {
             folder: folder.to_owned(),
+            surroundings,
             bytes_max,
             bytes: Vec::new(),
             places: Vec::new(),
@@ -76,20 +70,18 @@ impl Sorter {
         self.sort();
         let file = match &self.file {
             Some(file) => file,
-            None => self.file.insert(Arc::new(tempfile::tempfile_in(&self.folder)?)),
+            None => self.file.insert(Arc::new(SpillFile::create(&self.folder, &*self.surroundings)?)),
         };
-        let (mut out, mut end) =
-            (BufWriter::with_capacity(1 << 20, &**file), self.ends.last().copied().unwrap_or(0));
+        let mut out = file.append()?;
         for [start, middle, stop] in self.places.drain(..).rev() {
             for part in [&self.bytes[start..middle], &self.bytes[middle..stop]] {
                 out.write_all(&u32::try_from(part.len()).map_err(io::Error::other)?.to_le_bytes())?;
                 out.write_all(part)?;
-                end += 4 + part.len() as u64;
             }
         }
         self.bytes.clear();
-        self.ends.push(end);
-        out.flush()
+        self.ends.push(out.finish()?);
+        Ok(())
     }
 
     fn failed(&self, error: &io::Error) -> Error {
@@ -102,9 +94,7 @@ impl Sorter {
     pub(super) fn finish(mut self) -> Result<Sorted> {
         self.sort();
         let ranges = [0].iter().chain(&self.ends).zip(&self.ends).map(|(start, end)| *start..*end);
-        let run = |left| {
-            Some(BufReader::with_capacity(READ_BUFFER_BYTES, SpilledRun { file: self.file.clone()?, left }))
-        };
+        let run = |run| Some(RunReader::new(self.file.clone()?, run));
         let runs: Vec<_> = ranges.filter_map(run).collect();
         let mut sorted = Sorted { sorter: self, runs, heads: BinaryHeap::new() };
         (0..=sorted.runs.len()).try_for_each(|run| sorted.refill(run))?;
@@ -139,7 +129,7 @@ impl Sorted {
                 .places
                 .last()
                 .map(|[start, middle, _]| self.sorter.bytes[*start..*middle].to_vec()),
-            Some(run) if run.buffer().is_empty() && run.get_ref().left.is_empty() => None,
+            Some(run) if run.is_at_end() => None,
             Some(run) => Some(read_part(run).map_err(|error| self.sorter.failed(&error))?),
         };
         self.heads.extend(key.map(|key| Reverse((key, number))));
@@ -147,20 +137,11 @@ impl Sorted {
     }
 }
 
-fn read_part(run: &mut BufReader<SpilledRun>) -> io::Result<Vec<u8>> {
+fn read_part(run: &mut RunReader) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     run.read_exact(&mut length)?;
     let mut part = vec![0; u32::from_le_bytes(length) as usize];
     run.read_exact(&mut part).map(|()| part)
-}
-
-impl Read for SpilledRun {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let wanted = buffer.len().min(usize::try_from(self.left.end - self.left.start).unwrap_or(usize::MAX));
-        let read = self.file.read_at(&mut buffer[..wanted], self.left.start)?;
-        self.left.start += read as u64;
-        Ok(read)
-    }
 }
 
 #[cfg(test)]
@@ -173,8 +154,10 @@ mod tests {
             ((number * 7_919 % 3_001).to_be_bytes().to_vec(), vec![number as u8; number % 50 * number % 900])
         };
         for bytes_max in [1, 100_000, usize::MAX] {
-            let (mut sorter, mut pairs) =
-                (Sorter::new(&std::env::temp_dir(), bytes_max), Vec::from_iter((0..3_000).map(pair)));
+            let (mut sorter, mut pairs) = (
+                Sorter::new(&std::env::temp_dir(), Arc::new(crate::Machine), bytes_max),
+                Vec::from_iter((0..3_000).map(pair)),
+            );
             pairs.iter().try_for_each(|(key, value)| sorter.add(key, &[value])).expect("there is space");
             let mut sorted = sorter.finish().expect("readable runs");
             pairs.sort();
