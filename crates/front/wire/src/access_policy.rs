@@ -15,7 +15,7 @@ pub struct AccessPolicy {
     pub providers: Providers,
     /// The reads and writes that it audits.
     pub audit_filter: AuditFilter,
-    /// Whether it refuses audited commands while it cannot write the audit log.
+    /// Whether it refuses the audited commands that it cannot record.
     pub is_audit_required: bool,
     /// The least number of characters of a new password.
     pub password_length_min: u16,

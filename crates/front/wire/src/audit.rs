@@ -1,7 +1,8 @@
 //! Records the events of clients in the audit log (`access::audit`), if the node has one.
 
-use access::audit::{shortened, user_names};
+use access::audit::{Waiter, shortened, user_names};
 use bson::Document;
+use tokio::sync::oneshot;
 use tracing::info;
 
 use crate::call::Call;
@@ -15,6 +16,18 @@ pub(crate) const LINE_COLLECTIONS_MAX: usize = 32;
 pub(crate) fn record(state: &WireState, client: &Client, kind: &'static str, detail: Document) {
     let Some(log) = &state.settings.audit_log else { return };
     log.record(state.clock.wall_ms(), client.id, client.peer, &client.identity, kind, detail);
+}
+
+/// Records that a command is about to run. The receiver gets an error if the file has not got the line.
+pub(crate) fn announce(call: &Call<'_>, detail: Document, needs_sync: bool) -> oneshot::Receiver<()> {
+    let (sender, written) = oneshot::channel();
+    if let Some(log) = call.state.audit_log() {
+        // Sending fails if the command has given up.
+        let waiter = Waiter { needs_sync, confirm: Box::new(move || sender.send(()).unwrap_or(())) };
+        let (wall_ms, client) = (call.state.clock.wall_ms(), call.client);
+        log.announce(wall_ms, client.id, client.peer, &client.identity, detail, waiter);
+    }
+    written
 }
 
 /// Gives the line of an audited command another kind than its name, or more detail. The same rules apply to that.

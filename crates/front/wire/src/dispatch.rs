@@ -293,6 +293,9 @@ async fn check_and_run<'c, 'r>(
     authorization::check(call)?;
     *authorized = Some(call.database);
     *audited = AuditedCommand::begin(call)?;
+    if let Some(audited) = audited.as_deref() {
+        Box::pin(audited.announce()).await?;
+    }
     crate::read_only::check(call)?;
     config_writes::check(call.spec, call.database)?;
     if call.fields.element("collectionUUID").is_some()

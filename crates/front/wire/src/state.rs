@@ -253,7 +253,7 @@ impl WireState {
             return Some(CLAIM_REASON);
         }
         let audits_data = !self.settings.access.audit_filter.is_empty();
-        (audits_data && self.audit_log()?.is_blocking()).then_some("the required audit log cannot be written")
+        (audits_data && self.audit_log()?.is_refusing()).then_some("the required audit log cannot be written")
     }
 
     /// Whether another cluster lists this node's address, and no operator has decided on that.

@@ -1,8 +1,8 @@
 //! The audit log: who signed in, was refused, or ran an audited command. One JSON object for each line.
 //!
-//! A thread of its own writes the file, and its queue is limited, so a slow or full disk never delays clients. Lines
-//! that cannot be written are counted, and a line in the log says how many are missing. A required log keeps
-//! them in the queue instead, and tells `wire` to refuse further commands until they are written.
+//! A thread of its own writes the file from a limited queue. With a required log, a command first waits for a line that announces
+//! it, so neither a full disk nor a crash can hide the command. Such a log keeps the lines that it cannot write in the queue, and tells
+//! `wire` to refuse further commands until they are written. Otherwise such lines are counted, and a line says how many are missing.
 //!
 //! Always holds: lines have no document contents and no secrets. Callers pass only names. Each lost line is counted once, and a
 //! report of losses that cannot be written is tried again.
@@ -10,7 +10,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -29,6 +29,8 @@ const LOG_TARGET: &str = "wire::audit";
 
 /// Most lines that wait to be written.
 const QUEUE_LINES: usize = 4_096;
+/// Most messages that share one sync.
+const BATCH_MESSAGES_MAX: usize = 256;
 /// Longest text in a line, in characters. Clients choose names before they have signed in.
 const TEXT_CHARACTERS_MAX: usize = 500;
 /// How long [`AuditLog::flush`] waits for the disk.
@@ -50,6 +52,8 @@ struct Backlog {
     lines: AtomicUsize,
     /// Whether the last line could not be written, or only a part of it.
     is_failing: AtomicBool,
+    /// Whether a command was refused since the queue was last empty.
+    has_refused: AtomicBool,
     /// Why the file could not be opened again at the last try.
     rotation_error: Mutex<Option<String>>,
 }
@@ -61,12 +65,21 @@ struct LostLines {
     unreported: AtomicU64,
 }
 
+/// A command that waits for its line.
+pub struct Waiter {
+    /// Whether the line must also survive a loss of power, as the effect of the command does.
+    pub needs_sync: bool,
+    /// Is called when the file has the line, and dropped if that has failed.
+    pub confirm: Box<dyn FnOnce() + Send>,
+}
+
 enum Message {
     Line {
         text: String,
         time: String,
         /// How many lines just before this one did not fit into the queue.
         lost_before: u64,
+        waiter: Option<Waiter>,
     },
     /// Opens the file again, because it was renamed.
     Reopen,
@@ -100,6 +113,7 @@ impl AuditLog {
             unreported: 0,
             last_time: String::new(),
             has_open_line: false,
+            unsynced: Vec::new(),
         };
         std::thread::Builder::new().name("audit log".to_owned()).spawn(move || writer.run(&messages))?;
         Ok(AuditLog { queue, lost, backlog })
@@ -130,9 +144,24 @@ impl AuditLog {
         }
     }
 
+    /// Whether commands must be recorded before they run.
+    pub fn is_required(&self) -> bool {
+        self.backlog.is_required
+    }
+
     /// Whether the log is required and cannot take more.
     pub fn is_blocking(&self) -> bool {
         self.backlog.is_required && self.is_behind()
+    }
+
+    /// Notes that a command was refused for the lack of its line.
+    pub fn note_refusal(&self) {
+        self.backlog.has_refused.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the log is blocking, and clients have noticed.
+    pub fn is_refusing(&self) -> bool {
+        self.is_blocking() && self.backlog.has_refused.load(Ordering::Relaxed)
     }
 
     /// Whether the disk fails or does not keep up. Half of the queue is left for the commands that are running.
@@ -157,26 +186,34 @@ impl AuditLog {
         kind: &'static str,
         detail: Document,
     ) {
-        self.write(&Line {
-            time: time(wall_ms),
-            kind,
-            connection: Some(connection),
-            client: Some(peer.to_string()),
-            users: user_names(identity),
-            detail: shortened_document(detail),
-        });
+        self.write(&Line::of_client(wall_ms, connection, peer, identity, kind, detail), None);
+    }
+
+    /// Like [`AuditLog::record`], for a command that must not run before the waiter has its confirmation.
+    pub fn announce(
+        &self,
+        wall_ms: i64,
+        connection: u64,
+        peer: SocketAddr,
+        identity: &Identity,
+        detail: Document,
+        waiter: Waiter,
+    ) {
+        let line = Line::of_client(wall_ms, connection, peer, identity, "commandStarted", detail);
+        self.write(&line, Some(waiter));
     }
 
     /// Records an event that no client has caused.
     pub fn record_of_node(&self, wall_ms: i64, kind: &'static str, detail: Document) {
         let (time, detail) = (time(wall_ms), shortened_document(detail));
-        self.write(&Line { time, kind, connection: None, client: None, users: Vec::new(), detail });
+        self.write(&Line { time, kind, connection: None, client: None, users: Vec::new(), detail }, None);
     }
 
-    fn write(&self, line: &Line) {
+    fn write(&self, line: &Line, waiter: Option<Waiter>) {
         let lost_before = self.lost.unreported.swap(0, Ordering::Relaxed);
         self.backlog.lines.fetch_add(1, Ordering::Relaxed);
-        let message = line.text().map(|text| Message::Line { text, time: line.time.clone(), lost_before });
+        let message =
+            line.text().map(|text| Message::Line { text, time: line.time.clone(), lost_before, waiter });
         if message.is_none_or(|message| self.queue.try_send(message).is_err()) {
             self.backlog.lines.fetch_sub(1, Ordering::Relaxed);
             self.lost.total.fetch_add(1, Ordering::Relaxed);
@@ -186,6 +223,24 @@ impl AuditLog {
 }
 
 impl Line {
+    fn of_client(
+        wall_ms: i64,
+        connection: u64,
+        peer: SocketAddr,
+        identity: &Identity,
+        kind: &'static str,
+        detail: Document,
+    ) -> Line {
+        Line {
+            time: time(wall_ms),
+            kind,
+            connection: Some(connection),
+            client: Some(peer.to_string()),
+            users: user_names(identity),
+            detail: shortened_document(detail),
+        }
+    }
+
     fn text(&self) -> Option<String> {
         serde_json::to_string(self).ok().map(|text| text + "\n")
     }
@@ -203,6 +258,8 @@ struct Writer {
     last_time: String,
     /// Whether the file ends within a line.
     has_open_line: bool,
+    /// Those whose lines are written, and who wait for a sync.
+    unsynced: Vec<Waiter>,
 }
 
 impl Writer {
@@ -211,19 +268,44 @@ impl Writer {
         loop {
             let has_losses = self.unreported > 0 || self.lost.unreported.load(Ordering::Relaxed) > 0;
             match messages.recv_timeout(if has_losses { RETRY_INTERVAL } else { Duration::MAX }) {
-                Ok(Message::Line { text, time, lost_before }) => {
-                    self.unreported += lost_before;
-                    self.last_time = time;
-                    self.write(&text);
-                }
-                Ok(Message::Reopen) => self.rotate(),
-                Ok(Message::Flush(done)) => {
-                    self.report_last_losses();
-                    // Fails if nobody waits any more.
-                    let _ = done.send(());
+                Ok(first) => {
+                    let batch = std::iter::once(first).chain(messages.try_iter()).take(BATCH_MESSAGES_MAX);
+                    batch.for_each(|message| self.handle(message));
+                    self.sync();
                 }
                 Err(RecvTimeoutError::Timeout) => self.report_last_losses(),
                 Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    fn handle(&mut self, message: Message) {
+        match message {
+            Message::Line { text, time, lost_before, waiter } => {
+                self.unreported += lost_before;
+                self.last_time = time;
+                self.write(&text, waiter);
+            }
+            Message::Reopen => self.rotate(),
+            Message::Flush(done) => {
+                self.report_last_losses();
+                // Fails if nobody waits any more.
+                let _ = done.send(());
+            }
+        }
+    }
+
+    /// Confirms the lines that wait for a sync. A pipe or a device has none.
+    fn sync(&mut self) {
+        let waiters = std::mem::take(&mut self.unsynced);
+        if waiters.is_empty() {
+            return;
+        }
+        let sync = |facts: std::fs::Metadata| if facts.is_file() { self.file.sync_data() } else { Ok(()) };
+        match self.file.metadata().and_then(sync) {
+            Ok(()) => waiters.into_iter().for_each(|waiter| (waiter.confirm)()),
+            Err(error) => {
+                error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot sync the audit log");
             }
         }
     }
@@ -240,13 +322,15 @@ impl Writer {
     }
 
     fn reopen(&mut self) -> io::Result<()> {
+        self.sync();
         self.file = open(&self.path)?;
         *self.backlog.rotation_error.lock() = None;
         Ok(())
     }
 
-    fn write(&mut self, line: &str) {
+    fn write(&mut self, line: &str, mut waiter: Option<Waiter>) {
         while !(self.try_report() && self.try_write(line)) {
+            waiter = None;
             let is_dropped = Arc::strong_count(&self.backlog) == 1;
             if !self.backlog.is_required || is_dropped {
                 self.lost.total.fetch_add(1, Ordering::Relaxed);
@@ -257,7 +341,14 @@ impl Writer {
             // The operator may have replaced the file, and a request to reopen it would wait behind this line.
             let _ = self.reopen();
         }
-        self.backlog.lines.fetch_sub(1, Ordering::Relaxed);
+        if self.backlog.lines.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.backlog.has_refused.store(false, Ordering::Relaxed);
+        }
+        match waiter {
+            Some(waiter) if waiter.needs_sync => self.unsynced.push(waiter),
+            Some(waiter) => (waiter.confirm)(),
+            None => {}
+        }
     }
 
     /// Reports the losses that no further line follows.
@@ -292,6 +383,10 @@ impl Writer {
 
     /// Writes a whole line. After a failure the file has nothing of the line, unless the file cannot be truncated.
     fn append(&mut self, line: &str) -> io::Result<()> {
+        // Nobody could read a line in a file that was deleted.
+        if self.file.metadata()?.nlink() == 0 {
+            self.reopen()?;
+        }
         if self.has_open_line {
             self.file.write_all(b"\n")?;
             self.has_open_line = false;
@@ -376,12 +471,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (path, old) = (directory.path().join("audit.log"), directory.path().join("audit.log.1"));
         let log = AuditLog::open(&path, false).expect("opens");
-        log.write(&line("first"));
+        log.write(&line("first"), None);
         log.flush();
         std::fs::rename(&path, &old).expect("renamed");
-        log.write(&line("second"));
+        log.write(&line("second"), None);
         log.reopen();
-        log.write(&line("third"));
+        log.write(&line("third"), None);
         log.flush();
         assert_eq!(kinds(&old), ["first", "second"]);
         assert_eq!(kinds(&path), ["third"]);
@@ -391,24 +486,46 @@ mod tests {
     fn lines_that_do_not_fit_into_the_queue_are_counted_and_reported() {
         let (queue, messages) = sync_channel(2);
         let log = AuditLog { queue, lost: Arc::default(), backlog: Arc::default() };
-        (0..5).for_each(|_| log.write(&line("event")));
+        (0..5).for_each(|_| log.write(&line("event"), None));
         assert_eq!(log.lost_lines(), 3);
         let lost_before_next = || match messages.try_recv() {
             Ok(Message::Line { lost_before, .. }) => lost_before,
             _ => panic!("a line is waiting"),
         };
         assert_eq!([lost_before_next(), lost_before_next()], [0, 0]);
-        log.write(&line("later"));
+        log.write(&line("later"), None);
         assert_eq!(lost_before_next(), 3);
     }
 
     #[test]
     fn a_full_disk_loses_lines_but_does_not_stop_the_log() {
         let log = AuditLog::open(Path::new("/dev/full"), false).expect("opens");
-        log.write(&line("event"));
+        log.write(&line("event"), None);
         log.flush();
         assert_eq!(log.lost_lines(), 1);
         assert!(!log.is_blocking());
+    }
+
+    fn is_confirmed(log: &AuditLog, kind: &'static str, needs_sync: bool) -> bool {
+        let (sender, confirmed) = sync_channel(1);
+        let confirm = Box::new(move || sender.send(()).expect("the test waits"));
+        log.write(&line(kind), Some(Waiter { needs_sync, confirm }));
+        confirmed.recv().is_ok()
+    }
+
+    #[test]
+    fn only_a_line_that_can_be_read_is_confirmed() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("audit.log");
+        for needs_sync in [false, true] {
+            let log = AuditLog::open(&path, true).expect("opens");
+            std::fs::remove_file(&path).expect("removed");
+            assert!(is_confirmed(&log, "first", needs_sync));
+            assert_eq!(kinds(&path), ["first"]);
+
+            let full = AuditLog::open(Path::new("/dev/full"), true).expect("opens");
+            assert!(!is_confirmed(&full, "first", needs_sync) && full.is_blocking());
+        }
     }
 
     #[test]

@@ -1,17 +1,21 @@
 //! Writes the line of a command to the audit log, as its [`Audit`] declares.
 //!
-//! `dispatch` begins an [`AuditedCommand`] when a command was allowed, and the line is written when that is dropped.
+//! `dispatch` begins an [`AuditedCommand`] when a command was allowed, and the line is written when that is dropped. A required log also
+//! gets a line before the command runs.
 //!
 //! Always holds: an audited command has a line however it ends, and only one that has succeeded has its own kind.
 
 mod arguments;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use access::audit::AuditLog;
 use access::audit_filter::{DataAccess, Operation};
 use base::{Code, Error, Namespace, Result};
 use bson::{Document, doc};
 use document::{ArrayRef, Value};
+use futures::future::try_join_all;
 use protocol::reply::{Effects, Reply};
 use router::config_database::CONFIG_DATABASE;
 
@@ -19,6 +23,9 @@ use crate::audit::{self, LINE_COLLECTIONS_MAX};
 use crate::authorization::pipeline;
 use crate::call::{Audit, Call};
 use crate::summary::long;
+
+/// A command is refused if the disk of the audit log takes longer for its first line.
+const ANNOUNCE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// They free what other clients wait for, so a required log only queues their lines. The statements of a transaction can be refused.
 const NEVER_REFUSED: [&str; 7] = [
@@ -53,20 +60,60 @@ impl<'c, 'r> AuditedCommand<'c, 'r> {
             && !NEVER_REFUSED.contains(&call.spec.name)
             && named.clone().is_none_or(|named| !selected(call, named).is_empty())
         {
-            let message = "this command must be audited, and the node cannot write its audit log: repair that, or use another node";
-            return Err(Error::new(Code::OPERATION_FAILED, message));
+            return Err(refuse(call));
         }
         Ok(Some(Box::new(AuditedCommand { call, named, outcome: Err(Code::INTERRUPTED) })))
+    }
+
+    /// Waits until a required log has a line that announces the command. Fails like [`AuditedCommand::begin`].
+    pub(crate) async fn announce(&self) -> Result<()> {
+        let call = self.call;
+        // The command that has opened a cursor was announced, and an idle change stream asks every second.
+        if !call.state.audit_log().is_some_and(AuditLog::is_required)
+            || call.spec.name == "getMore"
+            || NEVER_REFUSED.contains(&call.spec.name)
+        {
+            return Ok(());
+        }
+        let may_write = |named: &Vec<DataAccess>| named.iter().any(|each| each.operation == Operation::Write);
+        let needs_sync = self.named.as_ref().is_none_or(may_write);
+        let lines = Vec::from_iter(self.subjects(self.named.clone()).into_iter().map(|subject| {
+            audit::announce(call, self.detail(doc! { "command": call.spec.name }, subject), needs_sync)
+        }));
+        match tokio::time::timeout(ANNOUNCE_WAIT_MAX, try_join_all(lines)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(refuse(call)),
+        }
     }
 
     pub(crate) fn set_outcome(&mut self, result: &Result<Reply>) {
         self.outcome = result.as_ref().map(|reply| reply.effects).map_err(|error| error.code);
     }
 
-    fn record(&self, subject: Document) {
+    /// What the command is about, for each of its lines.
+    fn subjects(&self, named: Option<Vec<DataAccess>>) -> Vec<Document> {
+        let Some(named) = named else {
+            let mut subject = doc! { "args": arguments::shown(self.call) };
+            // The operands of a view's stages are hidden, and with them the collections that it shows.
+            if let Some(Value::Array(stages)) = self.call.body().get("pipeline") {
+                let source = self.call.body().get("viewOn").and_then(|name| name.as_str());
+                let read = BTreeSet::from_iter(pipeline::accesses(self.call.database, source, stages));
+                subject.insert("reads", Vec::from_iter(read.iter().map(full_name)));
+            }
+            return vec![subject];
+        };
+        let subject = |accesses: &[DataAccess]| {
+            let names = |operation| {
+                Vec::from_iter(accesses.iter().filter(|access| access.operation == operation).map(full_name))
+            };
+            doc! { "reads": names(Operation::Read), "writes": names(Operation::Write) }
+        };
+        selected(self.call, named).chunks(LINE_COLLECTIONS_MAX).map(subject).collect()
+    }
+
+    /// Completes the detail of a line.
+    fn detail(&self, mut detail: Document, subject: Document) -> Document {
         let call = self.call;
-        let (mut kind, mut detail) =
-            call.audit_event.get().map_or((call.spec.name, Document::new()), |event| (**event).clone());
         detail.insert("db", call.database);
         detail.extend(subject);
         if let (Some(session), Ok(Some(number))) =
@@ -74,6 +121,14 @@ impl<'c, 'r> AuditedCommand<'c, 'r> {
         {
             detail.insert("transaction", format!("{}:{number}", uuid::Uuid::from_bytes(session.0)));
         }
+        detail
+    }
+
+    fn record(&self, subject: Document) {
+        let call = self.call;
+        let (mut kind, detail) =
+            call.audit_event.get().map_or((call.spec.name, Document::new()), |event| (**event).clone());
+        let mut detail = self.detail(detail, subject);
         // The messages of errors may have values.
         match self.outcome {
             Ok(Effects { returned, written, write_error, .. }) => {
@@ -93,28 +148,20 @@ impl<'c, 'r> AuditedCommand<'c, 'r> {
 
 impl Drop for AuditedCommand<'_, '_> {
     fn drop(&mut self) {
-        let Some(named) = self.named.take() else {
-            let mut subject = doc! { "args": arguments::shown(self.call) };
-            // The operands of a view's stages are hidden, and with them the collections that it shows.
-            if let Some(Value::Array(stages)) = self.call.body().get("pipeline") {
-                let source = self.call.body().get("viewOn").and_then(|name| name.as_str());
-                let read = BTreeSet::from_iter(pipeline::accesses(self.call.database, source, stages));
-                subject.insert("reads", Vec::from_iter(read.iter().map(full_name)));
-            }
-            return self.record(subject);
-        };
         // An idle change stream asks every second.
         if self.call.spec.name == "getMore" && self.outcome.is_ok_and(|effects| effects.returned == Some(0)) {
             return;
         }
         // By now this node knows the views that the command has used, however new they are.
-        for accesses in selected(self.call, named).chunks(LINE_COLLECTIONS_MAX) {
-            let names = |operation| {
-                Vec::from_iter(accesses.iter().filter(|access| access.operation == operation).map(full_name))
-            };
-            self.record(doc! { "reads": names(Operation::Read), "writes": names(Operation::Write) });
-        }
+        let named = self.named.take();
+        self.subjects(named).into_iter().for_each(|subject| self.record(subject));
     }
+}
+
+fn refuse(call: &Call<'_>) -> Error {
+    call.state.audit_log().inspect(|log| log.note_refusal());
+    let message = "this command must be audited, and the node cannot write its audit log: repair that, or use another node";
+    Error::new(Code::OPERATION_FAILED, message)
 }
 
 /// Whether the node's filter matches one of these accesses of a client.
