@@ -211,7 +211,7 @@ def test_the_audit_log_names_the_collections_of_an_undo(processes):
     node = Node(processes, PROGRAM, "single", ["--audit-log", audit]).start()
 
     def named():
-        lines = [json.loads(line) for line in audit.read_text().split("\n")[:-1]]
+        lines = [json.loads(line) for line in audit.read_text().split("\n")[:-1] if '"commandStarted"' not in line]
         return [(line["kind"], line["detail"]["reads"], line["detail"]["writes"]) for line in lines if "psdbUndo" in line["detail"].get("args", {})]
 
     with node.connect() as client:

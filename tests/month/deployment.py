@@ -68,6 +68,8 @@ class Deployment:
         options += ["--cluster-secret-file", self.file("secret"), "--audit-log", self.file(f"audit{self.joined}")]
         if region == HOME:
             options += ["--encryption-key-file", self.file("key")]
+        else:
+            options += ["--without", "encryption"]
         node = LinkedNode(self.proxy, self.joined, self.processes, self.program, options, next(iter(self.up()), None))
         lasting = list(node.options)
         if not self.places:

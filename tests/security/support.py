@@ -48,10 +48,11 @@ class AuditLog:
         self.take()
 
     def take(self, with_sign_ins=False):
-        """Pairs of kind and detail. Lines keep their order, so that of a later command shows that all were written."""
+        """Pairs of kind and detail, without `commandStarted`. Lines keep their order, so that of a later command shows that all were written."""
         marker = uuid.uuid4().hex
         self.root.markers.command("drop", marker)
-        until(lambda: marker in self.path.read_text(), "the marker's line", interval_s=0.01)
-        *lines, _ = self.path.read_text().partition(marker)[0].split("\n")
+        until(lambda: self.path.read_text().count(marker) == 2, "the marker's lines", interval_s=0.01)
+        *lines, _ = self.path.read_text().rpartition(marker)[0].split("\n")
         new, self.seen = map(json.loads, lines[self.seen :]), len(lines) + 1
-        return [(line["kind"], line["detail"]) for line in new if with_sign_ins or line["kind"] != "authenticate"]
+        hidden = ["commandStarted"] if with_sign_ins else ["commandStarted", "authenticate"]
+        return [(line["kind"], line["detail"]) for line in new if line["kind"] not in hidden]

@@ -1,10 +1,12 @@
 """What the audit log has, and what it must not have."""
 
 import contextlib
+import json
+from concurrent.futures import ThreadPoolExecutor
 
 from provider import Tokens
 from pymongo import InsertOne
-from pymongo.errors import OperationFailure
+from pymongo.errors import ConnectionFailure, OperationFailure
 from support import PASSWORD, psdb, refusal, root_uri, warnings
 
 from tests.harness import until
@@ -96,24 +98,38 @@ def test_the_writes_of_a_filtered_user_have_the_end_of_their_transaction(cluster
     assert (first, second, write["written"], write["transaction"]) == ("delete", "abortTransaction", 1, end["transaction"])
 
 
-def test_only_a_required_log_stops_commands_and_it_loses_no_line(own, tmp_path):
+def test_not_even_the_first_command_runs_on_a_full_disk_unless_lines_may_be_lost(own, tmp_path):
     def is_allowed(client, name):
         with contextlib.suppress(OperationFailure):
-            return client.t.command("drop", name)
+            return client.t.command("create", name)
 
-    path = tmp_path / "audit"
+    path, options = tmp_path / "audit", ["--audit-log", tmp_path / "audit", "--audit-filter", PAY]
     path.symlink_to("/dev/full")
-    usual, strict = own.add(["--audit-log", path]), own.add(["--audit-log", path, "--audit-required", "--audit-filter", PAY])
-    with usual.connect() as free, strict.connect() as client:
-        assert is_allowed(free, "lost") and is_allowed(client, "kept")
-        until(lambda: not is_allowed(client, "c"), "a refusal")
-        assert is_allowed(free, "lost") and client.t.c.insert_one({})
+    usual, lax = own.add(options), own.add([*options, "--audit-required=false"])
+    with usual.connect() as client, lax.connect() as free:
+        assert not is_allowed(client, "refused") and is_allowed(free, "lost")
+        assert refusal(client.hr.pay.insert_one, {}).code == 96
+        assert client.t.list_collection_names() == ["lost"] and free.hr.pay.count_documents({}) == 0
         with client.start_session() as session:
             session.with_transaction(lambda own: client.t.c.insert_one({}, session=own))
         until(lambda: "audit log cannot be written" in warnings(client), "a warning")
         path.unlink()
-        until(lambda: is_allowed(client, "c"), "the end of the refusals")
-    assert "kept" in path.read_text()
+        until(lambda: is_allowed(client, "later"), "the end of the refusals")
+    lines = map(json.loads, path.read_text().splitlines())
+    assert [line["kind"] for line in lines if line["detail"].get("args") == {"create": "refused"}] == ["commandStarted", "commandFailed"]
+
+
+def test_a_command_has_a_line_if_its_node_is_killed_meanwhile(own, tmp_path):
+    path = tmp_path / "audit"
+    node = own.add(["--audit-log", path, "--audit-filter", PAY, "--javascript"])
+    with node.connect(retryWrites=False) as client, ThreadPoolExecutor(1) as threads:
+        client.hr.pay.insert_one({})
+        deleting = threads.submit(client.hr.pay.delete_many, {"$where": "while (true) {}"})
+        until(lambda: '"delete"' in path.read_text(), "its line")
+        node.kill()
+        assert isinstance(deleting.exception(), ConnectionFailure)
+    last = json.loads(path.read_text().splitlines()[-1])
+    assert (last["kind"], last["detail"]) == ("commandStarted", {"command": "delete", "db": "hr", "reads": [], "writes": ["hr.pay"]})
 
 
 def test_later_batches_of_a_union_have_lines_without_users(own, tmp_path):

@@ -100,7 +100,7 @@ def test_an_audit_rule_must_be_able_to_match(provider, tmp_path, field, refused,
 
 def test_lost_lines_are_counted_and_a_failed_rotation_is_reported(own, tmp_path):
     (path := tmp_path / "audit").symlink_to("/dev/full")
-    node = own.add(["--audit-log", path])
+    node = own.add(["--audit-log", path, "--audit-required=false"])
     with node.connect() as client:
         for _ in range(20):
             client.t.command("drop", "c")
@@ -140,7 +140,7 @@ def test_an_invited_node_is_protected_and_others_are_reported(own, provider, key
     def invited(*options):
         return shlex.split(psdb("node", "invite", *options, "--uri", first.address).stdout)[6:]
 
-    audit = ["--audit-log", tmp_path / "audit", "--audit-required", "--audit-filter", '[{"users": ["*@$external"]}]']
+    audit = ["--audit-log", tmp_path / "audit", "--audit-required=false", "--audit-filter", '[{"users": ["*@$external"]}]']
     place = ["--region", "eu", "--zone", "a"]
     first = own.add(["--encryption-key-file", key, *audit, "--oidc-identity-providers", provider.parameter(), *place])
     assert invited()[-4:] == place
@@ -153,9 +153,9 @@ def test_an_invited_node_is_protected_and_others_are_reported(own, provider, key
     assert "--region" not in invited()
     assert invited("--zone", "b")[-4:] == ["--region", "eu", "--zone", "b"]
 
-    assert psdb("backup", "create", tmp_path / "plain", "--uri", first.address).returncode == 0
+    assert psdb("backup", "create", tmp_path / "plain", "--unencrypted", "--uri", first.address).returncode == 0
     assert complaints() == [f"The backup in {tmp_path / 'plain'} is not encrypted, although nodes are."]
-    own.add()
+    own.add(["--without", "encryption,audit-log"])
     until(lambda: {"On n2, nothing is audited.", "On n2, the data directory is not encrypted."} <= set(complaints()), "warnings")
     assert "n2 is not encrypted" in psdb("status", "--uri", first.address).stdout
 

@@ -201,6 +201,7 @@ pub(crate) fn facts(machine: u32) -> NodeFacts {
         peer: format!("n{machine}:27117"),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::new(),
         versions: SUPPORTED,
     }

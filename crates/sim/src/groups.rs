@@ -81,6 +81,7 @@ fn initial_catalog() -> KvBatch {
         peer: "127.0.0.1:27117".to_owned(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::new(),
         versions: SUPPORTED,
     };

@@ -136,6 +136,7 @@ fn shown_option(name: &str, value: &Bson) -> String {
             r#" {name} "${{PSDB_{}:?}}""#,
             name.trim_start_matches('-').replace('-', "_").to_uppercase()
         ),
+        Bson::Boolean(false) => format!(" {name}=false"),
         _ => format!(" {name}"),
     }
 }

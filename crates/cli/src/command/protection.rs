@@ -2,7 +2,7 @@
 //!
 //! Invariant: a node that does not report its setup counts neither as protected nor as unprotected.
 
-use bson::Document;
+use bson::{Bson, Document};
 
 use super::availability::documents;
 
@@ -45,11 +45,14 @@ pub(super) fn preparation(options: &Document) -> Option<String> {
     }
 }
 
-/// The lines of `psdb status` about nodes that lack a protection of other nodes.
+/// The lines of `psdb status` about the protections that the cluster requires, and about nodes that lack one of other nodes.
 pub(super) fn notices(status: &Document) -> Vec<String> {
     let kinds: [(HasProtection, _, _); 2] =
         [(is_encrypted, "is not encrypted", KEY_FILE), (is_audited, "has no audit log", AUDIT_LOG)];
-    let mut lines = Vec::new();
+    let required = status.get_array("requiredProtections").into_iter().flatten().filter_map(Bson::as_str);
+    let required = Vec::from_iter(required).join(", ");
+    let mut lines =
+        Vec::from_iter((!required.is_empty()).then(|| format!("Required of each node: {required}")));
     for (has, lack, option) in kinds.into_iter().filter(|(has, ..)| any_node(status, *has)) {
         let names = documents(status, "nodes")
             .filter(|node| has(node) == Some(false))

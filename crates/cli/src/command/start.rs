@@ -4,7 +4,9 @@ use std::env::VarError;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, FromArgMatches};
+use server::Protection;
 
 use super::environment;
 use super::key_options::KeyOptions;
@@ -93,6 +95,10 @@ pub(super) struct Arguments {
     /// Give up security: everybody who can reach the node's addresses can read and change all data and add nodes.
     #[arg(long, env = "PSDB_INSECURE")]
     insecure: bool,
+    /// Run without these protections, separated by commas. Once all nodes have had one of them, the cluster otherwise refuses a node that
+    /// lacks it.
+    #[arg(long, env = "PSDB_WITHOUT", value_name = "PROTECTION", value_delimiter = ',', value_parser = protection())]
+    without: Vec<Protection>,
     /// The certificate for clients, as a PEM file [default: one from the cluster's own authority, if other machines can
     /// reach the node].
     #[arg(long, env = "PSDB_TLS_CERT", value_name = "FILE")]
@@ -136,9 +142,10 @@ pub(super) struct Arguments {
     /// [{"users": ["ada@admin"], "collections": ["hr.*"], "operations": ["read", "write"]}].
     #[arg(long, env = "PSDB_AUDIT_FILTER", value_name = "JSON")]
     audit_filter: Option<String>,
-    /// Refuse audited commands while the audit log cannot be written [default: their lines are lost, and counted].
-    #[arg(long, env = "PSDB_AUDIT_REQUIRED")]
-    audit_required: bool,
+    /// Refuse an audited command that cannot be recorded first. With false, the command runs, and its line may be lost [default: true].
+    #[arg(long, env = "PSDB_AUDIT_REQUIRED", value_name = "BOOL", value_parser = BoolishValueParser::new())]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    audit_required: Option<bool>,
     /// Single sign-on: accept the tokens of these OpenID Connect providers. The same as MongoDB's oidcIdentityProviders.
     #[arg(long, env = "PSDB_OIDC_IDENTITY_PROVIDERS", value_name = "JSON")]
     oidc_identity_providers: Option<String>,
@@ -196,6 +203,12 @@ enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
+}
+
+fn protection() -> impl TypedValueParser<Value = Protection> {
+    PossibleValuesParser::new(Protection::ALL.map(Protection::name)).map(|name| {
+        Protection::ALL.into_iter().find(|each| each.name() == name).expect("the parser knows only these")
+    })
 }
 
 /// The variables that give this process options of `psdb start`.
@@ -271,6 +284,7 @@ fn options(arguments: Arguments) -> Result<server::Options, Failure> {
         request_memory: arguments.request_memory,
         max_connections: arguments.max_connections.map(|number| number as usize),
         insecure: arguments.insecure,
+        without: arguments.without,
         security: server::SecurityOptions {
             tls_cert: arguments.tls_cert,
             tls_key: arguments.tls_key,

@@ -88,8 +88,10 @@ impl Nodes {
     }
 
     /// Stores this node's facts in the catalog, if they have changed. A node that was started without a name keeps the one it has.
-    pub async fn renew_node(&self, mut facts: NodeFacts) -> Result<()> {
-        let known = self.cluster.catalog.now().await?.node(self.cluster.node).map(|node| node.facts.clone());
+    pub async fn renew_node(&self, facts: NodeFacts) -> Result<()> {
+        let catalog = self.cluster.catalog.now().await?;
+        let known = catalog.node(self.cluster.node).map(|node| node.facts.clone());
+        let mut facts = facts.at_version(catalog.cluster().version);
         if let Some(known) = known.as_ref().filter(|known| known.is_named() && !facts.is_named()) {
             facts.name.clone_from(&known.name);
         }

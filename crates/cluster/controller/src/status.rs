@@ -53,10 +53,12 @@ impl Status {
         };
         let answered = nodes.iter().zip(answers);
         let described = answered.map(|(node, answer)| Bson::Document(described(node, held(node), answer)));
+        let required = catalog::Protection::ALL.into_iter().filter(|each| catalog.requires(*each));
         doc! {
             "cluster": &catalog.cluster().name,
             "replicationFactor": i64::from(catalog.cluster().replication_factor),
             "version": bson::serialize_to_bson(&catalog.cluster().version).ok(),
+            "requiredProtections": Vec::from_iter(required.map(catalog::Protection::name)),
             "answeredBy": i64::from(self.cluster.node.get()),
             "nodes": described.collect::<Vec<_>>(),
             "shards": shards(&catalog),

@@ -9,7 +9,7 @@ use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
 use bson::{Bson, Document, doc};
 use catalog::log::Definition;
 use catalog::settings::APPROXIMATE_VECTOR_SEARCH;
-use catalog::{Catalog, CollectionRecord, CollectionState, Hold, KeyChoice};
+use catalog::{Catalog, CollectionRecord, CollectionState, Hold, KeyChoice, Protection};
 use cluster::command::{CountCommand, CursorReply, FindCommand, Hint, ReadPreference, ReadSpec};
 use cluster::context::read_time::ReadAt;
 use cluster::{Cluster, OperationContext};
@@ -55,6 +55,7 @@ impl Backups {
             "version": unlogged_version(&catalog),
             "backups": Vec::from_iter(catalog.holds().all().map(|hold| hold.id)),
             "restorable": Vec::from_iter(catalog.holds().all().filter_map(describe_restorable)),
+            "encrypted": catalog.requires(Protection::Encryption),
             "placements": Vec::from_iter(placements(&catalog)),
             "layouts": Vec::from_iter(layouts(&catalog)),
         }];

@@ -33,8 +33,16 @@ pub(crate) fn adopt(
     for report in reports {
         // The node corrects these when it starts.
         let (name, (listen, peer, labels)) = (report.node.to_string(), Default::default());
-        let facts =
-            NodeFacts { name, listen, peer, storage: true, witness: false, labels, versions: SUPPORTED };
+        let facts = NodeFacts {
+            name,
+            listen,
+            peer,
+            storage: true,
+            witness: false,
+            labels,
+            versions: SUPPORTED,
+            protections: Default::default(),
+        };
         damaged.adopt_node(NodeRecord::new(report.node, facts, String::new()));
     }
     let used = reports.iter().flat_map(|report| &report.shards);

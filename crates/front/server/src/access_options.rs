@@ -17,8 +17,8 @@ pub struct AccessOptions {
     pub oidc_identity_providers: Option<String>,
     /// The rules for the reads and writes that are audited, as JSON. Default: none.
     pub audit_filter: Option<String>,
-    /// Refuses audited commands while the audit log cannot be written.
-    pub audit_required: bool,
+    /// Whether audited commands are refused if they cannot be recorded. Default: yes.
+    pub audit_required: Option<bool>,
     /// The least number of characters of a new password. Default: any.
     pub password_min_length: Option<u16>,
 }
@@ -30,10 +30,11 @@ impl AccessOptions {
             |option: &'static str| move |mistake: String| Failure::Options(format!("{option}: {mistake}"));
         let listed = self.oidc_identity_providers.as_deref().or(file.oidc_identity_providers.as_deref());
         let filter = self.audit_filter.as_deref().or(file.audit_filter.as_deref());
+        let is_required = self.audit_required.or(file.audit_required);
         let policy = AccessPolicy {
             providers: providers(listed.unwrap_or("[]")).map_err(wrong("--oidc-identity-providers"))?,
             audit_filter: AuditFilter::parse(filter.unwrap_or("[]")).map_err(wrong("--audit-filter"))?,
-            is_audit_required: self.audit_required || file.audit_required,
+            is_audit_required: is_required.unwrap_or(has_audit_log),
             password_length_min: self.password_min_length.or(file.password_min_length).unwrap_or(0),
         };
         policy.audit_filter.check_against(&policy.providers).map_err(wrong("--audit-filter"))?;
@@ -63,9 +64,9 @@ fn options(policy: &AccessPolicy) -> [(&'static str, Value); 4] {
     ]
 }
 
-/// The options that differ from their defaults, as the command line takes them. A switch is `true`.
-pub(crate) fn in_use(policy: &AccessPolicy) -> Document {
-    let defaults = options(&AccessPolicy::default());
+/// The options that differ from their defaults, as the command line takes them.
+pub(crate) fn in_use(policy: &AccessPolicy, has_audit_log: bool) -> Document {
+    let defaults = options(&AccessPolicy { is_audit_required: has_audit_log, ..AccessPolicy::default() });
     let changed = options(policy).into_iter().filter(|option| !defaults.contains(option));
     let shown = changed.map(|(name, mut value)| {
         for entry in value.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {

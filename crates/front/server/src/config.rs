@@ -192,7 +192,7 @@ impl ConfigFile {
         AccessOptions {
             oidc_identity_providers: self.oidc_identity_providers.clone().map(Spanned::into_inner),
             audit_filter: self.audit_filter.clone().map(Spanned::into_inner),
-            audit_required: self.audit_required.unwrap_or(false),
+            audit_required: self.audit_required,
             password_min_length: self.password_min_length,
         }
     }

@@ -112,7 +112,7 @@ impl Facts for ProcessFacts {
         if let Some(path) = &self.settings.audit_log {
             options.insert("--audit-log", path.display().to_string());
         }
-        options.extend(access_options::in_use(&self.settings.access));
+        options.extend(access_options::in_use(&self.settings.access, self.settings.audit_log.is_some()));
         options
     }
 

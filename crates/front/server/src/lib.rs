@@ -73,6 +73,7 @@ mod recover;
 pub use access_options::AccessOptions;
 pub use address::address as client_address;
 pub use advertise::Advertise;
+pub use catalog::Protection;
 pub use config::check_config;
 pub use failure::Failure;
 pub use first_user::{FirstUser, FirstUserOptions};

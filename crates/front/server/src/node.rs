@@ -7,6 +7,7 @@ mod background;
 mod first_node;
 mod foundation;
 mod parts;
+mod protection;
 pub(crate) mod rebuild;
 mod recorder;
 mod serving;
@@ -138,6 +139,11 @@ impl Server {
             // Before the background tasks, because a parameter may turn expiry off.
             let applied = parameters.apply(&state).await;
             applied.map_err(|error| Failure::Start(format!("cannot set the parameters: {error}")))?;
+        }
+        tokio::select! {
+            confirmed = ground.confirm_protections(&router) => confirmed?,
+            () = &mut locating => unreachable!("the locator runs for as long as the node"),
+            fault = host.faulted() => return Err(fault.into()),
         }
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(spawn(locating));

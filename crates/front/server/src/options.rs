@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 use base::versions::{Feature, SUPPORTED, Versions};
 use catalog::locality::Domain;
+use catalog::{Protection, ProtectionSet, Protections};
 
 use crate::access_options::AccessOptions;
 use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
@@ -71,6 +72,8 @@ pub struct Options {
     pub auth: bool,
     /// Lets everybody who can reach the node's addresses read and change all data, and add nodes to the cluster.
     pub insecure: bool,
+    /// The protections that the node runs without, even if its cluster requires them.
+    pub without: Vec<Protection>,
     /// TLS, and what the node needs to join a cluster.
     pub security: SecurityOptions,
     /// The user to create if the cluster has never had one. With it, clients must sign in.
@@ -130,6 +133,8 @@ pub struct Settings {
     pub auth: bool,
     /// Whether the operator has given up security on addresses that other machines can reach.
     pub insecure: bool,
+    /// The protections that the node runs without, even if its cluster requires them.
+    pub waived: ProtectionSet,
     /// TLS, and what the node needs to join a cluster.
     pub security: SecuritySettings,
     /// The user to create if the cluster has never had one.
@@ -259,7 +264,7 @@ impl Options {
         let witness = self.witness || node.is_some_and(|node| node.witness);
         let (cache_bytes, request_memory) = self.memory(&file, witness);
         let name = self.name.clone().or_else(|| Some(node?.name.clone()));
-        Ok(Settings {
+        let settings = Settings {
             data,
             key_source: self.key_source.clone().or_else(|| file.key_source()),
             listen,
@@ -273,6 +278,7 @@ impl Options {
             is_admin_given: self.admin.is_some() || configured_admin.is_some(),
             auth,
             insecure,
+            waived: self.waived(),
             security,
             first_user,
             authorities_file: self.authorities_file.clone(),
@@ -303,7 +309,14 @@ impl Options {
             no_change_log: self.no_change_log || file.no_change_log.unwrap_or(false),
             port_file: self.port_file.clone(),
             log_format: self.log_format.or(file.log_format),
-        })
+        };
+        settings.check_waivers().map(|()| settings)
+    }
+
+    /// A node without an audit log can have no filter.
+    fn waived(&self) -> ProtectionSet {
+        let implied = self.without.contains(&Protection::AuditLog).then_some(Protection::AuditFilter);
+        self.without.iter().copied().chain(implied).collect()
     }
 
     /// The sizes of the cache and of the memory for clients. Those in the file are meant for the nodes that serve, and not for a witness.
@@ -321,6 +334,30 @@ impl Options {
 }
 
 impl Settings {
+    /// The protections that the node uses and waives.
+    pub(crate) fn protections(&self) -> Protections {
+        let is_used = |protection: &Protection| match protection {
+            Protection::Auth => self.auth,
+            Protection::Encryption => self.key_source.is_some(),
+            Protection::AuditLog => self.audit_log.is_some(),
+            Protection::AuditFilter => !self.access.audit_filter.is_empty(),
+        };
+        Protections { used: Protection::ALL.into_iter().filter(is_used).collect(), waived: self.waived }
+    }
+
+    /// A waiver that stays beside its option would let the option be lost unnoticed.
+    fn check_waivers(&self) -> Result<(), Failure> {
+        let Protections { used, waived } = self.protections();
+        match Protection::ALL.into_iter().find(|each| used.contains(*each) && waived.contains(*each)) {
+            None => Ok(()),
+            Some(both) => Err(Failure::Options(format!(
+                "--without {} contradicts {}: leave one of them out",
+                both.name(),
+                both.option()
+            ))),
+        }
+    }
+
     /// The versions of the clusters in which the node can work. An older release would take a witness for a router.
     pub(crate) fn versions(&self) -> Versions {
         if self.witness { Versions { min: Feature::Witnesses.since(), ..SUPPORTED } } else { SUPPORTED }
@@ -444,6 +481,17 @@ mod tests {
             resolved,
             [(false, false, WITNESS_CACHE_BYTES), (true, true, 8 << 30), (false, true, 8 << 30)]
         );
+    }
+
+    #[test]
+    fn a_protection_is_not_both_used_and_waived_and_insecure_waives_none() {
+        let with = |auth, without| {
+            Options { data: Some("x".into()), auth, without, insecure: true, ..Options::default() }.resolve()
+        };
+        let refusal = with(true, vec![Protection::Auth]).expect_err("refused").to_string();
+        assert!(refusal.contains("--without auth contradicts --auth"), "{refusal}");
+        let protections = with(false, vec![Protection::AuditLog]).expect("valid").protections();
+        assert_eq!(Protection::ALL.map(|each| protections.lacks(each)), [true, true, false, false]);
     }
 
     #[test]

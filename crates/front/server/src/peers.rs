@@ -229,6 +229,7 @@ fn facts(request: &JoinRequest) -> NodeFacts {
         peer: request.peer.clone(),
         labels: request.labels.clone(),
         versions: request.versions,
+        protections: request.protections.unwrap_or_default(),
     }
 }
 

@@ -224,6 +224,7 @@ impl JoiningNode<'_> {
             versions: self.settings.versions(),
             public_key: Some(public_key.to_vec().into()),
             secret: invitation.map(|invitation| InvitationSecret(invitation.secret.to_vec().into())),
+            protections: Some(self.settings.protections()),
         }
     }
 }

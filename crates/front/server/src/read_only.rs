@@ -6,6 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use base::{Entropy, HybridClock, MemoryBudget, limits};
+use catalog::Protection;
 use recovery::{Loss, Plan, Purpose, Survivor};
 use replica::{CompactionPolicy, HostOptions, Spawner, ThreadSpawner};
 use router::{Host, Router, RouterOptions};
@@ -61,6 +62,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let spawner: Arc<dyn Spawner> = Arc::new(spawner);
     let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
     let (host, writer, segments) = start_host(&survivor, spawner.clone(), memory).await?;
+    check_sign_in(&settings, &host)?;
     let listener = TcpListener::bind(settings.listen).await;
     let listener = listener
         .map_err(|error| Failure::Listen(format!("cannot listen on {}: {error}", settings.listen)))?;
@@ -135,6 +137,17 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         audit::flush(log).await;
     }
     info!("stopped");
+    Ok(())
+}
+
+/// Without `--auth`, every account of the machine could read the data and the credentials.
+fn check_sign_in(settings: &Settings, host: &Host) -> Result<(), Failure> {
+    let is_required = host.catalog_state().is_some_and(|catalog| catalog.requires(Protection::Auth));
+    if is_required && settings.protections().lacks(Protection::Auth) {
+        let message = "the clients of this directory had to sign in: add --auth. To let everybody who reaches this node read all \
+                       data, add --without auth";
+        return Err(Failure::Options(message.to_owned()));
+    }
     Ok(())
 }
 

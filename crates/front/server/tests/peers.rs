@@ -39,6 +39,7 @@ async fn connect(server: &Server) -> Network {
         versions: SUPPORTED,
         public_key: Some(public_key.into()),
         secret: None,
+        protections: None,
     };
     let joined = rpc::join(&address, &security, Expected::Anyone, request, TIMEOUT).await.expect("joins");
     let chain: Vec<Vec<u8>> = joined.certificates.into_iter().map(Vec::from).collect();

@@ -190,4 +190,6 @@ impl Catalog {
 }
 
 #[cfg(test)]
+mod protection_tests;
+#[cfg(test)]
 mod tests;

@@ -28,6 +28,7 @@ pub mod watermarks;
 pub mod state;
 pub mod command;
 mod gate;
+mod protection;
 mod log_rules;
 mod hold;
 mod history;
@@ -68,8 +69,8 @@ pub use options::{
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
     IndexFailure, IndexState, KeptDrop, KeyChoice, LoadSplit, LogSwitch, NodeFacts, NodeRecord, NodeState,
-    RecoveryId, ReplicaPlacement, Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan, Revision,
-    ShardMap, ShardPlacement, SlowCause, Slowness,
+    Protection, ProtectionSet, Protections, RecoveryId, ReplicaPlacement, Reshard, ReshardGroup,
+    ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement, SlowCause, Slowness,
 };
 pub use search_index::{SearchIndexKind, SearchIndexRecord};
 pub use settings::{SettingChange, Settings};

@@ -11,6 +11,7 @@ mod placement_key;
 mod load_split;
 mod log;
 mod placement;
+mod protection;
 mod reshard;
 mod slowness;
 mod splice;
@@ -37,6 +38,7 @@ pub(crate) use self::placement::Copyset;
 pub use self::placement::{ReplicaPlacement, ShardPlacement};
 pub use self::placement_key::KeyChoice;
 pub(crate) use self::placement_key::key_names;
+pub use self::protection::{Protection, ProtectionSet, Protections};
 pub use self::reshard::{Reshard, ReshardGroup, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use self::slowness::{SlowCause, Slowness};
 pub(crate) use self::splice::EncodedRecord;
@@ -173,6 +175,9 @@ pub struct NodeFacts {
     /// The versions of a cluster that its program supports.
     #[serde(default = "first_versions")]
     pub versions: Versions,
+    /// The protections that it uses and waives. Since cluster version 27.
+    #[serde(default, skip_serializing_if = "Protections::is_empty")]
+    pub protections: Protections,
 }
 
 impl NodeFacts {

@@ -64,6 +64,8 @@ pub(crate) struct ClusterFacts {
     pub(crate) backups: Vec<String>,
     /// Those that it takes for restorable. Earlier releases do not say.
     pub(crate) restorable: Vec<KnownBackup>,
+    /// Whether it requires its nodes to be encrypted. Earlier releases do not say.
+    pub(crate) is_encrypted: bool,
 }
 
 /// A backup as it has last reported to the cluster.
@@ -238,6 +240,7 @@ impl<'r> Fields<'r> {
         };
         Some(ClusterFacts {
             restorable: all.get_array("restorable").into_iter().flatten().filter_map(known).collect(),
+            is_encrypted: all.get_bool("encrypted").unwrap_or(false),
             time: time("time")?,
             reading: time("time").zip(self.long("wall")).map(|(time, wall_ms)| Reading { time, wall_ms }),
             counted: time("counted"),

@@ -17,7 +17,7 @@ const PASSPHRASE_VARIABLE: &str = "PSDB_BACKUP_PASSPHRASE";
 pub(super) struct LocationArgs {
     /// A directory, or s3://BUCKET/PREFIX.
     location: String,
-    /// Encrypt with the key in this file [default: the passphrase in PSDB_BACKUP_PASSPHRASE, or not at all].
+    /// Encrypt with the key in this file [default: the passphrase in PSDB_BACKUP_PASSPHRASE]. The backup of an encrypted cluster needs one of them.
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]

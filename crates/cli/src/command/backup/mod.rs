@@ -108,6 +108,9 @@ struct Create {
     /// Leave out the collections with psdbChangeLog: false. Otherwise they are an error.
     #[arg(long)]
     skip_unlogged: bool,
+    /// Begin a backup without a key, although the cluster is encrypted.
+    #[arg(long, conflicts_with = "key_file")]
+    unencrypted: bool,
     /// Read at most this much of documents in a second, as in 500KiB. A number without a unit is MiB.
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     max_rate: Option<u64>,
@@ -276,6 +279,7 @@ async fn run_create(arguments: Create, progress: &Progress) -> Result<(), Failur
         keep: arguments.keep,
         is_full: arguments.full,
         skips_unlogged: arguments.skip_unlogged,
+        allows_clear_text: arguments.unencrypted,
         bytes_per_second_max: arguments.max_rate,
         ..create::Options::default()
     };

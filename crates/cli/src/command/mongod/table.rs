@@ -63,7 +63,7 @@ pub(super) const OPTIONS: &[MongodOption] = &[
     value("replSet", "NAME", "replication.replSetName", Honoured("Look like a replica set of one member")),
     value("oplogSize", "SIZE", "replication.oplogSizeMB", Honoured("The size of the change log, in MiB or with a unit")),
     switch("auth", "security.authorization", Honoured("Clients must sign in")),
-    switch("noauth", "", Honoured("Clients need not sign in")),
+    switch("noauth", "", Honoured("Clients need not sign in, even if they had to at the last start")),
     switch("noscripting", "", Honoured("Refuse JavaScript in queries")),
     value("keyFile", "FILE", "security.keyFile", Honoured("Implies --auth. The file is not read, because there is no other member")),
     switch("insecure", "", Honoured("Serve other machines without TLS, and without --auth also without a password [env: PSDB_INSECURE]")),

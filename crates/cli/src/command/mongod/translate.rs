@@ -185,6 +185,7 @@ fn set_sign_in(given: &Given, options: &mut Options) -> Result<(), Failure> {
     options.auth |= given.get("noauth").is_some() && !given.is_on("noauth");
     options.auth |=
         given.is_on("auth") || given.get("keyFile").is_some() || options.first_user.name.is_some();
+    options.without.extend(given.is_on("noauth").then_some(server::Protection::Auth));
     match options.auth && given.is_on("noauth") {
         true => Err(Failure::usage("--noauth contradicts --auth, --keyFile, PSDB_AUTH and a first user")),
         false => Ok(()),

@@ -65,6 +65,7 @@ fn found(version: ClusterVersion) -> Command {
         peer: "127.0.0.1:27117".to_owned(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: Default::default(),
         versions: Versions { max: version, ..SUPPORTED },
     };

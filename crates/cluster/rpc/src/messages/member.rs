@@ -5,6 +5,7 @@ use std::fmt;
 
 use base::versions::Versions;
 use base::{Error, NodeId};
+use catalog::Protections;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
@@ -45,6 +46,9 @@ pub struct JoinRequest {
     /// The secret of its invitation.
     #[n(10)]
     pub secret: Option<InvitationSecret>,
+    /// The protections that it uses and waives. Clusters before version 27 ignore them.
+    #[n(11)]
+    pub protections: Option<Protections>,
 }
 
 /// The request of a node that cannot use its data directory. It needs no invitation, but the node's certificate.

@@ -22,6 +22,7 @@ pub(crate) fn request(cluster_name: Option<&str>) -> JoinRequest {
         versions: SUPPORTED,
         public_key: None,
         secret: None,
+        protections: None,
     }
 }
 

@@ -137,6 +137,7 @@ fn put(node: u32, listen: &str) -> Command {
         peer: String::new(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: Default::default(),
         versions: SUPPORTED,
     };

@@ -57,6 +57,7 @@ pub(super) fn start(
             true => spawn(update_facts_without_log(router.clone(), host.clone(), ground.facts())),
             false => spawn(update_facts(router.clone(), ground.facts())),
         },
+        spawn(super::protection::report(router.clone(), host.clone(), ground.facts())),
         spawn(certificates.keep(router.clone(), host.clone())),
     ];
     let admission = ground.settings.security.admission.clone();

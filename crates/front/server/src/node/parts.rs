@@ -244,6 +244,7 @@ impl Foundation {
             witness: self.settings.witness,
             labels: self.settings.labels.clone(),
             versions: self.settings.versions(),
+            protections: self.settings.protections(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What a security review asks for: an audit log, good passwords, equal rules on all nodes, and encryption of fields and disks.
 //!
-//! Invariant: these checks change the verdict only in a strict examination. Files with secrets are among the warnings of the nodes.
+//! Invariant: except for a backup in clear text, these checks change the verdict only in a strict examination. Files with secrets are among the warnings of the nodes.
 
 use std::collections::BTreeSet;
 
@@ -117,7 +117,7 @@ fn plain_backups(evidence: &Evidence) -> Vec<Finding> {
     let plain = documents(&evidence.health, "backups")
         .filter(|backup| matches!(backup.get_bool("encrypted"), Ok(false)));
     let finding = |backup| {
-        Finding::warning(
+        Finding::problem(
             format!("The backup in {} is not encrypted, although nodes are.", text(backup, "location")),
             "Run `psdb backup create` with `--key-file FILE` and a new location. Then delete the old backup, and run `psdb backup forget` for it.",
         )

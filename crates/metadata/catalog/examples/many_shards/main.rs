@@ -296,6 +296,7 @@ fn facts(number: u32) -> NodeFacts {
         peer: format!("n{number}.example.net:27117"),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::from([("zone".to_owned(), format!("z{}", number % 3))]),
         versions: SUPPORTED,
     }

@@ -51,6 +51,7 @@ fn founded(versions: Versions) -> Catalog {
         peer: "127.0.0.1:27117".into(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::new(),
         versions,
     };

@@ -37,6 +37,7 @@ pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
         peer: name.to_owned(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: zone.map_or_else(BTreeMap::new, |zone| {
             let labels = ["zone", "region"].into_iter().zip(zone.rsplit('/'));
             labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()

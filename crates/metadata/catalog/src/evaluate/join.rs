@@ -39,7 +39,8 @@ pub(super) fn found(
         ..ClusterRecord::default()
     };
     batch.put(CLUSTER_KEY, encode(&cluster));
-    let node = NodeRecord::new(NodeId(1), with_name(catalog, NodeId(1), facts), String::new());
+    let node =
+        NodeRecord::new(NodeId(1), with_name(catalog, NodeId(1), facts).at_version(version), String::new());
     put_node(batch, &node);
     if version.has(Feature::History) {
         settings::put_setting(batch, &SettingChange::set(HISTORY_ENABLED.name, true)?)?;
@@ -57,7 +58,8 @@ pub(super) fn join_node(
         return Ok(Reply::Node(Box::new(joined.as_ref().clone())));
     }
     catalog.gate().check_supports(facts.versions)?;
-    let facts = &with_name(catalog, catalog.counters.node, facts);
+    catalog.check_protections(facts.protections)?;
+    let facts = &with_name(catalog, catalog.counters.node, facts).at_version(catalog.cluster.version);
     let named = catalog.nodes.values().find(|node| node.is_member() && node.facts.name == facts.name);
     if let Some(other) = named.filter(|other| other.facts.peer != facts.peer) {
         let message = format!(
@@ -147,7 +149,8 @@ pub(super) fn renew_node(
     let Some(known) = catalog.nodes.get(&node).filter(|known| known.is_member()) else {
         return Ok(Reply::Done);
     };
-    let (witness, mut facts) = (known.facts.witness, facts.clone());
+    catalog.check_protections(facts.protections)?;
+    let (witness, mut facts) = (known.facts.witness, facts.at_version(catalog.cluster.version));
     if witness || facts.witness {
         (facts.witness, facts.storage) = (witness, known.facts.storage);
     }

@@ -69,7 +69,16 @@ mod tests {
         let facts = |number: u32| {
             let name = format!("n{number}");
             let (listen, peer, labels) = (name.clone(), name.clone(), Default::default());
-            NodeFacts { name, listen, peer, storage: true, witness: false, labels, versions }
+            NodeFacts {
+                name,
+                listen,
+                peer,
+                storage: true,
+                witness: false,
+                labels,
+                versions,
+                protections: Default::default(),
+            }
         };
         let join = |number: u32| Command::JoinNode { token: number.to_string(), facts: facts(number) };
         let (namespace, options) = (Namespace::new("shop", "orders").expect("valid"), Default::default());

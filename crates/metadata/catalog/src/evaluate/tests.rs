@@ -37,6 +37,7 @@ pub(super) fn facts(name: &str) -> NodeFacts {
         peer: "127.0.0.1:27117".into(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::new(),
         versions: SUPPORTED,
     }

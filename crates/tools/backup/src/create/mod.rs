@@ -41,6 +41,8 @@ pub struct Options {
     pub is_full: bool,
     /// Whether it does without the collections that have no log.
     pub skips_unlogged: bool,
+    /// Whether a new backup of an encrypted cluster may have no key.
+    pub allows_clear_text: bool,
     /// If it follows, it prunes the moments that are older than this.
     pub keep: Option<Duration>,
     /// Most bytes of documents that it reads in a second.
@@ -55,6 +57,7 @@ impl Default for Options {
             follows: false,
             is_full: false,
             skips_unlogged: false,
+            allows_clear_text: false,
             keep: None,
             bytes_per_second_max: None,
             file_bytes: 16 << 20,

@@ -170,12 +170,31 @@ pub(super) async fn start<'w>(
         let reason =
             format!("the files of the backup that the cluster knew in {} are missing", location.name);
         let is_lost = found.is_none() && report_loss(location, source, &definitions.facts, &reason).await?;
+        if definitions.facts.is_encrypted && location.secret.is_none() && !options.allows_clear_text {
+            check_clear_text(location, found.is_some(), progress)?;
+        }
         let writer = take_over((location, found), (log, definitions), source, options, progress).await?;
         if is_lost {
             writer.warn(&reason, "a new one begins");
         }
         return Ok(Start::Writing(Box::new(writer)));
     }
+}
+
+/// A backup of an encrypted cluster has no key. One that exists goes on, because a refusal would leave the cluster without a backup.
+fn check_clear_text(location: &Location, exists: bool, progress: &Progress) -> Result<()> {
+    const KEY: &str = "a key with --key-file, or a passphrase in PSDB_BACKUP_PASSPHRASE";
+    let name = &location.name;
+    if !exists {
+        return Err(Error::Refused(format!(
+            "the cluster is encrypted, and {name} would get its data in clear text: give the backup {KEY}. If you mean to store \
+             clear text, add --unencrypted"
+        )));
+    }
+    progress.say(format!(
+        "{name} has the data of an encrypted cluster in clear text: begin a backup in another location, and give it {KEY}"
+    ));
+    Ok(())
 }
 
 /// Tells the cluster that it cannot count on the backups in a location. Returns whether it has done so until now.

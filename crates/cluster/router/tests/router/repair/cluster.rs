@@ -188,6 +188,7 @@ impl Cluster {
             peer: format!("127.0.0.{number}:27117"),
             storage: true,
             witness: false,
+            protections: Default::default(),
             labels: Default::default(),
             versions: self.versions,
         }

@@ -51,6 +51,7 @@ pub(super) fn facts() -> catalog::NodeFacts {
         peer: "a:2".to_owned(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: [("zone".to_owned(), "a".to_owned())].into(),
         versions: SUPPORTED,
     }

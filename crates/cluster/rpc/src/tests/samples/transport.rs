@@ -145,6 +145,10 @@ pub(in crate::tests) fn join_requests() -> Vec<JoinRequest> {
         versions: SUPPORTED,
         public_key: Some(vec![1, 2].into()),
         secret: Some(crate::messages::member::InvitationSecret(vec![3].into())),
+        protections: Some(catalog::Protections {
+            used: [catalog::Protection::Auth].into_iter().collect(),
+            waived: [catalog::Protection::Encryption].into_iter().collect(),
+        }),
     }]
 }
 

@@ -28,6 +28,7 @@ fn node(max: ClusterVersion) -> NodeFacts {
         peer,
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::new(),
         versions: Versions::up_to(max),
     }

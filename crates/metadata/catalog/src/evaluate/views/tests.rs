@@ -13,6 +13,7 @@ fn catalog() -> Catalog {
         peer: String::new(),
         storage: true,
         witness: false,
+        protections: Default::default(),
         labels: BTreeMap::new(),
         versions: base::versions::SUPPORTED,
     };
