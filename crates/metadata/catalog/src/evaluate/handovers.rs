@@ -105,6 +105,7 @@ mod tests {
             peer,
             storage: true,
             witness: false,
+            protections: Default::default(),
             labels: Default::default(),
             versions,
         };
