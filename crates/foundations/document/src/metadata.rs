@@ -25,7 +25,7 @@ pub enum MetadataField {
     GeoNearPoint,
     /// `indexKey`: the key by which an index found the document, as a document. Only the projection of a find has it.
     IndexKey,
-    /// `recordId`: the position of the document in its collection. PSDB has none, so it is always missing.
+    /// `recordId`: the number that `showRecordId` gives the document. Only the projection of a find has it.
     RecordId,
     /// `randVal`: the number by which `$sample` ordered the document. A double.
     RandomValue,

@@ -397,7 +397,7 @@ impl Opening<'_> {
             Some(Stage::Router(RouterStage::Source(Source::Search(_)))) => {
                 return self.on_hits(Values::tree([]), None);
             }
-            Some(Stage::VectorSearch(_)) => drop(self.parsed.remove_first()),
+            Some(first) if first.is_leaf() => drop(self.parsed.remove_first()),
             None if pipeline.is_none() => {
                 let scan = Operation::Scan(ScanCommand::new(namespace.clone(), read.clone()));
                 self.cx.reads.dispatcher.local().execute(&self.cx.operation, None, None, scan).await?;
@@ -415,13 +415,14 @@ fn text_search(pipeline: &Pipeline) -> Option<&SearchStage> {
     }
 }
 
-/// Puts the operators for the router's part of a plan on top of its leaf.
+/// Puts the operators for the router's part of a plan on top of its leaf. Fails if a stage is left that only a leaf could serve.
 pub(super) fn compile(
     scope: &Arc<Scope>,
     mut tree: Tree<RouterContext>,
     mut plan: LogicalPlan<'_>,
     trace: Option<&Trace>,
 ) -> Result<Tree<RouterContext>> {
+    plan.stages().try_for_each(Stage::check_not_leaf)?;
     let scope = &match plan.stages().filter(|stage| matches!(stage, Stage::Router(_))).count() {
         0 => Arc::clone(scope),
         stages => Arc::new(scope.below(stages)?),
@@ -435,8 +436,7 @@ pub(super) fn compile(
         let waiting = stages.len();
         let Some(Stage::Router(stage)) = stages.pop_front() else { break };
         tree = match stage {
-            // These come only first, where they are the leaf.
-            RouterStage::Source(_) | RouterStage::Fusion(_) => tree,
+            RouterStage::Source(_) | RouterStage::Fusion(_) => unreachable!("the plan has no leaf"),
             RouterStage::Lookup(lookup) => {
                 // The array that this would unwind is never built.
                 let unwind = match stages.pop_front_if(

@@ -157,6 +157,12 @@ impl<'v> Parser<'v> {
             }
         }
         match name {
+            // Plans take each field path for a field of the document.
+            "CURRENT" if self.variables.contains(name) => {
+                let message =
+                    "The 'let' of a command or a stage cannot define CURRENT: use another name, or $let";
+                return Err(Error::new(Code::NOT_IMPLEMENTED, message));
+            }
             "ROOT" | "CURRENT" => return Ok(path.map_or(ExpressionNode::Root, ExpressionNode::Field)),
             "REMOVE" => return Ok(ExpressionNode::Constant(None)),
             // Commands define these two. Validators read the clock of the write.

@@ -69,7 +69,7 @@ pub fn command_variables(given: DocRef<'_>, cx: &EvalContext) -> Result<Variable
             return Err(Error::new(Code(4_890_500), message));
         }
         let value = expression.evaluate(DocRef::Raw(RawDoc::new(NOTHING)), cx)?;
-        variables.insert(name, value.unwrap_or(bson::Bson::Null));
+        variables.insert(name, value.unwrap_or(bson::Bson::Undefined));
     }
     Ok(variables)
 }

@@ -35,6 +35,7 @@ pub use router_stage::{
 pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
 use crate::context::Variables;
+use crate::filter::Node;
 use crate::metadata::{MetadataField, not_available};
 use crate::sort::SortSpec;
 use crate::value::{DocRef, Value};
@@ -80,9 +81,8 @@ impl Pipeline {
 
     /// Parses one stage of a pipeline that was checked as a whole. Returns the stages that it stands for.
     pub fn parse_stage(stage: DocRef<'_>, vars: &Variables) -> Result<Vec<Stage>> {
-        let ((name, argument), mut parsed) = (name_and_argument(stage)?, Vec::new());
-        vars.folding.parse(|| stage::parse(name, &argument, vars, &mut parsed))?;
-        Ok(parsed)
+        let (name, argument) = name_and_argument(stage)?;
+        vars.folding.parse(|| stage::parse(name, &argument, vars))
     }
 
     /// Like [`Pipeline::parse_continuation`], without checking that stages are at positions where they are allowed.
@@ -97,16 +97,41 @@ impl Pipeline {
             vars.hold(declared.memory.used())?;
             return Ok(pipeline);
         }
-        let (mut parsed, mut origins) = (Vec::with_capacity(stages.len()), Vec::with_capacity(stages.len()));
+        let mut pipeline = Pipeline::default();
         for (origin, stage) in stages.iter().enumerate() {
             let document = Value::from(stage).as_document().ok_or_else(|| {
                 Error::type_mismatch("Each element of the 'pipeline' array must be an object")
             })?;
             let (name, argument) = name_and_argument(document)?;
-            stage::parse(name, &argument, vars, &mut parsed)?;
-            origins.resize(parsed.len(), origin);
+            if name == "$geoNear" && !pipeline.clear_if_unfiltered() {
+                return Err(Error::new(
+                    Code(40_603),
+                    "$geoNear is only valid as the first stage in a pipeline.",
+                ));
+            }
+            for stage in stage::parse(name, &argument, vars)? {
+                if matches!(&stage, Stage::Match(filter) if filter.text().is_some())
+                    && !pipeline.clear_if_unfiltered()
+                {
+                    let message = "$match with $text is only allowed as the first pipeline stage";
+                    return Err(Error::new(Code(17_313), message));
+                }
+                pipeline.stages.push(stage);
+                pipeline.origins.push(origin);
+            }
+            check_reads_no_key(document)?;
         }
-        Ok(Pipeline { stages: parsed, origins })
+        Ok(pipeline)
+    }
+
+    /// Removes all stages if each is a `$match` without a condition, which query builders put first. Returns whether none is left.
+    fn clear_if_unfiltered(&mut self) -> bool {
+        let is_empty =
+            |stage: &Stage| matches!(stage, Stage::Match(filter) if matches!(filter.root(), Node::True));
+        if self.stages.iter().all(is_empty) {
+            *self = Pipeline::default();
+        }
+        self.stages.is_empty()
     }
 
     /// Removes the first stage, whose rows the caller provides.
@@ -126,6 +151,16 @@ impl Pipeline {
 pub fn check_stage(stage: DocRef<'_>) -> Result<()> {
     let (name, _) = name_and_argument(stage)?;
     stage::find(name).map(drop)
+}
+
+/// Fails with `NotImplemented` (238) if a stage asks `$meta` for a key of its rows. Keys travel beside the batch, where no stage can read them.
+fn check_reads_no_key(stage: DocRef<'_>) -> Result<()> {
+    let keys = [MetadataField::IndexKey, MetadataField::RecordId];
+    if !MetadataField::any_is_read_in(stage) || !keys.iter().any(|key| key.is_read_in(stage)) {
+        return Ok(());
+    }
+    let message = "$meta has no indexKey or recordId in a pipeline or on a view: use the projection of a find on the collection";
+    Err(Error::new(Code::NOT_IMPLEMENTED, message))
 }
 
 fn name_and_argument(stage: DocRef<'_>) -> Result<(&str, Value<'_>)> {

@@ -89,8 +89,8 @@ pub(super) struct Project {
     filter: Arc<Filter>,
     /// The fields of a projection that only includes whole top-level fields. A document of an index entry often has no others.
     whole_fields: Option<Vec<String>>,
-    /// Whether the projection reads `{$meta: "sortKey"}`, and `{$meta: "indexKey"}`.
-    reads_keys: (bool, bool),
+    /// Whether the projection reads `sortKey`, `indexKey` and `recordId` with `$meta`.
+    reads_keys: [bool; 3],
 }
 
 impl Project {
@@ -98,11 +98,12 @@ impl Project {
         let filter = Arc::clone(&request.filter).for_recheck();
         let whole_fields = whole_fields(request, &shown);
         let reads = |field| shown.projection.as_ref().is_some_and(|parsed| request.projects(parsed, field));
-        let reads_keys = (reads(MetadataField::SortKey), reads(MetadataField::IndexKey));
+        let reads_keys =
+            [MetadataField::SortKey, MetadataField::IndexKey, MetadataField::RecordId].map(reads);
         // The stage calls a script for a whole batch, but knows no keys.
         if let Shown { projection: Some(projection), index_key: false, record_id: false } = &shown
             && projection.is_scripted_stage()
-            && reads_keys == (false, false)
+            && !reads_keys.contains(&true)
             && !request.filter.is_search()
         {
             return Apply::tree(input, &[Stage::Project(projection.clone())]);
@@ -120,13 +121,17 @@ impl Project {
     /// The metadata of a row, with the keys that the projection reads.
     fn metadata(&self, row: &Row, key: &[u8], cx: &ShardContext) -> Arc<Metadata> {
         let mut metadata = row.metadata().map(|metadata| Metadata::clone(metadata)).unwrap_or_default();
-        if let Some(sort) = cx.request.sort.as_ref().filter(|_| self.reads_keys.0) {
+        let [reads_sort_key, reads_index_key, reads_record_id] = self.reads_keys;
+        if let Some(sort) = cx.request.sort.as_ref().filter(|_| reads_sort_key) {
             let values = sort.values(row.as_doc(), Some(&metadata), cx.request.collation());
             metadata = metadata.with(MetadataField::SortKey, values);
         }
-        let index_key = self.reads_keys.1.then(|| index_key(&cx.plan.access, key, row.as_doc()));
+        let index_key = reads_index_key.then(|| index_key(&cx.plan.access, key, row.as_doc()));
         if let Some(index_key) = index_key.filter(|index_key| !index_key.is_empty()) {
             metadata = metadata.with(MetadataField::IndexKey, index_key);
+        }
+        if reads_record_id {
+            metadata = metadata.with(MetadataField::RecordId, record_id(key));
         }
         Arc::new(metadata)
     }
@@ -144,7 +149,7 @@ impl Project {
         let shown = match &self.shown.projection {
             _ if self.shown.index_key => DocBuf::encode(&index_key(&cx.plan.access, key, document))?,
             Some(projection) => {
-                let with_keys = (self.reads_keys != (false, false)).then(|| self.metadata(row, key, cx));
+                let with_keys = self.reads_keys.contains(&true).then(|| self.metadata(row, key, cx));
                 eval.set_metadata(with_keys.as_ref().or(row.metadata()));
                 let details = if projection.is_positional() {
                     self.filter.matches_positional(document, eval)?
@@ -159,10 +164,14 @@ impl Project {
             return Ok(shown);
         }
         let mut shown = shown.to_document();
-        // MongoDB's record ids are positive.
-        shown.insert("$recordId", (document::key::hash(place::document_key(key)) >> 1).cast_signed());
+        shown.insert("$recordId", record_id(key));
         DocBuf::encode(&shown)
     }
+}
+
+/// MongoDB's record ids are positive.
+fn record_id(key: &[u8]) -> i64 {
+    (document::key::hash(place::document_key(key)) >> 1).cast_signed()
 }
 
 impl Operator<ShardContext> for Project {

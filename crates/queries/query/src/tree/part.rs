@@ -71,6 +71,16 @@ impl ShardStages {
         }) {
             return Err(invalid());
         }
+        // The read serves only the first stage, and a filter only if it has got that as its own.
+        let is_served =
+            matches!(common.stages.first(), Some(Stage::GeoNear(_) | Stage::PartialVectorSearch(_)));
+        let of_facets = facets.iter().flat_map(|facet| &facet.stages);
+        common
+            .stages
+            .iter()
+            .skip(usize::from(is_served))
+            .chain(of_facets)
+            .try_for_each(Stage::check_not_leaf)?;
         if !facets.is_empty() {
             common.stages.push(Stage::PartialFacets(facets.into_iter().map(|facet| facet.stages).collect()));
         }

@@ -41,12 +41,6 @@ pub struct GeoNear {
 }
 
 pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>) -> Result<()> {
-    // A `$match` without a condition does not count.
-    out.retain(|stage| !matches!(stage, Stage::Match(filter) if matches!(filter.root(), Node::True)));
-    if !out.is_empty() {
-        let message = "$geoNear is only valid as the first stage in a pipeline.";
-        return Err(Error::new(Code(40_603), message));
-    }
     let stage = GeoNear::parse(argument, vars)?;
     out.push(Stage::GeoNear(Box::new(stage)));
     Ok(())

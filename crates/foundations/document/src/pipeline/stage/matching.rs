@@ -16,11 +16,6 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     let filter = Filter::parse(filter, vars)?;
     if filter.text().is_none() {
         filter.check_needs_no_index()?;
-    } else if !out.is_empty() {
-        return Err(Error::new(
-            Code(17_313),
-            "$match with $text is only allowed as the first pipeline stage",
-        ));
     }
     out.push(Stage::Match(filter));
     Ok(())

@@ -201,7 +201,7 @@ static STAGES: &[(&str, Parse)] = &[
     ("$vectorSearch", vector_search::parse),
 ];
 
-/// The error of a stage of change streams in another place. The router parses them where they belong.
+/// The error of a stage in a wrong place. The router parses the stages of change streams where they belong.
 fn misplaced(name: &str, code: i32, place: &str) -> Error {
     Error::new(Code(code), format!("{name} is only valid {place}"))
 }
@@ -216,9 +216,10 @@ pub(crate) fn is_known(name: &str) -> bool {
     stage_names().any(|known| known == name)
 }
 
-/// Parses the stage called `name` and appends the stages that it stands for.
-pub(crate) fn parse(name: &str, argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>) -> Result<()> {
-    find(name)?(argument, vars, out)
+/// Parses the stage called `name` to the stages that it stands for. No parser sees the stages before its own.
+pub(crate) fn parse(name: &str, argument: &Value<'_>, vars: &Variables) -> Result<Vec<Stage>> {
+    let mut parsed = Vec::with_capacity(1);
+    find(name)?(argument, vars, &mut parsed).map(|()| parsed)
 }
 
 /// The parser of the stage called `name`. Fails with 40324 if there is none.
@@ -275,6 +276,58 @@ impl Stage {
             | Stage::SetWindowFields(_)
             | Stage::Router(_) => false,
         }
+    }
+
+    /// Whether the stage finds or creates the rows. A read does that work, so the stage's step alone would ignore it.
+    pub fn is_leaf(&self) -> bool {
+        match self {
+            Stage::Match(filter) => filter.is_search(),
+            Stage::GeoNear(_)
+            | Stage::VectorSearch(_)
+            | Stage::PartialVectorSearch(_)
+            | Stage::Router(RouterStage::Source(_) | RouterStage::Fusion(_)) => true,
+            Stage::Project(_)
+            | Stage::AddFields(_)
+            | Stage::Group(_)
+            | Stage::PartialGroup(_)
+            | Stage::MergeGroups(_)
+            | Stage::PartialFacets(_)
+            | Stage::Sort { .. }
+            | Stage::SortKey(_)
+            | Stage::Limit(_)
+            | Stage::Skip(_)
+            | Stage::Unwind(_)
+            | Stage::Count(_)
+            | Stage::ReplaceRoot(_)
+            | Stage::BucketAuto(_)
+            | Stage::Sample(_)
+            | Stage::PartialSample { .. }
+            | Stage::MergeSamples(_)
+            | Stage::MergeVectorSearches(_)
+            | Stage::Rank(_)
+            | Stage::Fuse(_)
+            | Stage::Score(_)
+            | Stage::Redact(_)
+            | Stage::Densify(_)
+            | Stage::SetWindowFields(_)
+            | Stage::Router(
+                RouterStage::Lookup(_)
+                | RouterStage::GraphLookup(_)
+                | RouterStage::UnionWith(_)
+                | RouterStage::Facet(_)
+                | RouterStage::Merge(_)
+                | RouterStage::Out(_),
+            ) => false,
+        }
+    }
+
+    /// Fails with 40602 for a [leaf](Stage::is_leaf). Whoever runs stages on rows that no read has found for them checks each one.
+    pub fn check_not_leaf(&self) -> Result<()> {
+        if !self.is_leaf() {
+            return Ok(());
+        }
+        let name = if matches!(self, Stage::Match(_)) { "A filter with $text or $near" } else { self.name() };
+        Err(misplaced(name, 40_602, "as the first stage on a stored collection"))
     }
 
     /// Whether the stage makes exactly one row of each row.
