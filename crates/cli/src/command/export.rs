@@ -46,7 +46,8 @@ pub(super) struct Arguments {
     /// Write canonical Extended JSON, in which every number keeps its type.
     #[arg(long)]
     canonical: bool,
-    /// CSV and workbooks: the fields to write, as in name,address.city,items.0.sku [default: the fields of the first documents].
+    /// CSV and workbooks: the fields to write, as in name,address.city,items.0.sku [default: all fields; the rows then wait in
+    /// $TMPDIR until the last document is read].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     columns: Vec<String>,
     /// CSV: write no apostrophe before text that a spreadsheet would run as a formula, such as =1+1.
@@ -87,14 +88,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         bar.inc(1);
     }
     bar.finish_and_clear();
-    let Written { omitted, as_text, column_warnings } = writer.finish()?;
+    let Written { as_text, column_warnings } = writer.finish()?;
     file.map_or(Ok(()), OutputFile::finish).map_err(named)?;
-    if !omitted.is_empty() {
-        let (first, omitted) = (Writer::HEADER_DOCUMENTS, omitted.join(", "));
-        output::warn(format!(
-            "fields that the first {first} documents lack were omitted, see --columns: {omitted}"
-        ));
-    }
     column_warnings.iter().chain(&as_text).for_each(|sentence| output::warn(format!("warning: {sentence}")));
     if format.is_table() {
         let tables = if format.is_delimited() { "CSV and TSV" } else { "workbooks" };

@@ -1,7 +1,8 @@
 //! Writes documents as JSON, delimited text, BSON or a workbook, and compresses them.
 //!
 //! Delimited text is written so that a [`Reader`](crate::Reader) gets the same text back: a string that looks like another type has
-//! quotes, and one that a spreadsheet would run has an apostrophe.
+//! quotes, and one that a spreadsheet would run has an apostrophe. A table has a column for every field, so its rows wait for the last
+//! document, unless the options give the columns.
 
 use std::collections::HashMap;
 use std::io::{self, BufReader, BufWriter, Seek, Write};
@@ -15,13 +16,12 @@ use crate::excel::SheetWriter;
 use crate::formula;
 use crate::name::Compression;
 use crate::options::Format;
+use crate::problem::excerpt;
 use crate::selection::Selection;
 use crate::table::{CELLS_MAX, Scratch, has_syntax, is_deceptive, is_path};
 
 /// Most bytes of the documents before the header that are kept in memory. The others wait in a temporary file.
 const WAITING_BYTES_MAX: usize = 8 << 20;
-/// Most omitted paths that are remembered.
-const OMITTED_MAX: usize = 1000;
 
 /// How to write a file.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub struct WriteOptions {
     pub compression: Option<Compression>,
     /// JSON: whether every number keeps its type.
     pub canonical: bool,
-    /// Tables: the dotted paths to write. If there is none, those of the first [`Writer::HEADER_DOCUMENTS`] documents.
+    /// Tables: the dotted paths to write. If there is none, those of all documents.
     pub columns: Vec<String>,
     /// Delimited text: whether text that a spreadsheet would run as a formula gets no apostrophe.
     pub verbatim: bool,
@@ -41,11 +41,9 @@ pub struct WriteOptions {
 /// What a complete file lacks.
 #[derive(Debug)]
 pub struct Written {
-    /// The paths that were omitted, because only later documents have them.
-    pub omitted: Vec<String>,
     /// A sentence for each kind of value that a workbook has as text.
     pub as_text: Vec<String>,
-    /// A sentence for each given column that lacks values, and for a table that is too wide to be read again.
+    /// A sentence for each given column that lacks values.
     pub column_warnings: Vec<String>,
 }
 
@@ -59,7 +57,7 @@ pub struct Writer {
     /// The columns that the options give.
     selection: Selection,
     /// The BSON of the documents that wait until the columns are known. `None` after the header.
-    waiting: Option<SpooledTempFile>,
+    waiting: Option<BufWriter<SpooledTempFile>>,
     /// A workbook has it after the header.
     sheet: Option<SheetWriter>,
     line: String,
@@ -67,9 +65,6 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Number of documents from which the columns are determined.
-    pub const HEADER_DOCUMENTS: usize = 1000;
-
     /// Writes to `out`, which need not be buffered.
     pub fn new(out: Box<dyn Write>, options: WriteOptions) -> io::Result<Writer> {
         let sink = match options.compression {
@@ -89,7 +84,10 @@ impl Writer {
                 .is_empty()
                 .then(|| Paths { is_for_sheet: options.format == Format::Xlsx, ..Paths::default() }),
             selection: Selection::new(&options.columns),
-            waiting: options.format.is_table().then(|| SpooledTempFile::new(WAITING_BYTES_MAX)),
+            waiting: options
+                .format
+                .is_table()
+                .then(|| BufWriter::new(SpooledTempFile::new(WAITING_BYTES_MAX))),
             sheet: None,
             options,
             line: String::new(),
@@ -109,12 +107,15 @@ impl Writer {
             }
             Format::Bson => self.out.write_all(&document.to_vec().map_err(io::Error::other)?),
             _ => {
+                if self.options.format == Format::Xlsx {
+                    SheetWriter::check_rows(self.records)?;
+                }
                 let Some(waiting) = &mut self.waiting else { return self.write_row(&document) };
                 if let Some(paths) = &mut self.paths {
                     paths.place(&document, "", &mut [])?;
                 }
-                waiting.write_all(&document.to_vec().map_err(io::Error::other)?)?;
-                if self.paths.is_none() || self.records == Writer::HEADER_DOCUMENTS {
+                waiting.write_all(&document.to_vec().map_err(io::Error::other)?).map_err(cannot_wait)?;
+                if self.paths.is_none() {
                     self.write_header()?;
                 }
                 Ok(())
@@ -135,23 +136,15 @@ impl Writer {
             Sink::Zstd(encoder) => encoder.finish()?,
         }
         .flush()?;
-        let omitted =
-            self.paths.map_or_else(Vec::new, |mut paths| paths.ordered.split_off(self.options.columns.len()));
-        let columns = &self.options.columns;
-        let mut column_warnings =
-            if self.records == 0 { Vec::new() } else { self.selection.warnings(columns) };
-        if columns.len() > CELLS_MAX {
-            column_warnings.push(format!(
-                "the table has {} columns, and an import reads only {CELLS_MAX}",
-                columns.len()
-            ));
-        }
-        Ok(Written { omitted, as_text, column_warnings })
+        let column_warnings =
+            if self.records == 0 { Vec::new() } else { self.selection.warnings(&self.options.columns) };
+        Ok(Written { as_text, column_warnings })
     }
 
     /// Writes the header and the waiting documents, unless that was done.
     fn write_header(&mut self) -> io::Result<()> {
-        let Some(mut waiting) = self.waiting.take() else { return Ok(()) };
+        let Some(waiting) = self.waiting.take() else { return Ok(()) };
+        let mut waiting = waiting.into_inner().map_err(|error| cannot_wait(error.into_error()))?;
         if let Some(paths) = &self.paths {
             self.options.columns.clone_from(&paths.ordered);
         }
@@ -210,6 +203,12 @@ impl Writer {
     }
 }
 
+fn cannot_wait(error: io::Error) -> io::Error {
+    io::Error::other(format!(
+        "cannot keep the rows in a temporary file until all fields are known: {error}; name the columns, or set TMPDIR"
+    ))
+}
+
 /// Appends a cell and a delimiter. `is_deceptive` text would be read as another type without quotes.
 fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptions, line: &mut String) {
     let has_quotes = is_deceptive || has_syntax(text);
@@ -228,13 +227,13 @@ fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptio
 struct Paths {
     ordered: Vec<String>,
     positions: HashMap<String, usize>,
-    /// Whether each path for the header must fit a sheet. One document can have more paths than the memory holds.
+    /// Whether each path must fit a sheet.
     is_for_sheet: bool,
 }
 
 impl Paths {
-    /// Adds the paths of `document`, and puts each value into one of the `cells`, which belong to the first paths. A nested document is
-    /// one value if its names would not nest again, or if it has a cell and one of its fields has none.
+    /// Adds the paths of `document`, and puts each value into its cell, if there are `cells`. A nested document is one value if its names
+    /// would not nest again.
     fn place<'d>(
         &mut self,
         document: &'d Document,
@@ -244,43 +243,38 @@ impl Paths {
         let mut path = prefix.to_owned();
         for (name, value) in document {
             path.replace_range(prefix.len().., name);
-            if let Some(inner) = nested(value, &path)
-                && (!self.has_cell(&path, cells.len()) || self.has_cells(inner, &path, cells.len()))
-            {
+            if let Some(inner) = nested(value, &path) {
                 self.place(inner, &format!("{path}."), cells)?;
                 continue;
             }
-            if !cells.is_empty()
-                && self.ordered.len() >= cells.len() + OMITTED_MAX
-                && !self.has_cell(&path, cells.len())
-            {
-                continue;
-            }
-            let position = self.positions.get(&path).copied().unwrap_or_else(|| {
-                self.positions.insert(path.clone(), self.ordered.len());
-                self.ordered.push(path.clone());
-                self.ordered.len() - 1
-            });
-            if let Some(cell) = cells.get_mut(position) {
-                *cell = Some(value);
-            } else if self.is_for_sheet && cells.is_empty() {
-                SheetWriter::check_column(position, &path)?;
+            let position = match self.positions.get(&path) {
+                Some(position) => *position,
+                None => self.add(&path)?,
+            };
+            if cells.get_mut(position).is_some_and(|cell| cell.replace(value).is_some()) {
+                return Err(io::Error::other(format!(
+                    "a document has two fields for the column {}; export it as JSON",
+                    excerpt(&path)
+                )));
             }
         }
         Ok(())
     }
 
-    fn has_cell(&self, path: &str, width: usize) -> bool {
-        self.positions.get(path).is_some_and(|position| *position < width)
-    }
-
-    /// Whether the first `width` paths hold all fields of the document at `path`.
-    fn has_cells(&self, document: &Document, path: &str, width: usize) -> bool {
-        document.iter().all(|(name, value)| {
-            let path = format!("{path}.{name}");
-            self.has_cell(&path, width)
-                || nested(value, &path).is_some_and(|inner| self.has_cells(inner, &path, width))
-        })
+    /// Documents whose names are data can have more paths than the memory holds.
+    fn add(&mut self, path: &str) -> io::Result<usize> {
+        let position = self.ordered.len();
+        if self.is_for_sheet {
+            SheetWriter::check_column(position, path)?;
+        } else if position == CELLS_MAX {
+            return Err(io::Error::other(format!(
+                "a table holds {CELLS_MAX} columns, and there are more, such as {}; export fewer fields, or as JSON",
+                excerpt(path)
+            )));
+        }
+        self.positions.insert(path.to_owned(), position);
+        self.ordered.push(path.to_owned());
+        Ok(position)
     }
 }
 

@@ -18,7 +18,7 @@ fn write(name: &str, verbatim: bool, documents: &[Document]) -> Vec<u8> {
     };
     let mut writer = Writer::new(Box::new(file.reopen().expect("opens")), options).expect("a writer");
     documents.iter().for_each(|document| writer.write(document.clone()).expect("writes"));
-    assert!(writer.finish().expect("writes").omitted.is_empty());
+    writer.finish().expect("writes");
     std::fs::read(file.path()).expect("reads")
 }
 
@@ -95,8 +95,23 @@ fn a_document_is_in_its_own_cell_or_in_those_of_its_fields() {
     ] {
         round_trip(documents, header).has(documents).is_clean();
     }
-    let late = format!("{{a: 1}}, {}{{a: {{b: 1, c: 2}}}}", "{a: {b: 1}}, ".repeat(Writer::HEADER_DOCUMENTS));
-    round_trip(&late, "a,a.b").has(&late);
+}
+
+#[test]
+fn a_table_has_the_fields_that_begin_late() {
+    let mut documents = vec![doc! { "_id": 1, "a": { "b": 1 } }; 3000];
+    documents.push(doc! { "_id": 2, "a": { "b": 1, "c": 2 }, "refund": 42 });
+    for name in ["a.csv", "a.tsv", "a.xlsx"] {
+        assert_eq!(read(name, write(name, false, &documents)).documents, documents, "{name}");
+    }
+    let clash = workbook([doc! { "a.b": 1, "a": { "b": 2 } }]).expect_err("refused");
+    assert!(clash.to_string().contains("two fields"), "{clash}");
+}
+
+#[test]
+fn text_that_begins_like_a_comment_comes_back() {
+    let documents = "{'# of': 'a', n: 1}, {'# of': '# pending', n: 2}, {'# of': '//cdn', n: 3}";
+    round_trip(documents, "\"# of\",n").has(documents).is_clean();
 }
 
 #[test]

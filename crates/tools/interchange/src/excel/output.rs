@@ -64,6 +64,17 @@ impl SheetWriter {
         check_length(name, name, 1)
     }
 
+    /// Fails unless a sheet can have this many rows below its header.
+    pub(crate) fn check_rows(documents: usize) -> io::Result<()> {
+        if documents as u64 >= ROWS_MAX {
+            return Err(io::Error::other(format!(
+                "a sheet holds {} documents below its header, and there are more; export fewer, or as CSV",
+                ROWS_MAX - 1
+            )));
+        }
+        Ok(())
+    }
+
     /// Writes all that precedes the first row of data.
     pub(crate) fn begin(columns: &[String], out: &mut dyn Write) -> io::Result<SheetWriter> {
         columns
@@ -106,12 +117,6 @@ impl SheetWriter {
         cells: &[Option<&Bson>],
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        if self.line == ROWS_MAX {
-            return Err(io::Error::other(format!(
-                "a sheet holds {} documents below its header, and there are more; export fewer, or as CSV",
-                ROWS_MAX - 1
-            )));
-        }
         self.line += 1;
         let _ = write!(self.xml, "<row r=\"{}\">", self.line);
         for (position, (column, cell)) in columns.iter().zip(cells).enumerate() {
