@@ -64,6 +64,25 @@ fn masked(words: impl Iterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
     masked.collect()
 }
 
+/// A command line that can be shown. It takes its password from the environment, or asks for it.
+pub(crate) fn without_passwords(words: impl Iterator<Item = Vec<u8>>) -> Vec<Vec<u8>> {
+    let (mut words, mut kept) = (words.peekable(), Vec::<Vec<u8>>::new());
+    while let Some(mut word) = words.next() {
+        if word == b"--password" || word == b"-p" {
+            words.next_if(|value| !value.starts_with(b"-"));
+        } else if !word.starts_with(b"--password=") && !word.starts_with(b"-p") {
+            let is_file = word.starts_with(b"--file=")
+                || kept.last().is_some_and(|last| last == b"--file" || last == b"-f");
+            let length = password_in_address(&mut word).filter(|_| !is_file).map(|password| password.len());
+            if let Some((length, end)) = length.zip(word.iter().rposition(|byte| *byte == b'@')) {
+                word.drain(end - length - 1..end);
+            }
+            kept.push(word);
+        }
+    }
+    kept
+}
+
 /// In `USER:PASSWORD@HOST`, with or without a scheme.
 fn password_in_address(address: &mut [u8]) -> Option<&mut [u8]> {
     let end = address.iter().rposition(|byte| *byte == b'@')?;
@@ -93,6 +112,14 @@ pub(crate) fn make_private(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shown_command_has_no_password() {
+        let given =
+            "a -p x -px --password=x --password x -p --uri mongodb://u:x@h:1 --uri=u:x@h --file a:b@c";
+        let shown = without_passwords(given.split(' ').map(Vec::from)).join(&b' ');
+        assert_eq!(String::from_utf8_lossy(&shown), "a --uri mongodb://u@h:1 --uri=u@h --file a:b@c");
+    }
 
     #[test]
     fn only_secrets_are_masked() {

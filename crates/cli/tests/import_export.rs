@@ -51,7 +51,9 @@ fn import_drops_a_collection_only_for_input_that_can_be_read_to_its_end() {
     assert_eq!(node.run(&["import", "t.c", "--drop"], one_invalid).code, 1);
     assert_eq!(count(&node, "t.c"), "2", "this input was read to its end");
 
-    let partial = node.run(&["import", "t.d", "--batch", "250", "--file", &path("cut.jsonl.gz")], "");
+    let cut = ["import", "t.d", "--batch", "250", "--file", &path("cut.jsonl.gz")];
+    assert_eq!((node.run(&cut, "").code, count(&node, "t.d").as_str()), (1, "0"));
+    let partial = node.run(&[&cut[..], &["--encoding", "utf-8"]].concat(), "");
     assert!(partial.code == 1 && partial.stderr.contains("Inserted 500 documents"), "{}", partial.stderr);
     assert_eq!(count(&node, "t.d"), "500");
 }
@@ -94,31 +96,45 @@ fn new_ids_follow_the_rows() {
 }
 
 #[test]
-fn the_option_that_a_warning_names_settles_it() {
-    for (input, option, first) in [
-        ("price;lat\n3,50;52.520\n", "--decimal-mark lat:point", r#"{"price":3.5,"lat":52.52}"#),
-        (r#"{"total": 1, "data": {"items": [{"a": 1}]}}"#, "--records data.items", r#"{"a":1}"#),
-        (
-            "name,city\n# new, today\nAda,Bonn\nBob,Ulm\n",
-            "--skip-rows comments",
-            r#"{"name":"Ada","city":"Bonn"}"#,
-        ),
-        ("Ada,Bonn\nBob,Ulm\n", "--no-header", r#"{"column1":"Ada","column2":"Bonn"}"#),
-        ("a\tb\nx\t1\t2\n", "--row-names", r#"{"column1":"x","a":1,"b":2}"#),
-    ] {
-        let mut words = vec!["import", "t.c", "--dry-run"];
-        let doubted = run(&words, input);
-        assert!(
-            doubted.code == 0 && doubted.stderr.contains(&format!("; see {option}")),
-            "{}",
-            doubted.stderr
+fn an_ambiguous_file_changes_nothing_and_each_printed_command_works() {
+    let node = NodeProcess::start(&[]);
+    let file = node.files().path("it's $HOME.csv");
+    let late = format!("name;n\n{}x;1.250\n", "x;1\n".repeat(5_000));
+    let files: [(&[u8], &str); 12] = [
+        (late.as_bytes(), r#""n":1.25}"#),
+        (b"price;-a 'b'\n3,50;52.520\n", r#""-a 'b'":52.52}"#),
+        (b"id,name\n1,Ay\xfee\n", "Ayşe"),
+        (br#"{"total": 1, "data": {"my items": [{"a": 1}]}}"#, r#","a":1}"#),
+        (b"#name,n\nAda,1\n# new,2\nBob,3\n", r##""#name":"# new""##),
+        (b"Ada,\nBob,Ulm\nCy,Rome\n", r#""column1":"Ada""#),
+        (b"a\tb\nx\t1\t2\n", r#""column3":2"#),
+        (b"a,\"app\nversion\"\nx,1.10\n", r#""1.10""#),
+        (b"a;b,c\n1;x,3\n", r#""b,c":"x,3""#),
+        (b"name age\nAda 36\n", r#""age":36"#),
+        (b"a,b,c\nB,\",2\nC,\",3\n", r#""c":2"#),
+        (b"t.0,t.1\nx,y\n", r#"["x","y"]"#),
+    ];
+    for (content, wanted) in files {
+        std::fs::write(&file, content).expect("writes");
+        let before = node.ok(&["count", "t.c"]);
+        let refused = run(
+            &["import", "--drop", "--uri", &node.uri(), "--file", &file.to_string_lossy(), "--", "t.c"],
+            "",
         );
-        words.extend(option.split(' '));
-        let settled = run(&words, input);
+        assert_eq!((refused.code, node.ok(&["count", "t.c"])), (1, before), "{}", refused.stderr);
+        let mut results = Vec::new();
+        for command in
+            refused.stderr.lines().filter(|line| line.starts_with("  ") && !line.starts_with("  #"))
+        {
+            let ended = std::process::Command::new("bash").args(["-c", command]).output().expect("runs");
+            // A damaged record is all that the reading as UTF-8 finds.
+            assert!(ended.status.success() || command.contains("utf-8"), "{command}: {ended:?}");
+            results.push(node.ok(&["export", "t.c"]));
+        }
         assert!(
-            settled.stdout.starts_with(first) && !settled.stderr.contains("warning"),
-            "{}",
-            settled.stderr
+            results.len() > 1 && results.iter().any(|it| it.contains(wanted)),
+            "{wanted}: {}",
+            refused.stderr
         );
     }
     assert_eq!(
@@ -240,7 +256,7 @@ fn a_dry_run_says_what_it_has_found_and_needs_no_server() {
     }
     let types = ["--types", "price, net:decimal,day:date"];
     let ambiguous = dry_run(&types, input);
-    assert!(ambiguous.code == 1 && ambiguous.stderr.contains("see --date-order"), "{}", ambiguous.stderr);
+    assert!(ambiguous.code == 1 && ambiguous.stderr.contains("--date-order mdy"), "{}", ambiguous.stderr);
     let given = dry_run(
         &[&types[..], &["--date-order", "mdy", "--skip-lines", "1", "--missing", "-,NA"]].concat(),
         input,

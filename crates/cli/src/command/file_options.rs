@@ -16,7 +16,7 @@ pub(super) struct FileOptions {
     /// The format [default: by the content].
     #[arg(long, value_parser = one_of(Format::NAMES))]
     format: Option<Format>,
-    /// The encoding of text without a byte order mark, such as utf-8, windows-1252 or shift_jis [default: by the content].
+    /// The encoding of text without a byte order mark, such as windows-1252 or shift_jis [default: utf-8].
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<Encoding>,
     /// JSON: the field that has the records, as in data.items, or features for GeoJSON. "users.*" takes the documents in users, with
@@ -30,7 +30,7 @@ pub(super) struct FileOptions {
     /// How a quote is written in a quoted cell; "plain" if quotes do not enclose cells [default: by the content].
     #[arg(long, value_parser = one_of(Quotes::NAMES), help_heading = "Tables")]
     quotes: Option<Quotes>,
-    /// The sheet of a workbook [default: the first visible one].
+    /// The sheet of a workbook [default: the only visible one with a table].
     #[arg(long, value_name = "NAME", help_heading = "Tables")]
     sheet: Option<String>,
     /// Number of lines above the table [default: those of a title].
@@ -45,10 +45,10 @@ pub(super) struct FileOptions {
     /// The header has no cell above the first column, as R writes it.
     #[arg(long, conflicts_with_all = ["no_header", "columns"], help_heading = "Tables")]
     row_names: bool,
-    /// Omit rows that begin with # or //, repeat the header, begin with a cell like Total, have only a first cell, or are hidden.
+    /// Omit rows that begin with # or //, repeat the header, begin with a word like Total, have only a first cell, or are hidden.
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = one_of(RowKind::NAMES), help_heading = "Tables")]
     skip_rows: Vec<RowKind>,
-    /// Import such rows without a warning.
+    /// Import such rows as data.
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = one_of(RowKind::NAMES), help_heading = "Tables")]
     keep_rows: Vec<RowKind>,
     /// Whether each row of merged cells gets their value, or only the first [default: repeat].
@@ -89,6 +89,9 @@ pub(super) struct FileOptions {
     /// Make arrays of names such as tags.0, instead of tags[0].
     #[arg(long, conflicts_with = "flat", help_heading = "Tables")]
     array_indexes: bool,
+    /// Make a document with the field "0" of a name such as tags.0.
+    #[arg(long, conflicts_with = "array_indexes", help_heading = "Tables")]
+    no_array_indexes: bool,
     /// Keep the spaces around cells, the apostrophe before a formula, and all of ="01234".
     #[arg(long, help_heading = "Tables")]
     verbatim: bool,
@@ -126,7 +129,8 @@ impl TryFrom<FileOptions> for ReadOptions {
             first_year: options.first_year,
             missing: options.missing,
             flat: options.flat,
-            array_indexes: options.array_indexes,
+            array_indexes: (options.array_indexes || options.no_array_indexes)
+                .then_some(options.array_indexes),
             verbatim: options.verbatim,
         })
     }
@@ -209,8 +213,6 @@ fn option(setting: &Setting) -> String {
         Setting::Records(path) => return with_value("--records", path),
         Setting::SkipRows(kind) => return with_value("--skip-rows", name_of(RowKind::NAMES, *kind)),
         Setting::KeepRows(kind) => return with_value("--keep-rows", name_of(RowKind::NAMES, *kind)),
-        Setting::MissingTexts(texts) => return with_value("--missing", &texts.join(",")),
-        Setting::RowNames => "--row-names",
         Setting::MergedCells => "--merged-cells",
         Setting::Format => "--format",
         Setting::Encoding => "--encoding",
@@ -218,25 +220,86 @@ fn option(setting: &Setting) -> String {
         Setting::Quotes => "--quotes",
         Setting::Sheet => "--sheet",
         Setting::SkipLines => "--skip-lines",
-        Setting::Header(true) => "--header",
-        Setting::Header(false) => "--no-header",
+        Setting::Header => "--header",
         Setting::Columns => "--columns",
         Setting::DecimalMark => "--decimal-mark",
-        Setting::DateOrder => "--date-order",
         Setting::FirstYear => "--first-year",
         Setting::Missing => "--missing",
         Setting::Flat => "--flat",
-        Setting::ArrayIndexes => "--array-indexes",
     };
     name.to_owned()
 }
 
+/// The options that `chosen` has beyond `given`, as a shell needs them. It covers what a [`Doubt`](interchange::Doubt) can set.
+pub(super) fn added_options(given: &ReadOptions, chosen: &ReadOptions) -> Vec<String> {
+    fn new<'v, T: PartialEq>(given: &Option<T>, chosen: &'v Option<T>) -> Option<&'v T> {
+        chosen.as_ref().filter(|_| given != chosen)
+    }
+    let flag = |is_set: &bool, name| format!("--{}{name}", if *is_set { "" } else { "no-" });
+    let delimiter = |character: &u8| match (chosen.spacing, character) {
+        (Some(spacing), _) => name_of(Spacing::NAMES, spacing).to_owned(),
+        (None, b'\t') => "tab".to_owned(),
+        (None, _) => char::from(*character).to_string(),
+    };
+    let values = [
+        ("--encoding", new(&given.encoding, &chosen.encoding).map(|it| it.name().to_lowercase())),
+        ("--records", new(&given.records, &chosen.records).cloned()),
+        ("--sheet", new(&given.sheet, &chosen.sheet).cloned()),
+        ("--delimiter", new(&given.delimiter, &chosen.delimiter).map(delimiter)),
+        ("--quotes", new(&given.quotes, &chosen.quotes).map(|it| name_of(Quotes::NAMES, *it).to_owned())),
+        ("--skip-lines", new(&given.skip_lines, &chosen.skip_lines).map(u64::to_string)),
+        ("--columns", (given.columns != chosen.columns).then(|| chosen.columns.join(","))),
+        (
+            "--decimal-mark",
+            new(&given.decimal_mark, &chosen.decimal_mark)
+                .map(|it| name_of(DecimalMark::NAMES, *it).to_owned()),
+        ),
+        (
+            "--date-order",
+            new(&given.date_order, &chosen.date_order).map(|it| name_of(DateOrder::NAMES, *it).to_owned()),
+        ),
+        ("--first-year", new(&given.first_year, &chosen.first_year).map(u16::to_string)),
+    ];
+    let flags = [
+        new(&given.header, &chosen.header).map(|it| flag(it, "header")),
+        new(&given.array_indexes, &chosen.array_indexes).map(|it| flag(it, "array-indexes")),
+        (given.row_names != chosen.row_names).then(|| "--row-names".to_owned()),
+    ];
+    let entries = (chosen.skip_rows.iter().skip(given.skip_rows.len()).map(|kind| Setting::SkipRows(*kind)))
+        .chain(chosen.keep_rows.iter().skip(given.keep_rows.len()).map(|kind| Setting::KeepRows(*kind)))
+        .chain(
+            chosen
+                .types
+                .iter()
+                .skip(given.types.len())
+                .map(|(name, kind)| Setting::Type(name.clone(), *kind)),
+        )
+        .chain(
+            chosen
+                .column_marks
+                .iter()
+                .skip(given.column_marks.len())
+                .map(|(name, mark)| Setting::ColumnMark(name.clone(), *mark)),
+        );
+    let values = values.into_iter().filter_map(|(name, value)| Some(with_value(name, &value?)));
+    values.chain(flags.into_iter().flatten()).chain(entries.map(|entry| option(&entry))).collect()
+}
+
 /// An option with its value, as a shell needs it.
 fn with_value(option: &str, value: &str) -> String {
-    let separator = if value.starts_with('-') { '=' } else { ' ' };
-    match value.chars().all(|c| c.is_alphanumeric() || "_-.:".contains(c)) {
-        true => format!("{option}{separator}{value}"),
-        false => format!("{option}{separator}'{}'", value.replace('\'', "'\\''")),
+    format!("{option}{}{}", if value.starts_with('-') { '=' } else { ' ' }, shell_word(value.as_bytes()))
+}
+
+/// `word` in the quotes that a shell needs. What a terminal would not show unchanged is escaped, as POSIX.1-2024 defines it.
+pub(super) fn shell_word(word: &[u8]) -> String {
+    match str::from_utf8(word) {
+        Ok(text)
+            if !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "_-.:,/@".contains(c)) =>
+        {
+            text.to_owned()
+        }
+        Ok(text) if !text.contains(char::is_control) => format!("'{}'", text.replace('\'', "'\\''")),
+        _ => format!("$'{}'", word.escape_ascii()),
     }
 }
 
@@ -245,6 +308,7 @@ impl From<Error> for Failure {
         match error {
             Error::Io(error) => Failure::refused(error),
             Error::Content(problem) => Failure::refused(explain(&problem)),
+            Error::Ambiguous(doubt) => Failure::refused(doubt.text),
             Error::Options(problem) => Failure::usage(explain(&problem)),
         }
     }

@@ -8,12 +8,13 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use bson::Document;
-use interchange::{FileName, ReadOptions, Reader, Record, Source};
+use interchange::{Error, FileName, ReadOptions, Reader, Record, Source};
 
 use super::file_options::{FileOptions, explain};
 use super::load::{self, LoadOptions};
 use super::load_check::{KeyCheck, check_id};
 use super::load_mode::{LoadMode, RecordKey};
+use super::readings;
 use crate::collection::Collection;
 use crate::connection::{ServerArgs, split_namespace};
 use crate::failure::Failure;
@@ -31,7 +32,8 @@ const PREVIEW_DOCUMENTS: u64 = 10;
     psdb import shop.items --file prices.csv --mode merge --upsert-fields sku\n  \
     psdb import geo.places --file places.geojson --records features\n  \
     curl -s https://example.com/items.json | psdb import shop.items\n\n\
-    What was found, and any doubt about it, is reported on standard error. So are refused records, with the reason and their \
+    If the input has several plausible readings, nothing is imported, and the command for each one is printed. \
+    What was found is reported on standard error. So are refused records, with the reason and their \
     number (for JSON lines: their line), and the exit code is then 1.")]
 pub(super) struct Arguments {
     #[command(flatten)]
@@ -157,7 +159,10 @@ fn examine(path: &Path, options: &ReadOptions, verify: Option<&LoadOptions>) -> 
         Ok(reader)
     });
     bar.finish_and_clear();
-    examined.map_err(|error| named(error.into()))
+    examined.map_err(|error| match error {
+        Error::Ambiguous(doubt) => named(readings::refusal(&doubt, is_stdin)),
+        other => named(other.into()),
+    })
 }
 
 fn report(reader: &mut Reader) {

@@ -50,6 +50,7 @@ mod output_file;
 mod password;
 mod placement;
 mod put;
+mod readings;
 mod ready;
 mod recover;
 mod regions;

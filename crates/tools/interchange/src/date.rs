@@ -8,6 +8,8 @@ use crate::options::DateOrder;
 
 /// As in POSIX's `strptime`.
 pub(crate) const USUAL_FIRST_YEAR: u16 = 1969;
+/// As in spreadsheets.
+pub(crate) const EARLY_FIRST_YEAR: u16 = 1930;
 
 const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 const MONTHS: [&str; 12] = [

@@ -1,146 +1,113 @@
-//! Converts text to UTF-8, and finds its encoding.
+//! Converts text to UTF-8. Text is UTF-8, has a byte order mark, or comes with its encoding: nothing is detected.
 //!
-//! A byte order mark decides, and so do the zeros of UTF-16. Other encodings agree on ASCII, so the choice waits for the first byte
-//! that is not ASCII, however late it comes. Nothing is replaced silently: bytes that are invalid in the encoding become invalid
-//! UTF-8, and so their record is refused.
+//! Always holds: nothing is replaced silently. Bytes that are invalid in the encoding become invalid UTF-8, so their record is refused.
 
-use std::cell::Cell;
 use std::io::{self, Read};
 
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
-use crate::buffer::Buffer;
-use crate::options::Encoding;
-use crate::problem::{Problem, Setting};
-use crate::warning::Doubt;
+use crate::buffer::{Buffer, count_lines};
+use crate::doubt::Doubt;
+use crate::options::{Encoding, ReadOptions};
+use crate::problem::{Error, Problem, Setting, excerpt};
 
-/// Number of bytes from which an encoding is guessed.
-const SAMPLE_BYTES: usize = 256 * 1024;
-/// Number of bytes of the sample that the detector gets. It is slow, and learns nothing from lines in ASCII.
-const DETECTOR_BYTES: usize = 32 * 1024;
 /// Never occurs in UTF-8.
 const INVALID: u8 = 0xff;
+/// The encodings that a refusal offers: for text with zeros, and for other text.
+const WIDE: [&str; 2] = ["utf-16le", "utf-16be"];
+const LEGACY: [&str; 4] = ["windows-1252", "windows-1250", "windows-1251", "windows-1254"];
+/// Number of bytes on each side of an invalid one that a refusal shows.
+const CONTEXT_BYTES: usize = 20;
 
-/// The encoding of one input, which all passes share.
-pub(crate) struct TextEncoding {
-    chosen: Cell<Option<&'static encoding_rs::Encoding>>,
-    is_guess: Cell<bool>,
-    mark_bytes: usize,
+/// The text of a whole file, which is UTF-8 or has a byte order mark.
+pub fn decode_text(bytes: &[u8]) -> io::Result<String> {
+    match UTF_8.decode(bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, encoding, true) => Err(io::Error::other(format!(
+            "the text is not valid {}; save the file as UTF-8",
+            encoding.name()
+        ))),
+    }
 }
 
-impl TextEncoding {
-    /// For an input that starts with `head`.
-    pub(crate) fn new(head: &[u8], given: Option<Encoding>) -> TextEncoding {
-        let (chosen, mark_bytes) = match encoding_rs::Encoding::for_bom(head) {
-            Some((encoding, length)) => (Some(encoding), length),
-            None => (given.map(|given| given.0).or_else(|| unmarked_utf16(head)), 0),
-        };
-        TextEncoding { chosen: Cell::new(chosen), is_guess: Cell::new(false), mark_bytes }
-    }
+/// The encoding that the byte order mark of `head` declares.
+pub(crate) fn marked(head: &[u8]) -> Option<Encoding> {
+    encoding_rs::Encoding::for_bom(head).map(|(encoding, _)| Encoding(encoding))
+}
 
-    /// The name of the encoding, as far as the input was read.
-    pub(crate) fn name(&self) -> &'static str {
-        self.chosen.get().unwrap_or(UTF_8).name()
+/// The text of `bytes`, which are at the start of the input.
+pub(crate) fn decode(mut bytes: Buffer<'_>, encoding: Encoding) -> io::Result<Buffer<'_>> {
+    let mark_bytes = encoding_rs::Encoding::for_bom(bytes.peek(3)?).map_or(0, |(_, length)| length);
+    bytes.consume(mark_bytes);
+    if encoding == Encoding::UTF_8 {
+        return Ok(bytes);
     }
+    let decoder = encoding.0.new_decoder_without_bom_handling();
+    Ok(Buffer::new(Box::new(Decoded { bytes, decoder, is_finished: false })))
+}
 
-    /// A doubt if the encoding was guessed since the last call.
-    pub(crate) fn take_doubt(&self) -> Option<Doubt> {
-        self.is_guess.take().then(|| {
-            let text = format!("the text is not UTF-8, and is read as {}, which is a guess", self.name());
-            Doubt::new(text, Setting::Encoding)
-        })
+/// Fails unless `bytes` are UTF-8, up to about `limit`.
+pub(crate) fn require_utf8(mut bytes: Buffer<'_>, limit: usize, options: &ReadOptions) -> Result<(), Error> {
+    // UTF-16 without a mark can be valid UTF-8.
+    let head = bytes.peek(2 * CONTEXT_BYTES)?;
+    let head = head.get(..2 * CONTEXT_BYTES).unwrap_or(head);
+    if head.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == 0) {
+        return Err(doubt(1, head, &WIDE, options).into());
     }
-
-    /// The text of `bytes`, which are at the start of the input.
-    pub(crate) fn decode<'a>(&'a self, mut bytes: Buffer<'a>) -> io::Result<Buffer<'a>> {
-        bytes.peek(self.mark_bytes)?;
-        bytes.consume(self.mark_bytes);
-        if self.chosen.get() == Some(UTF_8) {
-            return Ok(bytes);
+    let (mut line, mut position) = (1, 0);
+    while position < limit && !bytes.peek(4 * CONTEXT_BYTES)?.is_empty() {
+        let window = bytes.window();
+        let valid = encoding_rs::Encoding::utf8_valid_up_to(window);
+        // The end of the window stays for the next round: it may be a part of a character, or the context of an invalid byte.
+        let end =
+            if bytes.has_ended() { window.len() } else { window.len().saturating_sub(2 * CONTEXT_BYTES) };
+        if valid < end || valid + CONTEXT_BYTES < window.len() {
+            let (before, after) = window.split_at(valid);
+            let is_in_word = |byte: &&u8| !byte.is_ascii() || byte.is_ascii_alphanumeric();
+            let start = valid - before.iter().rev().take(CONTEXT_BYTES).take_while(is_in_word).count();
+            let end = valid + after.iter().take(CONTEXT_BYTES).take_while(is_in_word).count();
+            let word = window.get(start..end).unwrap_or_default();
+            return Err(doubt(line + count_lines(before), word, &LEGACY, options).into());
         }
-        Ok(Buffer::new(Box::new(Decoded { bytes, encoding: self, decoder: None, is_finished: false })))
+        let is_boundary =
+            |at: &usize| window.get(*at).is_some_and(|byte| !matches!(byte, b'\n' | 0x80..0xc0));
+        let checked = (0..=end).rfind(is_boundary).filter(|at| *at > 0).unwrap_or(end);
+        line += count_lines(window.get(..checked).unwrap_or_default());
+        position += checked;
+        bytes.consume(checked);
     }
+    Ok(())
 }
 
-/// Most characters of a header or of JSON are in ASCII, so every other byte is zero.
-fn unmarked_utf16(head: &[u8]) -> Option<&'static encoding_rs::Encoding> {
-    let pairs = || head.as_chunks::<2>().0.iter().take(256);
-    let little = pairs().filter(|pair| matches!(pair, [b'\t'..=b'~', 0])).count();
-    let big = pairs().filter(|pair| matches!(pair, [0, b'\t'..=b'~'])).count();
-    (little.max(big) >= 2 && little.max(big) * 2 > pairs().count()).then_some(if little > big {
-        UTF_16LE
-    } else {
-        UTF_16BE
-    })
-}
-
-/// The numbers of valid and of invalid UTF-8 sequences beyond ASCII. The last sequence may be incomplete.
-fn utf8_sequences(mut sample: &[u8], is_complete: bool) -> (usize, usize) {
-    if !is_complete && let Some(last) = sample.iter().rposition(|byte| !(0x80..0xc0).contains(byte)) {
-        sample = sample.get(..last).unwrap_or_default();
-    }
-    sample.utf8_chunks().fold((0, 0), |(valid, invalid), chunk| {
-        let beyond_ascii = chunk.valid().bytes().filter(|byte| *byte >= 0xc0).count();
-        (valid + beyond_ascii, invalid + usize::from(!chunk.invalid().is_empty()))
-    })
+/// Shows `sample` in each of the `offered` encodings, because only a person knows which one is right.
+fn doubt(line: u64, sample: &[u8], offered: &[&str], options: &ReadOptions) -> Doubt {
+    let text = format!(
+        "line {line} is not UTF-8, and the input does not name its encoding, which may also be one such as shift_jis or gbk"
+    );
+    let offer = |doubt: Doubt, encoding: Encoding| {
+        let shown = excerpt(&encoding.0.decode_without_bom_handling(sample).0);
+        doubt.or(format!("line {line} has {shown}"), |it| it.encoding = Some(encoding))
+    };
+    let encodings = offered.iter().filter_map(|label| Encoding::named(label));
+    encodings
+        .fold(Doubt::new(text, options), offer)
+        .or("it is UTF-8, and damaged records are refused", |it| it.encoding = Some(Encoding::UTF_8))
 }
 
 struct Decoded<'a> {
     bytes: Buffer<'a>,
-    encoding: &'a TextEncoding,
-    decoder: Option<Decoder>,
+    decoder: Decoder,
     is_finished: bool,
-}
-
-impl Decoded<'_> {
-    /// Chooses the encoding when the window has a byte that is not ASCII. UTF-8 with a few damaged bytes is still UTF-8.
-    fn choose(&mut self) -> io::Result<&'static encoding_rs::Encoding> {
-        if matches!(utf8_sequences(self.bytes.window(), self.bytes.has_ended()), (1.., 0)) {
-            return Ok(UTF_8);
-        }
-        self.bytes.peek(self.bytes.window().len() + SAMPLE_BYTES)?;
-        let (valid, invalid) = utf8_sequences(self.bytes.window(), self.bytes.has_ended());
-        if valid >= invalid {
-            return Ok(UTF_8);
-        }
-        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-        let mut left = DETECTOR_BYTES;
-        for line in self.bytes.window().split_inclusive(|byte| *byte == b'\n') {
-            // The letters before the first other byte are a part of the evidence.
-            let Some(first) = line.iter().position(|byte| !byte.is_ascii()) else { continue };
-            let line = line.get(first.saturating_sub(32)..).unwrap_or_default();
-            let line = line.get(..left).unwrap_or(line);
-            detector.feed(line, false);
-            left -= line.len();
-            if left == 0 {
-                break;
-            }
-        }
-        self.encoding.is_guess.set(true);
-        Ok(detector.guess(None, Utf8Detection::Deny))
-    }
 }
 
 impl Read for Decoded<'_> {
     /// `out` is the room of a [`Buffer`], which holds many characters.
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while !self.is_finished {
-            let is_ascii = self.bytes.peek(1)?.is_ascii();
-            if self.encoding.chosen.get().is_none() && !is_ascii {
-                let chosen = self.choose()?;
-                self.encoding.chosen.set(Some(chosen));
-            }
-            let Some(encoding) = self.encoding.chosen.get().filter(|chosen| *chosen != UTF_8) else {
-                let length = self.bytes.window().read(out)?;
-                self.bytes.consume(length);
-                return Ok(length);
-            };
-            let decoder = self.decoder.get_or_insert_with(|| encoding.new_decoder_without_bom_handling());
-            let is_last = self.bytes.window().is_empty();
+            let is_last = self.bytes.peek(1)?.is_empty();
             let Some((_, room)) = out.split_last_mut() else { break };
             let (result, read, mut written) =
-                decoder.decode_to_utf8_without_replacement(self.bytes.window(), room, is_last);
+                self.decoder.decode_to_utf8_without_replacement(self.bytes.window(), room, is_last);
             self.bytes.consume(read);
             self.is_finished = is_last;
             if let (DecoderResult::Malformed(..), Some(next)) = (result, out.get_mut(written)) {

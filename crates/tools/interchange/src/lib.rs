@@ -1,13 +1,14 @@
 //! Reads and writes the files in which people exchange documents: JSON, delimited text, BSON dumps and Excel workbooks.
 //!
-//! A [`Reader`] finds the compression, the encoding and the format from the content. It reads a table twice: first to choose one
-//! type for each column, then to convert the rows. Its memory does not grow with the number of records. Wherever another plausible
-//! reading gives other data, it warns and names the [`Setting`] (`warning`). A [`Writer`] writes what a reader reads back.
+//! A [`Reader`] finds the compression and the format from the content. It reads a table twice: first to choose one type for each
+//! column, then to convert the rows. Its memory does not grow with the number of records. If the input has several plausible readings,
+//! it passes on no record, and names the options for each one ([`Doubt`]). A [`Writer`] writes what a reader reads back.
 //!
 //! This crate knows no server and no command line. No input makes it panic. `docs/use/IMPORT.md` states the rules.
 
 // What the caller chooses, and what it is told.
 mod options;
+mod doubt;
 mod problem;
 mod warning;
 mod name;
@@ -40,6 +41,8 @@ mod reader;
 mod selection;
 mod writer;
 
+pub use doubt::{Doubt, Reading};
+pub use encoding::decode_text;
 pub use name::{Compression, FileName};
 pub use options::{
     ColumnType, DateOrder, DecimalMark, Encoding, Format, MergedCells, Quotes, ReadOptions, RowKind, Spacing,

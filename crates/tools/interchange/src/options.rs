@@ -151,7 +151,7 @@ pub enum RowKind {
     Comment,
     /// It repeats the header.
     Header,
-    /// It has a label such as `Total`.
+    /// Its first value is a word such as `Total`.
     Total,
     /// Only the first of its cells has a value.
     Note,
@@ -198,6 +198,11 @@ impl Encoding {
         let find = |label: &str| encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
         find(label).or_else(|| find(&label.replace(['-', '_'], ""))).map(Encoding)
     }
+
+    /// Its name in that standard.
+    pub fn name(self) -> &'static str {
+        self.0.name()
+    }
 }
 
 /// How to read a file. `None` and the defaults mean "find out".
@@ -205,7 +210,7 @@ impl Encoding {
 pub struct ReadOptions {
     /// The format.
     pub format: Option<Format>,
-    /// The encoding of text. A byte order mark overrides it.
+    /// The encoding of text that is not UTF-8. A byte order mark overrides it.
     pub encoding: Option<Encoding>,
     /// JSON: the dotted path of the records in each outermost document. `*` stands for every field, and `.` alone for that document.
     pub records: Option<String>,
@@ -225,7 +230,7 @@ pub struct ReadOptions {
     pub row_names: bool,
     /// The kinds of rows that are not data.
     pub skip_rows: Vec<RowKind>,
-    /// The kinds of rows that are data. So are the others, with a warning, except for evident comments.
+    /// The kinds of rows that are data.
     pub keep_rows: Vec<RowKind>,
     /// What becomes of merged cells.
     pub merged_cells: Option<MergedCells>,
@@ -249,7 +254,7 @@ pub struct ReadOptions {
     /// Whether names such as `address.city` are plain names, instead of paths.
     pub flat: bool,
     /// Whether the elements of arrays have names such as `tags.0`, instead of `tags[0]`.
-    pub array_indexes: bool,
+    pub array_indexes: Option<bool>,
     /// Whether cells keep the spaces around them, and an apostrophe before a formula.
     pub verbatim: bool,
 }

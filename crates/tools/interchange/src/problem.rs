@@ -2,12 +2,13 @@
 
 use std::io;
 
+use crate::doubt::Doubt;
 use crate::options::{ColumnType, DecimalMark, ReadOptions, RowKind};
 
 /// Longest excerpt of the input in a message, in characters.
 const EXCERPT_CHARACTERS_MAX: usize = 60;
 
-/// A field of [`ReadOptions`] that overrides a guess. The caller knows how its user sets it.
+/// A field of [`ReadOptions`] that a message points to. The caller knows how its user sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Setting {
     /// `format`
@@ -24,11 +25,9 @@ pub enum Setting {
     Sheet,
     /// `skip_lines`
     SkipLines,
-    /// This value of `header`.
-    Header(bool),
-    /// `row_names`
-    RowNames,
-    /// This entry in `skip_rows` or `keep_rows`.
+    /// `header`
+    Header,
+    /// This entry in `skip_rows`.
     SkipRows(RowKind),
     /// This entry in `keep_rows`.
     KeepRows(RowKind),
@@ -42,18 +41,12 @@ pub enum Setting {
     DecimalMark,
     /// This entry in `column_marks`.
     ColumnMark(String, DecimalMark),
-    /// `date_order`
-    DateOrder,
     /// `first_year`
     FirstYear,
     /// `missing`
     Missing,
-    /// This value of `missing`.
-    MissingTexts(Vec<String>),
     /// `flat`
     Flat,
-    /// `array_indexes`
-    ArrayIndexes,
 }
 
 impl Setting {
@@ -67,8 +60,7 @@ impl Setting {
             Setting::Quotes => options.quotes.is_some(),
             Setting::Sheet => options.sheet.is_some(),
             Setting::SkipLines => options.skip_lines.is_some(),
-            Setting::Header(_) => options.header.is_some() || !options.columns.is_empty(),
-            Setting::RowNames => options.row_names,
+            Setting::Header => options.header.is_some() || !options.columns.is_empty(),
             Setting::SkipRows(kind) | Setting::KeepRows(kind) => {
                 options.skip_rows.contains(kind) || options.keep_rows.contains(kind)
             }
@@ -77,17 +69,14 @@ impl Setting {
             Setting::Type(column, _) => options.types.iter().any(|(name, _)| name == column),
             Setting::DecimalMark => options.decimal_mark.is_some(),
             Setting::ColumnMark(column, _) => options.column_marks.iter().any(|(name, _)| name == column),
-            Setting::DateOrder => options.date_order.is_some(),
             Setting::FirstYear => options.first_year.is_some(),
             Setting::Missing => options.missing.is_some(),
-            Setting::MissingTexts(texts) => options.missing.as_ref() == Some(texts),
             Setting::Flat => options.flat,
-            Setting::ArrayIndexes => options.array_indexes,
         }
     }
 }
 
-/// Something that is wrong with the input, or doubtful.
+/// Something that is wrong with the input, or worth knowing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// What it is and where, without a full stop.
@@ -112,8 +101,10 @@ impl Problem {
 pub enum Error {
     /// Reading or unpacking has failed.
     Io(io::Error),
-    /// The content is invalid, ambiguous or of another format.
+    /// The content is invalid or of another format.
     Content(Problem),
+    /// The content has several plausible readings.
+    Ambiguous(Doubt),
     /// The options do not fit this file.
     Options(Problem),
 }
@@ -136,6 +127,12 @@ impl From<Problem> for Error {
     }
 }
 
+impl From<Doubt> for Error {
+    fn from(doubt: Doubt) -> Error {
+        Error::Ambiguous(doubt)
+    }
+}
+
 /// The start of `text` in quotes, for a message.
 pub(crate) fn excerpt(text: &str) -> String {
     let start: String = text.chars().take(EXCERPT_CHARACTERS_MAX).collect();
@@ -149,6 +146,8 @@ pub(crate) struct Tally {
     /// The first case, as `"NA" in line 3`.
     pub(crate) first: String,
     pub(crate) first_line: u64,
+    /// The start of its text.
+    pub(crate) first_text: String,
 }
 
 impl Tally {
@@ -156,6 +155,7 @@ impl Tally {
         if self.count == 0 {
             self.first = format!("{} in line {line}", excerpt(text));
             self.first_line = line;
+            self.first_text = text.chars().take(EXCERPT_CHARACTERS_MAX).collect();
         }
         self.count += 1;
     }

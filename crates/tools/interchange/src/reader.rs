@@ -1,21 +1,32 @@
 //! Reads a whole input: finds what it is, and then passes on its records.
+//!
+//! Always holds: each doubt arises while the input is opened, and so before the first record is passed on.
+
+use std::collections::VecDeque;
 
 use bson::RawDocumentBuf;
 
 use crate::buffer::Buffer;
 use crate::detect::{self, HEAD_BYTES, Opening};
-use crate::encoding::TextEncoding;
+use crate::doubt::{Doubt, Reading};
 use crate::excel::{Package, Sheet, Workbook};
 use crate::json::{self, Layout};
 use crate::name::FileName;
-use crate::options::{Format, Quotes, ReadOptions};
+use crate::options::{Encoding, Format, Quotes, ReadOptions};
 use crate::packing::Packing;
 use crate::problem::{Error, Problem, Setting};
 use crate::record::{Record, Take};
-use crate::source::Source;
+use crate::source::{MEMORY_BYTES_MAX, Source};
 use crate::table::{self, Column, Delimited, Dialect, Heading, Survey, Table, Trial};
 use crate::warning::{Notice, Warnings};
-use crate::{dump, zip};
+use crate::{dump, encoding, zip};
+
+/// Most readings that a refusal lists, unless its first doubt alone has more.
+const READINGS_MAX: usize = 12;
+/// Most bytes of input that are examined again to complete these readings.
+const EXPLORED_BYTES_MAX: u64 = 256 << 20;
+/// How much of a pipe with JSON is checked before its first record is passed on. It stays in memory.
+const PIPE_CHECK_BYTES: usize = MEMORY_BYTES_MAX / 2;
 
 /// An input whose format is known, and for a table also the type of each column.
 pub struct Reader {
@@ -30,13 +41,22 @@ pub struct Reader {
 struct Input {
     source: Source,
     packing: Packing,
-    encoding: TextEncoding,
+    /// `None` if neither the input nor the options name it. The text must then be UTF-8.
+    encoding: Option<Encoding>,
 }
 
 impl Input {
     /// Begins a pass over the text.
     fn text(&mut self) -> Result<Buffer<'_>, Error> {
-        Ok(self.encoding.decode(self.packing.open(&mut self.source)?)?)
+        Ok(encoding::decode(self.packing.open(&mut self.source)?, self.encoding.unwrap_or(Encoding::UTF_8))?)
+    }
+
+    /// Fails if text without a named encoding is not UTF-8, up to about `limit` bytes.
+    fn check_encoding(&mut self, limit: usize, options: &ReadOptions) -> Result<(), Error> {
+        match self.encoding {
+            Some(_) => Ok(()),
+            None => encoding::require_utf8(self.text()?, limit, options),
+        }
     }
 
     /// Passes on the records.
@@ -79,7 +99,7 @@ impl Content {
                 || options.only_strings
                 || options.decimal_mark.is_some()
                 || options.first_year.is_some()
-                || options.array_indexes
+                || options.array_indexes.is_some()
                 || options.flat
                 || !(options.skip_rows.is_empty()
                     && options.keep_rows.is_empty()
@@ -98,20 +118,45 @@ impl Content {
 }
 
 impl Reader {
-    /// Examines the input. That reads all of a table, and only the start of JSON or BSON.
+    /// Examines the input. That reads all of a table or of a JSON file, and only the start of BSON or of a pipe with JSON.
     pub fn open(source: Source, name: FileName, options: &ReadOptions) -> Result<Reader, Error> {
-        let input = Input { source, packing: Packing::Plain, encoding: TextEncoding::new(&[], None) };
+        let input = Input { source, packing: Packing::Plain, encoding: None };
         let mut reader = Reader {
             input,
             content: Content::Nothing,
             findings: Vec::new(),
             warnings: Warnings::new(options),
         };
-        reader.content = reader.examine(name, options)?;
+        reader.content = match reader.examine(name, options) {
+            Err(Error::Ambiguous(doubt)) => return Err(reader.explore(name, doubt)),
+            examined => examined?,
+        };
         reader.findings.extend(reader.input.packing.describe());
-        reader.warnings.doubt(reader.input.encoding.take_doubt());
         reader.warnings.notice(Notice::UnusedOptions, reader.content.unused(options));
         Ok(reader)
+    }
+
+    /// Tries each reading of `doubt`. One that meets another doubt is replaced by the readings of that, and one that fails is left out.
+    fn explore(&mut self, name: FileName, mut doubt: Doubt) -> Error {
+        let mut open = VecDeque::from(std::mem::take(&mut doubt.readings));
+        let (mut bytes, mut failure) = (0, None);
+        while let Some(reading) = open.pop_front() {
+            bytes += self.input.source.length().unwrap_or(MEMORY_BYTES_MAX as u64);
+            let room = READINGS_MAX.saturating_sub(doubt.readings.len() + open.len());
+            match (bytes <= EXPLORED_BYTES_MAX).then(|| self.examine(name, &reading.options)) {
+                Some(Ok(_)) => doubt.readings.push(Reading { is_complete: true, ..reading }),
+                Some(Err(Error::Ambiguous(next))) if next.readings.len() <= room => {
+                    for further in next.readings.into_iter().rev() {
+                        let meaning = format!("{}; {}", reading.meaning, further.meaning);
+                        open.push_front(Reading { meaning, ..further });
+                    }
+                }
+                None | Some(Err(Error::Ambiguous(_))) => doubt.readings.push(reading),
+                Some(Err(error @ Error::Io(_))) => return error,
+                Some(Err(error)) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.filter(|_| doubt.readings.is_empty()).unwrap_or(doubt.into())
     }
 
     /// What was found, such as `a table in UTF-8, ";" between cells, the header in line 1`.
@@ -182,13 +227,12 @@ impl Reader {
     pub fn read(mut self, take: &mut dyn FnMut(Record) -> bool) -> Result<Vec<Problem>, Error> {
         self.input.source.stop_keeping();
         self.input.pass(&self.content, &mut self.warnings, take)?;
-        self.warnings.doubt(self.input.encoding.take_doubt());
         Ok(self.warnings.take())
     }
 
     fn examine(&mut self, mut name: FileName, options: &ReadOptions) -> Result<Content, Error> {
         let input = &mut self.input;
-        let head = input.packing.open(&mut input.source)?.peek(zip::SIGNATURE.len())?.to_vec();
+        let head = Packing::Plain.open(&mut input.source)?.peek(zip::SIGNATURE.len())?.to_vec();
         input.packing = Packing::of(&head);
         if head.starts_with(zip::SIGNATURE) {
             let entries = zip::entries(&mut input.source)?;
@@ -214,7 +258,7 @@ impl Reader {
         if options.format == Some(Format::Xlsx) {
             return Err(Error::content("the input is not an Excel workbook"));
         }
-        input.encoding = TextEncoding::new(&head, options.encoding);
+        input.encoding = encoding::marked(&head).or(options.encoding);
         self.text(name, options)
     }
 
@@ -244,16 +288,14 @@ impl Reader {
         };
         if let Some(layout) = layout {
             drop(text);
-            let name = if layout == Layout::Array { "a JSON array" } else { "JSON documents" };
-            self.findings.push(name.to_owned());
-            self.findings
-                .extend(Some(self.input.encoding.name()).filter(|name| *name != "UTF-8").map(str::to_owned));
-            return Ok(Content::Json { layout, path: options.records.clone() });
+            return self.json(layout, options);
         }
         if !is_table_asked {
             detect::refuse_text(text.peek(HEAD_BYTES)?, name.foreign)?;
         }
-        let trial = Trial::best(text, options, named, &mut self.warnings)?;
+        drop(text);
+        self.input.check_encoding(usize::MAX, options)?;
+        let trial = Trial::best(self.input.text()?, options, named)?;
         if !is_table_named && !trial.is_convincing() {
             let text = match named {
                 Some(Format::Bson) => "the input does not begin with a valid BSON document",
@@ -271,6 +313,20 @@ impl Reader {
         self.delimited(trial, options)
     }
 
+    fn json(&mut self, layout: Layout, options: &ReadOptions) -> Result<Content, Error> {
+        // A pipe may have no end, so it is not copied for this check. The standard of JSON demands UTF-8 anyway.
+        let limit = if self.input.source.length().is_some() { usize::MAX } else { PIPE_CHECK_BYTES };
+        self.input.check_encoding(limit, options)?;
+        if options.records.is_none() && layout != Layout::Lines {
+            json::refuse_wrapper(self.input.text()?, layout, options)?;
+        }
+        self.findings
+            .push(if layout == Layout::Array { "a JSON array" } else { "JSON documents" }.to_owned());
+        self.findings
+            .extend(self.input.encoding.filter(|it| *it != Encoding::UTF_8).map(|it| it.name().to_owned()));
+        Ok(Content::Json { layout, path: options.records.clone() })
+    }
+
     fn delimited(&mut self, trial: Trial, options: &ReadOptions) -> Result<Content, Error> {
         let Trial { mut dialect, mut sample, .. } = trial;
         if sample.len() < 2 {
@@ -285,13 +341,13 @@ impl Reader {
             match rows.quote_use.better(dialect).filter(|_| options.quotes.is_none()) {
                 Some(quotes) => dialect.quotes = quotes,
                 None => {
-                    rows.quote_use.conclude(&mut self.warnings);
+                    rows.quote_use.conclude(options, &mut self.warnings)?;
                     break survey?;
                 }
             }
         };
         let table = survey.conclude(&heading, options, Some(dialect.delimiter), &mut self.warnings)?;
-        self.findings.push(format!("a table in {}", self.input.encoding.name()));
+        self.findings.push(format!("a table in {}", self.input.encoding.unwrap_or(Encoding::UTF_8).name()));
         self.findings.push(format!("{} between cells", dialect.delimiter_name()));
         match dialect.quotes {
             Quotes::Doubled => {}
@@ -309,7 +365,7 @@ impl Reader {
                 .into());
         }
         let (source, verbatim) = (&mut self.input.source, options.verbatim);
-        let mut workbook = Workbook::open(source, package, options.sheet.as_deref(), &mut self.warnings)?;
+        let mut workbook = Workbook::open(source, package, options, &mut self.warnings)?;
         let skip_lines = options.skip_lines.unwrap_or_default();
         let sample = table::sample(&mut Sheet::open(source, &workbook, skip_lines, verbatim)?)?;
         let mut heading = Heading::find(&sample, None, options, &mut self.warnings)?;

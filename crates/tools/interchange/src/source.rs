@@ -9,7 +9,7 @@ use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 use tempfile::SpooledTempFile;
 
 /// Most bytes of a pipe that are kept in memory.
-const MEMORY_BYTES_MAX: usize = 8 << 20;
+pub(crate) const MEMORY_BYTES_MAX: usize = 8 << 20;
 
 trait Store: Read + Write + Seek + Send {}
 

@@ -1,36 +1,12 @@
-//! The rule of warnings: wherever another plausible reading gives other data, the reader warns and names the option.
+//! Warnings about an input that has one plausible reading. An input with several is refused instead (`doubt`).
 //!
-//! Always holds: a warning is a [`Doubt`] or a [`Notice`]. A doubt cannot be built without the setting that settles it, and
-//! [`Warnings`] drops it if the caller has given that setting. The notices are a closed list of what no setting changes.
+//! Always holds: a warning is advice or a [`Notice`]. Advice says what the reader has done and names the setting that changes it, and
+//! is dropped if the caller has given that setting. The notices are a closed list of what no setting changes.
 
 use std::fmt::Display;
 
 use crate::options::ReadOptions;
-use crate::problem::{Problem, Setting, Tally};
-
-/// A reading that was chosen among several plausible ones.
-pub(crate) struct Doubt {
-    text: String,
-    setting: Setting,
-    related: Option<Setting>,
-}
-
-impl Doubt {
-    /// `text` says what was read and where. `setting` settles it.
-    pub(crate) fn new(text: impl Into<String>, setting: Setting) -> Doubt {
-        Doubt { text: text.into(), setting, related: None }
-    }
-
-    /// Says `what` the `cases` are, if there are any.
-    pub(crate) fn about(cases: &Tally, what: &str, setting: Setting) -> Option<Doubt> {
-        cases.any().then(|| Doubt::new(format!("{what}: {cases}"), setting))
-    }
-
-    /// Names a second setting that may help. Giving it does not silence the doubt.
-    pub(crate) fn or(self, related: impl Into<Option<Setting>>) -> Doubt {
-        Doubt { related: related.into(), ..self }
-    }
-}
+use crate::problem::Problem;
 
 /// What an input lacks or loses in every reading.
 #[derive(Clone, Copy)]
@@ -39,7 +15,6 @@ pub(crate) enum Notice {
     RoundedNumber,
     MissingRecords,
     ShortRow,
-    GuessedSum,
     UncomputedFormula,
     ZeroFormulas,
     DayZero,
@@ -57,7 +32,6 @@ impl Notice {
             ),
             Notice::MissingRecords => format!("a document is skipped, because it lacks the records: {cases}"),
             Notice::ShortRow => format!("a row has fewer cells than there are columns: {cases}"),
-            Notice::GuessedSum => format!("a row is skipped as a sum, but its label may be a name: {cases}"),
             Notice::UncomputedFormula => {
                 format!("a formula has no stored result, so its cell is empty: {cases}")
             }
@@ -85,11 +59,11 @@ impl Warnings {
         Warnings { options: options.clone(), found: Vec::new() }
     }
 
-    pub(crate) fn doubt(&mut self, doubt: impl Into<Option<Doubt>>) {
-        let Some(Doubt { text, setting, related }) = doubt.into() else { return };
-        if !setting.is_given(&self.options) {
-            self.found.push(Problem { text, settings: [setting].into_iter().chain(related).collect() });
-        }
+    /// The first setting of `advice` silences it.
+    pub(crate) fn advise(&mut self, advice: impl Into<Option<Problem>>) {
+        let is_open =
+            |advice: &Problem| !advice.settings.first().is_some_and(|it| it.is_given(&self.options));
+        self.found.extend(advice.into().filter(is_open));
     }
 
     pub(crate) fn notice(&mut self, notice: Notice, cases: Option<impl Display>) {

@@ -22,9 +22,12 @@ const PROPER: &str = "city company county day district group province school ser
 const ALSO_DATA: &str = "animal article artist author book customer device employee food fruit host manager member owner parent \
     player school service supplier task user vendor";
 
-/// What people write in a column of numbers or dates if they have no value.
-const PLACEHOLDERS: &str =
-    "ka missing na nd notapplicable notavailable pending tba tbd unbekannt undefined unknown";
+/// The labels of rows with sums.
+const SUMS: &str = "total totals grandtotal subtotal sum gesamt gesamtergebnis gesamtsumme insgesamt summe zwischensumme eindtotaal \
+    totaal totale totalgeneral totalgénéral totalgeral soustotal итого всего 合计 总计 小计 合計 総計 小計";
+
+/// Words that name a column whose commas separate the elements of a list.
+const SEQUENCES: &str = "categories codes groups ids list members numbers ports sizes tags";
 
 /// Words that name a column whose points separate parts, as in a version.
 const CODES: &str = "chapter clause code date datum firmware icd id kapitel paragraph release revision section sku ver version";
@@ -76,9 +79,26 @@ pub(crate) fn is_also_data(text: &str) -> bool {
     has(ALSO_DATA, &words(text).concat())
 }
 
-/// Whether `text` stands in for a value, such as `unknown`, `n.a.` or `?`.
-pub(crate) fn is_placeholder(text: &str) -> bool {
-    text.chars().all(|c| "?.*-\u{2026}\u{2014}".contains(c)) || has(PLACEHOLDERS, &words(text).concat())
+/// Whether `label` is that of a sum as a whole, such as `Total (12):` and unlike `Total Recall`.
+pub(crate) fn names_a_sum(label: &str) -> bool {
+    // This runs for each row, so most labels are dismissed before anything is allocated.
+    let word = label.split(['(', ':']).next().unwrap_or_default();
+    word.len() < 20
+        && word.starts_with(|c: char| !c.is_ascii() || "egistz".contains(c.to_ascii_lowercase()))
+        && !word.contains(|c: char| c.is_ascii_digit())
+        && has(SUMS, &word.to_lowercase().replace([' ', '-'], ""))
+        && (word.len() == label.len() || label.ends_with([')', ':']))
+}
+
+/// Whether a column with this name may have lists such as `80,443`.
+pub(crate) fn names_a_sequence(name: &str) -> bool {
+    words(name).last().is_some_and(|word| has(SEQUENCES, word))
+}
+
+/// Whether `text` is unfit as the name of a column, as `?` and `unknown` are.
+pub(crate) fn names_nothing(text: &str) -> bool {
+    text.chars().all(|c| "?.*-".contains(c))
+        || has("missing na pending tba tbd unknown", &words(text).concat())
 }
 
 /// Whether a word of `text` is a usual name, as in `Product Name` and unlike in `Kansas City`.

@@ -1,9 +1,9 @@
 //! Encodings, compression, BSON dumps, other formats, and the check before a collection is replaced.
 
 use bson::doc;
-use interchange::{Encoding, Setting, Source};
+use interchange::{Encoding, Error, Source, decode_text};
 
-use crate::support::{gzip, is_refused, open, options, read, read_source, read_with, zip};
+use crate::support::{gzip, is_refused, open, options, read, read_source, read_with, readings_with, zip};
 
 const CITIES: &str = "name\tcity\r\nAda\tBonn\r\nZoë\tKöln\r\n";
 const DOCUMENTS: &str = "{name: 'Ada', city: 'Bonn'}, {name: 'Zoë', city: 'Köln'}";
@@ -13,13 +13,18 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 }
 
 #[test]
-fn utf16_is_found_with_and_without_its_mark() {
-    for order in [u16::to_le_bytes, u16::to_be_bytes] {
-        for mark in ["\u{feff}", ""] {
-            read("a.txt", utf16(&format!("{mark}{CITIES}"), order)).has(DOCUMENTS).is_clean();
-            read("a.json", utf16(&format!("{mark}[{{\"a\":\"😀\"}}]\r\n"), order))
-                .has("{a: '😀'}")
-                .is_clean();
+fn utf16_needs_its_mark_or_its_name() {
+    for (position, order) in [u16::to_le_bytes, u16::to_be_bytes].into_iter().enumerate() {
+        for (text, documents) in [(CITIES, DOCUMENTS), ("[{\"a\":\"😀\"}]\r\n", "{a: '😀'}")] {
+            let marked = utf16(&format!("\u{feff}{text}"), order);
+            read("a.txt", &marked).has(documents).is_clean();
+            assert_eq!(decode_text(&marked).expect("decodes"), text);
+            let Err(Error::Ambiguous(doubt)) = open("a.txt", utf16(text, order)) else {
+                panic!("it has no mark")
+            };
+            let named = Encoding::named(["utf-16le", "utf-16be"][position]);
+            assert!(doubt.readings.iter().any(|reading| reading.options.encoding == named), "{doubt:?}");
+            read_with("a.txt", utf16(text, order), options!(encoding: named)).has(documents).is_clean();
         }
     }
     let mut cut = utf16("\u{feff}a,b\n1,2\n3,4", u16::to_le_bytes);
@@ -28,9 +33,10 @@ fn utf16_is_found_with_and_without_its_mark() {
 }
 
 #[test]
-fn a_legacy_encoding_is_guessed_with_a_warning() {
+fn a_legacy_encoding_is_never_guessed() {
     let western = encoding_rs::WINDOWS_1252.encode(CITIES).0;
-    read("a.csv", &western).has(DOCUMENTS).warns("windows-1252", Some(Setting::Encoding));
+    readings_with("a.csv", &western, options!(), "line 3")[0].has(DOCUMENTS).is_clean();
+    assert!(decode_text(&western).is_err());
     read_with("a.csv", &western, options!(encoding: Encoding::named("latin-1"))).has(DOCUMENTS).is_clean();
     read_with("a.csv", &western, options!(encoding: Some(Encoding::UTF_8))).rejects(&[(2, "line 3")]);
     for (encoding, text) in [
@@ -38,10 +44,22 @@ fn a_legacy_encoding_is_guessed_with_a_warning() {
         (encoding_rs::SHIFT_JIS, "東京都のソフトウェア表"),
     ] {
         for file in [format!("a,b\n1,{text}\n"), format!("{{\"a\": 1, \"b\": \"{text}\"}}\n")] {
-            let outcome = read("-", encoding.encode(&file).0);
-            outcome.has(&format!("{{a: 1, b: '{text}'}}")).warns(encoding.name(), Some(Setting::Encoding));
+            let bytes = encoding.encode(&file).0;
+            is_refused("-", &bytes, options!(), "not UTF-8");
+            read_with("-", &bytes, options!(encoding: Encoding::named(encoding.name())))
+                .has(&format!("{{a: 1, b: '{text}'}}"))
+                .is_clean();
         }
     }
+}
+
+#[test]
+fn a_late_byte_that_is_not_utf8_keeps_all_json_from_being_read() {
+    let lines = "{\"name\": \"Zoë 😀\"}\r\n".repeat(250_000);
+    assert!(open("a.jsonl", &lines).is_ok());
+    let late = open("a.jsonl", [lines.as_bytes(), b"{\"name\": \"Ay\xfee\"}"].concat());
+    let Err(Error::Ambiguous(doubt)) = late else { panic!("it is not UTF-8") };
+    assert!(doubt.readings.iter().any(|reading| reading.meaning == "line 250001 has \"Ayşe\""), "{doubt:?}");
 }
 
 #[test]

@@ -1,26 +1,8 @@
-//! Wherever another plausible reading gives other data, a warning names the option that settles it. Ordinary files get none.
+//! A file with several plausible readings is refused with the options for each one. Ordinary files need none.
 
-use interchange::{ColumnType, DecimalMark, ReadOptions, RowKind, Setting};
+use interchange::{ColumnType, DecimalMark, Error, ReadOptions, RowKind, Setting};
 
-use crate::support::{csv, options, read, read_with};
-
-/// Checks that the table has a doubt with this setting, and none when the setting is given.
-#[track_caller]
-fn is_settled_by(text: &str, setting: Setting) {
-    csv(text).warns("", Some(setting.clone()));
-    let options = match setting {
-        Setting::Header(has_header) => options!(header: Some(has_header)),
-        Setting::SkipLines => options!(skip_lines: Some(1)),
-        Setting::SkipRows(kind) => options!(skip_rows: vec![kind]),
-        Setting::Type(column, kind) => options!(types: vec![(column, kind)]),
-        Setting::ColumnMark(column, mark) => options!(column_marks: vec![(column, mark)]),
-        Setting::DecimalMark => options!(decimal_mark: Some(DecimalMark::Comma)),
-        Setting::Missing => options!(missing: Some(vec!["NULL".to_owned(), "NA".to_owned()])),
-        Setting::Delimiter => options!(delimiter: Some(b' ')),
-        other => panic!("no options for {other:?}"),
-    };
-    read_with("a.csv", text, options).is_clean();
-}
+use crate::support::{are, csv, open, options, read, read_with, readings, readings_with};
 
 #[test]
 fn ordinary_tables_get_no_warning() {
@@ -51,6 +33,9 @@ fn ordinary_tables_get_no_warning() {
         "Classifier,F1-score\nForest,0.91\nBayes,0.85\n",
         "price,opening_balance,debt_to_equity\n1.45,10.50,1.25\n2.30,11.25,0.4\n5.00,1.00,1\n",
         "name,price_from\na,0.25\nb,1.50\n",
+        "name,weight\na,3.5\nb,4.20\nc,12.99\n",
+        "name,v\nTotal Recall,1\nAverage,2\nNorth Total,3\n",
+        "id,name\n1.0,Ada\n2.0,Bob\n",
         "name,code\nNamibia,NA\nPeru,PE\n",
     ] {
         csv(text).is_clean();
@@ -73,10 +58,11 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         "Manager,Ada\nClerk,Bob\nDriver,Cy\n",
         "Name,Ada\nCity,Bonn\nColour,Red\n",
     ] {
-        is_settled_by(text, Setting::Header(false));
+        let (both, lines) = (readings(text, "may be a header"), text.lines().count());
+        assert_eq!((both[0].documents.len(), both[1].documents.len()), (lines - 1, lines));
     }
     for odd in ["unknown", "n.a.", "?", "<5", "12a", "A1"] {
-        csv(&format!("Ada,{odd}\nBob,12\nCy,13\n")).warns("may be data", Some(Setting::Header(false)));
+        assert_eq!(readings(&format!("Ada,{odd}\nBob,12\nCy,13\n"), "may be a header")[1].documents.len(), 3);
     }
     for text in [
         "\"Kingdom of the Netherlands\",\"NL\",\"NLD\"\n\"Peru\",\"PE\",\"PER\"\n\"Chad\",\"TD\",\"TCD\"\n",
@@ -89,7 +75,7 @@ fn a_first_row_of_text_is_the_header_only_with_evidence() {
         "Item 1,red\nItem 2,blue\nItem 10,green\n",
     ] {
         let outcome = csv(text);
-        outcome.warns("as data", Some(Setting::Header(true)));
+        outcome.warns("as data", Some(Setting::Header));
         assert_eq!(outcome.documents.len(), 3, "{text}");
     }
 }
@@ -104,7 +90,8 @@ fn comments_above_the_table_are_no_header() {
             .warns("is skipped", Some(Setting::SkipLines));
     }
     csv("# by Ada\n#t,x\n1,2\n3,4\n").has("{'#t': 1, x: 2}, {'#t': 3, x: 4}");
-    csv("# t,x\n1,2\n3,4\n").warns("may be a comment", Some(Setting::SkipLines));
+    let rows = "{column1: 1, column2: 2}, {column1: 3, column2: 4}";
+    readings("# t,x\n1,2\n3,4\n", "may be a header").last().expect("a reading").has(rows);
     let long = format!("{}t,x\n# a,\"b\n1,2\n", "# text\n".repeat(300));
     read_with("-", long, options!(skip_rows: vec![RowKind::Comment])).has("{t: 1, x: 2}").is_clean();
 }
@@ -124,74 +111,62 @@ fn rows_that_may_not_be_data_can_be_skipped_or_kept() {
         ("\nCensus,", RowKind::Note),
     ] {
         let text = format!("name,city\nAda,Bonn\nBob,Ulm\n{row}\n");
-        is_settled_by(&text, Setting::SkipRows(kind));
-        read_with("a.csv", &text, options!(skip_rows: vec![kind]))
-            .has("{name: 'Ada', city: 'Bonn'}, {name: 'Bob', city: 'Ulm'}");
+        readings(&text, "a row may be data")[1]
+            .has("{name: 'Ada', city: 'Bonn'}, {name: 'Bob', city: 'Ulm'}")
+            .is_clean();
         let kept = read_with("a.csv", &text, options!(keep_rows: vec![kind]));
         assert!(kept.documents.len() == 3 && kept.warnings.is_empty(), "{kept:?}");
     }
 }
 
 #[test]
-fn a_sum_is_noticed_in_any_row() {
-    is_settled_by("name,v\na,1\nSubtotal,1\nb,3\n", Setting::SkipRows(RowKind::Total));
-    csv("name,v\na,1\nb,3\nTotal,4\nAverage,2\n").warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
-    csv("name,v\nTotal Recall,1\nAverage,2\n").is_clean();
+fn a_header_cannot_be_a_row_of_numbers() {
+    csv("name,n\nAda,1\n\u{feff}name,n\nBob,2\n")
+        .has("{name: 'Ada', n: 1}, {name: 'Bob', n: 2}")
+        .warns("repeated header", Some(Setting::KeepRows(RowKind::Header)));
 }
 
 #[test]
-fn the_sum_of_a_group_is_known_by_the_name_of_the_group() {
-    for label in [
-        "North Total,",
-        "NORTH,Subtotal",
-        "North Ergebnis,",
-        "North - Subtotal,",
-        "Total North,",
-        "Total for North,",
-        ",Kiel Total",
-        "North,Kiel Sum",
-    ] {
-        let text = format!("region,city,v\nNorth,Husum,1\n,Kiel,2\n{label},7\nSouth,Ulm,4\n");
-        csv(&text).warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
-        let rest = read_with("a.csv", &text, options!(skip_rows: vec![RowKind::Total]));
-        assert_eq!(rest.documents.len(), 3, "{label}");
-    }
-    csv("name,brand,v\nPaste,Shell,1\nFresh Total,Total,5\nOpos,Esso,3\nOpossum,Subtotal care,4\n")
-        .is_clean();
+fn the_header_may_be_below_notes_that_fill_every_column() {
+    let (notes, header, rows) = ("Checked,on,Monday\n", "item,size,price\n", "a,1,1.5\n".repeat(4));
+    let documents = "{item: 'a', size: 1, price: 1.5},".repeat(4);
+    csv(&format!("Stock,,\n{notes}{header}{rows}")).has(&documents).warns("line 3", Some(Setting::SkipLines));
+    readings(&format!("{notes}{header}{rows}"), "line 1")[1].has(&documents);
+    readings(&format!("Stock,,\n{header},cm,EUR\n{rows}"), "two rows")
+        .last()
+        .expect("a reading")
+        .has(&documents);
 }
 
 #[test]
-fn a_longer_label_is_that_of_a_sum_if_the_rows_add_up() {
-    let skipping = |text| read_with("a.csv", text, options!(skip_rows: vec![RowKind::Total]));
-    let text = "name;v\na;0,1\nb;0,2\nSumme Nord;0,3\nTotal Recall;2,5\nSouth total;2,5\nTotal of all;2,8\n";
-    skipping(text).has("{name: 'a', v: 0.1}, {name: 'b', v: 0.2}, {name: 'Total Recall', v: 2.5}");
-    csv("name,v,zip\na,-1.5,10115\nb,\"2,000.0\",20095\nTotal North,1998.5,\n")
-        .warns("a sum", Some(Setting::SkipRows(RowKind::Total)));
-    csv("title,year\nGhost,1990\nTotal Recall,1990\n").is_clean();
+fn a_row_above_a_doubtful_header_may_be_data() {
+    let all = readings("Ada,\nBob,Ulm\nCy,Rome\n", "line 2");
+    assert_eq!(all[..3].iter().map(|reading| reading.documents.len()).collect::<Vec<_>>(), [1, 3, 2]);
+    assert_eq!(readings("#x,1\n#y,2\nc,3\nd,4\ne,7\n", "a comment")[0].documents.len(), 5);
 }
 
 #[test]
-fn a_row_whose_label_may_be_a_name_is_not_skipped_silently() {
-    for (row, label) in [
-        ("Subtotal gastrectomy,x,7", "Subtotal gastrectomy"),
-        ("Dim Sum,x,2", "Dim Sum"),
-        ("c,Total Bilirubin,7", "Total Bilirubin"),
-        ("c,Subtotal,7", "Subtotal"),
-    ] {
-        let text = format!("name,kind,v\na,Iron,1\nb,Bilirubin,1\n{row}\n");
-        read_with("a.csv", &text, options!(skip_rows: vec![RowKind::Total])).warns(label, None);
-    }
+fn each_reading_settles_all_doubts_unless_they_are_too_many() {
+    let rows = "name;weight\nbolt;1.250\n# pending;2\n";
+    let all = readings(rows, "a comment");
+    assert_eq!(all.iter().map(|reading| reading.documents.len()).collect::<Vec<_>>(), [2, 2, 1, 1]);
+    let Err(Error::Ambiguous(doubt)) = open("a.csv", "p;a;b;c;d;e\n3,5;1.250;1.250;1.250;1.250;1.250\n")
+    else {
+        panic!("each column has two readings")
+    };
+    assert!(
+        doubt.readings.len() <= 12 && doubt.readings.iter().any(|reading| !reading.is_complete),
+        "{doubt:?}"
+    );
 }
 
 #[test]
 fn times_and_versions_prove_no_decimal_point() {
     for (delimiter, name) in [(";", "v"), (",", "time"), ("\t", "version")] {
         let text = format!("city;people;{name}\nTurin;843.839;10.30\nGenoa;558.745;11.45\n");
-        let mark = Setting::ColumnMark("people".to_owned(), DecimalMark::Comma);
-        let table = csv(&text.replace(';', delimiter));
-        assert!(table.warnings.iter().any(|warning| warning.settings.contains(&mark)), "{table:?}");
+        readings(&text.replace(';', delimiter), "\"people\"");
     }
-    is_settled_by("name,Net Long\nGold,215.301\nOil,850\n", Setting::DecimalMark);
+    readings("name,Net Long\nGold,215.301\nOil,850\n", "215.301");
 }
 
 #[test]
@@ -201,12 +176,11 @@ fn a_header_may_lack_the_name_of_the_first_column() {
         "\"height\",\"weight\"\n\"Ada\",170,60\n\"Bob\",180,80\n",
         "height,weight\nAda,170,60\nBob,180,80\n",
     );
-    for text in [quoted.to_owned(), quoted.replace(',', "\t"), bare.replace(',', "\t")] {
-        read("-", text).has(rows).warns("one name too few", Some(Setting::RowNames));
+    for delimiter in [",", "\t"] {
+        read("-", quoted.replace(',', delimiter)).has(rows).is_clean();
+        let unnamed = "{height: 'Ada', weight: 170, column3: 60}, {height: 'Bob', weight: 180, column3: 80}";
+        are(readings_with("-", bare.replace(',', delimiter), options!(), "only 2"), &[unnamed, rows]);
     }
-    assert!(csv(bare).rejected[0].1.settings.contains(&Setting::RowNames));
-    read_with("-", bare, options!(row_names: true)).has(rows).is_clean();
-    csv("name,price\nTee,3,50\n").has("");
 }
 
 #[test]
@@ -216,14 +190,15 @@ fn a_formula_that_is_only_text_gives_that_text() {
         .is_clean();
     csv("name,v\na,=\"x\"&\"y\"\n").has(r#"{name: 'a', v: '="x"&"y"'}"#);
     read_with("a.csv", "name,v\na,=\"1\"\n", options!(verbatim: true)).has(r#"{name: 'a', v: '="1"'}"#);
-    is_settled_by("name,zip\na,=\"90210\"\nb,10115\n", Setting::Type("zip".to_owned(), ColumnType::String));
+    csv("name,zip\na,=\"90210\"\nb,10115\n")
+        .warns("converted", Some(Setting::Type("zip".to_owned(), ColumnType::String)));
 }
 
 #[test]
 fn periods_times_and_versions_never_become_numbers_silently() {
     let months = "name;v\na;1.2024\nb;10.2024\nc;11.2020\n";
     csv(months).has("{name: 'a', v: '1.2024'}, {name: 'b', v: '10.2024'}, {name: 'c', v: '11.2020'}");
-    is_settled_by(months, Setting::Type("v".to_owned(), ColumnType::Double));
+    csv(months).warns("a month", Some(Setting::Type("v".to_owned(), ColumnType::Double)));
     for (name, first, second) in [
         ("v", "2024.10", "2024.11"),
         ("v", "1.9", "1.10"),
@@ -244,40 +219,50 @@ fn periods_times_and_versions_never_become_numbers_silently() {
         ("v", "2024.11", "2024.12\nc,9999.12"),
     ] {
         let text = format!("name,{name}\na,{first}\nb,{second}\n");
-        is_settled_by(&text, Setting::Type(name.to_owned(), ColumnType::String));
+        let both = readings(&format!("{text}d,NA\n"), "numbers or text");
+        assert_eq!(both[0].documents[0].get_f64(name).ok(), first.parse().ok());
+        assert_eq!(both[1].documents[0].get_str(name).ok(), Some(first));
+        assert!(both.iter().all(|reading| reading.rejected.is_empty()));
     }
 }
 
 #[test]
 fn each_column_may_have_its_own_decimal_mark() {
     let text = "name;price;lat\na;3,50;52.520\nb;4,20;48.137\n";
-    is_settled_by(text, Setting::ColumnMark("lat".to_owned(), DecimalMark::Point));
+    let documents = "{name: 'a', price: 3.5, lat: 52.52}, {name: 'b', price: 4.2, lat: 48.137}";
+    csv(text).has(documents).is_clean();
     let own = options!(column_marks: vec![("lat".to_owned(), DecimalMark::Point)]);
-    read_with("a.csv", text, ReadOptions { decimal_mark: Some(DecimalMark::Comma), ..own })
-        .has("{name: 'a', price: 3.5, lat: 52.52}, {name: 'b', price: 4.2, lat: 48.137}");
-    let stock = Setting::ColumnMark("stock".to_owned(), DecimalMark::Comma);
-    is_settled_by("lat;stock\n52.52;1.200\n48.1;3.400\n", stock);
-    is_settled_by("name\tstock\na\t1.200\nb\t3.400\n", Setting::DecimalMark);
-    is_settled_by("city,people\nTurin,843.839\n", Setting::DecimalMark);
-    is_settled_by("name\tstock\na\t1.234\nb\t3.456\nc\t850\n", Setting::DecimalMark);
+    read_with("a.csv", text, ReadOptions { decimal_mark: Some(DecimalMark::Comma), ..own }).has(documents);
+    for text in [
+        "lat;stock\n52.52;1.200\n48.1;3.400\n",
+        "name\tstock\na\t1.200\nb\t3.400\n",
+        "city,stock\nTurin,843.839\n",
+        "name\tstock\na\t1.234\nb\t3.456\nc\t850\n",
+    ] {
+        let kinds: Vec<_> =
+            readings(text, "\"stock\"").iter().map(|reading| reading.columns[1].kind).collect();
+        assert_eq!(kinds, [ColumnType::Double, ColumnType::Int]);
+    }
 }
 
 #[test]
 fn one_column_may_mix_both_decimal_marks() {
-    is_settled_by("name;v\na;3,50\nb;52.520\n", Setting::DecimalMark);
-    csv("name;v\na;3.5\nb;1,250\n").warns("two decimal marks", Some(Setting::DecimalMark));
+    are(
+        readings("k;v\n;3,50\n;52.520\n", "another decimal mark"),
+        &["{v: 3.5}, {v: 52520.0}", "{v: '3,50'}, {v: '52.520'}"],
+    );
+    readings("k;v\n;3.5\n;1,250\n", "another decimal mark");
     csv("name;v\na;3,50\nb;52.520\nc;1.234,50\n").is_clean();
 }
 
 #[test]
-fn text_that_may_be_no_value_or_several_gets_a_warning() {
-    is_settled_by("name,city\nAda,Bonn\nBob,NULL\n", Setting::Missing);
+fn text_that_may_be_no_value_gets_a_warning() {
+    csv("name,city\nAda,Bonn\nBob,NULL\n").warns("\"city\" has text", Some(Setting::Missing));
     csv("city,age\nBonn,NA\nNA,36\n").warns("\"city\" has text", Some(Setting::Missing));
-    is_settled_by("name age\nAda 36\nBob 41\n", Setting::Delimiter);
 }
 
 #[test]
-fn a_comment_that_does_not_fit_the_table_is_skipped_with_a_warning() {
+fn no_row_is_skipped_as_a_comment_without_the_option() {
     let rows = "{t: 1, x: 2}, {t: 3, x: 4}";
     for comment in [
         "# paused",
@@ -291,16 +276,16 @@ fn a_comment_that_does_not_fit_the_table_is_skipped_with_a_warning() {
         "# a, b, c",
     ] {
         let text = format!("t,x\n{comment}\n1,2\n{comment}\n3,4\n{comment}");
-        read("-", &text).has(rows).warns("line 2 and 2 more", Some(Setting::KeepRows(RowKind::Comment)));
-        let kept = read_with("a.csv", &text, options!(keep_rows: vec![RowKind::Comment]));
-        assert_eq!(kept.documents.len() + kept.rejected.len(), 5, "{comment}");
+        let both = readings_with("-", &text, options!(), "line 2 and 2 more");
+        assert_eq!(both[0].documents.len() + both[0].rejected.len(), 5, "{comment}");
+        both[1].has(rows).is_clean();
     }
     read("-", format!("{}t;x\n1;2\n3;4\n", "# text\n".repeat(300)))
         .has(rows)
         .warns("line 301", Some(Setting::SkipLines));
-    read_with("-", "# text\n1;2\n3;4\n", options!(columns: vec!["t".into(), "x".into()]))
-        .has(rows)
-        .warns("is skipped", Some(Setting::SkipLines));
+    readings_with("-", "# text\n1;2\n3;4\n", options!(columns: vec!["t".into(), "x".into()]), "a comment")[1]
+        .has(rows);
+    readings("#t,x\n1,2\n# paused\n", "a comment")[1].has("{'#t': 1, x: 2}");
 }
 
 #[test]
@@ -308,35 +293,34 @@ fn a_row_of_data_may_begin_like_a_comment() {
     for text in [
         "id,n\n1,2\n#12,3\n",
         "id,n\n1,2\n#12\n",
-        "id,name\n1,Ada\n# 12,Bob\n",
         "id,n\n1,2\n#N/A\n",
         "id,n\n1,2\n\"# text\"\n",
         "colour,n\n111,2\n#fff\n",
+        "tag,n\n#rust,2\n#go,3\n",
+    ] {
+        assert_eq!(csv(text).documents.len(), 2, "{text}");
+    }
+    for text in [
+        "id,name\n1,Ada\n# 12,Bob\n",
         "tag,n\nrust,2\n#go\n",
         "name,n\ndoors,4\n# of seats,\n",
         "name,n\ndoors,4\n# of seats,many\n",
         "name,n,note\ndoors,4,x\n# of seats,5\n",
         "title\nIntro\n# Heading\n",
     ] {
-        assert_eq!(csv(text).documents.len(), 2, "{text}");
+        assert_eq!(readings(text, "a comment")[0].documents.len(), 2, "{text}");
     }
 }
 
 #[test]
-fn the_advice_for_a_placeholder_keeps_every_row_and_type() {
+fn the_advice_for_numbers_with_some_text_names_missing_values() {
     for mark in ["?", ".", "--", "n.a.", "unknown", "x", "no data"] {
-        let text = format!("a,b,c\n1.5,NA,?\n{mark},2,?\n2.5,3,4\n");
-        let mut options = options!();
-        for setting in &csv(&text).warnings[0].settings {
-            match setting.clone() {
-                Setting::MissingTexts(texts) => options.missing = Some(texts),
-                Setting::Type(column, kind) => options.types.push((column, kind)),
-                other => panic!("{other:?} does not help"),
-            }
-        }
-        read_with("a.csv", &text, options).has("{a: 1.5}, {b: 2}, {a: 2.5, b: 3, c: 4}").is_clean();
+        let text = format!("a\n1.5\n{mark}\n2.5\n");
+        assert!(csv(&text).warnings[0].settings.contains(&Setting::Missing));
+        read_with("a.csv", &text, options!(missing: Some(vec![mark.to_owned()])))
+            .has("{a: 1.5}, {}, {a: 2.5}")
+            .is_clean();
     }
-    csv("name,n\na,?\nb,?\nc,1\n").warns("is text", Some(Setting::MissingTexts(vec!["?".into()])));
     csv("name,city\nAda,?\nBob,Ulm\n").is_clean();
 }
 

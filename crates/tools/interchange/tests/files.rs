@@ -6,6 +6,7 @@ mod aligned;
 mod containers;
 mod corpus;
 mod doubts;
+mod generated;
 mod json;
 mod layouts;
 mod types;

@@ -2,7 +2,7 @@
 
 use interchange::{Format, Quotes, RowKind, Setting, Source};
 
-use crate::support::{csv, is_refused, options, read, read_source, read_with};
+use crate::support::{are, csv, is_refused, options, read, read_source, read_with, readings, readings_with};
 
 const TEE: &str = "{name: 'Tee', count: 3}";
 
@@ -38,14 +38,13 @@ fn ordinary_variants_give_the_documents_of_the_clean_file() {
 
 #[test]
 fn the_delimiter_is_the_one_that_gives_a_regular_table() {
-    csv("name;price, net\r\nTee;3,50\r\n")
-        .has("{name: 'Tee', 'price, net': 3.5}")
-        .warns("fits as well", Some(Setting::Delimiter));
+    csv("name;price, net\r\nTee;3,50\r\n").has("{name: 'Tee', 'price, net': 3.5}").is_clean();
+    are(readings("a;b,c\n1;x,3\n", "two delimiters").split_off(1), &["{'a;b': '1;x', c: 3}"]);
     csv("name,tags\nAda,a;b;c\nBob,d;e;f\n")
         .has("{name: 'Ada', tags: 'a;b;c'}, {name: 'Bob', tags: 'd;e;f'}")
         .is_clean();
     csv("price\n3,50\n4\n").has("{price: 3.5}, {price: 4.0}").is_clean();
-    csv("tags\na;b\nc;d\n").has("{tags: 'a;b'}, {tags: 'c;d'}").warns("one column", Some(Setting::Delimiter));
+    readings("tags\na;b\nc;d\n", "one column")[0].has("{tags: 'a;b'}, {tags: 'c;d'}");
     csv("name\nSmith, John\nAda\n").has("{name: 'Ada'}").rejects(&[(1, "2 cells, but there are only 1")]);
     csv("[Name],[Age]\nAda,36\n").has("{'[Name]': 'Ada', '[Age]': 36}").is_clean();
 }
@@ -60,7 +59,10 @@ fn quotes_never_merge_rows_silently() {
     read_with("a.tsv", titles, options!(quotes: Some(Quotes::Doubled)))
         .rejects(&[(1, "inside a cell of line 4")]);
     csv(&titles.replace('\t', ",")).rejects(&[(1, "a quote of line 2")]);
-    read("a.tsv", "a\tb\n\"x\t1\ny\"\t2\n").warns("tabs and line ends", Some(Setting::Quotes));
+    are(
+        readings("a\tb\n\"x\t1\ny\"\t2\n", "join lines"),
+        &[r"{a: 'x\t1\ny', b: 2}", r#"{a: '"x', b: 1}, {a: 'y"', b: 2}"#],
+    );
     read("a.tsv", "a\tb\n\"x \"\"y\"\"\"\t1\n\"cut")
         .has(r#"{a: 'x "y"', b: 1}"#)
         .rejects(&[(2, "never closed")]);
@@ -95,7 +97,7 @@ fn titles_are_skipped_with_a_warning() {
     read_with("a.csv", "a,\nb,c\nd,1\n", options!(skip_lines: Some(0)))
         .has("{a: 'b', column2: 'c'}, {a: 'd', column2: '1'}");
     csv(",name\nx,Ada\ny,Bob\n").has("{column1: 'x', name: 'Ada'}, {column1: 'y', name: 'Bob'}").is_clean();
-    csv("a,b\nx,y,z\nu,v,w\n").has("").rejects(&[(1, "3 cells"), (2, "line 3")]);
+    csv("a,b\nx,y,z\nu,v\n").has("{a: 'u', b: 'v'}").rejects(&[(1, "3 cells")]);
 }
 
 #[test]
@@ -103,11 +105,9 @@ fn a_first_row_of_values_is_not_a_header() {
     let rows = "Tee,3\nMate,4\n";
     csv(rows)
         .has("{column1: 'Tee', column2: 3}, {column1: 'Mate', column2: 4}")
-        .warns("as data", Some(Setting::Header(true)));
+        .warns("as data", Some(Setting::Header));
     read_with("a.csv", rows, options!(header: Some(true))).has("{Tee: 'Mate', 3: 4}").is_clean();
-    csv("land,2020,2021\nDE,5,6\n")
-        .has("{land: 'DE', 2020: 5, 2021: 6}")
-        .warns("as the header", Some(Setting::Header(false)));
+    csv("land,2020,2021\nDE,5,6\n").has("{land: 'DE', 2020: 5, 2021: 6}").is_clean();
     let names = || vec!["name".to_owned(), "count".to_owned()];
     read_with("-", "Tee;3\n", options!(columns: names())).has(TEE).is_clean();
     read_with("-", "a,a\nTee,3\n", options!(columns: names(), header: Some(true))).has(TEE).is_clean();
@@ -126,7 +126,7 @@ fn only_paths_are_nested() {
 #[test]
 fn rows_that_may_not_be_data_get_a_warning() {
     csv("a,b\nx,1\ny\n").has("{a: 'x', b: 1}, {a: 'y'}").warns("fewer cells", None);
-    csv("a,b\nx,1\nTotal,1\n").warns("may be a sum", Some(Setting::SkipRows(RowKind::Total)));
+    csv("a,b\nTotal,1\nx,1\n").warns("like a sum", Some(Setting::SkipRows(RowKind::Total)));
     read_with("a.csv", "a,b\n x ,'=1\n", options!(verbatim: true)).has(r#"{a: ' x ', b: "'=1"}"#);
 }
 
@@ -134,12 +134,10 @@ fn rows_that_may_not_be_data_get_a_warning() {
 fn a_row_with_values_is_never_the_header_silently() {
     csv("1,Ada,90210\n2,Bob,SW1A\n")
         .has("{column1: 1, column2: 'Ada', column3: '90210'}, {column1: 2, column2: 'Bob', column3: 'SW1A'}")
-        .warns("as data", Some(Setting::Header(true)));
-    csv("1,5\n2,\n")
-        .has("{column1: 1, column2: 5}, {column1: 2}")
-        .warns("as data", Some(Setting::Header(true)));
+        .warns("as data", Some(Setting::Header));
+    csv("1,5\n2,\n").has("{column1: 1, column2: 5}, {column1: 2}").warns("as data", Some(Setting::Header));
     for text in ["Ada,90210\nBob,SW1A\n", "x,7\n1,8\n", "1,Ada\n"] {
-        csv(text).warns("as the header", Some(Setting::Header(false)));
+        assert_eq!(readings(text, "may be a header").len(), 2);
     }
 }
 
@@ -156,7 +154,8 @@ fn a_title_is_found_above_text_and_above_years() {
             .has("{country: 'DE', 2020: 83, 2021: 84}")
             .warns("is skipped", Some(Setting::SkipLines));
     }
-    csv("Sizes,,\nkind,10,20\nA,83,84\n").warns("may be a title", Some(Setting::SkipLines));
+    let (sizes, header) = ("Sizes,,\nkind,10,20\nA,83,84\n", options!(header: Some(true)));
+    readings_with("a.csv", sizes, header, "line 2")[1].has("{kind: 'A', 10: 83, 20: 84}");
 }
 
 #[test]
@@ -183,13 +182,13 @@ fn short_rows_under_a_wide_header_have_only_their_own_fields() {
 }
 
 #[test]
-fn two_unrelated_quotes_get_a_warning() {
+fn two_unrelated_quotes_have_two_readings() {
     for rows in
         ["B,\",2\nC,\",3", "\",x,2\n\",y,3", "B,x,\"\r\nD,y\r\nC,y,\"", "B,\"Heroes,2\nD,Low,4\nC,12\",3"]
     {
         for delimiter in [",", ";", "|"] {
-            csv(&format!("a,b,c\nA,z,1\n{rows}\n").replace(',', delimiter))
-                .warns("ditto", Some(Setting::Quotes));
+            let both = readings(&format!("a,b,c\nA,z,1\n{rows}\n").replace(',', delimiter), "ditto");
+            assert_eq!((both[0].documents.len(), both[1].documents.len()), (2, 1 + rows.lines().count()));
         }
     }
     is_refused("-", "a,b,c\nB,\",2\nC,y,3\n", options!(), "a quote in line 2");
@@ -205,8 +204,8 @@ fn positions_in_names_give_arrays() {
         .has("{'Area[1]': 1, 'Area[2]': 2, 'w[kg]': 3, x: [4], 'x[999999999]': 5, 'x[00]': 6}")
         .is_clean();
     read_with("a.csv", "t[0]\nx\n", options!(flat: true)).has("{'t[0]': 'x'}");
-    csv("t.0,t.1\nx,y\n").has("{t: {0: 'x', 1: 'y'}}").warns("no array", Some(Setting::ArrayIndexes));
-    read_with("a.csv", "t.0,t.1.0,y.2024\nx,y,z\n", options!(array_indexes: true))
+    are(readings("t.0,t.1\nx,y\n", "a position"), &["{t: ['x', 'y']}", "{t: {0: 'x', 1: 'y'}}"]);
+    read_with("a.csv", "t.0,t.1.0,y.2024\nx,y,z\n", options!(array_indexes: Some(true)))
         .has("{t: ['x', ['y']], y: {2024: 'z'}}")
         .is_clean();
 }

@@ -114,6 +114,35 @@ pub(crate) fn is_refused(name: &str, bytes: impl AsRef<[u8]>, options: ReadOptio
     assert!(format!("{error:?}").contains(words), "{error:?}");
 }
 
+/// What each reading of an ambiguous file gives. The refusal must have `words`.
+#[track_caller]
+pub(crate) fn readings_with(
+    name: &str,
+    bytes: impl AsRef<[u8]>,
+    options: ReadOptions,
+    words: &str,
+) -> Vec<Outcome> {
+    let doubt = match try_read(name, bytes.as_ref(), &options) {
+        Err(Error::Ambiguous(doubt)) if doubt.text.contains(words) => doubt,
+        other => panic!("{:?} gives {other:#?}", String::from_utf8_lossy(bytes.as_ref())),
+    };
+    doubt.readings.into_iter().map(|reading| read_with(name, &bytes, reading.options)).collect()
+}
+
+#[track_caller]
+pub(crate) fn readings(text: &str, words: &str) -> Vec<Outcome> {
+    readings_with("a.csv", text, ReadOptions::default(), words)
+}
+
+/// Checks the documents of each reading.
+#[track_caller]
+pub(crate) fn are(readings: Vec<Outcome>, expected: &[&str]) {
+    assert_eq!(readings.len(), expected.len(), "{readings:#?}");
+    for (reading, expected) in readings.iter().zip(expected) {
+        reading.has(expected);
+    }
+}
+
 /// Options with one or more fields set.
 macro_rules! options {
     ($($field:ident: $value:expr),*) => {

@@ -1,8 +1,10 @@
 //! One type for each column, which loses no digits.
 
-use interchange::{ColumnType, DateOrder, DecimalMark, ReadOptions, Setting, Source};
+use interchange::{ColumnType, DateOrder, DecimalMark, Error, ReadOptions, Setting, Source};
 
-use crate::support::{Outcome, csv, gzip, is_refused, options, read_source, read_with};
+use crate::support::{
+    Outcome, are, csv, gzip, is_refused, options, read_source, read_with, readings, readings_with,
+};
 
 /// A table whose second column, `v`, has these cells.
 fn table(cells: &[&str]) -> String {
@@ -80,7 +82,7 @@ fn codes_stay_text_and_the_column_says_why() {
 }
 
 #[test]
-fn a_doubt_about_a_column_names_the_cell() {
+fn a_warning_about_a_column_names_the_cell() {
     let setting = |kind| Some(Setting::Type("v".to_owned(), kind));
     column(&["5", "NA", "#DIV/0!"], options!(), &["5", "", ""])
         .warns("\"NA\" in line 3 and 1 more", Some(Setting::Missing));
@@ -88,8 +90,6 @@ fn a_doubt_about_a_column_names_the_cell() {
     column(&["5", "?"], options!(missing: Some(vec!["?".to_owned()])), &["5", ""]).is_clean();
     column(&["5", "about 6"], options!(), &["'5'", "'about 6'"])
         .warns("\"about 6\" in line 3", setting(ColumnType::Double));
-    column(&["1.10", "1.1"], options!(), &["1.1", "1.1"])
-        .warns("\"1.10\" in line 2", setting(ColumnType::String));
     column(&["1.5", "2,5"], options!(), &["'1.5'", "'2,5'"])
         .warns("another decimal mark", Some(Setting::DecimalMark));
     let precise = "2024-03-05T10:00:00.123456Z";
@@ -102,9 +102,13 @@ fn the_decimal_mark_comes_from_the_column_or_the_file() {
     csv("name;price\r\nTee;3,50\r\n").has("{name: 'Tee', price: 3.5}").is_clean();
     csv("n;p\n12,500;3,5\n").has("{n: 12.5, p: 3.5}").is_clean();
     csv("n;p\n12.501;3.5\n").has("{n: 12.501, p: 3.5}").is_clean();
-    csv("a,n\nx,12.500\n").has("{a: 'x', n: 12.5}").warns("ambiguous", Some(Setting::DecimalMark));
-    csv("a;n\nx;12.500\n").has("{a: 'x', n: 12500}").warns("ambiguous", Some(Setting::DecimalMark));
-    csv("a,n\nx,\"12,500\"\n").has("{a: 'x', n: 12500}").warns("ambiguous", Some(Setting::DecimalMark));
+    csv("n,p\n\"12,500\",3.5\n").has("{n: 12500, p: 3.5}").is_clean();
+    csv("n;p\n12.500;1.003,5\n").has("{n: 12500, p: 1003.5}").is_clean();
+    csv("n;p\n12.500;3,5\n850;4\n").has("{n: 12500, p: 3.5}, {n: 850, p: 4.0}").is_clean();
+    for text in ["a,n\nx,12.500\n", "a;n\nx;12.500\n"] {
+        are(readings(text, "12.500"), &["{a: 'x', n: 12.5}", "{a: 'x', n: 12500}"]);
+    }
+    are(readings("a,n\nx,\"12,500\"\n", "12,500"), &["{a: 'x', n: 12500}", "{a: 'x', n: 12.5}"]);
     read_with("a.csv", "a;n\nx;12.500\n", options!(decimal_mark: Some(DecimalMark::Point)))
         .has("{a: 'x', n: 12.5}")
         .is_clean();
@@ -153,8 +157,8 @@ fn dates_are_read_in_their_usual_forms_but_never_guessed() {
         ReadOptions { date_order: Some(DateOrder::DayFirst), ..typed(ColumnType::Date) },
         &[day],
     );
-    is_refused("a.tsv", table(&["5/3/2024"]), typed(ColumnType::Date), "DateOrder");
-    is_refused("a.tsv", table(&["13/3/2024", "3/13/2024"]), typed(ColumnType::Date), "DateOrder");
+    is_refused("a.tsv", table(&["5/3/2024"]), typed(ColumnType::Date), "order of day");
+    is_refused("a.tsv", table(&["13/3/2024", "3/13/2024"]), typed(ColumnType::Date), "the day first");
 }
 
 /// The last row is beyond every sample, and the pipe is longer than what stays in memory.
@@ -163,8 +167,12 @@ fn the_last_row_of_a_large_input_decides_about_the_first() {
     let row = format!("90210,{}\n", "x".repeat(3_000));
     let text = [b"zip,note\n", row.repeat(3_000).as_bytes(), b"01234,K\xf6ln und Zo\xeb\n"].concat();
     for bytes in [gzip(&text), text] {
-        let pipe = Source::from_pipe(Box::new(std::io::Cursor::new(bytes)));
-        let outcome = read_source(pipe, "-", &options!()).expect("readable");
+        let pipe = || Source::from_pipe(Box::new(std::io::Cursor::new(bytes.clone())));
+        let Err(Error::Ambiguous(doubt)) = read_source(pipe(), "-", &options!()) else {
+            panic!("it is not UTF-8")
+        };
+        assert!(doubt.readings[0].meaning.contains("line 3002 has \"Köln\""), "{doubt:?}");
+        let outcome = read_source(pipe(), "-", &doubt.readings[0].options).expect("readable");
         assert_eq!(
             outcome.documents.iter().filter(|document| document.get_str("zip").is_ok()).count(),
             3_001
@@ -195,9 +203,10 @@ fn the_null_of_a_database_is_missing_in_every_column() {
 #[test]
 fn a_decimal_comma_from_another_column_is_doubtful() {
     for delimiter in ["\t", "|", ";"] {
-        csv(&"n;p\n12.500;3,5\n".replace(';', delimiter))
-            .has("{n: 12500, p: 3.5}")
-            .warns("\"n\" is ambiguous", Some(Setting::ColumnMark("n".to_owned(), DecimalMark::Point)));
+        are(
+            readings(&"n;p\n12.500;3,5\n".replace(';', delimiter), "\"n\""),
+            &["{n: 12.5, p: 3.5}", "{n: 12500, p: 3.5}"],
+        );
     }
 }
 
@@ -210,14 +219,20 @@ fn given_types_keep_microseconds_and_read_a_point_without_a_fraction() {
 
 #[test]
 fn lists_and_codes_never_become_numbers_silently() {
-    for cells in [&["80,443", "22", "25,465,587"][..], &["80,8081"], &["1,2", "3"], &["1.200.300"]] {
-        read_with("a.tsv", table(cells), options!()).warns("may be a list", Some(Setting::DecimalMark));
+    for (name, cell) in [
+        ("ports", "80,443"),
+        ("ports", "25,465,587"),
+        ("ports", "80,8081"),
+        ("ids", "1,2"),
+        ("code", "1.200.300"),
+    ] {
+        let all = readings(&format!("k\t{name}\nx\t{cell}\n"), cell);
+        all.last().expect("a reading").has(&format!("{{k: 'x', {name}: '{cell}'}}"));
     }
-    csv("p,n\n\"80,443\",1.5\n")
-        .warns("may be a list", Some(Setting::ColumnMark("p".to_owned(), DecimalMark::Comma)));
-    column(&["3", "1.200"], options!(), &["3.0", "1.2"]).warns("ambiguous", Some(Setting::DecimalMark));
+    column(&["25,465,587", "22"], options!(), &["25465587", "22"]).is_clean();
+    are(readings(&table(&["3", "1.200"]), "1.200"), &["{v: 3.0}, {v: 1.2}", "{v: 3}, {v: 1200}"]);
     column(&["1,234,567", "3.0"], typed(ColumnType::Int), &["1234567", "3"]).is_clean();
-    column(&["1.000"], typed(ColumnType::Int), &[]).rejects(&[(1, "int")]);
+    are(readings_with("a.tsv", table(&["1.000"]), typed(ColumnType::Int), "1.000"), &["", "{v: 1000}"]);
 }
 
 #[test]
@@ -239,8 +254,12 @@ fn a_year_of_two_digits_needs_an_order_and_a_century() {
         &["ISODate('1930-01-01')", "ISODate('2029-01-01')"],
     )
     .is_clean();
+    are(
+        readings_with("a.tsv", table(&["3/30/55"]), dates(None, None), "century"),
+        &["{v: ISODate('1955-03-30')}", "{v: ISODate('2055-03-30')}"],
+    );
     for cell in ["24-03-05", "3/3/12"] {
-        is_refused("a.tsv", table(&[cell]), dates(None, None), "DateOrder");
+        is_refused("a.tsv", table(&[cell]), dates(None, None), "order of day");
     }
 }
 

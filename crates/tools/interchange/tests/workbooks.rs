@@ -2,7 +2,7 @@
 
 use interchange::{ColumnType, DecimalMark, MergedCells, RowKind, Setting, Source};
 
-use crate::support::{is_refused, options, read, read_source, read_with, zip};
+use crate::support::{are, is_refused, options, read, read_source, read_with, readings_with, zip};
 
 const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="dd\.mm\.yyyy\ hh:mm"/>
     <numFmt numFmtId="165" formatCode="00000"/><numFmt numFmtId="166" formatCode="[Red]0.0&quot; days&quot;"/>
@@ -79,10 +79,16 @@ fn cells_keep_their_types() {
 }
 
 #[test]
-fn one_sheet_is_read_and_the_others_are_named() {
+fn each_sheet_with_values_is_a_reading() {
     let title = r#"<row r="1"><c t="str"><v>Sales</v></c></row>"#.to_owned() + &rows("><v>2</v>");
     let book = workbook("", &[("One", &rows("><v>1</v>")), ("Two", &title)]);
-    read("a.xlsx", &book).has("{v: 1}").warns("\"Two\"", Some(Setting::Sheet));
+    are(readings_with("a.xlsx", &book, options!(), "several sheets"), &["{v: 1}", "{v: 2}"]);
+    read(
+        "a.xlsx",
+        workbook("", &[("One", ""), ("Two", &rows("><v>1</v>")), ("Notes", &grid(&["Source", "Date"]))]),
+    )
+    .has("{v: 1}")
+    .warns("Notes", Some(Setting::Sheet));
     read_with("a.xlsx", &book, options!(sheet: Some("two".to_owned())))
         .has("{v: 2}")
         .warns("Sales", Some(Setting::SkipLines));
@@ -198,8 +204,10 @@ fn only_text_cells_have_the_decimal_mark_of_a_country() {
         .has("{v: 1.234}, {v: 1200.0}")
         .is_clean();
     read_with("-", column("'19,99 €"), options!(types: double())).has("{v: 1.234}, {v: 19.99}").is_clean();
-    read_with("-", column("'1.200"), options!(types: double()))
-        .warns("ambiguous", Some(Setting::DecimalMark));
+    are(
+        readings_with("-", column("'1.200"), options!(types: double()), "1.200"),
+        &["{v: 1.234}, {v: 1.2}", "{v: 1.234}, {v: 1200.0}"],
+    );
 }
 
 #[test]
@@ -214,14 +222,15 @@ fn merged_cells_are_repeated_downwards() {
     merged(&["a|b", "x|1", "y"], &["A3:XFD1048576"])
         .has("{a: 'x', b: 1}, {a: 'y'}")
         .warns("first column", None);
-    merged(&["a|b", "|c", "x|y"], &["A1:A2"]).warns("header has merged", Some(Setting::Columns));
+    let two_rows = book(&(grid(&["a|b", "|c", "x|1"]) + r#"<mergeCell ref="A1:A2"/>"#), "General", "");
+    readings_with("-", two_rows, options!(), "header has merged")[1].has("{column1: 'x', c: 1}");
     assert_eq!(merged(&["Title", "a|b", "x|1"], &["A1:B1"]).has("{a: 'x', b: 1}").warnings.len(), 1);
 }
 
 #[test]
 fn options_settle_hidden_rows_merged_cells_and_ids() {
     let hidden = book(&(grid(&["v", "1"]) + r#"<row hidden="1"><c><v>2</v></c></row>"#), "", "");
-    read("-", &hidden).has("{v: 1}, {v: 2}").warns("hidden", Some(Setting::SkipRows(RowKind::Hidden)));
+    are(readings_with("-", &hidden, options!(), "hidden"), &["{v: 1}, {v: 2}", "{v: 1}"]);
     read_with("-", &hidden, options!(skip_rows: vec![RowKind::Hidden])).has("{v: 1}").is_clean();
     let merged = book(&(grid(&["a|b", "x|1", "|2"]) + r#"<mergeCell ref="A2:A3"/>"#), "General", "");
     read_with("-", merged, options!(merged_cells: Some(MergedCells::First)))

@@ -4,14 +4,14 @@ use std::io::Read;
 
 use interchange::{Error, Format, ReadOptions, Setting, Source};
 
-use crate::support::{is_refused, options, read, read_source, read_with};
+use crate::support::{is_refused, options, read, read_source, read_with, readings_with};
 
 fn at(path: &str) -> ReadOptions {
     options!(records: Some(path.to_owned()))
 }
 
 #[test]
-fn a_wrapper_gets_a_hint_whose_path_gives_the_records() {
+fn a_wrapper_is_refused_with_the_path_of_its_records() {
     for (text, path) in [
         (r#"{"info": {"total": 2}, "data": [{"a": 1}, {"a": 2}]}"#, "data"),
         (
@@ -28,11 +28,11 @@ fn a_wrapper_gets_a_hint_whose_path_gives_the_records() {
         ("{url: 'u', has_more: true, data: [{a: 1}]}\n{url: 'u', has_more: false, data: [{a: 2}]}\n", "data"),
         ("{at: ISODate('2024-03-05T10:00:00Z'), r: /a,]/, /* c */ rows: [{a: 1}, {a: 2},]}", "rows"),
     ] {
-        read("-", text).warns("its records may be in", Some(Setting::Records(path.to_owned())));
+        readings_with("-", text, options!(), path)[0].has("{a: 1}, {a: 2}").is_clean();
         read_with("-", text, at(path)).has("{a: 1}, {a: 2}").is_clean();
         read_with("-", text, at(".")).is_clean();
     }
-    read("-", r#"{"items": [{"a":1}]}"#).warns("items", Some(Setting::Records("items".to_owned())));
+    readings_with("-", r#"{"items": [{"a":1}]}"#, options!(), "items")[1].has("{items: [{a: 1}]}");
     let groups = r#"{"g": [{"i": [{"a": 1}]}, {"j": 1}, {"i": {"a": 2}}]}"#;
     read_with("-", groups, at("g.i")).has("{a: 1}, {a: 2}").is_clean();
     read_with("-", groups, ReadOptions { format: Some(Format::Jsonl), ..at("*.i") }).has("{a: 1}, {a: 2}");
@@ -42,7 +42,7 @@ fn a_wrapper_gets_a_hint_whose_path_gives_the_records() {
 fn a_feature_collection_gives_its_features() {
     let feature = r#"{"type": "Feature", "geometry": {"type": "Point", "coordinates": [13.4, 52.5]}, "properties": {}}"#;
     let text = format!(r#"{{"features": [{feature}], "type": "FeatureCollection"}}"#);
-    read("a.geojson", &text).warns("GeoJSON", Some(Setting::Records("features".to_owned())));
+    readings_with("a.geojson", &text, options!(), "features")[0].has(feature);
     read_with("a.geojson", &text, at("features")).has(feature).is_clean();
     read("a.geojson", feature).is_clean();
 }
@@ -50,16 +50,16 @@ fn a_feature_collection_gives_its_features() {
 #[test]
 fn records_under_their_keys_get_these_as_ids() {
     let text = r#"{"users": {"u1": {"a": 1}, "u2": {"a": 2, "_id": 7}}}"#;
-    read("-", text).warns("users.*", Some(Setting::Records("users.*".to_owned())));
+    is_refused("-", text, options!(), "users.*");
     read_with("-", text, at("users.*")).has("{_id: 'u1', a: 1}, {a: 2, _id: 7}").is_clean();
     let many: String = ('a'..='h').map(|name| format!("{name}: {{{name}: 1}}, ")).collect();
     for unlike in ["u1: {a: 1}, u2: {b: 2}", &many] {
-        read("-", format!("{{{unlike}}}")).warns("*", Some(Setting::Records("*".to_owned())));
+        is_refused("-", format!("{{{unlike}}}"), options!(), "*");
     }
 }
 
 #[test]
-fn ordinary_documents_with_arrays_get_no_hint() {
+fn ordinary_documents_with_arrays_need_no_option() {
     for text in [
         r#"{"_id": 1, "items": [{"sku": "a"}, {"sku": "b"}]}"#,
         "{\"account\": 1, \"total\": 5, \"items\": [{\"sku\": \"a\"}]}\n{\"account\": 2, \"items\": []}\n",

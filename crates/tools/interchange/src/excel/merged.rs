@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use crate::buffer::RECORD_BYTES_MAX;
-use crate::problem::{Error, Setting, Tally};
+use crate::doubt::Doubt;
+use crate::options::ReadOptions;
+use crate::problem::{Error, Problem, Setting, Tally};
 use crate::table::{Heading, Marking, Row};
-use crate::warning::{Doubt, Notice, Warnings};
+use crate::warning::{Notice, Warnings};
 
 const RANGES_MAX: usize = 1 << 22;
 
@@ -59,15 +61,26 @@ impl MergedRanges {
     }
 
     /// The spans in the order of their first rows.
-    pub(super) fn conclude(mut self, warnings: &mut Warnings) -> Vec<Span> {
-        let what = "the header has merged cells, so it may have several rows";
-        warnings
-            .doubt(Doubt::about(&self.in_header, what, Setting::Columns).map(|it| it.or(Setting::SkipLines)));
-        let what = "the value of merged cells is repeated in each of their rows";
-        warnings.doubt(Doubt::about(&self.down, what, Setting::MergedCells));
+    pub(super) fn conclude(
+        mut self,
+        heading: &Heading,
+        options: &ReadOptions,
+        warnings: &mut Warnings,
+    ) -> Result<Vec<Span>, Doubt> {
+        if self.in_header.any() && options.skip_lines.is_none() && options.columns.is_empty() {
+            let (line, ranges) = (heading.line, &self.in_header);
+            return Err(Doubt::new(
+                format!("the header has merged cells, so it may have two rows: {ranges}"),
+                options,
+            )
+            .or(format!("the table begins in line {line}"), |it| it.skip_lines = Some(line - 1))
+            .or(format!("the table begins below line {line}"), |it| it.skip_lines = Some(line)));
+        }
+        let text = |ranges| format!("the value of merged cells is repeated in each of their rows: {ranges}");
+        warnings.advise(self.down.cases().map(|ranges| Problem::new(text(ranges)).see(Setting::MergedCells)));
         warnings.notice(Notice::MergedColumns, self.across.cases());
         self.spans.sort_unstable();
-        self.spans
+        Ok(self.spans)
     }
 }
 

@@ -103,7 +103,7 @@ impl<'a> Sheet<'a> {
         warnings.notice(Notice::UncomputedFormula, gaps.uncomputed.cases());
         warnings.notice(Notice::ZeroFormulas, gaps.zeros.cases().filter(|_| may_be_uncomputed));
         warnings.notice(Notice::DayZero, gaps.dayless.cases());
-        let spans = merged.conclude(warnings);
+        let spans = merged.conclude(heading, options, warnings)?;
         if options.merged_cells != Some(MergedCells::First) {
             workbook.spans = spans;
         }

@@ -13,6 +13,7 @@ use protocol::literal::DEPTH_MAX;
 
 use crate::buffer::Buffer;
 use crate::encoding::invalid_text;
+use crate::options::ReadOptions;
 use crate::problem::{Error, Problem, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
@@ -36,7 +37,7 @@ pub(crate) enum Layout {
     Array,
 }
 
-/// Passes on all records. `path` is [`ReadOptions::records`](crate::ReadOptions::records).
+/// Passes on all records. `path` is [`ReadOptions::records`].
 pub(crate) fn read(
     text: Buffer<'_>,
     layout: Layout,
@@ -44,24 +45,31 @@ pub(crate) fn read(
     take: Take<'_>,
     warnings: &mut Warnings,
 ) -> Result<(), Error> {
-    let mut records = Records {
-        cursor: Cursor::new(text),
-        transcoder: Transcoder::default(),
-        rounded: Tally::default(),
-        count: 0,
-        finds_wrapper: path.is_none(),
-        wrapper: None,
-    };
+    let mut records = Records::new(text, path.is_none());
     match (path.filter(|path| *path != "."), layout) {
         (Some(path), _) => records.wrapped(path, take, warnings)?,
         (None, Layout::Lines) => records.lines(take)?,
         (None, Layout::Sequence) => records.sequence(take)?,
         (None, Layout::Array) => records.array(take)?,
     }
-    let wrapper = records.wrapper.filter(|wrapper| records.count == 1 || wrapper.is_page());
-    warnings.doubt(wrapper.map(|wrapper| wrapper.doubt()));
     warnings.notice(Notice::RoundedNumber, records.rounded.cases());
     Ok(())
+}
+
+/// Fails if the first record may wrap the real ones.
+pub(crate) fn refuse_wrapper(text: Buffer<'_>, layout: Layout, options: &ReadOptions) -> Result<(), Error> {
+    let (mut records, mut count) = (Records::new(text, true), 0);
+    let take = &mut |_: Record| {
+        count += 1;
+        count < 2
+    };
+    if layout == Layout::Array { records.array(take) } else { records.sequence(take) }?;
+    match records.wrapper {
+        Some(wrapper) if wrapper.is_page() || (count == 1 && wrapper.is_list()) => {
+            Err(wrapper.doubt(options).into())
+        }
+        _ => Ok(()),
+    }
 }
 
 struct Records<'a> {
@@ -82,7 +90,18 @@ struct Search {
     others: Vec<String>,
 }
 
-impl Records<'_> {
+impl<'a> Records<'a> {
+    fn new(text: Buffer<'a>, finds_wrapper: bool) -> Records<'a> {
+        Records {
+            cursor: Cursor::new(text),
+            transcoder: Transcoder::default(),
+            rounded: Tally::default(),
+            count: 0,
+            finds_wrapper,
+            wrapper: None,
+        }
+    }
+
     fn lines(&mut self, take: Take<'_>) -> Result<(), Error> {
         loop {
             let length = self.measure(&|bytes, complete| {

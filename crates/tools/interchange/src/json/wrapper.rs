@@ -4,8 +4,9 @@
 
 use super::cursor::Cursor;
 use crate::buffer::Buffer;
+use crate::doubt::Doubt;
+use crate::options::ReadOptions;
 use crate::problem::{Error, Setting, excerpt};
-use crate::warning::Doubt;
 use crate::words::{names_a_list, names_paging};
 
 /// The deepest level and the longest path that are searched.
@@ -56,21 +57,20 @@ impl Wrapper {
             || (self.other_fields <= 1 && (self.has_paging || is_list))
     }
 
+    /// Whether it has several records, or little else.
+    pub(super) fn is_list(&self) -> bool {
+        self.has_several || self.path.ends_with('*') || self.other_fields <= 1 || names_a_list(&self.path)
+    }
+
     pub(super) fn setting(&self) -> Setting {
         Setting::Records(self.path.clone())
     }
 
-    pub(super) fn doubt(&self) -> Doubt {
-        let text = match self.is_geojson {
-            true => {
-                "a GeoJSON FeatureCollection is imported as one document, and not as its features".to_owned()
-            }
-            false => format!(
-                "a document is imported as a whole, but its records may be in {}",
-                excerpt(&self.path)
-            ),
-        };
-        Doubt::new(text, self.setting())
+    pub(super) fn doubt(&self, options: &ReadOptions) -> Doubt {
+        let path = excerpt(&self.path);
+        Doubt::new(format!("the first document may be a record, or its records may be in {path}"), options)
+            .or(format!("the records are in {path}"), |it| it.records = Some(self.path.clone()))
+            .or("each outermost document is a record", |it| it.records = Some(".".to_owned()))
     }
 
     /// Reads the rest of the document whose fields' paths begin with `prefix`, and returns the name of its first field.

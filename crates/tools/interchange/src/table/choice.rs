@@ -1,21 +1,19 @@
 //! Chooses the type of each column from its profile.
 //!
-//! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text.
-
-use std::collections::BTreeSet;
+//! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text. Where the
+//! same cells may be two different values, nothing is chosen: that is a doubt.
 
 use super::class::MissingWords;
 use super::column::Column;
 use super::header::Heading;
 use super::profile::{Numbers, Profile, TextHint};
-use crate::date::USUAL_FIRST_YEAR;
+use crate::date::{EARLY_FIRST_YEAR, USUAL_FIRST_YEAR};
+use crate::doubt::Doubt;
+use crate::number;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
-use crate::warning::{Doubt, Warnings};
-use crate::words::{names_a_code, names_a_coordinate, names_a_time, names_an_amount};
-
-/// Most texts of other columns in the advice about missing values.
-const ADVISED_TEXTS_MAX: usize = 32;
+use crate::warning::Warnings;
+use crate::words::{names_a_code, names_a_coordinate, names_a_sequence, names_a_time, names_an_amount};
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -29,12 +27,12 @@ pub(super) struct Chooser<'c> {
     /// The decimal mark and the order of dates of the columns that leave no doubt, if they agree.
     evident_mark: Option<DecimalMark>,
     evident_order: Option<DateOrder>,
-    /// Whether a column has decimal points that are not those of times or versions, which have points in every country.
-    has_decimal_points: bool,
+    /// Whether one of these columns has separators of thousands too.
+    has_groups: bool,
+    /// Whether any column shows its own mark.
+    has_evident_marks: bool,
     /// The words that may stand for a missing value even among text: this writer uses them so in other columns, or all do.
     missing_words: MissingWords,
-    /// What stands for no value in any column. A given list replaces the usual words, so the advice for one column must have all these.
-    missing_texts: BTreeSet<String>,
     warnings: &'c mut Warnings,
 }
 
@@ -47,36 +45,27 @@ impl<'c> Chooser<'c> {
         heading: &Heading,
         warnings: &'c mut Warnings,
     ) -> Chooser<'c> {
-        let numeric = profiles.iter().filter(|profile| profile.given.is_some() || !profile.texts.any());
         let has_bare = profiles.iter().any(|profile| profile.has_bare);
         let may_be_export = heading.has_header
             && matches!(delimiter, Some(b',' | b'\t'))
             && !profiles.iter().any(|profile| profile.is_foreign);
-        let has_decimal_points = profiles.iter().zip(&heading.names).any(|(profile, name)| {
-            !profile.texts.any()
-                && profile.evident_mark() == Some(DecimalMark::Point)
-                && may_be_code(name, DecimalMark::Point, &profile.with_point).is_none()
-                && !(delimiter == Some(b';') && profile.with_point.may_be_times())
+        // Times and versions have points in every country, and lists have commas.
+        let marked = profiles.iter().zip(&heading.names).filter_map(|(profile, name)| {
+            let mark = profile.evident_mark().filter(|_| profile.given.is_some() || !profile.texts.any())?;
+            let numbers = profile.with(mark);
+            let is_number = may_be_code(name, mark, numbers).is_none()
+                && !(delimiter == Some(b';') && numbers.may_be_times());
+            is_number.then_some((mark, numbers))
         });
-        let of_values = profiles.iter().filter(|profile| profile.has_only_values());
-        let found: BTreeSet<_> = of_values.flat_map(|profile| profile.placeholders.texts(false)).collect();
-        let given = options.missing.iter().flatten().filter(|text| !text.is_empty());
-        let null = profiles.iter().any(|profile| profile.nulls.any()).then(|| "\\N".to_owned());
         Chooser {
-            missing_texts: found
-                .into_iter()
-                .take(ADVISED_TEXTS_MAX)
-                .chain(given)
-                .cloned()
-                .chain(null)
-                .collect(),
             options,
-            has_decimal_points,
+            has_evident_marks: profiles.iter().any(|profile| profile.evident_mark().is_some()),
+            has_groups: marked.clone().any(|(_, numbers)| numbers.has_groups),
             delimiter,
             header_line: heading.line,
             do_quotes_mean_text: !heading.is_quoted && (has_bare || may_be_export),
             has_bare,
-            evident_mark: unanimous(numeric.filter_map(Profile::evident_mark)),
+            evident_mark: unanimous(marked.map(|(mark, _)| mark)),
             evident_order: unanimous(profiles.iter().filter_map(evident_order)),
             missing_words: profiles
                 .iter()
@@ -86,15 +75,14 @@ impl<'c> Chooser<'c> {
         }
     }
 
-    pub(super) fn column(&mut self, name: String, profile: &Profile) -> Result<Column, Problem> {
-        let known_mark = profile.given_mark.or(profile.evident_mark()).or(self.evident_mark);
-        // Spreadsheets write semicolons where the comma is the decimal mark.
-        let usual_mark = if self.delimiter == Some(b';') { DecimalMark::Comma } else { DecimalMark::Point };
+    pub(super) fn column(&mut self, name: String, profile: &Profile) -> Result<Column, Doubt> {
+        let mark =
+            profile.given_mark.or(profile.evident_mark()).or_else(|| self.implied_mark(&name, profile));
         let mut column = Column {
             name,
             kind: ColumnType::String,
             remark: None,
-            mark: known_mark.unwrap_or(usual_mark),
+            mark: mark.unwrap_or(DecimalMark::Point),
             order: None,
             first_year: self.options.first_year.unwrap_or(USUAL_FIRST_YEAR),
             omits_missing: false,
@@ -110,7 +98,10 @@ impl<'c> Chooser<'c> {
             ColumnType::String => column.has_empty_strings = self.do_quotes_mean_text,
             ColumnType::Date => column.order = self.date_order(&column.name, profile)?,
             ColumnType::Bool | ColumnType::ObjectId => {}
-            _ => self.explain_numbers(&mut column, profile, known_mark.is_some()),
+            _ if mark.is_none() && profile.with_point.marked.any() => {
+                return Err(self.mark_doubt(&column, profile));
+            }
+            _ => self.check_numbers(&mut column, profile)?,
         }
         if profile.given.is_none() && column.kind != ColumnType::String && profile.missing.any() {
             column.omits_missing = true;
@@ -121,6 +112,18 @@ impl<'c> Chooser<'c> {
                 format!("has text that may stand for no value: {}", profile.missing),
                 Setting::Missing,
             );
+        }
+        if profile.dates.disputed_years.any() && self.options.first_year.is_none() {
+            let text = about(
+                &column.name,
+                &format!("has years without a century: {}", profile.dates.disputed_years),
+            );
+            let offer = |doubt: Doubt, year: u16| {
+                doubt.or(format!("the years are {year} to {}", year + 99), |it| it.first_year = Some(year))
+            };
+            return Err([EARLY_FIRST_YEAR, USUAL_FIRST_YEAR]
+                .into_iter()
+                .fold(Doubt::new(text, self.options), offer));
         }
         if profile.dates.short_years.any() {
             let (last, dates) = (USUAL_FIRST_YEAR + 99, &profile.dates.short_years);
@@ -154,14 +157,6 @@ impl<'c> Chooser<'c> {
         let marked = profile.declared.count + if self.do_quotes_mean_text { profile.quoted } else { 0 };
         // A value such as "1,5" needs its quotes, and so says nothing.
         let is_marked = marked == values || (marked > 0 && !profile.has_bare);
-        if profile.texts.any()
-            && profile.has_only_values()
-            && !is_marked
-            && let Some(setting) = self.as_missing(profile, false)
-        {
-            self.warn(column, format!("is text because of {}", profile.texts), setting);
-            return ColumnType::String;
-        }
         if kind == ColumnType::String {
             let remark = |what| Problem::new(format!("{} {what}", usual.first));
             let as_type = |kind| Setting::Type(column.name.clone(), kind);
@@ -197,16 +192,10 @@ impl<'c> Chooser<'c> {
         if let Some((other, _)) = classes.iter().find(|(tally, other)| tally.any() && *other != kind) {
             // One word at the top is rather a second header, or a unit.
             let is_at_top = other.count == 1 && other.first_line == self.header_line + 1;
-            // Among booleans, a word such as `yes` is a value.
-            let takes_any = kind != ColumnType::Bool;
-            let related =
-                is_at_top.then_some(Setting::SkipLines).or_else(|| self.as_missing(profile, takes_any));
-            let keeps_rows = !is_at_top
-                && usual.count + profile.texts.count == values
-                && profile.placeholders.are_all(takes_any);
-            let caution = if keeps_rows { "" } else { ", and a given type refuses the rows that do not fit" };
-            self.warnings
-                .doubt(doubt(column, format!("is text because of {other}{caution}"), as_type).or(related));
+            let text =
+                format!("is text because of {other}, and a given type refuses the rows that do not fit");
+            let advice = Problem::new(about(&column.name, &text)).see(as_type).see(Setting::Missing);
+            self.warnings.advise(if is_at_top { advice.see(Setting::SkipLines) } else { advice });
             return ColumnType::String;
         }
         // The spreadsheet has not taken these texts for numbers, so their marks may be those of another country.
@@ -235,12 +224,6 @@ impl<'c> Chooser<'c> {
             self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
         }
         kind
-    }
-
-    /// The setting that makes missing values of a column's placeholders, if it has any.
-    fn as_missing(&self, profile: &Profile, takes_any: bool) -> Option<Setting> {
-        let own: BTreeSet<String> = profile.placeholders.texts(takes_any).cloned().collect();
-        (!own.is_empty()).then(|| Setting::MissingTexts(own.union(&self.missing_texts).cloned().collect()))
     }
 
     fn infer_number(&mut self, column: &mut Column, profile: &Profile) -> ColumnType {
@@ -289,122 +272,163 @@ impl<'c> Chooser<'c> {
                     Some(Problem::new(format!("a double would round {}", numbers.beyond_double.first)));
                 ColumnType::Decimal
             }
-            (true, false) => {
-                if let Some(text) = may_be_code(&column.name, column.mark, numbers) {
-                    self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
-                }
-                ColumnType::Double
-            }
+            (true, false) => ColumnType::Double,
         }
     }
 
-    fn explain_numbers(&mut self, column: &mut Column, profile: &Profile, is_mark_known: bool) {
+    /// The mark of a column whose numbers all fit both marks, as `1.250` does, if its name or the other columns leave no doubt.
+    fn implied_mark(&self, name: &str, profile: &Profile) -> Option<DecimalMark> {
+        let fractions =
+            [DecimalMark::Point, DecimalMark::Comma].into_iter().find(|mark| !profile.with(*mark).has_groups);
+        // In a workbook, such a text is not the program's.
+        let mark = self.evident_mark.filter(|_| self.delimiter.is_some());
+        // A program that writes `3` does not write `1.200` for 1.2.
+        let numbers = profile.with(fractions.or(mark)?);
+        let are_thousands = numbers.padded.any() && numbers.has_unmarked;
+        let is_plausible = match mark {
+            _ if names_a_coordinate(name) && fractions.is_some() => return fractions,
+            // Spreadsheets write semicolons where the comma is the decimal mark.
+            Some(DecimalMark::Point) if mark == fractions && self.delimiter == Some(b';') => {
+                !are_thousands && numbers.padded.count < numbers.marked.count
+            }
+            _ if mark == fractions => !are_thousands,
+            // A column from another program may have decimal points beside the decimal commas. The reverse is not seen.
+            Some(DecimalMark::Comma) => are_thousands || self.has_groups,
+            _ => true,
+        };
+        mark.filter(|_| is_plausible)
+    }
+
+    fn mark_doubt(&self, column: &Column, profile: &Profile) -> Doubt {
+        let marked = &profile.with_point.marked;
+        let text =
+            about(&column.name, &format!("may have a decimal point or a decimal comma: {}", marked.first));
+        let doubt = DecimalMark::NAMES.iter().fold(Doubt::new(text, self.options), |doubt, (name, mark)| {
+            let mut plain = String::new();
+            let value =
+                number::read(&marked.first_text, *mark, &mut plain).and_then(|_| plain.parse::<f64>().ok());
+            let meaning = value.map_or_else(
+                || format!("a decimal {name}"),
+                |value| format!("{} is {value}", excerpt(&marked.first_text)),
+            );
+            // A mark for the whole file would override the columns that show their own.
+            doubt.or(meaning, |it| match self.has_evident_marks {
+                true => it.column_marks.push((column.name.clone(), *mark)),
+                false => it.decimal_mark = Some(*mark),
+            })
+        });
+        let may_be_text =
+            profile.given.is_none() && (names_a_code(&column.name) || names_a_sequence(&column.name));
+        if may_be_text { or_text(doubt, &column.name) } else { doubt }
+    }
+
+    /// Fails if the numbers of a column may be codes, or may come from writers with different marks.
+    fn check_numbers(&self, column: &mut Column, profile: &Profile) -> Result<(), Doubt> {
         let numbers = profile.with(column.mark);
         let is_comma = column.mark == DecimalMark::Comma;
-        let (is_own, is_between_semicolons) =
-            (profile.evident_mark().is_some(), self.delimiter == Some(b';'));
-        // A program that writes `3` does not write `1.200` for 1.2. And in a workbook, such a text is not the program's.
-        let are_all_padded = numbers.padded.count == numbers.marked.count;
-        let is_point_known = profile.given_mark.is_some() || (is_mark_known && self.has_decimal_points);
-        let is_point_doubtful = !is_own
-            && !is_comma
-            && (!(is_point_known || names_a_coordinate(&column.name))
-                || self.delimiter.is_none()
-                || (numbers.padded.any() && numbers.has_unmarked)
-                || (is_between_semicolons && are_all_padded));
-        if !numbers.marked.any() || !(is_comma || numbers.has_groups || is_point_doubtful) {
-            return;
-        }
-        let reading = match is_comma {
-            true => "a decimal comma, and points between thousands",
-            false => "a decimal point, and commas between thousands",
+        let doubt = match numbers.lone_groups.cases() {
+            _ if profile.given.is_some() || column.kind == ColumnType::Auto => None,
+            _ if Setting::ColumnMark(column.name.clone(), column.mark).is_given(self.options) => None,
+            // `3,50` and `52.520` may come from two writers, unless a number such as `1.234,5` shows that one uses both marks.
+            Some(groups)
+                if profile.given_mark.is_none() && numbers.has_fractions && !numbers.has_both_marks =>
+            {
+                Some((groups, "have another decimal mark than the other numbers"))
+            }
+            _ => may_be_code(&column.name, column.mark, numbers),
         };
-        // `3,50` and `52.520` may come from two writers, unless a number such as `1.234,5` shows that one uses both marks.
-        if profile.given_mark.is_none()
-            && numbers.lone_groups.any()
-            && numbers.has_fractions
-            && !numbers.has_both_marks
-        {
-            let text =
-                format!("may have two decimal marks: {} is read with {reading}", numbers.lone_groups.first);
-            return self.warn(column, text, Setting::DecimalMark);
+        if let Some((cases, what)) = doubt {
+            let (name, text) =
+                (&column.name, format!("may have numbers or text: {} may {what}", cases.first));
+            // Unlike a given type, a mark lets words such as `NA` remain missing values.
+            let doubt = Doubt::new(about(name, &text), self.options)
+                .or(format!("{} has numbers", excerpt(name)), |it| {
+                    it.column_marks.push((name.clone(), column.mark))
+                });
+            return Err(or_text(doubt, name));
         }
-        // Only a column with both marks, as in `1,234.5`, cannot have lists such as `80,443` or codes such as `1.200.300`.
-        let may_be_text = profile.given.is_none()
-            && match (numbers.has_groups, numbers.has_fractions) {
-                (true, true) => false,
-                (true, false) => !is_comma || is_own,
-                (false, _) => is_comma && !is_between_semicolons,
-            };
-        // Another column proves little: it may have such lists, or come from another program, as coordinates beside prices do.
-        let is_borrowed = !is_own && (is_point_doubtful || numbers.has_groups || !is_between_semicolons);
-        if profile.given_mark.is_none() && (!is_mark_known || may_be_text || is_borrowed) {
-            let rather = if may_be_text { ", but may be a list or a code" } else { "" };
-            let text = format!("is ambiguous: {} is read with {reading}{rather}", numbers.marked.first);
-            let setting = match is_mark_known && !is_own {
-                true => Setting::ColumnMark(column.name.clone(), other(column.mark)),
-                false => Setting::DecimalMark,
-            };
-            let as_text = may_be_text.then(|| Setting::Type(column.name.clone(), ColumnType::String));
-            self.warnings.doubt(doubt(column, text, setting).or(as_text));
-        } else {
-            column.remark.get_or_insert_with(|| Problem::new(format!("with {reading}")));
+        if numbers.marked.any() && (is_comma || numbers.has_groups) {
+            column.remark.get_or_insert_with(|| {
+                Problem::new(match is_comma {
+                    true => "with a decimal comma, and points between thousands",
+                    false => "with a decimal point, and commas between thousands",
+                })
+            });
         }
+        Ok(())
     }
 
-    fn date_order(&self, name: &str, profile: &Profile) -> Result<Option<DateOrder>, Problem> {
+    fn date_order(&self, name: &str, profile: &Profile) -> Result<Option<DateOrder>, Doubt> {
         let dates = &profile.dates;
         let order = self.options.date_order.or(evident_order(profile));
-        let doubt = match (order, self.evident_order) {
+        let text = match (order, self.evident_order) {
             (None, _) if dates.day_first.any() => {
                 format!(
-                    "{} has the day first, and {} the month",
+                    "has the day first in {}, and the month in {}",
                     dates.day_first.first, dates.month_first.first
                 )
             }
             (None, None) if dates.ambiguous.any() => {
-                let year = if dates.short_years.any() { ", the year" } else { "" };
-                format!("{} may have the day{year} or the month first", dates.ambiguous.first)
+                format!("does not show the order of day and month: {}", dates.ambiguous.first)
             }
             (None, others) => return Ok(others.filter(|_| dates.ambiguous.any())),
             (order, _) => return Ok(order),
         };
-        Err(Problem::new(format!("the column {} is ambiguous: {doubt}", excerpt(name)))
-            .see(Setting::DateOrder))
+        let doubt = Doubt::new(about(name, &text), self.options)
+            .or("the day is first", |it| it.date_order = Some(DateOrder::DayFirst))
+            .or("the month is first", |it| it.date_order = Some(DateOrder::MonthFirst));
+        Err(match dates.short_years.any() {
+            true => doubt.or("the year is first", |it| it.date_order = Some(DateOrder::YearFirst)),
+            false => doubt,
+        })
     }
 
     fn warn(&mut self, column: &Column, what: String, setting: Setting) {
-        self.warnings.doubt(doubt(column, what, setting));
+        self.warnings.advise(Problem::new(about(&column.name, &what)).see(setting));
     }
 }
 
-fn doubt(column: &Column, what: String, setting: Setting) -> Doubt {
-    Doubt::new(format!("the column {} {what}", excerpt(&column.name)), setting)
+fn or_text(doubt: Doubt, column: &str) -> Doubt {
+    doubt.or(format!("{} has text", excerpt(column)), |it| {
+        it.types.push((column.to_owned(), ColumnType::String))
+    })
+}
+
+fn about(column: &str, what: &str) -> String {
+    format!("the column {} {what}", excerpt(column))
 }
 
 fn other(mark: DecimalMark) -> DecimalMark {
     if mark == DecimalMark::Point { DecimalMark::Comma } else { DecimalMark::Point }
 }
 
-/// Why the fractions of a column may be the second parts of versions, periods, times or other codes.
-fn may_be_code(name: &str, mark: DecimalMark, numbers: &Numbers) -> Option<String> {
-    let has_code_name = mark == DecimalMark::Point && numbers.marked.any() && names_a_code(name);
-    // Neither a fixed number of digits nor the fewest: the zero may mean something.
-    if numbers.padded.any() && (has_code_name || numbers.scales.is_some_and(|(fewest, most)| fewest < most)) {
-        Some(format!("has numbers, so the last zero of {} is lost", numbers.padded))
-    } else if numbers.may_be_times()
-        && (names_a_time(name) || (numbers.are_quarter_hours() && !names_an_amount(name)))
+/// The numbers of a column whose marks may separate the parts of versions, periods, times, lists or other codes, and what they may do.
+fn may_be_code<'n>(name: &str, mark: DecimalMark, numbers: &'n Numbers) -> Option<(&'n Tally, &'static str)> {
+    let marked = numbers.marked.cases()?;
+    let has_points = (mark == DecimalMark::Point) != numbers.has_groups;
+    // Neither a fixed number of digits nor the fewest: the zero of `1.10` beside `1.9` may mean something.
+    let are_versions =
+        numbers.versions == marked.count && numbers.scales.is_some_and(|(fewest, most)| fewest < most);
+    let what = if numbers.has_both_marks
+        || numbers.wholes == marked.count
+        || names_an_amount(name)
+        || names_a_coordinate(name)
     {
-        Some(format!("has numbers, but {} may be hours and minutes", numbers.marked.first))
-    } else if numbers.year_months * 2 > numbers.marked.count {
-        Some(format!("has numbers, but {} may be a year and a month", numbers.marked.first))
-    } else if numbers.month_years * 2 > numbers.marked.count {
-        Some(format!("has numbers, but {} may be a month and a year", numbers.marked.first))
+        return None;
+    } else if are_versions && numbers.padded.any() {
+        return Some((&numbers.padded, "be a version, which needs its last zero"));
+    } else if numbers.may_be_times() && (names_a_time(name) || numbers.are_quarter_hours()) {
+        "be hours and minutes"
+    } else if numbers.year_months.max(numbers.month_years) * 2 > marked.count {
+        "be a month with its year"
+    } else if has_points && names_a_code(name) {
+        "be a code"
+    } else if !has_points && names_a_sequence(name) {
+        "be a list"
     } else {
-        let loses_nothing = numbers.has_groups || numbers.scales.is_none();
-        (has_code_name && !loses_nothing)
-            .then(|| format!("has numbers, but {} may be a code", numbers.marked.first))
-    }
+        return None;
+    };
+    Some((marked, what))
 }
 
 fn evident_order(profile: &Profile) -> Option<DateOrder> {

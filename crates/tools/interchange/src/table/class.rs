@@ -2,7 +2,7 @@
 
 use bson::oid::ObjectId;
 
-use super::row::Row;
+use super::row::{COMMENT_MARKS, Row};
 use crate::date::WrittenDate;
 use crate::json::Transcoder;
 use crate::number;
@@ -110,9 +110,11 @@ pub(crate) fn is_deceptive(text: &str, is_id: bool, scratch: &mut Scratch) -> bo
     }
 }
 
-/// Whether a writer quotes `text` to keep it in one piece. Every usual delimiter counts, so that a reader finds the right one.
+/// Whether a writer quotes `text` to keep it in one piece, or from looking like a comment. Every usual delimiter counts, so that a reader finds the right one.
 pub(crate) fn has_syntax(text: &str) -> bool {
-    text.trim() != text || text.contains([',', ';', '\t', '|', '"', '\n', '\r'])
+    text.trim() != text
+        || text.contains([',', ';', '\t', '|', '"', '\n', '\r'])
+        || COMMENT_MARKS.iter().any(|mark| text.starts_with(mark))
 }
 
 pub(super) fn is_missing(text: &str) -> bool {

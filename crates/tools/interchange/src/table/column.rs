@@ -9,7 +9,6 @@ use crate::number;
 use crate::options::{ColumnType, DateOrder, DecimalMark};
 use crate::problem::{Problem, Setting, excerpt};
 use crate::raw::RawWriter;
-use crate::words::is_placeholder;
 
 /// What a column of type `bool` may have beside `true` and `false`.
 const TRUE: [&str; 5] = ["1", "yes", "y", "t", "on"];
@@ -60,7 +59,7 @@ impl Column {
             let (text, name, kind) = (excerpt(cell.text), excerpt(&self.name), self.kind.name());
             let problem =
                 Problem::new(format!("{text} does not have the type of column {name} ({kind}, line {line})"));
-            if class::is_missing(cell.text) || is_placeholder(cell.text) {
+            if class::is_missing(cell.text) || !cell.text.contains(char::is_numeric) {
                 problem.see(Setting::Missing)
             } else {
                 problem

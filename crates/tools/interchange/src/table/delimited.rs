@@ -5,9 +5,10 @@
 
 use super::row::{COMMENT_MARKS, Marking, Row, Rows};
 use crate::buffer::{Buffer, RECORD_BYTES_MAX, count_lines, next_line};
-use crate::options::{Quotes, Spacing};
+use crate::doubt::Doubt;
+use crate::options::{Quotes, ReadOptions, Spacing};
 use crate::problem::{Error, Problem, Setting, Tally};
-use crate::warning::{Doubt, Warnings};
+use crate::warning::Warnings;
 
 /// Opens and closes a block of code in Markdown.
 pub(super) const FENCE: &str = "```";
@@ -23,8 +24,8 @@ pub(crate) struct Dialect {
     pub(crate) skip_lines: u64,
     /// Whether the table is in a Markdown fence.
     pub(super) is_fenced: bool,
-    /// Whether comments are skipped before they are split, so that their quotes mean nothing.
-    pub(super) skips_comments: bool,
+    /// The line from which comments are skipped. That happens before they are split, so their quotes mean nothing.
+    pub(super) skips_comments_from: u64,
     pub(super) verbatim: bool,
 }
 
@@ -37,10 +38,10 @@ pub(crate) struct QuoteUse {
     is_escaped: bool,
     /// Whether a cell proves that the writer knew about quotes.
     is_deliberate: bool,
-    /// Quoted cells with both tabs and line ends, which may be several rows between two unrelated quotes.
-    merged: Tally,
-    /// The same between other delimiters, which real cells have too: rows whose lines each look like a row.
+    /// Rows whose lines each look like a row, so that two unrelated quotes may have joined them.
     joined: Tally,
+    /// Whether another row has a quoted cell. Its writer would have doubled a quote that is only a character.
+    has_quoted_cells: bool,
 }
 
 impl QuoteUse {
@@ -59,14 +60,19 @@ impl QuoteUse {
         self.stray.count
     }
 
-    pub(crate) fn conclude(&self, warnings: &mut Warnings) {
-        for (what, cells) in [
-            ("a quote does not enclose its cell", &self.stray),
-            ("a quoted cell has tabs and line ends", &self.merged),
-            ("two quotes, which may be ditto or inch marks, join lines that look like rows", &self.joined),
-        ] {
-            warnings.doubt(Doubt::about(cells, what, Setting::Quotes));
+    pub(crate) fn conclude(&self, options: &ReadOptions, warnings: &mut Warnings) -> Result<(), Doubt> {
+        if self.joined.any() && !self.has_quoted_cells && options.quotes.is_none() {
+            let text = format!(
+                "two quotes, which may be ditto or inch marks, join lines that look like rows: {}",
+                self.joined
+            );
+            return Err(Doubt::new(text, options)
+                .or("quotes enclose a cell of several lines", |it| it.quotes = Some(Quotes::Doubled))
+                .or("quotes are ordinary characters", |it| it.quotes = Some(Quotes::Plain)));
         }
+        let text = |cells| format!("a quote does not enclose its cell: {cells}");
+        warnings.advise(self.stray.cases().map(|cells| Problem::new(text(cells)).see(Setting::Quotes)));
+        Ok(())
     }
 }
 
@@ -102,7 +108,7 @@ impl Rows for Delimited<'_> {
         while !self.text.peek(1)?.is_empty() {
             let (window, complete) = (self.text.window(), self.text.has_ended());
             let is_fence = self.dialect.is_fenced && window.starts_with(FENCE.as_bytes());
-            let is_comment = self.dialect.skips_comments
+            let is_comment = self.line >= self.dialect.skips_comments_from
                 && COMMENT_MARKS.iter().any(|mark| window.starts_with(mark.as_bytes()));
             if self.line <= self.dialect.skip_lines || is_fence || is_comment {
                 match next_line(window, 0, complete).or(complete.then_some(window.len())) {
@@ -139,6 +145,10 @@ impl Rows for Delimited<'_> {
                 && joins_rows(row, lines, self.dialect.delimiter)
             {
                 self.quote_use.note(Oddity::Joined, lines.get(..256).unwrap_or(lines), row.line);
+            } else if !self.quote_use.has_quoted_cells && row.fault.is_none() {
+                // Two ditto marks side by side enclose one delimiter.
+                self.quote_use.has_quoted_cells =
+                    row.cells().any(|cell| cell.marking.has_quotes() && cell.text.len() > 1);
             }
             if !self.dialect.verbatim {
                 row.tidy(true);
@@ -171,10 +181,10 @@ fn is_ruler(row: &Row) -> bool {
         && row.cells().any(|cell| cell.text.contains("---") || cell.text.contains("==="))
 }
 
-/// Whether the `lines` of a row may be rows of their own: if a cell begins and ends with a quote that stands alone between delimiters, or
-/// if each line has as many cells as the row.
+/// Whether the `lines` of a row may be rows of their own: if a cell begins and ends with a quote that stands alone between delimiters, if
+/// each line has as many cells as the row, or if a cell has both line ends and the tabs that delimit cells.
 fn joins_rows(row: &Row, lines: &[u8], delimiter: u8) -> bool {
-    if row.next_line == row.line + 1 || row.fault.is_some() || delimiter == b'\t' {
+    if row.next_line == row.line + 1 || row.fault.is_some() {
         return false;
     }
     let (mark, ends) = (char::from(delimiter), ['\n', '\r']);
@@ -182,6 +192,9 @@ fn joins_rows(row: &Row, lines: &[u8], delimiter: u8) -> bool {
     else {
         return false;
     };
+    if delimiter == b'\t' {
+        return text.contains('\t') && !text.contains('"');
+    }
     let stand_alone = text.starts_with([mark, '\n', '\r']) && text.ends_with([mark, '\n', '\r']);
     if row.len() == 1 || (stand_alone && (text.starts_with(mark) || text.ends_with(mark))) {
         return stand_alone;
@@ -197,7 +210,6 @@ enum Oddity {
     Stray,
     Escaped,
     Deliberate,
-    Merged,
     Joined,
 }
 
@@ -206,7 +218,6 @@ impl QuoteUse {
         let text = || String::from_utf8_lossy(cell.trim_ascii_end());
         match oddity {
             Oddity::Deliberate => self.is_deliberate |= !self.stray.any(),
-            Oddity::Merged => self.merged.add(&text(), line),
             Oddity::Joined => self.joined.add(&text(), line),
             Oddity::Stray | Oddity::Escaped => {
                 self.is_escaped |= oddity == Oddity::Escaped && !self.stray.any();
@@ -334,12 +345,11 @@ impl Split<'_> {
         }
         // Writers quote a comma whatever the delimiter is.
         let is_needed = lines > 0 || memchr::memchr3(delimiter, b',', b'"', content).is_some();
-        if delimiter == b'\t' {
-            if lines > 0 && content.contains(&b'\t') {
-                self.oddity(Oddity::Merged, start);
-            } else if lines > 0 || content.contains(&b'"') || line == self.dialect.skip_lines + 1 {
-                self.oddity(Oddity::Deliberate, start);
-            }
+        if delimiter == b'\t'
+            && !(lines > 0 && content.contains(&b'\t'))
+            && (lines > 0 || content.contains(&b'"') || line == self.dialect.skip_lines + 1)
+        {
+            self.oddity(Oddity::Deliberate, start);
         }
         self.row.end_cell(&self.bytes, if is_needed { Marking::Quoted } else { Marking::QuotedNeedlessly });
         Some(end)

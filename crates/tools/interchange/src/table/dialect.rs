@@ -3,22 +3,21 @@
 //! Prose has spaces too. So columns count as aligned with spaces only if no delimiter gives a table, and nearly all rows agree.
 
 use super::class::{Class, Scratch};
-use super::comments::CommentRule;
 use super::delimited::{Delimited, Dialect, FENCE};
-use super::header::{has_comment_mark, has_row_names, table_start};
+use super::header::{has_comment_mark, lacks_names, table_start};
 use super::row::{self, Row};
 use crate::buffer::{Buffer, next_line};
+use crate::doubt::Doubt;
 use crate::number;
 use crate::options::{DecimalMark, Format, Quotes, ReadOptions, RowKind, Spacing};
-use crate::problem::{Error, Setting};
-use crate::warning::{Doubt, Warnings};
+use crate::problem::Error;
 
 /// Number of bytes that are tried.
 const SAMPLE_BYTES: usize = 1 << 20;
 /// Of two that fit equally well the first one wins, because it is rarer in text.
 const DELIMITERS: [u8; 4] = *b"\t;|,";
 /// These are never chosen, because text has them too.
-const RARE_DELIMITERS: [char; 5] = [' ', ':', '^', '~', '\u{1f}'];
+const RARE_DELIMITERS: [u8; 5] = *b" :^~\x1f";
 
 /// The first rows in one dialect.
 pub(crate) struct Trial {
@@ -38,19 +37,27 @@ impl Trial {
         mut text: Buffer<'_>,
         options: &ReadOptions,
         named: Option<Format>,
-        warnings: &mut Warnings,
     ) -> Result<Trial, Error> {
         let is_complete = text.peek(SAMPLE_BYTES)?.len() < SAMPLE_BYTES;
         let head = text.window();
         let (lead_lines, is_fenced, declared) = lead(head);
+        let skip_lines = options.skip_lines.unwrap_or_default().max(lead_lines);
+        let skips_comments_from = match options.skip_rows.contains(&RowKind::Comment) {
+            false => u64::MAX,
+            // The options name the line of the header, which may look like a comment.
+            true if options.header == Some(true) && options.skip_lines.is_some() => {
+                skip_lines.saturating_add(2)
+            }
+            true => 0,
+        };
         let run_with = |delimiter, spacing| {
             let dialect = Dialect {
                 delimiter,
                 spacing,
                 quotes: options.quotes.unwrap_or(Quotes::Doubled),
-                skip_lines: options.skip_lines.unwrap_or_default().max(lead_lines),
+                skip_lines,
                 is_fenced,
-                skips_comments: options.skip_rows.contains(&RowKind::Comment),
+                skips_comments_from,
                 verbatim: options.verbatim,
             };
             Trial::run(head, is_complete, dialect, options)
@@ -96,39 +103,39 @@ impl Trial {
                 _ => has_padded_top || !is_named,
             };
             if let Some(best) = aligned.find(is_evident) {
-                if let Some(line) = best.doubtful_line(&run_with(b' ', Some(Spacing::Wide))?) {
-                    let text = format!(
-                        "a single space is taken to separate cells in line {line}, which may rather have an empty cell"
-                    );
-                    warnings.doubt(Doubt::new(text, Setting::Delimiter));
-                } else if is_named
-                    || !is_padded
-                    || best.value_columns() == 0
-                    || aligned.any(|other| other.columns != best.columns)
-                {
-                    let text = format!("the delimiter is taken to be {}", best.dialect.delimiter_name());
-                    warnings.doubt(Doubt::new(text, Setting::Delimiter));
+                let wide = run_with(b' ', Some(Spacing::Wide))?;
+                if let Some(line) = best.doubtful_line(&wide) {
+                    let text =
+                        format!("a single space may separate cells in line {line}, or a cell may be empty");
+                    return Err(either(text, &[&best, &wide], options));
+                }
+                if let Some(other) = aligned.find(|other| other.columns != best.columns) {
+                    return Err(either(
+                        "a single space may separate cells or words",
+                        &[&best, &other],
+                        options,
+                    ));
+                }
+                if !is_padded && best.value_columns() < 2 {
+                    return Err(either("spaces may separate cells or words", &[&best, &run(b',')?], options));
                 }
                 return Ok(best);
             }
         }
         let mut tables = trials.iter().filter(|trial| trial.columns > 1);
-        match (tables.next(), tables.next()) {
-            (Some(best), Some(second)) if best.score == second.score => {
-                let (best, second) = (best.dialect.delimiter_name(), second.dialect.delimiter_name());
-                let text = format!("the delimiter is taken to be {best}, but {second} fits as well");
-                warnings.doubt(Doubt::new(text, Setting::Delimiter));
-            }
-            (Some(best), _)
-                if best.dialect.delimiter == b'\t'
-                    && best.table().iter().all(|row| row.cells().any(|cell| cell.text.contains("  ")))
-                    && run_aligned()?.any(|other| other.value_columns() > best.value_columns()) =>
-            {
-                let text = "the delimiter is taken to be a tab, but \"spaces\" would give more columns";
-                warnings.doubt(Doubt::new(text, Setting::Delimiter));
-            }
-            (Some(_), _) => {}
-            (None, _) => return run(single_column(&trials, named, warnings)),
+        let Some(best) = tables.next() else {
+            return run(single_column(&trials, named, options)?);
+        };
+        if let Some(rival) =
+            tables.find(|rival| rival.score == best.score && !best.explains(rival.dialect.delimiter))
+        {
+            return Err(either("two delimiters fit equally well", &[best, rival], options));
+        }
+        if best.dialect.delimiter == b'\t'
+            && best.table().iter().all(|row| row.cells().any(|cell| cell.text.contains("  ")))
+            && let Some(rival) = run_aligned()?.find(|rival| rival.value_columns() > best.value_columns())
+        {
+            return Err(either("spaces would give more columns than tabs alone", &[best, &rival], options));
         }
         Ok(trials.swap_remove(0))
     }
@@ -141,17 +148,23 @@ impl Trial {
         if let Some(quotes) = rows.quote_use.better(dialect).filter(|_| options.quotes.is_none() && !is_cut) {
             return Trial::run(head, is_complete, Dialect { quotes, ..dialect }, options);
         }
-        // Comments between the rows say nothing about the table.
-        if let Some(rule) = CommentRule::of(&sample, options) {
-            let first_line = sample.iter().find(|row| !row.is_comment()).map_or(0, |row| row.line);
-            sample.retain(|row| row.line < first_line || !rule.matches(row));
+        let mut start = table_start(&sample, options);
+        if !options.header.unwrap_or(options.columns.is_empty()) {
+            start = sample.iter().position(|row| !row.is_comment()).unwrap_or_default();
         }
-        let start = table_start(&sample, true, options);
+        // What may be a comment says nothing about the table.
+        let first_line = sample.get(start).map_or(0, |row| row.line);
+        if sample.iter().skip(start + 1).any(|row| !row.is_comment()) {
+            sample.retain(|row| row.line <= first_line || !row.is_comment() || row.begins_with_code());
+        }
         let table = sample.get(start..).unwrap_or_default();
         let columns = match options.columns.len() {
             0 => {
                 table.first().map_or(0, Row::len)
-                    + usize::from(has_row_names(table, dialect.delimiter, options))
+                    + usize::from(
+                        options.row_names
+                            || (table.first().is_some_and(|row| row.len() > 1) && lacks_names(table)),
+                    )
                     - usize::from(has_comment_mark(table))
             }
             given => given,
@@ -172,6 +185,15 @@ impl Trial {
 
     fn table(&self) -> &[Row] {
         self.sample.get(self.start..).unwrap_or_default()
+    }
+
+    /// Whether each `mark` in its cells is a decimal comma, or punctuation before a space.
+    fn explains(&self, mark: u8) -> bool {
+        let is_explained = |text: &str| {
+            text.split(char::from(mark)).skip(1).all(|rest| rest.starts_with(' '))
+                || Class::of(text, false, &mut Scratch::default()) == Class::Number
+        };
+        self.table().iter().all(|row| row.cells().all(|cell| is_explained(cell.text)))
     }
 
     /// The number of rows with one cell for each column. The first row defines the columns, and always counts.
@@ -212,8 +234,21 @@ fn aligned_tables(mut trials: [Trial; 2]) -> impl Iterator<Item = Trial> {
     })
 }
 
+/// The doubt between the delimiters of `trials`.
+fn either(text: impl Into<String>, trials: &[&Trial], options: &ReadOptions) -> Error {
+    let offer = |doubt: Doubt, trial: &&Trial| {
+        let Dialect { delimiter, spacing, .. } = trial.dialect;
+        let meaning = match trial.columns {
+            1 => "each line is one cell".to_owned(),
+            columns => format!("{columns} columns, with {} between them", trial.dialect.delimiter_name()),
+        };
+        doubt.or(meaning, |it| (it.delimiter, it.spacing) = (Some(delimiter), spacing))
+    };
+    trials.iter().fold(Doubt::new(text, options), offer).into()
+}
+
 /// The delimiter for a header with one name.
-fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Warnings) -> u8 {
+fn single_column(trials: &[Trial], named: Option<Format>, options: &ReadOptions) -> Result<u8, Doubt> {
     let rows = |delimiter| {
         let trial = trials.iter().find(|trial| trial.dialect.delimiter == delimiter);
         trial.and_then(|trial| trial.sample.get(1..)).unwrap_or_default()
@@ -223,25 +258,21 @@ fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Warning
     if rows(b',').iter().any(|row| row.len() > 1)
         && rows(b';').iter().all(|row| row.len() == 1 && is_number(row))
     {
-        return b';';
+        return Ok(b';');
     }
     let chosen = if named == Some(Format::Tsv) { b'\t' } else { b',' };
-    for trial in trials.iter().filter(|trial| trial.dialect.delimiter != chosen) {
-        let rows = rows(trial.dialect.delimiter);
-        if rows.len() > 1 && rows.iter().all(|row| row.len() > 1) {
-            let name = trial.dialect.delimiter_name();
-            let text = format!("the header has one column, but each row below it has {name}");
-            warnings.doubt(Doubt::new(text, Setting::Delimiter).or(Setting::SkipLines));
-        }
-    }
-    let whole = trials.iter().find(|trial| trial.dialect.delimiter == chosen);
-    if let Some(rare) =
-        whole.and_then(|trial| RARE_DELIMITERS.into_iter().find(|rare| splits(&trial.sample, *rare)))
-    {
-        let text = format!("the table has one column, but {:?} would split each row alike", rare.to_string());
-        warnings.doubt(Doubt::new(text, Setting::Delimiter));
-    }
-    chosen
+    let splits_rows = |other: &u8| {
+        *other != chosen && rows(*other).len() > 1 && rows(*other).iter().all(|row| row.len() > 1)
+    };
+    let whole =
+        trials.iter().find(|trial| trial.dialect.delimiter == chosen).filter(|_| options.format.is_none());
+    let rare = whole
+        .and_then(|trial| RARE_DELIMITERS.into_iter().find(|rare| splits(&trial.sample, char::from(*rare))));
+    let Some(other) = DELIMITERS.into_iter().find(splits_rows).or(rare) else { return Ok(chosen) };
+    let name = format!("\"{}\"", other.escape_ascii());
+    Err(Doubt::new(format!("the table may have one column, or {name} may split each row"), options)
+        .or("each line is one cell", |it| it.delimiter = Some(chosen))
+        .or(format!("{name} separates cells"), |it| it.delimiter = Some(other)))
 }
 
 /// Whether `delimiter` gives all `rows` the same number of cells. Names have spaces too, so a space must also give a number.

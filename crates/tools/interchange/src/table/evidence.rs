@@ -28,9 +28,6 @@ pub(super) enum Verdict<'r> {
 }
 
 pub(super) fn weigh<'r>(first: &'r Row, below: &[Row], scratch: &mut Scratch) -> Verdict<'r> {
-    // Files that were joined repeat their header.
-    let is_repeat = |row: &&Row| row.cells().map(|cell| cell.text).eq(first.cells().map(|cell| cell.text));
-    let below: Vec<&Row> = below.iter().filter(|row| !is_repeat(row)).collect();
     let (mut sum, mut has_strong, mut voters, mut example) = (Vote::default(), false, 0, None);
     for (column, cell) in first.cells().enumerate() {
         let vote = Vote::of(cell.text, below.iter().map(|row| row.cell(column).text), scratch);
@@ -65,7 +62,7 @@ struct Vote {
 impl Vote {
     fn of<'t>(top: &str, below: impl Iterator<Item = &'t str>, scratch: &mut Scratch) -> Vote {
         let is_value = |text: &str| !text.is_empty() && !is_missing(text);
-        if !is_value(top) || words::is_placeholder(top) {
+        if !is_value(top) || words::names_nothing(top) {
             return Vote::default();
         }
         let (top, cells): (_, Vec<_>) =

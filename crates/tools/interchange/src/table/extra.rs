@@ -1,16 +1,16 @@
 //! Rows below the header that may not be data: comments, repeated headers, sums, notes and hidden rows.
 //!
-//! Always holds: such a row is imported, with a doubt, unless the options skip its kind. Only an evident comment is skipped by default,
-//! also with a doubt. The kind follows from the row and those above it, so both passes skip the same rows. The doubt also depends on the
-//! rows below.
+//! Always holds: a row is skipped only if the options skip its kind, or if it repeats the header above a column of values, where it
+//! cannot be data. Any other such row that stands out is a doubt. The kind follows from the row alone, so both passes agree.
 
 use super::class::is_missing;
-use super::comments::{CommentRule, is_number_or_colour};
 use super::header::Heading;
 use super::row::Row;
+use crate::doubt::Doubt;
 use crate::options::{ReadOptions, RowKind};
-use crate::problem::{Setting, Tally};
-use crate::warning::{Doubt, Warnings};
+use crate::problem::{Problem, Setting, Tally};
+use crate::warning::Warnings;
+use crate::words::names_a_sum;
 
 /// Tells the kinds of one table's rows.
 #[derive(Clone)]
@@ -19,44 +19,30 @@ pub(super) struct RowFilter {
     header: Vec<String>,
     columns: usize,
     skipped: Vec<RowKind>,
-    comments: Option<CommentRule>,
 }
 
 impl RowFilter {
     pub(super) fn new(heading: &Heading, options: &ReadOptions) -> RowFilter {
-        RowFilter {
-            header: heading.written.clone(),
-            columns: heading.names.len(),
-            skipped: options.skip_rows.clone(),
-            comments: heading.comments.clone(),
+        let mut skipped = options.skip_rows.clone();
+        if heading.is_above_values && !options.keep_rows.contains(&RowKind::Header) {
+            skipped.push(RowKind::Header);
         }
+        RowFilter { header: heading.written.clone(), columns: heading.names.len(), skipped }
     }
 
     pub(super) fn has_header(&self) -> bool {
         !self.header.is_empty()
     }
 
-    pub(super) fn skips_totals(&self) -> bool {
-        self.skipped.contains(&RowKind::Total)
-    }
-
     pub(super) fn skips(&self, row: &Row) -> bool {
         self.skipped.iter().any(|kind| self.is(*kind, row))
-    }
-
-    pub(super) fn is_evident_comment(&self, row: &Row) -> bool {
-        self.comments.as_ref().is_some_and(|rule| rule.matches(row))
     }
 
     fn is(&self, kind: RowKind, row: &Row) -> bool {
         match kind {
             RowKind::Comment => row.is_comment() && !is_missing(row.cell(0).text),
-            RowKind::Header => {
-                // The second of two joined files may begin with a byte order mark.
-                let cells = row.cells().map(|cell| cell.text.trim_start_matches('\u{feff}'));
-                self.has_header() && cells.eq(self.header.iter().map(String::as_str))
-            }
-            RowKind::Total => row.is_total,
+            RowKind::Header => self.has_header() && row.repeats(self.header.iter().map(String::as_str)),
+            RowKind::Total => self.columns > 1 && names_a_sum(row.label()),
             RowKind::Note => self.columns > 1 && row.width() == 1,
             RowKind::Hidden => row.is_hidden,
         }
@@ -70,6 +56,8 @@ pub(super) struct ExtraRows {
     headers: Tally,
     hidden: Tally,
     totals: Tally,
+    /// The number of rows of data after the last sum.
+    after_total: u64,
     /// The notes that read like a sentence, and those after the last row of data and an empty line.
     sentences: Tally,
     footnotes: Tally,
@@ -89,10 +77,13 @@ impl ExtraRows {
         }
         if filter.is(RowKind::Header, row) {
             self.headers.add(label, line);
-        } else if filter.is(RowKind::Comment, row) && !is_number_or_colour(label) {
+        } else if filter.skips(row) {
+            // The options have decided.
+        } else if filter.is(RowKind::Comment, row) && !row.begins_with_code() {
             self.comments.add(label, line);
         } else if filter.is(RowKind::Total, row) {
             self.totals.add(label, line);
+            self.after_total = 0;
         } else if filter.is(RowKind::Note, row) {
             if follows_gap || self.footnotes.any() {
                 self.footnotes.add(label, line);
@@ -104,23 +95,48 @@ impl ExtraRows {
             (self.footnotes.count, self.has_data) = (0, true);
             self.has_sentences = self.has_sentences || is_sentence(row.cell(0).text);
             self.has_gaps |= follows_gap;
+            self.after_total += 1;
         }
     }
 
-    pub(super) fn conclude(&self, warnings: &mut Warnings) {
+    pub(super) fn conclude(
+        &self,
+        heading: &Heading,
+        options: &ReadOptions,
+        warnings: &mut Warnings,
+    ) -> Result<(), Doubt> {
         let (notes, are_notes_rare) = match self.footnotes.any() && !self.has_gaps {
             true => (&self.footnotes, true),
             false => (&self.sentences, !self.has_sentences),
         };
-        for (rows, is_doubtful, kind, what) in [
-            (&self.comments, self.has_data, RowKind::Comment, "a row is imported, but may be a comment"),
-            (&self.headers, true, RowKind::Header, "a row is imported, but repeats the header"),
-            (&self.totals, true, RowKind::Total, "a row is imported, but may be a sum"),
-            (notes, are_notes_rare && self.has_data, RowKind::Note, "a row is imported, but may be a note"),
-            (&self.hidden, true, RowKind::Hidden, "rows that are hidden or filtered out are imported too"),
+        // Each kind is in doubt if it stands out. Otherwise `outcome` says what becomes of its rows.
+        for (rows, kind, what, stands_out, outcome) in [
+            (&self.comments, RowKind::Comment, "a comment", self.has_data, None),
+            (&self.headers, RowKind::Header, "a repeated header", !heading.is_above_values, Some("skipped")),
+            (&self.totals, RowKind::Total, "a sum", self.has_data && self.after_total == 0, Some("imported")),
+            (notes, RowKind::Note, "a note", are_notes_rare && self.has_data, None),
+            (&self.hidden, RowKind::Hidden, "hidden on purpose", true, None),
         ] {
-            warnings.doubt(Doubt::about(rows, what, Setting::SkipRows(kind)).filter(|_| is_doubtful));
+            if !rows.any() || options.skip_rows.contains(&kind) || options.keep_rows.contains(&kind) {
+                continue;
+            }
+            if stands_out {
+                let line = rows.first_line;
+                return Err(Doubt::new(format!("a row may be data, or {what}: {rows}"), options)
+                    .or(format!("line {line} is data"), |it| it.keep_rows.push(kind))
+                    .or(format!("line {line} is {what}, and all such rows are skipped"), |it| {
+                        it.skip_rows.push(kind);
+                        if kind == RowKind::Comment && heading.looks_like_comment {
+                            (it.header, it.skip_lines) = (Some(true), Some(heading.line - 1));
+                        }
+                    }));
+            }
+            let other =
+                if kind == RowKind::Header { Setting::KeepRows(kind) } else { Setting::SkipRows(kind) };
+            let text = outcome.map(|outcome| format!("a row that looks like {what} is {outcome}: {rows}"));
+            warnings.advise(text.map(|text| Problem::new(text).see(other)));
         }
+        Ok(())
     }
 }
 

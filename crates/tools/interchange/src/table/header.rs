@@ -1,22 +1,23 @@
 //! Finds the header among the first rows of a table, and the names of the columns.
 //!
-//! The header is the first row, unless that is clearly a title, a comment or data. These exceptions give a doubt, and so does
-//! a header that may be one of them.
+//! Always holds: a row becomes the header only with evidence or by the options, and only such a header makes titles of the rows above it.
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::class::{Class, Scratch, class_below, has_syntax};
-use super::comments::{CommentRule, is_number_or_colour};
+use super::class::{Class, Scratch, class_below, has_syntax, is_missing};
 use super::evidence::{self, Verdict};
 use super::row::{Marking, Row};
+use crate::doubt::Doubt;
 use crate::options::ReadOptions;
 use crate::problem::{Error, Problem, Setting, excerpt};
-use crate::warning::{Doubt, Warnings};
+use crate::warning::Warnings;
+use crate::words::{has_usual_name, is_usual_name, names_nothing};
 
 /// Most rows above a header.
 const TITLE_ROWS_MAX: usize = 30;
 
 /// Where a table begins, and what its columns are called.
+#[derive(Default)]
 pub(crate) struct Heading {
     /// The line of the header, or of the first row if there is no header.
     pub(crate) line: u64,
@@ -27,8 +28,10 @@ pub(crate) struct Heading {
     pub(super) names: Vec<String>,
     /// The cells of the header, if there is one.
     pub(super) written: Vec<String>,
-    /// Tells the comments among the rows.
-    pub(super) comments: Option<CommentRule>,
+    /// Whether there is a header, and a column has values such as numbers where the header has text.
+    pub(super) is_above_values: bool,
+    /// Whether there is a header that begins like a comment.
+    pub(super) looks_like_comment: bool,
 }
 
 impl Heading {
@@ -40,68 +43,77 @@ impl Heading {
         warnings: &mut Warnings,
     ) -> Result<Heading, Error> {
         let given = options.header.or((!options.columns.is_empty()).then_some(false));
-        let (titles, table) = sample.split_at(table_start(sample, delimiter.is_some(), options));
-        let Some((first, below)) = table.split_first() else {
-            return Ok(Heading {
-                line: 1,
-                has_header: false,
-                is_quoted: false,
-                names: options.columns.clone(),
-                written: Vec::new(),
-                comments: None,
-            });
+        let (titles, rest) = sample.split_at(table_start(sample, options));
+        let (Some(top), Some((first, below))) = (sample.first(), rest.split_first()) else {
+            return Ok(Heading { line: 1, names: options.columns.clone(), ..Heading::default() });
         };
-        if let Some(title) = titles.first() {
-            let text = format!(
-                "the table begins in line {}, and {} above it is skipped",
-                first.line,
-                excerpt(title.label())
-            );
-            warnings.doubt(Doubt::new(text, Setting::SkipLines));
-        }
+        // Neither comments nor the header of a second file say anything about the columns.
+        let has_rows = below.iter().any(|row| !row.is_comment());
+        let is_row =
+            |row: &&Row| !(has_rows && row.is_comment() || row.repeats(first.cells().map(|cell| cell.text)));
+        let table: Vec<Row> = [first].into_iter().chain(below.iter().filter(is_row)).cloned().collect();
+        let below = table.get(1..).unwrap_or_default();
         let has_row_names = given != Some(false)
             && options.columns.is_empty()
-            && delimiter.is_some_and(|delimiter| has_row_names(table, delimiter, options));
-        if has_row_names {
-            let text = format!(
-                "line {} has one name too few, so the first column is read as the names of the rows",
-                first.line
-            );
-            warnings.doubt(Doubt::new(text, Setting::RowNames).or(Setting::Columns));
+            && delimiter.is_some()
+            && has_row_names(&table, options);
+        let has_header = match given {
+            Some(given) => given,
+            None => has_row_names || is_header(titles, first, below, options, warnings)?,
+        };
+        if !has_header {
+            let width = match first.is_aligned {
+                true => usual_width(&table),
+                false => table
+                    .iter()
+                    .skip(usize::from(first.is_comment() && has_rows))
+                    .map(Row::len)
+                    .max()
+                    .unwrap_or_default(),
+            };
+            let names =
+                if options.columns.is_empty() { vec![String::new(); width] } else { options.columns.clone() };
+            check(&names)?;
+            return Ok(Heading { line: top.line, names, ..Heading::default() });
         }
-        let is_in_comment = first.is_aligned && first.is_plain_comment();
-        let has_header =
-            given.unwrap_or_else(|| has_row_names || is_in_comment || is_header(first, below, warnings));
-        if has_header && let Some(fault) = &first.fault {
+        let line = first.line;
+        if let Some(fault) = &first.fault {
             return Err(Problem { text: format!("the header: {}", fault.text), ..fault.clone() }.into());
         }
-        let is_alone = first.filled() == 1 && below.first().is_some_and(|row| row.filled() > first.width());
-        let other = match first.cell(0).text.split_once(' ') {
-            _ if is_alone => Some("has only one name and may be a title"),
-            _ if is_in_comment => Some("may be a comment"),
-            Some(("#" | "//", _)) if first.is_comment() => Some("may be a comment"),
-            _ => None,
-        };
-        if let Some(other) = other.filter(|_| has_header && given.is_none() && !options.row_names) {
-            let text = format!("line {} is read as the header, but {other}", first.line);
-            warnings.doubt(Doubt::new(text, Setting::SkipLines));
+        if options.skip_lines.is_none() && !has_row_names {
+            check_second_row(&table, options)?;
         }
-        let written: Vec<_> = first.cells().filter(|_| has_header).map(|cell| cell.text.to_owned()).collect();
-        let names = match (options.columns.is_empty(), has_header) {
-            (false, _) => options.columns.clone(),
-            (true, true) if has_comment_mark(table) => written.iter().skip(1).cloned().collect(),
-            (true, true) => has_row_names.then(String::new).into_iter().chain(written.clone()).collect(),
-            (true, false) if first.is_aligned => vec![String::new(); usual_width(table)],
-            (true, false) => vec![String::new(); table.iter().map(Row::len).max().unwrap_or_default()],
+        if !titles.is_empty() {
+            let text =
+                format!("the table begins in line {line}, and {} above it is skipped", excerpt(top.label()));
+            warnings.advise(Problem::new(text).see(Setting::SkipLines));
+        }
+        let written: Vec<_> = first.cells().map(|cell| cell.text.to_owned()).collect();
+        let names = match options.columns.is_empty() {
+            false => options.columns.clone(),
+            true if has_comment_mark(&table) => written.iter().skip(1).cloned().collect(),
+            true if has_row_names => [String::new()].into_iter().chain(written.clone()).collect(),
+            true if delimiter.is_some() && lacks_names(&table) => {
+                return Err(short_header(first, below, options).into());
+            }
+            true => written.clone(),
         };
         check(&names)?;
-        let is_quoted = has_header
-            && first.cells().all(|cell| cell.text.is_empty() || cell.marking.has_quotes())
-            && first.cells().any(|cell| cell.marking.has_quotes() && !has_syntax(cell.text));
-        let comments = delimiter
-            .and_then(|_| CommentRule::of(table, options))
-            .map(|rule| rule.with_columns(names.len()));
-        Ok(Heading { line: first.line, has_header, is_quoted, names, written, comments })
+        let mut scratch = Scratch::default();
+        let mut texts = classes(first, &mut scratch)
+            .into_iter()
+            .enumerate()
+            .filter(|(_, class)| *class == Some(Class::Text));
+        Ok(Heading {
+            line,
+            has_header,
+            is_quoted: first.cells().all(|cell| cell.text.is_empty() || cell.marking.has_quotes())
+                && first.cells().any(|cell| cell.marking.has_quotes() && !has_syntax(cell.text)),
+            is_above_values: texts.any(|(column, _)| class_below(below, column, &mut scratch).is_some()),
+            looks_like_comment: first.is_comment(),
+            names,
+            written,
+        })
     }
 
     /// Adds the columns that only the rows of `sample` have. A workbook stores no empty cells at the end of its header.
@@ -109,6 +121,22 @@ impl Heading {
         let width = sample.iter().map(Row::width).fold(self.names.len(), usize::max);
         self.names.resize(width, String::new());
     }
+}
+
+/// Names the columns without a name after their positions.
+pub(super) fn complete_names(names: &[String]) -> Vec<String> {
+    let taken: HashSet<&String> = names.iter().collect();
+    let complete = |(position, name): (usize, &String)| {
+        if !name.is_empty() {
+            return name.clone();
+        }
+        let mut name = format!("column{position}");
+        while taken.contains(&name) {
+            name.push('_');
+        }
+        name
+    };
+    (1..).zip(names).map(complete).collect()
 }
 
 /// Two columns with the same name would lose one of the values.
@@ -121,26 +149,109 @@ fn check(names: &[String]) -> Result<(), Problem> {
             _ => continue,
         };
         let text = format!("the column {} {fault}", excerpt(name));
-        return Err(Problem::new(text).see(Setting::Header(true)).see(Setting::Columns));
+        return Err(Problem::new(text).see(Setting::Header).see(Setting::Columns));
     }
     Ok(())
 }
 
-/// Whether the header has no cell above the first column, as R writes it.
-pub(super) fn has_row_names(table: &[Row], delimiter: u8, options: &ReadOptions) -> bool {
-    let Some((header, below)) = table.split_first().filter(|_| !options.row_names) else {
-        return options.row_names;
-    };
+/// Whether all rows have more cells than the header.
+pub(super) fn lacks_names(table: &[Row]) -> bool {
+    table.split_first().is_some_and(|(header, below)| {
+        below.iter().any(|row| row.width() > header.len()) && below.iter().all(|row| row.len() > header.len())
+    })
+}
+
+/// Whether the header has no cell above the first column, as R writes it: with quotes around the names of columns and of rows.
+fn has_row_names(table: &[Row], options: &ReadOptions) -> bool {
     let mut names = HashSet::new();
-    // Without quotes, a comma too many is rather a decimal comma, or a part of a text.
-    let is_name = |row: &Row| delimiter != b',' || row.cell(0).marking == Marking::QuotedNeedlessly;
-    header.len() > 1
-        && header.filled() == header.len()
-        && is_name(header)
-        && below.iter().any(|row| row.width() > header.len())
-        && below
-            .iter()
-            .all(|row| row.len() == header.len() + 1 && is_name(row) && names.insert(row.cell(0).text))
+    let mut is_named = |row: &Row| {
+        row.cell(0).marking == Marking::QuotedNeedlessly && names.insert(row.cell(0).text.to_owned())
+    };
+    options.row_names
+        || table.split_first().is_some_and(|(header, below)| {
+            header.len() > 1
+                && header.filled() == header.len()
+                && lacks_names(table)
+                && below.iter().all(|row| row.len() == header.len() + 1)
+                && table.iter().all(&mut is_named)
+                // A writer that quotes every cell says nothing by that.
+                && below.iter().any(|row| row.cells().any(|cell| cell.marking == Marking::Bare))
+        })
+}
+
+/// The doubt about a header that [`lacks_names`].
+fn short_header(header: &Row, below: &[Row], options: &ReadOptions) -> Doubt {
+    let (named, width) = (header.len(), below.iter().map(Row::width).max().unwrap_or_default());
+    let mut doubt =
+        Doubt::new(format!("the rows have {width} cells, and the header has only {named}"), options)
+            .or("the last columns have no names", |it| {
+                (it.header, it.columns) = (Some(true), given_names(header, width))
+            });
+    if width == named + 1 {
+        doubt = doubt.or("the first column has no name", |it| it.row_names = true);
+    }
+    if named == 1 && options.delimiter.is_none() {
+        doubt = doubt.or("each line is one cell", |it| it.delimiter = Some(b'\t'));
+    }
+    doubt
+}
+
+/// Fails if the row below the header may be the real header, or may have units: if the first row has a single name, or if the second has
+/// only words, also above values.
+fn check_second_row(table: &[Row], options: &ReadOptions) -> Result<(), Doubt> {
+    let [first, second, below @ ..] = table else { return Ok(()) };
+    let mut scratch = Scratch::default();
+    let has_values = !values(second, &classes(second, &mut scratch)).is_empty();
+    let is_word = |text: &str| {
+        !text.contains(|c: char| c.is_ascii_digit()) && !is_missing(text) && !names_nothing(text)
+    };
+    let is_above_values = below.len() > 1
+        && second
+            .cells()
+            .enumerate()
+            .any(|(column, cell)| is_word(cell.text) && class_below(below, column, &mut scratch).is_some());
+    let is_alone = first.filled() == 1 && second.filled() > first.width();
+    if !is_alone && (has_values || !is_above_values) {
+        return Ok(());
+    }
+    let (line, next) = (first.line, second.line);
+    let mut doubt =
+        Doubt::new(format!("the header may be line {line} or line {next}, or may have two rows"), options)
+            .or(format!("line {line} is the header, and line {next} is data"), |it| {
+                (it.header, it.skip_lines) = (Some(true), Some(line - 1))
+            })
+            .or(format!("line {line} is a title"), |it| it.skip_lines = Some(next - 1));
+    if !is_alone && options.columns.is_empty() {
+        doubt = doubt.or(format!("line {line} is the header, and line {next} is skipped"), |it| {
+            (it.header, it.skip_lines, it.columns) =
+                (Some(true), Some(next - 1), given_names(first, second.len()));
+        });
+    }
+    Err(doubt)
+}
+
+/// The names of `header` for at least `width` columns, as the options can give them: commas separate them there.
+fn given_names(header: &Row, width: usize) -> Vec<String> {
+    let names: Vec<_> =
+        (0..width.max(header.len())).map(|column| header.cell(column).text.replace(',', "")).collect();
+    complete_names(&names)
+}
+
+/// The first rows of `table`, as long as they are complete, have only text, and stand above several columns of values.
+fn name_rows(table: &[Row]) -> &[Row] {
+    let (mut scratch, width) = (Scratch::default(), usual_width(table));
+    let is_text = |row: &&Row| {
+        row.filled() >= width
+            && classes(row, &mut scratch).iter().flatten().all(|class| *class == Class::Text)
+    };
+    let (names, below) = table.split_at(table.iter().take(TITLE_ROWS_MAX).take_while(is_text).count());
+    let value_columns =
+        (0..width).filter(|column| class_below(below, *column, &mut scratch).is_some()).count();
+    if value_columns > 1 && below.len() > names.len() { names } else { &[] }
+}
+
+fn usual_names(row: &Row) -> usize {
+    row.cells().filter(|cell| cell.text.len() > 2 && has_usual_name(cell.text)).count()
 }
 
 /// Whether the header has a cell that is above no column, as in the `# x y` that NumPy writes.
@@ -151,18 +262,16 @@ pub(super) fn has_comment_mark(table: &[Row]) -> bool {
 }
 
 /// The number of rows above the table.
-pub(super) fn table_start(sample: &[Row], is_delimited: bool, options: &ReadOptions) -> usize {
-    if options.skip_lines.is_some() {
+pub(super) fn table_start(sample: &[Row], options: &ReadOptions) -> usize {
+    if options.skip_lines.is_some() || !options.header.unwrap_or(options.columns.is_empty()) {
         return 0;
     }
-    if !options.header.unwrap_or(options.columns.is_empty()) {
-        let rule = CommentRule::of(sample, options)
-            .filter(|_| is_delimited)
-            .map(|rule| rule.with_columns(options.columns.len()));
-        return rule.map_or(0, |rule| sample.iter().take_while(|row| rule.matches(row)).count());
-    }
     let comments = comment_rows(sample);
-    comments + title_rows(sample.get(comments..).unwrap_or_default())
+    let titles = title_rows(sample.get(comments..).unwrap_or_default());
+    // The last lines of a title may fill every column.
+    let names = name_rows(sample.get(comments + titles..).filter(|_| titles > 0).unwrap_or_default());
+    let best = names.iter().enumerate().rev().max_by_key(|(_, row)| usual_names(row));
+    comments + titles + best.map_or(0, |(position, _)| position)
 }
 
 fn usual_width(rows: &[Row]) -> usize {
@@ -176,7 +285,7 @@ fn comment_rows(sample: &[Row]) -> usize {
     // A complete row that begins with `#12` or `#fff` is data. `#a` is rather a name.
     let is_data = |row: &Row| {
         let first = row.cell(0).text;
-        is_number_or_colour(first)
+        row.begins_with_code()
             && (first.len() > 3 || first.ends_with(char::is_numeric))
             && sample.last().is_some_and(|last| last.len() == row.len())
     };
@@ -243,23 +352,55 @@ fn title_rows(sample: &[Row]) -> usize {
     0
 }
 
-/// False if `first` resembles the rows below it.
-fn is_header(first: &Row, below: &[Row], warnings: &mut Warnings) -> bool {
-    let mut scratch = Scratch::default();
+/// False if `first` resembles the rows below it, and only comments are above it.
+fn is_header(
+    titles: &[Row],
+    first: &Row,
+    below: &[Row],
+    options: &ReadOptions,
+    warnings: &mut Warnings,
+) -> Result<bool, Doubt> {
     let line = first.line;
-    let (is_header, text) = match weigh_values(first, below, &mut scratch) {
-        Verdict::Header => return true,
-        Verdict::Open(cell) => {
-            (true, format!("line {line} is read as the header, although {} in it may be data", excerpt(cell)))
+    let may_be_comment = match first.cell(0).text.split_once(' ') {
+        _ if first.is_aligned && first.is_plain_comment() => {
+            !first.cells().skip(1).all(|cell| is_usual_name(cell.text))
         }
-        Verdict::Data(cell) => (
-            false,
-            format!("line {line} is read as data and not as a header, because it has {}", excerpt(cell)),
-        ),
+        Some(("#" | "//", name)) => first.is_comment() && !name.starts_with("of "),
+        _ => false,
     };
-    warnings
-        .doubt(Doubt::new(text, Setting::Header(!is_header)).or((!is_header).then_some(Setting::Columns)));
-    is_header
+    let cell = match weigh_values(first, below, &mut Scratch::default()) {
+        _ if may_be_comment => first.label(),
+        _ if first.is_aligned && first.is_plain_comment() => return Ok(true),
+        Verdict::Header => return Ok(true),
+        Verdict::Data(cell) if titles.iter().all(Row::is_comment) => {
+            let text =
+                format!("line {line} is read as data and not as a header, because it has {}", excerpt(cell));
+            warnings.advise(Problem::new(text).see(Setting::Header).see(Setting::Columns));
+            return Ok(false);
+        }
+        Verdict::Open(cell) | Verdict::Data(cell) => cell,
+    };
+    let skipped = if titles.is_empty() { options.skip_lines } else { Some(line - 1) };
+    let above = if titles.is_empty() { "" } else { ", and the lines above it are skipped" };
+    let mut doubt =
+        Doubt::new(format!("line {line} may be a header or not: it has {}", excerpt(cell)), options)
+            .or(format!("line {line} is the header{above}"), |it| {
+                (it.header, it.skip_lines) = (Some(true), skipped)
+            })
+            .or(
+                format!("there is no header{}", if titles.is_empty() { "" } else { ", and no title" }),
+                |it| it.header = Some(false),
+            );
+    if let Some(top) = titles.first().filter(|_| !titles.iter().all(Row::is_comment)) {
+        doubt = doubt
+            .or(format!("line {line} is data{above}"), |it| {
+                (it.header, it.skip_lines) = (Some(false), skipped)
+            })
+            .or(format!("line {} is the header", top.line), |it| {
+                (it.header, it.skip_lines) = (Some(true), Some(top.line - 1))
+            });
+    }
+    Err(doubt)
 }
 
 /// Decides by the numbers and other values in `first`, if it has any. A column without one kind of values says nothing.
@@ -271,15 +412,33 @@ fn weigh_values<'r>(first: &'r Row, below: &[Row], scratch: &mut Scratch) -> Ver
         return Verdict::Header;
     }
     let Some(value) = values.first() else { return evidence::weigh(first, below, scratch) };
+    let names = (0..first.len()).filter(|column| evidence::is_name(first, below, *column, scratch)).count();
+    let has_labels = |row: &Row| {
+        let cells = row.cells().zip(&classes).filter(|(_, class)| **class == Some(Class::Number));
+        are_labels(&cells.map(|(cell, _)| cell.text).collect::<Vec<_>>())
+    };
+    let are_years = values.len() > 1 && values.iter().all(|value| are_labels(&[value]));
+    if names > values.len()
+        || (are_labels(&values)
+            && (names > 0 || are_years)
+            && !below.is_empty()
+            && !below.iter().any(has_labels))
+    {
+        return Verdict::Header;
+    }
     let (mut agrees, mut differs) = (false, false);
-    for (column, class) in classes.into_iter().enumerate() {
+    for (column, class) in classes.iter().copied().enumerate() {
         match (class, class_below(below, column, scratch)) {
             (None | Some(Class::Missing), _) | (_, None) => {}
             (class, below) if class == below => agrees = true,
             _ => differs = true,
         }
     }
-    if differs || !agrees || are_labels(&values) { Verdict::Open(value) } else { Verdict::Data(value) }
+    if differs || !agrees || names > 0 || (are_labels(&values) && !below.iter().all(has_labels)) {
+        Verdict::Open(value)
+    } else {
+        Verdict::Data(value)
+    }
 }
 
 /// The cells of `row` that are neither text nor missing.

@@ -6,26 +6,21 @@
 mod row;
 mod delimited;
 mod class;
-mod comments;
 mod evidence;
 mod header;
-mod totals;
 mod extra;
 mod dialect;
 mod column;
-mod placeholders;
 mod profile;
 mod choice;
 mod path;
 mod shape;
 
-use std::collections::HashSet;
-
-use crate::options::{ColumnType, ReadOptions, RowKind};
+use crate::options::{ColumnType, ReadOptions};
 use crate::problem::{Error, Problem, Setting, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
-use crate::warning::{Doubt, Notice, Warnings};
+use crate::warning::{Notice, Warnings};
 use choice::Chooser;
 pub(crate) use class::{Scratch, has_syntax, is_deceptive};
 pub use column::Column;
@@ -37,7 +32,6 @@ pub(crate) use path::is_path;
 use profile::Profile;
 pub(crate) use row::{CELLS_MAX, Marking, Row, Rows, sample};
 use shape::Shape;
-use totals::Totals;
 
 /// A table whose columns are known.
 pub(crate) struct Table {
@@ -56,8 +50,6 @@ pub(crate) struct Survey {
     cut_line: Option<u64>,
     filter: RowFilter,
     extra: ExtraRows,
-    guessed_sums: Tally,
-    skipped_comments: Tally,
 }
 
 impl Survey {
@@ -67,11 +59,12 @@ impl Survey {
         heading: &Heading,
         options: &ReadOptions,
     ) -> Result<Survey, Error> {
-        let names = complete_names(&heading.names);
+        let names = header::complete_names(&heading.names);
         let given = options.only_strings.then_some(ColumnType::String);
         let new_profile = |name: &String| Profile {
             given,
             given_mark: options.decimal_mark,
+            given_order: options.date_order,
             is_id: name == "_id",
             ..Profile::default()
         };
@@ -86,10 +79,13 @@ impl Survey {
         let missing = options.missing.as_deref().unwrap_or_default();
         let (mut short, mut cut_line, mut scratch) = (Tally::default(), None, Scratch::default());
         let (filter, mut extra) = (RowFilter::new(heading, options), ExtraRows::default());
-        let mut totals = Totals::default();
-        let skipped_comments = each_row(rows, &filter, Some(&mut totals), &mut |row| {
+        each_row(rows, &filter, &mut |row| {
             extra.add(row, &filter);
-            if row.fault.is_some() || row.width() > names.len() || row.is_misaligned(names.len()) {
+            if filter.skips(row)
+                || row.fault.is_some()
+                || row.width() > names.len()
+                || row.is_misaligned(names.len())
+            {
                 return true;
             }
             if row.len() < named {
@@ -103,16 +99,7 @@ impl Survey {
             }
             true
         })?;
-        Ok(Survey {
-            names,
-            profiles,
-            short,
-            cut_line,
-            filter,
-            extra,
-            guessed_sums: totals.guesses,
-            skipped_comments,
-        })
+        Ok(Survey { names, profiles, short, cut_line, filter, extra })
     }
 
     /// Chooses the types. A workbook has no `delimiter`.
@@ -123,6 +110,7 @@ impl Survey {
         delimiter: Option<u8>,
         warnings: &mut Warnings,
     ) -> Result<Table, Error> {
+        self.extra.conclude(heading, options, warnings)?;
         let mut chooser = Chooser::new(&self.profiles, options, delimiter, heading, warnings);
         let mut columns = Vec::new();
         for ((name, profile), written) in self.names.into_iter().zip(&self.profiles).zip(&heading.names) {
@@ -135,16 +123,9 @@ impl Survey {
         }
         // A workbook stores no empty cells.
         warnings.notice(Notice::ShortRow, self.short.cases().filter(|_| delimiter.is_some()));
-        warnings.notice(Notice::GuessedSum, self.guessed_sums.cases().filter(|_| self.filter.skips_totals()));
-        warnings.doubt(Doubt::about(
-            &self.skipped_comments,
-            "a line is skipped as a comment",
-            Setting::KeepRows(RowKind::Comment),
-        ));
-        self.extra.conclude(warnings);
         Ok(Table {
             filter: self.filter,
-            shape: Shape::new(columns, options, warnings),
+            shape: Shape::new(columns, options)?,
             cut_line: self.cut_line.filter(|_| delimiter.is_some() && self.short.count == 1),
         })
     }
@@ -160,8 +141,10 @@ impl Table {
     pub(crate) fn read(&self, rows: &mut dyn Rows, take: Take<'_>) -> Result<(), Error> {
         let (mut out, mut scratch, mut number) = (RawWriter::default(), Scratch::default(), 0);
         let columns = self.shape.columns.len();
-        let mut totals = self.filter.skips_totals().then(Totals::default);
-        each_row(rows, &self.filter, totals.as_mut(), &mut |row| {
+        each_row(rows, &self.filter, &mut |row| {
+            if self.filter.skips(row) {
+                return true;
+            }
             let document = match &row.fault {
                 Some(fault) => Err(fault.clone()),
                 None if row.width() > columns => {
@@ -170,13 +153,7 @@ impl Table {
                     let text = format!(
                         "{cells} cells, but there are only {columns} columns (line {line} ends with {extra})"
                     );
-                    let problem = Problem::new(text).see(Setting::Delimiter).see(Setting::SkipLines);
-                    // Under such a header, the first row is already too long.
-                    Err(if number == 0 && cells == columns + 1 {
-                        problem.see(Setting::RowNames)
-                    } else {
-                        problem
-                    })
+                    Err(Problem::new(text).see(Setting::Delimiter).see(Setting::Columns))
                 }
                 None if row.is_misaligned(columns) => {
                     let text = format!(
@@ -191,34 +168,22 @@ impl Table {
             number += 1;
             take(Record { number, document })
         })
-        .map(drop)
     }
 }
 
-/// Visits the rows that are neither blank, the header nor skipped, while `visit` returns true. Only `totals` can tell sums.
-/// Returns the evident comments, which it skips too.
+/// Visits the rows that are neither blank nor the header, while `visit` returns true.
 fn each_row(
     rows: &mut dyn Rows,
     filter: &RowFilter,
-    mut totals: Option<&mut Totals>,
     visit: &mut dyn FnMut(&Row) -> bool,
-) -> Result<Tally, Error> {
-    let mut comments = Tally::default();
+) -> Result<(), Error> {
     let (mut row, mut is_header) = (Row::default(), filter.has_header());
     while rows.next(&mut row)? {
-        if row.is_blank() || std::mem::take(&mut is_header) {
-            continue;
-        }
-        if filter.is_evident_comment(&row) {
-            comments.add(row.label(), row.line);
-            continue;
-        }
-        row.is_total = totals.as_mut().is_some_and(|totals| totals.recognises(&row));
-        if !filter.skips(&row) && !visit(&row) {
+        if !row.is_blank() && !std::mem::take(&mut is_header) && !visit(&row) {
             break;
         }
     }
-    Ok(comments)
+    Ok(())
 }
 
 /// The profile of the column for which the options give `what`.
@@ -238,20 +203,4 @@ fn profile_of<'p>(
 fn position_of(name: &str, names: &[String]) -> Option<usize> {
     let mut alike = names.iter().enumerate().filter(|(_, known)| known.to_lowercase() == name.to_lowercase());
     names.iter().position(|known| known == name).or_else(|| Some(alike.next().xor(alike.next())?.0))
-}
-
-/// Names the columns without a name after their positions.
-fn complete_names(names: &[String]) -> Vec<String> {
-    let taken: HashSet<&String> = names.iter().collect();
-    let complete = |(position, name): (usize, &String)| {
-        if !name.is_empty() {
-            return name.clone();
-        }
-        let mut name = format!("column{position}");
-        while taken.contains(&name) {
-            name.push('_');
-        }
-        name
-    };
-    (1..).zip(names).map(complete).collect()
 }

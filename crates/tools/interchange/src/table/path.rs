@@ -37,7 +37,7 @@ fn has_fraction(name: &str) -> bool {
 pub(super) fn paths<'n>(names: &[&'n str], options: &ReadOptions) -> Vec<Vec<Step<'n>>> {
     let candidates: Vec<_> = names
         .iter()
-        .map(|name| with_elements(name, options.array_indexes).filter(|_| !options.flat))
+        .map(|name| with_elements(name, options.array_indexes == Some(true)).filter(|_| !options.flat))
         .collect();
     // Each prefix of a path gets a number. That of the document is 0.
     let (mut prefixes, mut lengths) = (HashMap::new(), vec![0]);

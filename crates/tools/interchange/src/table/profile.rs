@@ -1,9 +1,8 @@
 //! What all cells of one column look like, in constant memory. `choice` derives the column's type from it.
 
 use super::class::{Class, MissingWords, Scratch, has_syntax, is_deceptive, is_missing};
-use super::placeholders::Placeholders;
 use super::row::{Cell, Marking};
-use crate::date::WrittenDate;
+use crate::date::{EARLY_FIRST_YEAR, USUAL_FIRST_YEAR, WrittenDate};
 use crate::number;
 use crate::options::{ColumnType, DateOrder, DecimalMark};
 use crate::problem::Tally;
@@ -36,6 +35,10 @@ pub(super) struct Numbers {
     /// The numbers of cells such as `10.2024`, and such as `2024.10`.
     pub(super) month_years: u64,
     pub(super) year_months: u64,
+    /// The number of cells such as `1.9` and `1.10`.
+    pub(super) versions: u64,
+    /// The number of cells such as `12.0`, as data frames write integers.
+    pub(super) wholes: u64,
     /// The number of cells such as `10.30`.
     times: u64,
     /// The numbers of cells that end in `.00` or `.30`, and in `.15` or `.45`.
@@ -69,6 +72,8 @@ impl Numbers {
             if let Some((before, after)) = text.split_once('.') {
                 self.month_years += u64::from(is_period(after, before));
                 self.year_months += u64::from(is_period(before, after));
+                self.versions += u64::from(after == "0" || (!after.starts_with('0') && is_in(after, 1..=29)));
+                self.wholes += u64::from(after == "0");
                 self.times += u64::from(is_time(before, after));
                 self.half_hours += u64::from(matches!(after, "00" | "30"));
                 self.quarter_hours += u64::from(matches!(after, "15" | "45"));
@@ -138,6 +143,8 @@ pub(super) struct Dates {
     pub(super) month_first: Tally,
     pub(super) ambiguous: Tally,
     pub(super) short_years: Tally,
+    /// Those of them whose century differs between the usual conventions.
+    pub(super) disputed_years: Tally,
 }
 
 /// See the module's comment.
@@ -146,6 +153,7 @@ pub(super) struct Profile {
     /// The type that the options give.
     pub(super) given: Option<ColumnType>,
     pub(super) given_mark: Option<DecimalMark>,
+    pub(super) given_order: Option<DateOrder>,
     pub(super) is_id: bool,
     /// Whether a cell is not empty.
     pub(super) is_used: bool,
@@ -168,7 +176,6 @@ pub(super) struct Profile {
     pub(super) texts: Tally,
     /// Those of the `missing` that the file does not mark as text.
     pub(super) bare_missing: MissingWords,
-    pub(super) placeholders: Placeholders,
     /// What the first text could be, if the user says so.
     pub(super) first_text: TextHint,
     pub(super) with_point: Numbers,
@@ -202,9 +209,6 @@ impl Profile {
         };
         if class == Class::Text && self.given.is_some_and(|given| given != ColumnType::Auto) {
             return self.add_number(Cell { text: &number::undecorated(text), ..cell }, line, scratch);
-        }
-        if matches!(class, Class::Missing | Class::Text) {
-            self.placeholders.add(text);
         }
         let tally = match class {
             Class::Missing if finds_missing => {
@@ -253,16 +257,14 @@ impl Profile {
         }
         if date.has_short_year {
             self.dates.short_years.add(text, line);
+            let order = self.given_order.or(date.required_order());
+            if date.milliseconds(order, EARLY_FIRST_YEAR) != date.milliseconds(order, USUAL_FIRST_YEAR) {
+                self.dates.disputed_years.add(text, line);
+            }
         }
         if date.is_too_precise {
             self.too_precise.add(text, line);
         }
-    }
-
-    /// Whether it has values, and each of its texts is known to stand for no value.
-    pub(super) fn has_only_values(&self) -> bool {
-        [&self.numbers, &self.bools, &self.instants, &self.object_ids, &self.json].into_iter().any(Tally::any)
-            && self.placeholders.are_all(false)
     }
 
     pub(super) fn with(&self, mark: DecimalMark) -> &Numbers {

@@ -72,8 +72,6 @@ pub(crate) struct Row {
     pub(crate) is_hidden: bool,
     /// Whether runs of spaces separate its cells. An empty cell then leaves no trace.
     pub(super) is_aligned: bool,
-    /// Whether it is labelled as a sum. The rows of a sample never are.
-    pub(super) is_total: bool,
     /// Why it is invalid.
     pub(crate) fault: Option<Problem>,
 }
@@ -126,6 +124,17 @@ impl Row {
                 rest if rest.trim().bytes().all(|byte| byte.is_ascii_digit()) => false,
                 rest => rest.starts_with([' ', '\t', '-', '=', '*']) || text.starts_with("##"),
             }
+    }
+
+    /// Whether its first cell is a value such as `#12` or `#ff0000`.
+    pub(super) fn begins_with_code(&self) -> bool {
+        let digits = self.cell(0).text.strip_prefix('#');
+        digits.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    }
+
+    /// Whether it has the `cells` of a header. The second of two joined files may begin with a byte order mark.
+    pub(super) fn repeats<'c>(&self, cells: impl Iterator<Item = &'c str>) -> bool {
+        self.cells().map(|cell| cell.text.trim_start_matches('\u{feff}')).eq(cells)
     }
 
     /// Whether it is unknown to which of the `columns` its cells belong.

@@ -9,10 +9,10 @@ use super::class::Scratch;
 use super::column::Column;
 use super::path::{Step, paths};
 use super::row::Row;
+use crate::doubt::Doubt;
 use crate::options::ReadOptions;
 use crate::problem::{Problem, Setting, excerpt};
 use crate::raw::RawWriter;
-use crate::warning::{Doubt, Warnings};
 
 /// A field that has a column's values, the fields of a nested document, the elements of an array, or one of them in each row.
 #[derive(Default)]
@@ -37,14 +37,20 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn new(columns: Vec<Column>, options: &ReadOptions, warnings: &mut Warnings) -> Shape {
+    pub(super) fn new(columns: Vec<Column>, options: &ReadOptions) -> Result<Shape, Doubt> {
         let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
         let paths = paths(&names, options);
         let is_numbered = |path: &[Step<'_>]| path.iter().skip(1).any(|step| *step == Step::Field("0"));
-        if let Some((name, _)) = names.iter().zip(&paths).find(|(_, path)| is_numbered(path)) {
-            let text =
-                format!("the column {} gives a document with the field \"0\", and no array", excerpt(name));
-            warnings.doubt(Doubt::new(text, Setting::ArrayIndexes));
+        if options.array_indexes.is_none()
+            && let Some((name, _)) = names.iter().zip(&paths).find(|(_, path)| is_numbered(path))
+        {
+            let name = excerpt(name);
+            return Err(Doubt::new(
+                format!("the 0 in the column {name} may be a position or a name"),
+                options,
+            )
+            .or(format!("{name} is an element of an array"), |it| it.array_indexes = Some(true))
+            .or(format!("{name} is a field of a document"), |it| it.array_indexes = Some(false)));
         }
         let mut fields = vec![Field::default()];
         let mut known = HashMap::new();
@@ -67,7 +73,7 @@ impl Shape {
             }
             fields[current].column = Some(position);
         }
-        Shape { columns, fields, missing: options.missing.clone().unwrap_or_default() }
+        Ok(Shape { columns, fields, missing: options.missing.clone().unwrap_or_default() })
     }
 
     /// Converts a row. Empty cells are omitted, and so are nested documents without fields.
