@@ -105,9 +105,9 @@ pub async fn on_own_thread<T: Send + 'static>(
 /// Reads a script.
 pub fn read_script(path: &Path) -> Result<(String, Origin), Failure> {
     let name = path.display().to_string();
-    let text = system::read(path).and_then(|bytes| String::from_utf8(bytes).map_err(std::io::Error::other));
+    let text = system::read_text(path);
     let text = text.map_err(|error| Failure::refused(format!("cannot read {name}: {error}")))?;
-    Ok((text.trim_start_matches('\u{feff}').to_owned(), Origin::File(name)))
+    Ok((text, Origin::File(name)))
 }
 
 impl Session {

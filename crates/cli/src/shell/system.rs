@@ -100,7 +100,7 @@ fn file(operation: &str, path: &str, arguments: &[Bson]) -> io::Result<Bson> {
     let done = |()| Bson::Null;
     match (operation, arguments) {
         ("read", []) => read(path).map(binary),
-        ("readText", []) => Ok(String::from_utf8_lossy(&read(path)?).into_owned().into()),
+        ("readText", []) => read_text(path).map(Bson::String),
         ("w" | "a" | "wx", [Bson::Binary(data)]) => {
             let mut options = File::options();
             options.write(true).create(true).truncate(operation == "w").append(operation == "a");
@@ -120,8 +120,13 @@ fn file(operation: &str, path: &str, arguments: &[Bson]) -> io::Result<Bson> {
     }
 }
 
+/// The text of a file, which is UTF-8 or has a byte order mark.
+pub(super) fn read_text(path: impl AsRef<std::path::Path>) -> io::Result<String> {
+    interchange::decode_text(&read(path)?)
+}
+
 /// The contents of a file, which must not be endless.
-pub(super) fn read(path: impl AsRef<std::path::Path>) -> io::Result<Vec<u8>> {
+fn read(path: impl AsRef<std::path::Path>) -> io::Result<Vec<u8>> {
     let (file, mut bytes) = (File::open(path)?, Vec::new());
     if file.metadata()?.len() > FILE_BYTES_MAX
         || file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX

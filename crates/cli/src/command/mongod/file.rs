@@ -27,14 +27,14 @@ pub(super) struct Entry {
 type Mistake = (usize, String);
 
 pub(super) fn read(path: &Path) -> Result<Vec<Entry>, Failure> {
-    let (mut text, shown) = (String::new(), path.display());
+    let (mut bytes, shown) = (Vec::new(), path.display());
+    let unreadable = |error| Failure::usage(format!("cannot read {shown}: {error}"));
     let read =
-        std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    if read.map_err(|error| Failure::usage(format!("cannot read {shown}: {error}")))? as u64 > FILE_BYTES_MAX
-    {
+        std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(unreadable)? as u64 > FILE_BYTES_MAX {
         return Err(Failure::usage(format!("{shown} has more than {FILE_BYTES_MAX} bytes")));
     }
-    let text = text.trim_start_matches('\u{feff}');
+    let text = &interchange::decode_text(&bytes).map_err(unreadable)?;
     let first_key = lines(text).next().and_then(|(_, line)| line.split_once('='));
     let entries =
         if first_key.is_some_and(|(key, _)| !key.contains(':')) { assignments(text) } else { yaml(text) };

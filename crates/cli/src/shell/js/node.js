@@ -171,7 +171,7 @@ export const modules = {
 const required = new Map();
 
 /** @type {(file: string) => string} */
-const source = (file) => host("file", "readText", file).replace(quiet(/^\ufeff/), "");
+const source = (file) => host("file", "readText", file);
 
 /** @type {(name: string) => true} Runs a file in the global scope. */
 export function load(name) {
