@@ -293,11 +293,19 @@ pub enum Bug {
     BornWithOneCopy,
     /// A repair takes a witness for an intact copy.
     RepairTrustsWitness,
+    /// A witness that has got its vote in its absence begins after that change, which a copy may lack.
+    WitnessSkipsChange,
+    /// A write of a pair does not wait for the second copy while that copy's node is down.
+    AbsentCopyNotAwaited,
+    /// A group shrinks to one voter without becoming a pair.
+    ShrunkWithoutPair,
+    /// The paired targets of a reshard replace their sources while one disk has them.
+    ReshardToOneDisk,
 }
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 137] = [
+    pub const ALL: [(&'static str, Bug); 141] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -435,6 +443,10 @@ impl Bug {
         ("witness-outside-area", Bug::WitnessOutsideArea),
         ("born-with-one-copy", Bug::BornWithOneCopy),
         ("repair-trusts-witness", Bug::RepairTrustsWitness),
+        ("witness-skips-change", Bug::WitnessSkipsChange),
+        ("absent-copy-not-awaited", Bug::AbsentCopyNotAwaited),
+        ("shrunk-without-pair", Bug::ShrunkWithoutPair),
+        ("reshard-to-one-disk", Bug::ReshardToOneDisk),
     ];
 
     /// Whether it takes a scenario to find it.

@@ -135,7 +135,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     ///
     /// Fails with `NotWritablePrimary` if this replica does not lead. Fails with `ConflictingOperationInProgress` if
     /// the membership differs from `from`, if an earlier change is not complete, or if a replica would get a vote
-    /// before it has the shard's state, or while a copy lacks entries from before a witness's log.
+    /// before it has the shard's state, or if a copy that is to vote beside a witness does not catch up at once.
     pub async fn change_membership(
         &self,
         from: Arc<Membership>,
@@ -146,6 +146,18 @@ impl<M: StateMachine> ReplicaHandle<M> {
             return Err(self.gone());
         }
         answered.await.unwrap_or_else(|_| Err(self.interrupted()))
+    }
+
+    /// Waits until this many copies have fsynced everything that is committed now. Fails as stale unless this replica leads meanwhile.
+    pub async fn await_copies(&self, copies: usize) -> base::Result<()> {
+        if copies <= 2 && self.is_leader() && self.shared.on_two_copies.index() >= self.commit_index() {
+            return Ok(());
+        }
+        let (answer, answered) = oneshot::channel();
+        if self.owner.controls.send(Control::AwaitCopies(copies, answer)).await.is_err() {
+            return Err(self.not_primary());
+        }
+        answered.await.unwrap_or_else(|_| Err(self.not_primary()))
     }
 
     /// Transfers leadership to another voter, if this replica leads.

@@ -49,6 +49,8 @@ pub(crate) enum Control {
     Receive(NodeId, Message),
     /// Changes of the given membership. The answer is the index of their entry, once that is committed.
     ChangeMembership(Arc<Membership>, Vec<MemberChange>, Answer<LogIndex>),
+    /// On the leader: answers once so many copies have every entry that is committed now.
+    AwaitCopies(usize, Answer<()>),
     /// Transfers leadership to this voter.
     TransferTo(ReplicaId),
     /// Transfers leadership to the most advanced voter.

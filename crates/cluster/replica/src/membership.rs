@@ -135,6 +135,18 @@ impl Membership {
         !self.voters_outgoing.is_empty()
     }
 
+    /// The membership from which this joint configuration was entered. Its new voters were learners.
+    pub(crate) fn before_joint(self) -> Membership {
+        let learners = self.replicas().into_iter().filter(|member| !self.voters_outgoing.contains(member));
+        Membership {
+            learners: learners.collect(),
+            voters: self.voters_outgoing,
+            voters_outgoing: Vec::new(),
+            learners_next: Vec::new(),
+            ..self
+        }
+    }
+
     /// Whether a group can have these members. The library panics on others.
     pub(crate) fn is_possible(&self) -> bool {
         let Membership { voters, learners, voters_outgoing, learners_next, witnesses, nodes, .. } = self;

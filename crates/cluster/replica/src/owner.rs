@@ -17,6 +17,7 @@ mod changes;
 mod check;
 mod compact;
 mod controls;
+mod copies;
 mod deferred;
 mod dry_run;
 mod evaluate;
@@ -36,6 +37,7 @@ mod space;
 mod ticks;
 mod transfer;
 mod upkeep;
+mod votes;
 mod witness;
 mod witness_feed;
 
@@ -264,7 +266,9 @@ impl<M: StateMachine> Owner<M> {
         self.catch_up_followers()?;
         self.prove_if_wanted();
         self.feed_if_due();
+        self.propose_waiting_change();
         self.drive()?;
+        self.answer_copied();
         if self.role.has_pending_timeout_now() {
             self.campaign_if_requested();
             self.drive()?;
@@ -406,6 +410,7 @@ impl<M: StateMachine> Owner<M> {
         let stopping = self.shared.stopping.load(Ordering::SeqCst);
         !stopping
             && self.inbox.commands.waiting.is_empty()
+            && !self.has_waiting_change()
             && (self.may_evaluate() && !self.deferred.is_full() || self.refuses_commands())
     }
 

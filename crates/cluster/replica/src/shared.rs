@@ -72,6 +72,8 @@ pub(crate) struct Shared<S> {
     pub(crate) appended: AtomicU64,
     /// Highest committed index.
     pub(crate) commit: Mark,
+    /// Two copies have the entries up to this index. Only raised when somebody has asked.
+    pub(crate) on_two_copies: Mark,
     /// Highest index that the store and the published state have.
     pub(crate) applied: Mark,
     /// At least as late as the time of every entry that the store has. It is raised before the store gets an entry.
@@ -169,6 +171,7 @@ impl<S> Shared<S> {
             wanted_views: WantedViews::default(),
             appended: AtomicU64::new(0),
             commit: Mark::new(commit.get()),
+            on_two_copies: Mark::default(),
             applied: Mark::new(applied.get()),
             applied_time: Mark::default(),
             closed: Mutex::new((Timestamp::default(), LogIndex(0))),

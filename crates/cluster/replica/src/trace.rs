@@ -39,6 +39,8 @@ pub enum Event {
     Committed { index: LogIndex },
     /// Answered commands. Their changes, and everything that they have read, are committed.
     Answered { index: LogIndex, commands: usize },
+    /// Answered that so many `copies` have the entries up to `index`.
+    Copied { index: LogIndex, copies: usize },
     /// Applied entries to the store.
     Applied { first: LogIndex, last: LogIndex, changes: usize },
     /// Removed entries up to `index` from the Raft log.
@@ -125,6 +127,7 @@ impl fmt::Display for Event {
             Event::Logged { number } => write!(f, "logged #{number}"),
             Event::Committed { index } => write!(f, "committed {index}"),
             Event::Answered { index, commands } => write!(f, "answered {commands} commands at {index}"),
+            Event::Copied { index, copies } => write!(f, "{copies} copies have {index}"),
             Event::Applied { first, last, changes } => {
                 write!(f, "applied {first}..={last}, {changes} changes")
             }

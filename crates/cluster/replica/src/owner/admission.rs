@@ -31,7 +31,7 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn evaluate_if_admitted(&mut self) -> storage::Result<()> {
         // Also without commands, because the next leader waits for this permit.
         let permit = self.take_permit();
-        if self.inbox.commands.waiting.is_empty() || !self.may_evaluate() {
+        if self.inbox.commands.waiting.is_empty() || !self.may_evaluate() || self.has_waiting_change() {
             return Ok(());
         }
         if permit.is_none() && !self.has_backlog_room() {

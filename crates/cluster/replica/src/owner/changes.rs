@@ -9,9 +9,12 @@ use raft::eraftpb::Entry;
 use super::{Owner, send};
 use crate::apply::Change;
 use crate::bugs::Bug;
+use crate::inbox::Answer;
 use crate::machine::StateMachine;
 use crate::membership::{MemberChange, Membership};
 use crate::trace::Event;
+
+const INCOMPLETE: &str = "an earlier change of the membership is not complete";
 
 /// The memberships that a restart of this replica may find.
 pub(super) struct MembershipHistory {
@@ -67,13 +70,8 @@ impl MembershipHistory {
 }
 
 impl<M: StateMachine> Owner<M> {
-    /// Proposes a change that was chosen for the membership `from`. Returns the index of its entry.
-    pub(super) fn propose_change(
-        &mut self,
-        from: &Membership,
-        changes: &[MemberChange],
-    ) -> base::Result<LogIndex> {
-        let refused = |message: &str| Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message);
+    /// Fails unless this replica may propose a change that was chosen for the membership `from`.
+    pub(super) fn check_change(&mut self, from: &Membership, changes: &[MemberChange]) -> base::Result<()> {
         // Controls that were handled before in this turn may have ended the term.
         self.update_role();
         if !self.may_evaluate() && !self.changes_early() {
@@ -88,13 +86,22 @@ impl<M: StateMachine> Owner<M> {
         if changes.iter().any(|change| self.promotes_empty(change)) {
             return Err(refused("a replica gets a vote only once it has the shard's state"));
         }
-        self.check_witnesses(changes).map_err(refused)?;
+        if self.has_waiting_change() {
+            return Err(refused(INCOMPLETE));
+        }
+        Ok(())
+    }
+
+    /// Proposes a checked change. The answer is the index of its entry, once that is committed.
+    pub(super) fn propose_change(&mut self, changes: &[MemberChange], answer: Answer<LogIndex>) {
         if self.shard() == base::id::CATALOG_SHARD {
             // The new voters have promised nothing, so they must hear of these times.
             self.context.options.clock.keep_catalog_promises();
         }
-        let index = self.group.propose_change(changes);
-        index.ok_or_else(|| refused("an earlier change of the membership is not complete"))
+        match self.group.propose_change(changes).zip(self.role.leader_mut()) {
+            Some((index, leader)) => leader.membership_changes.push((index, answer)),
+            None => send(answer, Err(refused(INCOMPLETE))),
+        }
     }
 
     /// Whether a change gives a vote to a replica without any state. It could neither vote nor ask for a snapshot while
@@ -142,4 +149,9 @@ impl<M: StateMachine> Owner<M> {
             send(answer, Ok(index));
         }
     }
+}
+
+/// The error of a change that may succeed later.
+pub(super) fn refused(message: &str) -> Error {
+    Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message)
 }

@@ -100,6 +100,9 @@ impl<M: StateMachine> Owner<M> {
 
     /// Removes entries that are no longer needed, if there are enough of them.
     pub(super) fn compact(&mut self) {
+        if self.keeps_change() {
+            return;
+        }
         let durable = self.shared.durable.index().min(self.applied);
         let truncated = self.group.log().truncated().0;
         let wanted = durable > truncated && self.shared.compaction_wanted.swap(false, Ordering::SeqCst);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use base::{LogIndex, ReplicaId};
 
-use super::{Owner, send};
+use super::Owner;
 use crate::Position;
 use crate::bugs::Bug;
 use crate::inbox::Control;
@@ -17,13 +17,9 @@ impl<M: StateMachine> Owner<M> {
             match control {
                 Control::Receive(from, message) => self.receive(from, message),
                 Control::ChangeMembership(from, changes, answer) => {
-                    self.wake();
-                    let proposed = self.propose_change(&from, &changes);
-                    match (proposed, self.role.leader_mut()) {
-                        (Ok(index), Some(leader)) => leader.membership_changes.push((index, answer)),
-                        (outcome, _) => send(answer, outcome),
-                    }
+                    self.change_membership(from, changes, answer)
                 }
+                Control::AwaitCopies(copies, answer) => self.await_copies(copies, answer),
                 Control::TransferTo(replica) => self.transfer_to(replica),
                 Control::TransferLeadership => self.transfer_leadership(),
                 Control::Campaign => self.campaign()?,

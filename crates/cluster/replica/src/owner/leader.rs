@@ -9,8 +9,10 @@ use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
 use base::{Error, LogIndex, MonoTime, ReplicaId, Term, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::copies::AwaitingCopies;
 use super::receipts::Receipts;
 use super::send;
+use super::votes::WaitingChange;
 use super::witness_feed::Feed;
 use crate::backlog::BacklogShare;
 use crate::inbox::{Answer, Answers, Closed};
@@ -43,6 +45,9 @@ pub(super) struct Leader<M: StateMachine> {
     pub(super) awaiting_proof: Vec<AwaitingProof<M::Reply>>,
     /// Requests to close the shard at a time.
     pub(super) awaiting_close: Vec<AwaitingClose>,
+    pub(super) awaiting_copies: Vec<AwaitingCopies>,
+    /// A change of the voters for which evaluation pauses.
+    pub(super) waiting_change: Option<WaitingChange>,
     /// Proposed changes of the membership, with where their answers go.
     pub(super) membership_changes: Vec<(LogIndex, Answer<LogIndex>)>,
     /// Whether this replica has tried to transfer its leadership. Another replica may win an election at any time from
@@ -130,6 +135,8 @@ impl<M: StateMachine> Leader<M> {
             receipts: Receipts::default(),
             awaiting_proof: Vec::new(),
             awaiting_close: Vec::new(),
+            awaiting_copies: Vec::new(),
+            waiting_change: None,
             membership_changes: Vec::new(),
             has_transferred: false,
             idle_ticks: 0,
@@ -188,6 +195,8 @@ impl<M: StateMachine> Leader<M> {
         }
         self.membership_changes.into_iter().for_each(|(_, answer)| send(answer, Err(error.clone())));
         self.awaiting_close.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
+        self.awaiting_copies.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
+        self.waiting_change.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
     }
 }
 

@@ -149,19 +149,16 @@ impl<M: StateMachine> Owner<M> {
                 continue;
             }
             let mut view = self.context.options.store.view(self.shared.name)?;
-            let index = view.applied_index()?;
-            let index_term = self.group.log().term_of(index);
+            let mut index = view.applied_index()?;
             // A keyspace without a membership has applied no change of it, and none is durable.
             let stored = stored_membership(view.as_ref())?;
             let mut membership = stored.unwrap_or_else(|| self.memberships.durable().clone());
             membership.last_timestamp = self.entry_times.newest();
             if is_witness {
+                (index, membership) = self.start_of_witness(index, membership)?;
                 // The receiver learns its role from this membership, so the change that adds it must be applied.
-                if !(membership.is_witness(to) && self.may_skip_to(to, index)) {
+                if !membership.is_witness(to) {
                     continue;
-                }
-                if let Some(leader) = self.role.leader_mut() {
-                    leader.feed.note_dropped(index);
                 }
                 view = Arc::new(WitnessView { index, membership: membership.encode() });
             }
@@ -171,7 +168,11 @@ impl<M: StateMachine> Owner<M> {
                 to,
                 term: self.group.term(),
                 index,
-                index_term: index_term.expect("the log keeps the term of the applied index"),
+                index_term: self
+                    .group
+                    .log()
+                    .term_of(index)
+                    .expect("the log keeps the term of the applied index"),
                 membership: membership.encode(),
             };
             self.trace(|| Event::Offers { to, index });

@@ -1,18 +1,16 @@
 //! What a leader does for the witnesses of its group ([`crate::witness`]).
 //!
-//! - It tells them their floor, and gives no vote that would leave a gap between a copy and a witness's log.
+//! - It tells them their floor.
 //! - While the copies commit promptly, it *holds* the witness's entries back, and sends them in one message with each heartbeat. That
 //!   saves a message, a turn and an fsync for each entry. For Raft it is only a slow network.
 //! - It refuses writes while a copy lags and a witness's log is full.
 //!
-//! Always holds: while a change of the membership is pending, the floor stands still, and snapshots wait for the copies that respond.
-//! The change may give a vote to a copy or a witness.
+//! Always holds: while a change of the membership is pending, the floor stands still. The change may give a vote to a copy (`votes`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::id::CATALOG_SHARD;
 use base::{LogIndex, ReplicaId};
 use raft::eraftpb::Message;
 
@@ -20,7 +18,6 @@ use super::Owner;
 use super::space::has_report;
 use crate::bugs::Bug;
 use crate::machine::StateMachine;
-use crate::membership::MemberChange;
 
 /// So many bytes of held entries are sent without waiting for the heartbeat.
 const HELD_BYTES_MAX: u64 = 256 << 10;
@@ -37,8 +34,6 @@ const SENT_BYTES_MAX: u64 = 8 << 20;
 pub(super) struct Feed {
     /// The highest floor of this term.
     floor: LogIndex,
-    /// No witness has removed or skipped an entry after this one.
-    dropped: LogIndex,
     /// The witness whose entries are held, and the last one that it was sent.
     held: Option<(ReplicaId, LogIndex)>,
     /// The last entry at the last two ticks, the older one first. A copy that lacks the older one is late.
@@ -52,11 +47,10 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// For a term that begins with the entry `first`. The floors and snapshots of earlier leaders end before it.
+    /// For a term that begins with the entry `first`.
     pub(super) fn new(first: LogIndex) -> Feed {
         Feed {
             floor: LogIndex(0),
-            dropped: first,
             held: None,
             ticked: [first; 2],
             eager_until: 0,
@@ -64,22 +58,16 @@ impl Feed {
             full: BTreeSet::new(),
         }
     }
-
-    pub(super) fn note_dropped(&mut self, index: LogIndex) {
-        self.dropped = self.dropped.max(index);
-    }
 }
 
 impl<M: StateMachine> Owner<M> {
     /// Raises the floor as far as the copies allow, and returns it. Zero if this replica does not lead.
     pub(super) fn advance_floor(&mut self) -> LogIndex {
         let (membership, commit) = (self.memberships.current(), self.group.commit());
-        // A learner that is about to get its vote must not be outrun by the floor.
-        let close = membership.learners.iter().copied().filter(|learner| self.is_close_copy(*learner));
-        let copies = membership.voting_copies().chain(close);
         let floor = match self.context.has_bug(Bug::WitnessCompactsEarly) {
             true => commit,
-            false => copies
+            false => membership
+                .voting_copies()
                 .map(|copy| self.matched(copy).max(self.retained.inferred(copy)))
                 .fold(commit, LogIndex::min),
         };
@@ -89,82 +77,16 @@ impl<M: StateMachine> Owner<M> {
             || M::IS_WITNESS && self.shared.commit.index() == self.group.last_index()
         {
             leader.feed.floor = leader.feed.floor.max(floor);
-            leader.feed.note_dropped(floor);
         }
         leader.feed.floor
-    }
-
-    /// Fails with the reason if a change of the membership breaks a rule for witnesses.
-    pub(super) fn check_witnesses(&self, changes: &[MemberChange]) -> Result<(), &'static str> {
-        let membership = self.memberships.current();
-        let mut voters = BTreeSet::from_iter(membership.voters.iter().copied());
-        for change in changes {
-            match *change {
-                MemberChange::AddWitness(..) if self.shard() == CATALOG_SHARD => {
-                    return Err("the catalog has no witnesses");
-                }
-                MemberChange::AddWitness(replica, _) if membership.copies().contains(&replica) => {
-                    return Err("a copy never becomes a witness");
-                }
-                MemberChange::Promote(replica) | MemberChange::ForcePromote(replica) => {
-                    voters.insert(replica)
-                }
-                MemberChange::AddLearner(replica, _)
-                | MemberChange::AddWitness(replica, _)
-                | MemberChange::Remove(replica) => voters.remove(&replica),
-            };
-        }
-        let (witnesses, copies): (Vec<ReplicaId>, Vec<ReplicaId>) =
-            voters.into_iter().partition(|voter| membership.is_witness(*voter));
-        let Some(leader) = self.role.leader().filter(|_| !witnesses.is_empty()) else { return Ok(()) };
-        if copies.is_empty() {
-            return Err("a group needs a copy among its voters");
-        }
-        let is_new = |voter: &ReplicaId| !membership.voters.contains(voter);
-        for (witness, copy) in
-            witnesses.iter().flat_map(|witness| copies.iter().map(move |copy| (witness, copy)))
-        {
-            if membership.nodes.get(witness) == membership.nodes.get(copy) {
-                return Err("a copy and a witness on one node cannot both vote");
-            }
-            if (is_new(witness) || is_new(copy))
-                && self.matched(*copy) < leader.feed.dropped
-                && !self.context.has_bug(Bug::NewWitnessVotesEarly)
-            {
-                return Err("a copy still lacks entries that the witness does not have");
-            }
-        }
-        Ok(())
     }
 
     /// Whether a member is a witness that gets a snapshot instead of the entries after `after`.
     pub(super) fn skips_entries(&self, member: ReplicaId, after: LogIndex) -> bool {
         !M::IS_WITNESS
             && self.memberships.current().is_witness(member)
+            && !self.keeps_change()
             && self.log_sizes.between(after, self.applied).bytes > SENT_BYTES_MAX
-    }
-
-    /// Whether a witness may skip the entries up to `index`. While the voters change, the old voters alone may have committed them.
-    pub(super) fn may_skip_to(&self, witness: ReplicaId, index: LogIndex) -> bool {
-        let membership = self.memberships.current();
-        // A proposed change is not in the membership yet, and may give a vote to the witness or to a learner.
-        let may_vote_beside = |copy: ReplicaId| match membership.is_joint() {
-            true => membership.voters.contains(&copy),
-            false if !self.group.has_pending_change() => false,
-            false if membership.votes(copy) => !membership.votes(witness),
-            false => self.is_close_copy(copy),
-        };
-        let is_awaited =
-            |copy| may_vote_beside(copy) && self.is_responding(copy) && self.matched(copy) < index;
-        !membership.copies().into_iter().any(is_awaited)
-    }
-
-    /// Whether a member is a copy that responds, and lacks so little that it may soon get a vote.
-    fn is_close_copy(&self, member: ReplicaId) -> bool {
-        let lag = self.log_sizes.between(self.matched(member), self.group.commit());
-        !self.memberships.current().is_witness(member)
-            && self.is_responding(member)
-            && !lag.reaches(self.context.options.compaction.usual_log())
     }
 
     /// Takes from a response whether its sender is a witness with a full log.

@@ -342,25 +342,67 @@ async fn nobody_gets_a_vote_that_would_leave_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_witness_skips_nothing_that_a_copy_lacks_while_its_vote_is_proposed() {
+async fn writes_pause_only_briefly_for_a_copy_that_is_to_vote_beside_a_new_witness() {
     let mut cluster = group().await;
     cluster.crash(SPARE);
     assert_eq!(change(&cluster, &[AddWitness(NEW, SPARE)]).await, Ok(()));
     cluster.node(SECOND).stall();
     repeat(&cluster, "incr n", 1).await;
-    cluster.node(THIRD).stall();
-    let leader = cluster.handle(FIRST);
-    let changed = tokio::spawn(async move {
-        leader.change_membership(leader.membership(), vec![ForcePromote(NEW), Remove(WITNESS)]).await
+    let (refused, ()) = tokio::join!(change(&cluster, &[ForcePromote(NEW), Remove(WITNESS)]), async {
+        pass(10).await;
+        tokio::time::timeout(Duration::from_millis(500), repeat(&cluster, "incr n", 1))
+            .await
+            .expect("goes on");
     });
-    pass(10).await;
-    cluster.start(SPARE).await;
-    pass(300).await;
-    assert!(!changed.is_finished() && cluster.node(SPARE).host.witnesses().is_empty());
-    [SECOND, THIRD].into_iter().for_each(|node| cluster.node(node).resume());
-    changed.await.expect("no panic").expect("changed");
-    settle().await;
-    assert_eq!(fail_over(&mut cluster, SECOND).await.0, 1);
+    assert_eq!(refused, Err(Code::CONFLICTING_OPERATION_IN_PROGRESS));
+    let (changed, ()) = tokio::join!(change(&cluster, &[ForcePromote(NEW), Remove(WITNESS)]), async {
+        pass(100).await;
+        cluster.node(SECOND).resume();
+    });
+    assert_eq!(changed, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_witness_begins_where_a_copy_has_failed_during_its_promotion() {
+    for restarts in [false, true] {
+        let mut cluster = group().await;
+        cluster.crash(SPARE);
+        assert_eq!(change(&cluster, &[AddWitness(NEW, SPARE)]).await, Ok(()));
+        repeat(&cluster, "incr n", 10).await;
+        pass(1_000).await;
+        // The old witness commits the change in place of the copy.
+        cluster.crash(SECOND);
+        assert_eq!(change(&cluster, &[ForcePromote(NEW), Remove(WITNESS)]).await, Ok(()));
+        cluster.crash(THIRD);
+        cluster.node(FIRST).host.release_logs("a test");
+        settle().await;
+        if restarts {
+            restart(&mut cluster, FIRST).await;
+        }
+        cluster.start(SPARE).await;
+        cluster.node(SPARE).host.expect_witness(SHARD, NEW);
+        cluster.start(THIRD).await;
+        settle().await;
+        repeat(&cluster, "incr n", 1).await;
+        cluster.crash(FIRST);
+        cluster.start(SECOND).await;
+        settle().await;
+        assert_eq!(write(&cluster, SECOND, "incr n").await.expect("written").as_deref(), Some("12"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_two_copies_ends_with_the_second_fsync_and_not_with_that_of_the_witness() {
+    let cluster = group().await;
+    let leader = cluster.handle(FIRST);
+    leader.await_copies(2).await.expect("both have all");
+    cluster.node(SECOND).stall();
+    repeat(&cluster, "incr n", 1).await;
+    assert!(tokio::time::timeout(Duration::from_secs(1), leader.await_copies(2)).await.is_err());
+    cluster.node(SECOND).resume();
+    leader.await_copies(2).await.expect("both have all");
+    let refused = cluster.handle(SECOND).await_copies(2).await;
+    assert_eq!(refused.map_err(|error| error.code), Err(Code::NOT_WRITABLE_PRIMARY));
 }
 
 #[tokio::test(start_paused = true)]
