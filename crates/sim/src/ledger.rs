@@ -24,7 +24,7 @@ use storage::{Direction, KeyRange, KeyspaceName, LogBatch, LogEntry, RaftLog, Re
 use self::quorums::Quorums;
 use self::witnesses::Witnesses;
 use crate::hash::fnv;
-use crate::options::Kind;
+use crate::options::{Kind, Options};
 
 /// States are compared if the applied index is a multiple of this.
 const COMPARED_EVERY: u64 = 3;
@@ -60,6 +60,8 @@ struct ReplicaLedger {
     led_from: Option<LogIndex>,
     /// Whether it has led, and has since neither sent anything nor committed an entry of its term.
     is_silent: bool,
+    /// The last membership that it has committed since it was opened.
+    membership: Option<Membership>,
 }
 
 impl GroupLedger {
@@ -90,8 +92,11 @@ impl ReplicaLedger {
 }
 
 impl Ledger {
-    pub(crate) fn new(kind: Kind) -> Ledger {
-        let has_quorums = matches!(kind, Kind::Cluster | Kind::Keys | Kind::Search | Kind::Month);
+    pub(crate) fn new(options: &Options) -> Ledger {
+        let has_quorums = match options.kind() {
+            Kind::Scenario => options.has_witnesses(),
+            kind => matches!(kind, Kind::Cluster | Kind::Keys | Kind::Search | Kind::Month),
+        };
         Ledger { quorums: has_quorums.then(Quorums::default), ..Ledger::default() }
     }
 
@@ -103,6 +108,7 @@ impl Ledger {
             committed: LogIndex(0),
             led_from: None,
             is_silent: false,
+            membership: None,
         };
         self.replicas.entry(replica).or_insert(ledger);
     }
@@ -124,9 +130,6 @@ impl Ledger {
             ledger.entries.clear();
             if let Some((first, last)) = log.bounds(replica)? {
                 let entries = log.entries(replica, first, last.next(), usize::MAX)?;
-                if let Some(quorums) = &mut self.quorums {
-                    quorums.note_durable(node, ledger.shard, &entries);
-                }
                 ledger.entries.extend(entries.into_iter().map(|entry| (entry.index, entry)));
             }
             let found = ReplicaWrites {
@@ -136,6 +139,9 @@ impl Ledger {
                 initial: log.initial(replica)?,
                 compact_to: None,
             };
+            if let Some(quorums) = &mut self.quorums {
+                quorums.note_durable(node, ledger.shard, &found);
+            }
             self.witnesses.note_synced(ledger.shard, replica, &found);
         }
         Ok(())
@@ -161,7 +167,7 @@ impl Ledger {
             let Some(shard) = self.shard_of(*replica) else { continue };
             self.witnesses.note_synced(shard, *replica, writes);
             if let Some(quorums) = &mut self.quorums {
-                quorums.note_durable(node, shard, &writes.entries);
+                quorums.note_durable(node, shard, writes);
             }
         }
     }
@@ -197,10 +203,22 @@ impl Ledger {
             Event::Applied { last, .. } if last.get().is_multiple_of(COMPARED_EVERY) => {
                 self.note_applied(shard, replica, *last, store, log)
             }
+            Event::Changed { membership } => {
+                self.replicas
+                    .entry(replica)
+                    .and_modify(|ledger| ledger.membership = Some(membership.clone()));
+                Ok(())
+            }
+            // A witness counts as the second disk of this answer only if its log continues that of each copy.
+            Event::Answered { index, .. } if self.witnesses.is_in(shard) => {
+                let membership = self.replicas.get(&replica).and_then(|ledger| ledger.membership.clone());
+                membership.map_or(Ok(()), |membership| self.check_witness(shard, *index, &membership))
+            }
             Event::Opened { applied, .. } => {
                 self.replicas.entry(replica).and_modify(|ledger| {
                     ledger.committed = *applied;
                     ledger.led_from = None;
+                    ledger.membership = None;
                 });
                 self.note_applied(shard, replica, *applied, store, log)
             }

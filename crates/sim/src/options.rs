@@ -139,6 +139,10 @@ const WITNESS_SCENARIO_BUGS: [Bug; 11] = [
     Bug::WitnessOutsideArea,
     Bug::BornWithOneCopy,
     Bug::RepairTrustsWitness,
+    Bug::WitnessSkipsChange,
+    Bug::AbsentCopyNotAwaited,
+    Bug::ShrunkWithoutPair,
+    Bug::ReshardToOneDisk,
 ];
 
 impl Options {

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::NodeId;
+use base::{Namespace, NodeId};
 use futures::future::BoxFuture;
-use router::Host;
-use router::Router;
+use router::command::Scope;
+use router::{Changed, Host, OperationContext, Router, WriteBackend};
 use tokio::sync::oneshot;
 
 use crate::world::World;
@@ -43,6 +43,31 @@ pub(crate) async fn call_router<R: Send + 'static>(
     work: impl FnOnce(Arc<Router>) -> BoxFuture<'static, base::Result<R>>,
 ) -> Result<R, CallFailure> {
     ask(world, node, Some(timeout_ms), |process| process.router().map(work)).await
+}
+
+/// Waits for the second copies of pairs, as the server's front does after a majority write to these collections through `node`.
+/// Then counts the disks.
+pub(crate) async fn acknowledge(
+    world: &Arc<World>,
+    node: NodeId,
+    names: &[Namespace],
+    timeout: Duration,
+) -> Result<(), CallFailure> {
+    let catalog = world.node(node).process().and_then(|process| process.host.catalog());
+    let known = catalog.ok_or(CallFailure::Unreachable)?.applied_index();
+    let owed = world.ledger.lock().quorums.as_ref().map(|quorums| quorums.owed_by_pairs(names, known));
+    let changed =
+        Changed { scopes: names.iter().cloned().map(Scope::Collection).collect(), is_definition: false };
+    let wait = |router: Arc<Router>| -> BoxFuture<'static, _> {
+        Box::pin(async move {
+            router.await_second_disk(&OperationContext::default(), &changed, Some(timeout)).await
+        })
+    };
+    call_router(world, node, 2 * timeout.as_millis() as u64, wait).await?;
+    let checked =
+        world.ledger.lock().quorums.as_mut().zip(owed).map(|(quorums, owed)| quorums.check_pairs(&owed));
+    checked.unwrap_or(Ok(())).unwrap_or_else(|what| world.violation(what));
+    Ok(())
 }
 
 async fn ask<R: Send + 'static>(

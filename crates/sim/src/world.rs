@@ -113,7 +113,7 @@ impl World {
         World {
             options,
             history: Mutex::default(),
-            ledger: Mutex::new(Ledger::new(options.kind())),
+            ledger: Mutex::new(Ledger::new(&options)),
             marks: Mutex::default(),
             network: Network::default(),
             gates: Gates::default(),

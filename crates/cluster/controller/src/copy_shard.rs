@@ -11,7 +11,7 @@
 //! 5. Transactions on several shards that the source takes part in are completed. The last changes are sent, and this source is reported to the catalog as complete.
 //!
 //! Always holds: each target has committed the whole scan before it receives changes, and those in order. A source is complete in the catalog only after every
-//! target has committed all of its documents.
+//! target has committed all of its documents, and a paired target has them on both disks.
 
 mod birth_pace;
 mod build;
@@ -31,7 +31,7 @@ use catalog::{
 };
 use cluster::resolve::{ShardRef, mapped_shards};
 use cluster::retry::ends_command;
-use cluster::{Cluster, ShardHandle};
+use cluster::{Cluster, OperationContext, ShardHandle};
 use document::ShardKey;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt, TryFutureExt};
@@ -65,6 +65,9 @@ const TAIL_BYTES_MAX: u64 = 256 * 1024;
 const BUILD_WAIT: Duration = Duration::from_secs(10 * 60);
 /// The pause before the next attempt if a source has not converted its time series yet.
 const CONVERSION_WAIT: Duration = Duration::from_millis(500);
+/// How long a source waits for the second copies of paired targets before it sends more changes, and how long once it is sealed.
+const SECOND_COPY_LOOK: Duration = Duration::from_secs(2);
+const SECOND_COPY_WAIT: Duration = Duration::from_secs(10);
 /// Number of notes that one entry removes after a reshard was aborted.
 const PURGE_NOTES: usize = 2_000;
 
@@ -354,6 +357,9 @@ impl<'a> Copier<'a> {
                 Some(_) if tokio::time::Instant::now() < builds_end && self.are_targets_building().await => {
                     tokio::time::sleep(PENDING_INTERVAL).await
                 }
+                Some(_) if self.await_second_copies(SECOND_COPY_LOOK).await.is_err() => {
+                    tokio::time::sleep(PENDING_INTERVAL).await
+                }
                 Some(_) => {
                     let replica = self.copies.cluster.catalog.replica();
                     let changed = replica.changed(replica.applied_index(), replica.leader());
@@ -409,6 +415,16 @@ impl<'a> Copier<'a> {
         Ok((notes, is_last))
     }
 
+    /// Waits until both copies of each paired target have all that it was sent. The source's second copy is removed after the switch.
+    async fn await_second_copies(&self, patience: Duration) -> Result<()> {
+        let paired = |catalog: &Catalog| -> Vec<base::ShardId> {
+            let targets = self.targets.iter().map(|target| target.shard);
+            let is_awaited = !self.copies.cluster.host.has_bug(Bug::ReshardToOneDisk);
+            targets.filter(|target| is_awaited && catalog.pairs().is_paired(*target)).collect()
+        };
+        self.copies.client.await_pairs(&OperationContext::default(), patience, &paired).await
+    }
+
     /// Whether searches would have to wait if the targets took over now.
     async fn are_targets_building(&self) -> bool {
         let mut asked = Vec::new();
@@ -437,8 +453,20 @@ impl<'a> Copier<'a> {
         self.await_transactions().await?;
         let last = self.last_changes().await?;
         self.send(last.pairs, Reached { complete: true, ..last.reached }).await?;
-        let step = ReshardStep::Complete { source: self.source.shard() };
         let (collection, reshard) = (self.collection, self.reshard.id);
+        if let Err(error) = self.await_second_copies(SECOND_COPY_WAIT).await {
+            // The clients of the sealed source cannot wait for that node.
+            let step =
+                ReshardStep::Abort { failure: Failure::new(&Error::new(Code::INTERRUPTED, error.message)) };
+            return self
+                .copies
+                .cluster
+                .catalog
+                .change(Command::StepReshard { collection, reshard, step })
+                .await
+                .map(drop);
+        }
+        let step = ReshardStep::Complete { source: self.source.shard() };
         self.copies.cluster.catalog.change(Command::StepReshard { collection, reshard, step }).await?;
         let sealed = self.copies.cluster.clock.monotonic().since(sealed_at);
         self.copies.counts.sealed.record(sealed);

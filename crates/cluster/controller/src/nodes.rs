@@ -2,6 +2,7 @@
 //!
 //! `server` calls it for nodes that want to join, and for this node when it starts.
 
+pub mod preview;
 pub mod remove;
 mod replace;
 

@@ -20,6 +20,7 @@ use crate::history::History;
 use crate::read_times::ReadTimes;
 use crate::reads::Reads;
 use crate::reads::cursors::Cursors;
+use crate::second_disk::SecondDisk;
 use crate::statistics::Statistics;
 use crate::transactions::Transactions;
 use crate::writes::Writes;
@@ -41,6 +42,8 @@ pub struct Coordinator {
     pub changes: Arc<ChangeStreams>,
     /// The open cursors of clients.
     pub cursors: Arc<Cursors>,
+    /// Lets replies wait for the second copies of pairs.
+    pub second_disk: SecondDisk,
     /// Queries and aggregations.
     pub reads: Arc<Reads>,
     /// What a backup reads.
@@ -105,6 +108,7 @@ impl Coordinator {
             advisor,
             changes,
             cursors,
+            second_disk: SecondDisk { client },
             reads,
             backups,
             history,
@@ -123,7 +127,11 @@ impl Coordinator {
         if !is_change_stream(&command.pipeline) {
             return self.reads.aggregate(cx, command).await;
         }
-        self.cursors.reply_with_stream(cx, self.changes.watch(&self.reads, cx, command).boxed().await?)
+        let opened = self.changes.watch(&self.reads, cx, command).boxed().await?;
+        if cx.reads.is_majority && !opened.batch.is_empty() && self.second_disk.is_needed() {
+            self.second_disk.after_events(cx, &opened.scope).boxed().await?;
+        }
+        self.cursors.reply_with_stream(cx, opened)
     }
 
     /// See `router::BackupBackend::changes`.

@@ -1,5 +1,7 @@
 //! `getMore`: hands a cursor to the type that has opened it.
 
+use std::sync::Arc;
+
 use base::Result;
 use cluster::OperationContext;
 use cluster::command::{CursorReply, GetMoreCommand};
@@ -26,7 +28,25 @@ impl Coordinator {
             .filter(|_| read_time.is_none())
             .map(|time| Box::new(cx.with_cutoff(Cutoff::At(time))));
         let cx = continued.as_deref().unwrap_or(cx);
-        let more = self.continue_cursor(cx, &mut open.cursor.rest, &size, &mut batch).await;
+        let mut more = self.continue_cursor(cx, &mut open.cursor.rest, &size, &mut batch).await;
+        // The first batch of a snapshot has waited for all of it.
+        if let Some(seen) = &mut open.cursor.seen
+            && more.is_ok()
+            && read_time.is_none()
+            && self.second_disk.is_needed()
+        {
+            let (watch, follows) = match &open.cursor.rest {
+                Cursor::Changes(stream) => (Some(Arc::clone(&stream.watch)), true),
+                Cursor::Tail(_) => (None, true),
+                Cursor::Query(_) => (None, false),
+            };
+            let copied = match watch {
+                _ if follows && batch.is_empty() => Ok(()),
+                Some(watch) => self.second_disk.after_events(cx, &watch.scope).boxed().await,
+                None => self.second_disk.after_batch(cx, seen).boxed().await,
+            };
+            more = copied.and(more);
+        }
         self.cursors.hand_back(cx, command, open, batch, more, read_time)
     }
 

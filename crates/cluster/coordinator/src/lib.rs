@@ -26,6 +26,7 @@ mod time_nodes;
 mod read_times;
 mod dispatch;
 mod conflicts;
+pub mod second_disk;
 
 // The jobs.
 mod batch_size;

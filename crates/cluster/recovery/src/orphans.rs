@@ -97,6 +97,7 @@ pub(crate) fn adopt(
             leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
+            is_paired: false,
             since: epoch,
         };
         record.shard_map = ShardMap { epoch, shards: owners.into_iter().map(place).collect() };

@@ -306,6 +306,7 @@ impl Planner<'_> {
             self.losses.extend(losses_of(&namespace, shard, copy));
             (placement.replicas, placement.leaving, placement.builder) = (Vec::new(), Vec::new(), None);
             (placement.witness, placement.leaving_witnesses) = (None, Vec::new());
+            placement.is_paired = false;
             if self.purpose == Purpose::Read && copy.is_none_or(ShardCopy::is_unfilled) {
                 continue;
             }

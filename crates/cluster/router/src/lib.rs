@@ -34,12 +34,14 @@ pub use cluster::{OperationContext, PlanStatistics, RouterOptions, command, peer
 pub use controller::ExpiryMetrics;
 pub use controller::compact::Compacted;
 pub use controller::copy_shard::CopyCounts;
+pub use controller::nodes::preview::Shrink;
 pub use controller::nodes::remove::NodeProgress;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::policies::PlacementRequest;
 pub use controller::replication::ReplicationProgress;
 pub use controller::sharding::{self, KeyCandidates, KeyRequest, ShardCount, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
+pub use coordinator::second_disk::Changed;
 pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
 pub use node::Router;
 pub use shard::directory::DirectoryMetrics;

@@ -1,10 +1,12 @@
 //! Delays the reply to a write until the write is on as many nodes as its write concern requires.
-
-use std::time::Duration;
+//!
+//! Raft commits a write on a majority of the voters. That is too little for a higher `w`, and for a pair, whose second copy has no vote.
 
 use base::{Code, Namespace, Result};
-use router::OperationContext;
+use catalog::policy::voters_among;
 use router::buckets::series_of;
+use router::command::Scope;
+use router::{Changed, OperationContext};
 
 use crate::call::{Call, transaction};
 use crate::command::reads::aggregate;
@@ -25,13 +27,16 @@ pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<(
         }
         _ => concern.check(written_to)?,
     }
+    if !matches!(concern.nodes, Some(Nodes::Number(0 | 1))) && backend.has_pairs() {
+        await_second_disk(concern, call).await?;
+    }
     let Some(Nodes::Number(wanted @ 2..)) = concern.nodes else { return Ok(()) };
     // The catalog has a replica on every node, and does not wait for each of them.
-    if !matches!(call.spec.latency, LatencyKind::Write | LatencyKind::Read) && !transaction::is_commit(call) {
+    if !writes_documents(call) {
         return Ok(());
     }
     let context = until_timeout(concern, call);
-    let (copies, namespaces) = if wanted > written_to / 2 + 1 {
+    let (copies, namespaces) = if wanted > voters_among(written_to) / 2 + 1 {
         (wanted, written(call)?)
     } else {
         // A majority has the write already, but that may be one of two copies and their witness.
@@ -39,18 +44,51 @@ pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<(
     };
     for namespace in namespaces {
         let waited = backend.await_copies(&context, &namespace, copies).await;
-        waited.map_err(
-            |error| if error.code == Code::MAX_TIME_MS_EXPIRED { concern.timed_out() } else { error },
-        )?;
+        waited.map_err(|error| {
+            if error.code == Code::MAX_TIME_MS_EXPIRED { concern.timed_out(None) } else { error }
+        })?;
     }
     Ok(())
+}
+
+/// Waits until the second copies of pairs have what a command has changed.
+async fn await_second_disk(concern: &WriteConcern, call: &Call<'_>) -> Result<()> {
+    let collections = |all: Vec<Namespace>| Vec::from_iter(all.into_iter().map(Scope::Collection));
+    let scopes = match call.spec.name {
+        // A backup must go on with the last copy.
+        "psdbHold" => return Ok(()),
+        "renameCollection" => {
+            collections(Vec::from_iter(call.fields.str("to").and_then(|to| Namespace::parse(to).ok())))
+        }
+        "cloneCollectionAsCapped" => {
+            collections(Vec::from_iter(call.namespace_of(call.fields.value("toCollection")).ok()))
+        }
+        _ => match written(call) {
+            Ok(namespaces) => collections(namespaces),
+            // Another node has executed the transaction.
+            Err(_) if transaction::is_commit(call) => vec![Scope::Everything],
+            Err(_) => Vec::new(),
+        },
+    };
+    let is_definition = !writes_documents(call) || call.spec.latency == LatencyKind::Read;
+    let changed = Changed { scopes, is_definition };
+    let waited = call.state.backend.await_second_disk(&call.context, &changed, concern.timeout()).await;
+    waited.map_err(|error| match error.code {
+        Code::WRITE_CONCERN_FAILED => concern.timed_out(Some(&error.message)),
+        _ => error,
+    })
+}
+
+/// Whether a command that writes is a write of documents, a pipeline with an output, or a commit.
+fn writes_documents(call: &Call<'_>) -> bool {
+    matches!(call.spec.latency, LatencyKind::Write | LatencyKind::Read) || transaction::is_commit(call)
 }
 
 /// The command's context, which also ends after `wtimeout`.
 fn until_timeout(concern: &WriteConcern, call: &Call<'_>) -> OperationContext {
     let mut context = call.context.clone();
-    if let Ok(timeout_ms @ 1..) = u64::try_from(concern.timeout_ms) {
-        let until = call.state.clock.monotonic() + Duration::from_millis(timeout_ms);
+    if let Some(timeout) = concern.timeout() {
+        let until = call.state.clock.monotonic() + timeout;
         context.deadline = Some(context.deadline.map_or(until, |deadline| deadline.min(until)));
     }
     context

@@ -34,6 +34,7 @@ use crate::operations::namespace;
 use crate::profiler::Ended;
 use crate::profiler::shape_statistics::Execution;
 use crate::state::WireState;
+use crate::write_concern::WriteConcern;
 
 /// How many times larger a parsed command may be than its message.
 const PARSED_FACTOR: usize = 8;
@@ -186,6 +187,7 @@ async fn execute<'r>(
         }
     };
     call.context.stamp = author::stamp(&call, request);
+    call.context.reads.is_majority |= stream_labels::opens_stream(&call);
     let retryable = call.context.txn_number.is_some();
     let continues_stream = stream_labels::continues_stream(&call);
     if let Some(fault) = &fault
@@ -385,7 +387,12 @@ async fn with_write_concern_error(
         Some(_) => None,
         None => call.state.followed.write_concern(),
     };
-    let Some(concern) = call.write_concern.as_ref().or(default.as_deref()) else { return reply };
+    let majority = WriteConcern::default();
+    let concern = match call.write_concern.as_ref().or(default.as_deref()) {
+        Some(concern) => concern,
+        None if call.state.backend.has_pairs() => &majority,
+        None => return reply,
+    };
     if call.spec.op_counter == OpCounter::ByStatement && concern.is_unacknowledged() {
         // The client has asked not to hear about errors.
         let mut reply = Reply::new();

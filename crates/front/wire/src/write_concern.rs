@@ -1,8 +1,10 @@
 //! Write concerns: on how many nodes a write must be before it is acknowledged.
 //!
-//! Every write is acknowledged after a majority of the shard's replicas has made it durable, whatever `w` and `j` say. A
-//! write concern with more nodes waits for the others, at most for `wtimeout`. Always holds: the write is executed even
-//! if its write concern is not satisfied. The reply then has a `writeConcernError`.
+//! Every write is acknowledged after a majority of the shard's voters has made it durable, whatever `w` and `j` say. A
+//! write concern with more nodes waits for the others, at most for `wtimeout`. So does a majority of two copies of which one votes.
+//! Always holds: the write is executed even if its write concern is not satisfied. The reply then has a `writeConcernError`.
+
+use std::time::Duration;
 
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
@@ -91,9 +93,16 @@ impl WriteConcern {
         }
     }
 
-    /// `WriteConcernFailed` (64), for a write that has waited for `wtimeout`.
-    pub(crate) fn timed_out(&self) -> Error {
-        let error = Error::new(Code::WRITE_CONCERN_FAILED, "waiting for replication timed out");
+    /// `wtimeout`, if it is given.
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        u64::try_from(self.timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis)
+    }
+
+    /// `WriteConcernFailed` (64), for a write that has waited in vain. `advice` is that for the second copy of a pair.
+    pub(crate) fn timed_out(&self, advice: Option<&str>) -> Error {
+        let advice = advice.map(|advice| format!(". {advice}. The write concern w: 1 settles for one disk"));
+        let message = format!("waiting for replication timed out{}", advice.unwrap_or_default());
+        let error = Error::new(Code::WRITE_CONCERN_FAILED, message);
         let details = doc! { "errInfo": { "wtimeout": true, "writeConcern": self.to_document() } };
         match DocBuf::encode(&details) {
             Ok(details) => error.with_details(details.bytes().to_vec()),

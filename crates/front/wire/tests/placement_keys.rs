@@ -26,6 +26,7 @@ fn shrunk(load_split: Option<LoadSplit>) -> CollectionRecord {
         leaving_witnesses: Vec::new(),
         cancels: 0,
         builder: None,
+        is_paired: false,
         since: Epoch(1),
     };
     CollectionRecord {

@@ -264,6 +264,14 @@ pub enum Command {
         /// The damaged replica.
         replica: ReplicaId,
     },
+    /// Marks a shard or the catalog as paired, or removes the mark ([`crate::Pairs`]). Has no effect if the nodes and the settings
+    /// contradict it by now. Since the cluster's version 27.
+    SetPaired {
+        /// The shard.
+        shard: ShardId,
+        /// The mark.
+        is_paired: bool,
+    },
     /// Reports that a leaving replica of a shard or of the catalog is no longer a member of its group. Has no effect if
     /// this was already reported, or if a move of the shard was cancelled since the proposer read the catalog: the
     /// replica may be a member again.

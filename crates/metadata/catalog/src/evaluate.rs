@@ -14,6 +14,7 @@ mod legacy;
 mod load_split;
 mod log;
 mod nodes;
+mod pairs;
 mod placement_key;
 mod preconditions;
 mod rearrange;
@@ -98,6 +99,9 @@ impl Catalog {
             }
             Command::ClosedReplicaGone { shard, replica } => {
                 drops::closed_replica_gone(self, &mut batch, *shard, *replica)
+            }
+            Command::SetPaired { shard, is_paired } => {
+                pairs::set_paired(self, &mut batch, *shard, *is_paired)
             }
             Command::ReplaceReplica { shard, replica } => {
                 replace::replace_replica(self, &mut batch, *shard, *replica)?

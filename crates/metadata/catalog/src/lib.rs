@@ -44,6 +44,7 @@ mod witness;
 pub mod confinement;
 pub mod survival;
 pub mod voters;
+mod pair;
 pub mod balance;
 pub mod placement;
 
@@ -66,6 +67,7 @@ pub use lost_writes::LostWrites;
 pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,
 };
+pub use pair::Pairs;
 pub use record::{
     BalancerSettings, Birth, ClusterRecord, CollectionLog, CollectionRecord, CollectionState, Failure,
     IndexFailure, IndexState, KeptDrop, KeyChoice, LoadSplit, LogSwitch, NodeFacts, NodeRecord, NodeState,

@@ -19,7 +19,7 @@ use crate::policy::Policy;
 pub use crate::policy::voters_among;
 use crate::quorum::QuorumFloor;
 use crate::record::Copyset;
-use crate::witness::{WitnessRule, count_move};
+use crate::witness::{COPIES, WitnessRule, count_move};
 use crate::{Catalog, ReplicaPlacement, voters};
 
 /// Largest replication factor.
@@ -322,10 +322,12 @@ impl Votes {
 /// The nodes for the copies of `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
 /// replicas, and each shard has its replicas in different zones if there are enough. The first node of a shard
 /// campaigns first, and these first places are also evenly distributed. Their number is odd, or two beside a witness, so that all of them
-/// vote. If too few nodes accept replicas, draining nodes and then dead ones fill that number. It is zero if the policy allows no node.
+/// vote. Of a pair, only the first one votes. If too few nodes accept replicas, draining nodes and then dead ones fill that number. It is
+/// zero if the policy allows no node.
 pub fn for_new_shards(catalog: &Catalog, policy: &Policy, count: usize) -> Vec<Vec<NodeId>> {
     let mut model = Model::for_new_shards(catalog, policy);
-    let replicas = catalog.policies().voting_copies_under(policy).max(1);
+    let is_paired = catalog.pairs().begin_under(policy);
+    let replicas = if is_paired { COPIES } else { catalog.policies().voting_copies_under(policy).max(1) };
     (0..count).map(|_| model.place_shard(replicas)).collect()
 }
 
@@ -347,7 +349,8 @@ pub(crate) fn new_copysets(catalog: &Catalog, policy: &Policy, count: usize) -> 
 /// The nodes of the voters of one new shard: its first primary, its other copies, and then its witness.
 pub fn voters_of_new_shard(catalog: &Catalog, policy: &Policy) -> Vec<NodeId> {
     let copysets = new_copysets(catalog, policy, 1).into_iter();
-    copysets.flat_map(|(copies, witness)| copies.into_iter().chain(witness)).collect()
+    let voters = if catalog.pairs().begin_under(policy) { 1 } else { usize::MAX };
+    copysets.flat_map(|(copies, witness)| copies.into_iter().chain(witness)).take(voters).collect()
 }
 
 #[cfg(test)]

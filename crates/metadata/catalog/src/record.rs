@@ -200,6 +200,9 @@ pub struct ClusterRecord {
     /// Whether shards with two copies get witnesses. An upgrade to cluster version 25 alone does not set it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub has_witnesses: bool,
+    /// Whether the catalog's own group is marked as paired ([`crate::Pairs`]). Since cluster version 27.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_paired: bool,
     /// The replicas of the catalog itself: one on each node.
     pub catalog: Vec<ReplicaPlacement>,
     /// Replicas of the catalog that must leave its group and are still members.
@@ -234,6 +237,7 @@ impl Default for ClusterRecord {
             replication_factor: 3,
             factor_changes: 0,
             has_witnesses: false,
+            is_paired: false,
             catalog: vec![first],
             leaving: Vec::new(),
             balancer: BalancerSettings::default(),

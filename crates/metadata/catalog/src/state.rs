@@ -97,6 +97,8 @@ pub struct Catalog {
     shards: SharedMap<ShardId, (CollectionId, usize)>,
     /// For each list of nodes, the number of current and future shards whose replicas are placed on them. Placement needs no more.
     pub(crate) copysets: SharedMap<Copyset, usize>,
+    /// How many of these shards are marked as paired.
+    pub(crate) paired_shards: usize,
     pub(crate) counters: Counters,
     pub(crate) access: Arc<Access>,
     pub(crate) trust: Arc<Trust>,
@@ -510,7 +512,11 @@ impl Catalog {
     }
 
     fn count_copyset(&mut self, placement: Option<&ShardPlacement>, change: isize) {
-        let Some(nodes) = placement.map(ShardPlacement::copyset) else { return };
+        let Some(placement) = placement else { return };
+        if placement.is_paired {
+            self.paired_shards = self.paired_shards.saturating_add_signed(change);
+        }
+        let nodes = placement.copyset();
         let count = self.copysets.remove(&nodes).unwrap_or(0).saturating_add_signed(change);
         if count > 0 {
             self.copysets.insert(nodes, count);

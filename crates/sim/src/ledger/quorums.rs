@@ -5,19 +5,22 @@
 //! never lowers it, and neither does a node that is dead, full or slow. A new shard owes all its voters from its first write. After a
 //! join or a raised factor, an older group owes more voters once it has had them.
 //!
+//! Two copies without a witness have one voter, and owe two disks to a client that waits for a majority ([`Quorums::owed_by_pairs`]).
+//!
 //! The ledger calls it. Invariant: it draws no random number and writes no trace, so it changes no run.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::versions::Feature;
-use base::{LogIndex, NodeId, ReplicaId, ShardId, Term};
+use base::{LogIndex, Namespace, NodeId, ReplicaId, ShardId, Term};
 use catalog::policy::Policy;
-use catalog::{Catalog, NodeState};
+use catalog::{Catalog, NodeRecord, NodeState, ShardPlacement};
 use replica::entry;
 use replica::trace::Event;
-use storage::LogEntry;
+use storage::{LogEntry, ReplicaWrites};
 use tokio::time::Instant;
 
 /// For how long a group may still carry out a decision that an operator has taken back.
@@ -32,12 +35,16 @@ pub(crate) struct Quorums {
     unused_since: BTreeMap<NodeId, LogIndex>,
     groups: BTreeMap<ShardId, GroupQuorum>,
     disks: BTreeMap<(ShardId, LogIndex, Term), BTreeSet<NodeId>>,
+    /// The last entry that the store of each node has durably of a group, which may have come in a snapshot.
+    stored: BTreeMap<ShardId, BTreeMap<NodeId, LogIndex>>,
     /// The number of voters in the last membership that each replica has applied.
     voters: BTreeMap<ReplicaId, usize>,
     /// For each unanswered entry: what its group owed when the entry was proposed, and that time.
     proposed: BTreeMap<(ReplicaId, LogIndex), (usize, Instant)>,
     /// The number of checked acknowledgements, by the number of disks that they needed.
     pub(crate) checked: BTreeMap<usize, u64>,
+    /// The same for those of pairs.
+    pub(crate) checked_pairs: u64,
 }
 
 struct GroupQuorum {
@@ -46,6 +53,17 @@ struct GroupQuorum {
     asked_since: Instant,
     /// Fewer than `asked` while the group grows.
     owed: usize,
+    /// The entry of the catalog since which the group owes two disks, however many voters it has.
+    paired_since: Option<LogIndex>,
+    /// The last entry that a leader has answered, with its term.
+    answered: Option<(LogIndex, Term)>,
+}
+
+/// An entry that must be on two disks when a client is told of it.
+pub(crate) struct OwedEntry {
+    shard: ShardId,
+    entry: (LogIndex, Term),
+    paired_since: LogIndex,
 }
 
 impl Quorums {
@@ -60,25 +78,69 @@ impl Quorums {
         for node in catalog.nodes().filter(|node| !node.may_witness()) {
             self.unused_since.entry(node.id).or_insert(entry.index);
         }
-        let mut ask = |shard: ShardId, asked: usize, first: usize| {
-            let group =
-                self.groups.entry(shard).or_insert(GroupQuorum { asked, asked_since: now, owed: first });
+        let mut ask = |shard: ShardId, policy: &Policy, first: usize, is_marked: [bool; 2]| {
+            let (asked, copies) = (voters_asked(catalog, policy), copies_asked(catalog, policy));
+            let is_born_paired = shard != CATALOG_SHARD
+                && before.has(Feature::TwoDisks)
+                && (copies_asked(&before, policy), voters_asked(&before, policy)) == (2, 1);
+            let paired_since = is_born_paired.then_some(entry.index);
+            let new = GroupQuorum { asked, asked_since: now, owed: first, paired_since, answered: None };
+            let group = self.groups.entry(shard).or_insert(new);
+            // A group that has lost its mark still owes two disks, unless operators have changed its voters.
+            match is_marked {
+                _ if copies < 2 => group.paired_since = None,
+                [false, true] => group.paired_since = Some(entry.index),
+                [false, false] if asked < group.asked => group.paired_since = None,
+                _ => {}
+            }
             if group.asked != asked {
                 (group.asked, group.asked_since) = (asked, now);
             }
             group.owed = group.owed.min(asked);
         };
-        ask(CATALOG_SHARD, voters_asked(catalog, &Policy::default()), 1);
+        ask(CATALOG_SHARD, &Policy::default(), 1, [before.cluster().is_paired, catalog.cluster().is_paired]);
         for record in catalog.collections() {
             let policy = catalog.policies().of(&record.namespace);
-            // One entry can create a shard and then add a node.
-            let (asked, asked_before) = (voters_asked(catalog, &policy), voters_asked(&before, &policy));
             for shard in record.all_shards() {
+                // One entry can create a shard and then add a node.
                 let first = match before.has(Feature::FullQuorums) {
-                    true => asked_before,
+                    true => voters_asked(&before, &policy),
                     false => odd(shard.replicas.iter().filter(|placed| placed.founder).count()),
                 };
-                ask(shard.shard, asked, first);
+                let was_marked = before.placement(shard.shard).is_some_and(|(_, placed)| placed.is_paired);
+                ask(shard.shard, &policy, first, [was_marked, shard.is_paired]);
+            }
+        }
+        Ok(())
+    }
+
+    /// What the pairs of some collections have answered so far, for a router that has applied the catalog up to `known`.
+    pub(crate) fn owed_by_pairs(&self, names: &[Namespace], known: LogIndex) -> Vec<OwedEntry> {
+        let records = names.iter().filter_map(|name| self.catalog.find(name));
+        let owed = |placed: &ShardPlacement| {
+            let group = self.groups.get(&placed.shard)?;
+            let paired_since = group.paired_since.filter(|since| *since <= known)?;
+            Some(OwedEntry { shard: placed.shard, entry: group.answered?, paired_since })
+        };
+        records.flat_map(|record| &record.shard_map.shards).filter_map(owed).collect()
+    }
+
+    /// Fails if a client is told of an entry that one disk has, unless an operator has allowed that meanwhile, or its shard was replaced.
+    pub(crate) fn check_pairs(&mut self, owed: &[OwedEntry]) -> Result<(), String> {
+        for &OwedEntry { shard, entry: (index, term), paired_since } in owed {
+            if self.groups.get(&shard).is_some_and(|group| group.paired_since == Some(paired_since))
+                && self.catalog.kept(shard).is_some()
+            {
+                self.checked_pairs += 1;
+                let stored =
+                    self.stored.get(&shard).into_iter().flatten().filter(|(_, last)| **last >= index);
+                let logged = self.disks.get(&(shard, index, term)).into_iter().flatten();
+                let disks = BTreeSet::from_iter(logged.chain(stored.map(|(node, _)| node)));
+                if disks.len() < 2 {
+                    return Err(format!(
+                        "a majority write has {index} of the pair {shard} only on the disk of {disks:?}"
+                    ));
+                }
             }
         }
         Ok(())
@@ -89,9 +151,12 @@ impl Quorums {
         self.unused_since.iter().filter(move |(_, since)| **since <= index).map(|(node, _)| *node)
     }
 
-    /// Records that the disk of a node has these entries.
-    pub(super) fn note_durable(&mut self, node: NodeId, shard: ShardId, entries: &[LogEntry]) {
-        for entry in entries {
+    /// Records what the disk of a node has of a group.
+    pub(super) fn note_durable(&mut self, node: NodeId, shard: ShardId, writes: &ReplicaWrites) {
+        if let Some(state) = &writes.state {
+            self.stored.entry(shard).or_default().insert(node, state.truncated_index);
+        }
+        for entry in &writes.entries {
             self.disks.entry((shard, entry.index, entry.term)).or_default().insert(node);
         }
     }
@@ -115,6 +180,7 @@ impl Quorums {
                 self.proposed.insert((replica, *index), (group.owed, Instant::now()));
             }
             Event::Answered { index, .. } => {
+                group.answered = group.answered.max(log.get(index).map(|entry| (*index, entry.term)));
                 let Some((owed, proposed_at)) = self.proposed.remove(&(replica, *index)) else {
                     return Ok(());
                 };
@@ -153,15 +219,24 @@ impl Quorums {
     }
 }
 
+/// The nodes that operators have given to a policy.
+fn given<'c>(catalog: &'c Catalog, policy: &'c Policy) -> impl Iterator<Item = &'c Arc<NodeRecord>> {
+    catalog
+        .nodes()
+        .filter(|node| node.is_member() && node.state == NodeState::InUse && policy.allows(&node.facts))
+}
+
+fn copies_asked(catalog: &Catalog, policy: &Policy) -> usize {
+    given(catalog, policy)
+        .filter(|node| node.facts.storage)
+        .count()
+        .min(catalog.cluster().replication_factor as usize)
+}
+
 fn voters_asked(catalog: &Catalog, policy: &Policy) -> usize {
-    let given = || {
-        catalog
-            .nodes()
-            .filter(|node| node.is_member() && node.state == NodeState::InUse && policy.allows(&node.facts))
-    };
-    let copies =
-        given().filter(|node| node.facts.storage).count().min(catalog.cluster().replication_factor as usize);
-    let has_third = given().filter(|node| node.facts.storage || node.facts.witness).count() > 2;
+    let copies = copies_asked(catalog, policy);
+    let has_third =
+        given(catalog, policy).filter(|node| node.facts.storage || node.facts.witness).count() > 2;
     if copies == 2 && has_third && catalog.cluster().has_witnesses { 3 } else { odd(copies) }
 }
 

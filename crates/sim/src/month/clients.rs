@@ -16,7 +16,7 @@ use router::read_time::{ReadAt, TransactionStatement};
 use router::{HistoryBackend, OperationContext, ReadBackend, Router, TransactionBackend, WriteBackend};
 
 use crate::cluster::client::encode;
-use crate::rpc::{CallFailure, call_router};
+use crate::rpc::{CallFailure, acknowledge, call_router};
 use crate::world::World;
 use crate::world::marks::Mark;
 
@@ -112,6 +112,7 @@ impl Clients {
             written.push((name, ids));
         }
         call_router(&self.world, node, TIMEOUT_MS, |router| Box::pin(write(router, cx, commands))).await?;
+        acknowledge(&self.world, node, names, Duration::from_millis(TIMEOUT_MS)).await?;
         self.world.history.lock().answered += 1;
         for (name, ids) in written {
             self.collections.lock().entry(name.clone()).and_modify(|known| known.acknowledged.extend(ids));

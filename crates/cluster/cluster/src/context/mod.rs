@@ -57,6 +57,8 @@ pub struct ReadPreference {
     /// Whether the read belongs to a causal session (`afterClusterTime`). It then sees everything that was
     /// acknowledged before it.
     pub causal: bool,
+    /// Whether the read must return only what a majority write would have acknowledged. That matters only for paired shards.
+    pub is_majority: bool,
     /// The time up to which the read has every write.
     pub cutoff: Cutoff,
 }
@@ -119,7 +121,7 @@ pub struct OperationContext {
 }
 
 /// How long an operation is retried after its first failure, unless its deadline is earlier.
-pub(crate) const RETRY_MS_MAX: u64 = 30_000;
+pub const RETRY_MS_MAX: u64 = 30_000;
 
 impl OperationContext {
     /// Milliseconds until the operation's deadline. Without a deadline, the limit for waiting for events that may

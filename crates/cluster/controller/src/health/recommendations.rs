@@ -43,8 +43,7 @@ fn witnesses(catalog: &Catalog) -> Option<Document> {
             "psdb node invite --witness",
         ),
         _ => (
-            "A witness on a third node votes and stores no documents. A write then waits for two disks instead of one. Set the factor \
-             again to give each shard a witness:",
+            "A witness on a third node votes and stores no documents. Set the factor again to give each shard a witness:",
             "psdb node replication 2",
         ),
     };

@@ -140,9 +140,15 @@ fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
             }
         }
         (None, 2) => {
+            let is_paired = |shard: &ShardId| picture.catalog.pairs().is_paired(*shard);
+            let mut in_use = picture.groups.iter().filter(|(_, group)| group.role == GroupRole::Data);
+            let disks = match picture.catalog.pairs().exist() && in_use.all(|(shard, _)| is_paired(shard)) {
+                true => "a write waits for both",
+                false => "one disk acknowledges a write",
+            };
             format!(
-                "{nodes}, every shard has 2 up-to-date copies, of which one votes: one disk acknowledges a write, and there is no \
-                 failover; it takes 3 copies to keep serving without a node, or a witness"
+                "{nodes}, every shard has 2 up-to-date copies, of which one votes: {disks}, and there is no failover; it takes 3 copies \
+                 to keep serving without a node, or a witness"
             )
         }
         (None, copies) => format!("{nodes}, every shard has {copies} up-to-date copies"),

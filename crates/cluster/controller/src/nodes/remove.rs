@@ -77,20 +77,21 @@ impl Nodes {
         self.administer(Command::CancelDrain { node }).await
     }
 
-    /// Removes an empty or dead node from the cluster. On return, no group needs it, and it may be switched off.
+    /// Removes an empty or dead node from the cluster, or a silent node of a pair. On return, no group needs it, and it may be switched off.
     /// Fails with `NodeNotFound`; with `IllegalOperation` if it holds replicas that others need, or if it is this
     /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
     /// catalog.
     pub async fn remove_node(&self, cx: &OperationContext, node: NodeId) -> Result<()> {
-        if node == self.cluster.node {
-            let message = "a node cannot remove itself: send the command to another node";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
+        self.check_is_other(node)?;
         let catalog = self.cluster.catalog.now().await?;
         if let Some(record) = catalog.node(node).filter(|record| record.is_member()) {
-            match record.dead {
+            let is_given_up = self.may_give_up(&catalog, node);
+            match record.dead || is_given_up {
                 true => self.check_shards_have_primaries(cx, &catalog, record).await?,
                 false => self.check_vote_taken_over(&catalog, record)?,
+            }
+            if is_given_up {
+                self.cluster.catalog.change(Command::MarkDead { node }).await?;
             }
         }
         self.administer(Command::RemoveNode { node }).await?;
@@ -113,6 +114,21 @@ impl Nodes {
                            removal ends by itself";
             Err(Error::new(Code::HOST_UNREACHABLE, message))
         })
+    }
+
+    pub(super) fn check_is_other(&self, removed: NodeId) -> Result<()> {
+        if removed != self.cluster.node {
+            return Ok(());
+        }
+        let message = "a node cannot remove itself: send the command to another node";
+        Err(Error::new(Code::ILLEGAL_OPERATION, message))
+    }
+
+    /// Whether a node is silent, and the writes of a pair may be waiting for it. Its removal cannot wait until it counts as dead.
+    pub(super) fn may_give_up(&self, catalog: &Catalog, node: NodeId) -> bool {
+        catalog.node(node).is_some_and(|record| record.is_member())
+            && self.cluster.peers.outage(node).is_some()
+            && catalog.pairs().rely_on(node)
     }
 
     /// The progress of a node's drain or removal. Fails with `NodeNotFound` if the node never existed.
@@ -224,6 +240,9 @@ fn without_primary(catalog: &Catalog, dead: &NodeRecord, shard: ShardId) -> Stri
             "stop the remaining nodes and run `psdb recover --data DIR`, which first says what may be lost"
         }
         false if is_target => "abort the reshard that is filling this shard, which loses nothing",
+        false if catalog.pairs().is_paired(shard) => {
+            "stop the remaining nodes and run `psdb recover --data DIR`, which continues from the second copy"
+        }
         false => "drop the collection",
     };
     format!(

@@ -70,6 +70,7 @@ impl Reconciler {
             return Ok(true);
         }
         self.report_left(shard, leaving, replica).await?;
+        let awaits_copy = self.follow_pair(wanted, replica).await?;
         let is_settled = placed.len() + usize::from(witness.is_some()) == membership.nodes.len()
             && placed.iter().chain(&witness).all(|placed| membership.nodes.contains_key(&placed.replica));
         // A group has an even number of voters only between two steps.
@@ -99,7 +100,7 @@ impl Reconciler {
                 // The leader of a quiesced group does not hear from its members.
                 replica.wake().await;
             }
-            return Ok(is_pending);
+            return Ok(is_pending || awaits_copy);
         }
         // The membership may come from a newer catalog than this node's copy, and a step by this copy could revert
         // it. So the current catalog determines the step, and the step applies only to this membership.
@@ -123,6 +124,41 @@ impl Reconciler {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Tells the catalog if a group has become a pair, or is none any more. Returns whether that waits for a second copy.
+    async fn follow_pair<M: StateMachine>(
+        &self,
+        wanted: &GroupWanted<'_>,
+        replica: &ReplicaHandle<M>,
+    ) -> Result<bool> {
+        let (catalog, membership, shard) = (self.cluster.catalog.copy(), replica.membership(), wanted.shard);
+        // The birth of a target waits for all of its voters, and no client writes to it before.
+        let gets_voters =
+            wanted.quorum.voters_min > 1 && catalog.kept(shard).is_some_and(ShardPlacement::is_unborn);
+        let awaits_copy = membership.voters.len() == 1 && !gets_voters && catalog.pairs().awaits_copy(shard);
+        let is_second = |member: &ReplicaId| *member != replica.replica() && !membership.is_witness(*member);
+        let has_second_copy = awaits_copy && {
+            let (progress, last) = (replica.progress().await, replica.commit_index());
+            progress.iter().any(|(member, matched)| is_second(member) && is_close(*matched, last))
+        };
+        if let Some(command) = self.pair_correction(&catalog, shard, &membership, has_second_copy) {
+            self.cluster.catalog.change(command).await?;
+            return Ok(false);
+        }
+        let is_present = |node: &NodeId| !wanted.quorum.absent.contains(node);
+        Ok(awaits_copy && membership.nodes.iter().any(|(member, node)| is_second(member) && is_present(node)))
+    }
+
+    fn pair_correction(
+        &self,
+        catalog: &Catalog,
+        shard: ShardId,
+        membership: &Membership,
+        has_second_copy: bool,
+    ) -> Option<Command> {
+        let correction = catalog.pairs().correction(shard, membership.voters.len(), has_second_copy);
+        correction.filter(|_| !self.cluster.host.has_bug(Bug::ShrunkWithoutPair))
     }
 
     /// The nodes that must not vote in a group if others can.
@@ -207,6 +243,10 @@ impl Reconciler {
         group: &GroupNow<'_>,
     ) -> Result<Option<Step>> {
         let catalog = self.cluster.catalog.now().await?;
+        // Routers must know of a pair before its group shrinks to one voter.
+        if self.pair_correction(&catalog, shard, membership, false).is_some() {
+            return Ok(None);
+        }
         let (unfit, voters_max) =
             (self.unfit_voters(&catalog, shard, membership), voters_max(&catalog, shard));
         let Some(placed) = catalog.placed(shard) else { return Ok(None) };

@@ -75,6 +75,7 @@ pub struct ChangeStreams {
 /// A new stream and its first events.
 pub struct OpenedStream {
     pub(crate) namespace: String,
+    pub(crate) scope: Scope,
     /// `None` if it has ended.
     pub(crate) rest: Option<Box<Stream>>,
     pub(crate) batch: Vec<DocBuf>,
@@ -176,7 +177,8 @@ impl ChangeStreams {
             more = stream.fill(finder, cx, (&first_batch(command.batch_size), patience), &mut batch).await?;
         }
         let (namespace, resume_token) = (command.namespace.to_string(), stream.token());
-        Ok(OpenedStream { namespace, rest: more.then_some(stream), batch, resume_token })
+        let scope = stream.watch.scope.clone();
+        Ok(OpenedStream { namespace, scope, rest: more.then_some(stream), batch, resume_token })
     }
 
     fn parse_stream(

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::{QueryCursor, Tail};
 use crate::changes::{OpenedStream, Stream};
+use crate::second_disk::Seen;
 use crate::transactions::Transactions;
 
 /// The rest of a client's result.
@@ -32,6 +33,8 @@ pub struct ClientCursor {
     pub(crate) rest: Cursor,
     /// The time up to which it has every write.
     pub cutoff: Option<Timestamp>,
+    /// `None` unless its batches wait for the second copies of pairs.
+    pub(crate) seen: Option<Box<Seen>>,
     account: Arc<Mutex<CursorAccount>>,
 }
 
@@ -99,7 +102,9 @@ impl Cursors {
             if let Cursor::Changes(stream) = &cursor { Some(Arc::clone(&stream.watch)) } else { None };
         let (connection, session, user) = (cx.connection, cx.session, cx.user);
         let (inputs, plans) = (cx.inputs.clone(), cx.offload.plan_statistics());
-        let cursor = ClientCursor { rest: cursor, cutoff: cx.offload.cutoff(), account: Arc::default() };
+        let seen = Seen::of(cx, &namespace);
+        let cursor =
+            ClientCursor { rest: cursor, cutoff: cx.offload.cutoff(), seen, account: Arc::default() };
         cx.offload.note_cursor(&cursor.account);
         let open =
             OpenCursor { namespace, collection: None, connection, session, user, inputs, plans, cursor };

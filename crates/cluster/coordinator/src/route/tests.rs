@@ -67,6 +67,7 @@ impl Described {
             leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
+            is_paired: false,
             since: Epoch(1),
         };
         let shards =

@@ -11,7 +11,7 @@ use controller::policies::{self, PlacementRequest};
 use controller::replication;
 use futures::future::BoxFuture;
 
-use crate::{Members, NodeProgress, ReplicationProgress, Router};
+use crate::{Members, NodeProgress, ReplicationProgress, Router, Shrink};
 
 /// The part of [`Backend`](super::Backend) for the cluster.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -30,6 +30,8 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>>;
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>>;
+    /// A clause for each quorum that a change would lower, and for whatever else it would destroy. Changes nothing.
+    fn preview_shrink(&self, change: Shrink<String>) -> BoxFuture<'_, Result<Vec<String>>>;
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>>;
     /// Returns before replicas were added or removed.
     fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>>;
@@ -50,6 +52,16 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn known_view(&self, name: &Namespace) -> Option<Arc<ViewRecord>>;
     /// Changes settings. On return, this node uses the new ones.
     fn change_settings(&self, changes: Vec<SettingChange>) -> BoxFuture<'_, Result<()>>;
+}
+
+impl Router {
+    async fn nodes_named(&self, names: &[String]) -> Result<Vec<base::NodeId>> {
+        let mut nodes = Vec::new();
+        for name in std::collections::BTreeSet::from_iter(names) {
+            nodes.push(self.cluster.roster.node_named(name).await?);
+        }
+        Ok(nodes)
+    }
 }
 
 impl ClusterBackend for Router {
@@ -82,12 +94,17 @@ impl ClusterBackend for Router {
     }
 
     fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.controller.nodes.drain_nodes(self.nodes_named(nodes).await?).await })
+    }
+
+    fn preview_shrink(&self, change: Shrink<String>) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
-            let mut ids = Vec::new();
-            for name in std::collections::BTreeSet::from_iter(nodes) {
-                ids.push(self.cluster.roster.node_named(name).await?);
-            }
-            self.controller.nodes.drain_nodes(ids).await
+            let change = match change {
+                Shrink::Drain(names) => Shrink::Drain(self.nodes_named(&names).await?),
+                Shrink::Remove(names) => Shrink::Remove(self.nodes_named(&names).await?),
+                Shrink::Factor(factor) => Shrink::Factor(factor),
+            };
+            self.controller.nodes.preview(change).await
         })
     }
 

@@ -1,6 +1,6 @@
 //! Reads of documents, and their explanation.
 
-use base::Result;
+use base::{Namespace, Result};
 use bson::Document;
 use cluster::command::{
     AggregateCommand, CountCommand, CursorReply, DistinctCommand, DistinctReply, ExplainCommand, FindCommand,
@@ -47,7 +47,8 @@ impl ReadBackend for Router {
         cx: &'a OperationContext,
         command: FindCommand,
     ) -> BoxFuture<'a, Result<CursorReply>> {
-        match cx.at {
+        let awaited = self.awaited(cx, &command.namespace);
+        let read: BoxFuture<'a, Result<CursorReply>> = match cx.at {
             ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
                 let command = &command;
                 let find = |cx| async move { self.find(&cx, command.clone()).await };
@@ -55,7 +56,8 @@ impl ReadBackend for Router {
             }),
             ReadAt::Now => self.coordinator.reads.find(cx, command),
             _ => Box::pin(self.coordinator.find_at(cx, command)),
-        }
+        };
+        self.on_two_disks(cx, awaited, read, Router::discard)
     }
 
     fn count<'a>(&'a self, cx: &'a OperationContext, command: CountCommand) -> BoxFuture<'a, Result<u64>> {
@@ -66,7 +68,8 @@ impl ReadBackend for Router {
                 self.cluster.cutoffs.read(cx, count, drop).await
             });
         }
-        Box::pin(self.coordinator.reads.count(cx, command))
+        let awaited = self.awaited(cx, &command.namespace);
+        self.on_two_disks(cx, awaited, Box::pin(self.coordinator.reads.count(cx, command)), |_, _| ())
     }
 
     fn distinct<'a>(
@@ -74,7 +77,8 @@ impl ReadBackend for Router {
         cx: &'a OperationContext,
         command: DistinctCommand,
     ) -> BoxFuture<'a, Result<DistinctReply>> {
-        Box::pin(async move {
+        let awaited = self.awaited(cx, &command.namespace);
+        let read = Box::pin(async move {
             match cx.at {
                 ReadAt::Now if wants_cutoff(cx) => {
                     let command = &command;
@@ -87,7 +91,8 @@ impl ReadBackend for Router {
                 }
                 _ => self.coordinator.distinct_at(cx, command).boxed().await,
             }
-        })
+        });
+        self.on_two_disks(cx, awaited, read, |_, _| ())
     }
 
     fn aggregate<'a>(
@@ -95,7 +100,10 @@ impl ReadBackend for Router {
         cx: &'a OperationContext,
         command: AggregateCommand,
     ) -> BoxFuture<'a, Result<CursorReply>> {
-        Box::pin(async move {
+        // A stream waits only for batches with events, and the output of a pipeline has its write concern.
+        let awaited = self.awaited(cx, &command.namespace);
+        let awaited = awaited.filter(|_| !is_change_stream(&command.pipeline) && !command.writes());
+        let read = Box::pin(async move {
             match cx.at {
                 ReadAt::Now if wants_cutoff(cx) && command.writes() => {
                     self.aggregate(&self.cluster.cutoffs.choose(cx).await?, command).await
@@ -108,7 +116,8 @@ impl ReadBackend for Router {
                 ReadAt::Now => self.coordinator.aggregate(cx, command).await,
                 _ => self.coordinator.aggregate_at(cx, command).boxed().await,
             }
-        })
+        });
+        self.on_two_disks(cx, awaited, read, Router::discard)
     }
 
     fn explain<'a>(
@@ -134,6 +143,35 @@ fn wants_cutoff(cx: &OperationContext) -> bool {
 }
 
 impl Router {
+    /// The collection of a read, if the reply may have to wait for the second copy of a pair. A read that wants a cutoff comes here
+    /// again once it has one.
+    #[inline]
+    fn awaited(&self, cx: &OperationContext, namespace: &Namespace) -> Option<Namespace> {
+        let comes_again = wants_cutoff(cx) && matches!(cx.at, ReadAt::Now);
+        (cx.reads.is_majority && !comes_again && self.coordinator.second_disk.is_needed())
+            .then(|| namespace.clone())
+    }
+
+    #[inline]
+    fn on_two_disks<'a, R: Send + 'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        awaited: Option<Namespace>,
+        read: BoxFuture<'a, Result<R>>,
+        discard: fn(&Router, &R),
+    ) -> BoxFuture<'a, Result<R>> {
+        let Some(namespace) = awaited else { return read };
+        Box::pin(async move {
+            let reply = read.await?;
+            self.coordinator
+                .second_disk
+                .after_read(cx, namespace)
+                .await
+                .inspect_err(|_| discard(self, &reply))?;
+            Ok(reply)
+        })
+    }
+
     /// Closes the cursor of a reply that no client gets.
     fn discard(&self, reply: &CursorReply) {
         if let Some(id) = reply.cursor {

@@ -1,10 +1,13 @@
 //! Writes of documents, and the copies that a write concern waits for.
 
+use std::time::Duration;
+
 use base::{Namespace, Result};
 use cluster::command::{
     FindAndModifyCommand, FindAndModifyReply, OperationContext, WriteCommand, WriteReply,
 };
 use cluster::context::read_time::ReadAt;
+use coordinator::second_disk::Changed;
 use futures::future::BoxFuture;
 
 use crate::Router;
@@ -30,6 +33,16 @@ pub trait WriteBackend: Send + Sync + 'static {
         cx: &'a OperationContext,
         namespace: &'a Namespace,
         copies: usize,
+    ) -> BoxFuture<'a, Result<()>>;
+    /// Whether any group has one voter and a second copy, so that [`WriteBackend::await_second_disk`] may have to wait.
+    fn has_pairs(&self) -> bool;
+    /// Waits until the second copies of such groups have what a command has changed. Fails with `WriteConcernFailed` (64) after
+    /// `timeout`, by default that for a shard without a majority, or shortly before the deadline.
+    fn await_second_disk<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        changed: &'a Changed,
+        timeout: Option<Duration>,
     ) -> BoxFuture<'a, Result<()>>;
     /// The number of nodes that each document is on, if all nodes are up. It limits the `w` of a write concern.
     fn copies_max(&self) -> usize;
@@ -74,6 +87,19 @@ impl WriteBackend for Router {
         copies: usize,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.coordinator.writes.await_copies(cx, namespace, copies))
+    }
+
+    fn has_pairs(&self) -> bool {
+        self.coordinator.second_disk.is_needed()
+    }
+
+    fn await_second_disk<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        changed: &'a Changed,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.coordinator.second_disk.after_write(cx, changed, timeout))
     }
 
     fn has_witness(&self, namespace: Option<&Namespace>) -> bool {

@@ -7,6 +7,7 @@
 //!   secondary.
 
 mod needed;
+mod pairs;
 mod read_leases;
 mod read_preference;
 pub mod settle;

@@ -281,6 +281,7 @@ impl<'a> Call<'a> {
         let Some(given) = self.common("readConcern") else {
             if self.state.followed.reads_majority() {
                 self.want_cutoff(None, true);
+                self.context.reads.is_majority = !self.is_in_transaction();
             }
             return Ok(());
         };
@@ -321,6 +322,8 @@ impl<'a> Call<'a> {
             .str("level")
             .map_or_else(|| self.state.followed.reads_majority(), |level| level == "majority");
         self.want_cutoff(after, is_majority || self.linearizable);
+        self.context.reads.is_majority =
+            is_majority || self.linearizable || fields.str("level") == Some("snapshot");
         Ok(())
     }
 
@@ -397,8 +400,8 @@ impl<'a> Call<'a> {
             }
         }
         if !self.linearizable {
-            let ReadPreference { causal, cutoff, .. } = self.context.reads;
-            self.context.reads = ReadPreference { causal, cutoff, ..preference };
+            let ReadPreference { causal, is_majority, cutoff, .. } = self.context.reads;
+            self.context.reads = ReadPreference { causal, is_majority, cutoff, ..preference };
         }
         Ok(())
     }

@@ -16,6 +16,11 @@ pub(super) fn cursor(call: &Call<'_>) -> Option<CursorId> {
     Some(CursorId(id))
 }
 
+/// Whether the call is the `aggregate` of a change stream.
+pub(super) fn opens_stream(call: &Call<'_>) -> bool {
+    stream_options(call).is_some()
+}
+
 /// Whether the call is a `getMore` of a change stream. Ask before it runs, because an error closes the cursor.
 pub(super) fn continues_stream(call: &Call<'_>) -> bool {
     cursor(call).is_some_and(|cursor| call.state.backend.cursor_watch(cursor).is_some())

@@ -69,7 +69,7 @@ fn current_copies(evidence: &Evidence) -> Finding {
         lacking if wants_witnesses && missing == 0 && !evidence.shards().filter(lacks).any(is_witnessed) => {
             Finding::problem(
                 format!(
-                    "There is no witness for {}, so one disk acknowledges a write.",
+                    "There is no witness for {}, so the loss of either copy stops writes.",
                     counted(lacking, "shard")
                 ),
                 "Witnesses need this release on all nodes, and a third node that `psdb placement` allows. `psdb node invite --witness` adds one.",

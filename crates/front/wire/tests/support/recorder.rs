@@ -382,6 +382,19 @@ impl WriteBackend for Recorder {
         Box::pin(async move { self.record(cx, format!("await {copies} copies of {namespace}")) })
     }
 
+    fn has_pairs(&self) -> bool {
+        false
+    }
+
+    fn await_second_disk<'a>(
+        &'a self,
+        _: &'a OperationContext,
+        _: &'a router::Changed,
+        _: Option<std::time::Duration>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async {})
+    }
+
     fn has_witness(&self, namespace: Option<&Namespace>) -> bool {
         namespace.is_some_and(|namespace| namespace.full_name().ends_with(".witnessed"))
     }
@@ -500,6 +513,15 @@ impl ClusterBackend for Recorder {
         Box::pin(
             async move { Ok(vec!["n2 has fewer replicas: shard 3 of a.b moves from n1 to n2".to_owned()]) },
         )
+    }
+
+    fn preview_shrink(&self, change: router::Shrink<String>) -> BoxFuture<'_, Result<Vec<String>>> {
+        let harm = match change {
+            router::Shrink::Drain(names) => format!("drain {}", names.join(" ")),
+            router::Shrink::Remove(names) => format!("remove {}", names.join(" ")),
+            router::Shrink::Factor(factor) => format!("factor {factor}"),
+        };
+        Box::pin(async move { Ok(vec![harm]) })
     }
 
     fn drain_nodes<'a>(&'a self, nodes: &'a [String]) -> BoxFuture<'a, Result<()>> {

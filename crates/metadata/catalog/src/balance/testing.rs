@@ -251,6 +251,7 @@ fn collection(
             leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
+            is_paired: false,
             since: Epoch(1),
         }
     });

@@ -114,7 +114,8 @@ pub fn recover(
             put_node(&mut batch, &NodeRecord { state: NodeState::Removed, given_up: true, ..node });
         }
     }
-    let mut cluster = ClusterRecord { is_read_only, ..ClusterRecord::clone(&catalog.cluster) };
+    let mut cluster =
+        ClusterRecord { is_read_only, is_paired: false, ..ClusterRecord::clone(&catalog.cluster) };
     (cluster.catalog, cluster.leaving, cluster.version) = (replicas.to_vec(), Vec::new(), SUPPORTED.max);
     cluster.recoveries.push(id);
     batch.put(CLUSTER_KEY, encode(&cluster));

@@ -29,6 +29,7 @@ use super::nodes::{forget_retired, new_replica};
 use super::preconditions::active_collection;
 use super::{drops, implicit, indexes, nodes, placement_key, unborn};
 use crate::policy::{Policy, voters_among};
+use crate::record::first_epoch;
 use crate::state::{Counters, put_collection, put_counters};
 use crate::{
     Birth, Catalog, CollectionRecord, Failure, IndexSpec, IndexState, ReplicaPlacement, Reply, Reshard,
@@ -153,23 +154,39 @@ pub(super) fn new_shards(
     ranges: &[HashRange],
 ) -> Result<Vec<ShardPlacement>> {
     check_keeps_quorum(catalog, policy)?;
-    let copysets = placement::new_copysets(catalog, policy, ranges.len());
+    let mut copysets = placement::new_copysets(catalog, policy, ranges.len());
+    let is_paired = catalog.pairs().begin_under(policy);
+    let founders = if is_paired { 1 } else { usize::MAX };
+    if let [(copies, _)] = copysets.as_mut_slice()
+        && is_paired
+        && since == first_epoch()
+        && catalog.nodes().filter(|node| node.is_in_use() && policy.allows(&node.facts)).count()
+            == copies.len()
+    {
+        // If all votes are on one of two nodes, the other node can be given up.
+        copies.sort_by_key(|node| (catalog.node(*node).is_none_or(|node| !node.takes_replicas()), *node));
+    }
     for (copies, witness) in &copysets {
-        check_founders(catalog, &[copies.as_slice(), witness.as_slice()].concat(), policy)?;
+        check_founders(
+            catalog,
+            &Vec::from_iter(copies.iter().chain(witness).copied().take(founders)),
+            policy,
+        )?;
     }
     let shards = ranges.iter().zip(copysets).map(|(hashes, (copies, witness))| {
         let shard = counters.shard;
         counters.shard = shard.next();
-        let mut founder = |node| ReplicaPlacement { founder: true, ..new_replica(counters, node) };
+        let mut place = |node, founder| ReplicaPlacement { founder, ..new_replica(counters, node) };
         ShardPlacement {
             shard,
             hashes: *hashes,
-            replicas: copies.into_iter().map(&mut founder).collect(),
+            replicas: copies.into_iter().enumerate().map(|(at, node)| place(node, at < founders)).collect(),
             leaving: Vec::new(),
-            witness: witness.map(founder),
+            witness: witness.map(|node| place(node, true)),
             leaving_witnesses: Vec::new(),
             cancels: 0,
             builder: None,
+            is_paired,
             since,
         }
     });

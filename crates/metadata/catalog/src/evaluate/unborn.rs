@@ -91,12 +91,12 @@ fn unborn_target(record: &mut CollectionRecord, shard: ShardId) -> Option<&mut S
     record.reshard.as_mut()?.targets.iter_mut().find(|target| target.shard == shard && target.is_unborn())
 }
 
-/// Without a replica on such a node, all replicas found the group, which begins empty.
+/// Without a replica on such a node, all voters found the group, which begins empty.
 fn set_builder(target: &mut ShardPlacement, node: Option<NodeId>) {
     let is_there = |placed: &&ReplicaPlacement| Some(placed.node) == node;
     target.builder = target.replicas.iter().find(is_there).map(|placed| placed.replica);
-    for placed in target.replicas.iter_mut().chain(&mut target.witness) {
-        placed.founder = target.builder.is_none();
+    for (at, placed) in target.replicas.iter_mut().chain(&mut target.witness).enumerate() {
+        placed.founder = target.builder.is_none() && (at == 0 || !target.is_paired);
     }
 }
 

@@ -7,7 +7,7 @@ use base::{Epoch, NodeId, ReplicaId, ShardId};
 use document::HashRange;
 use serde::{Deserialize, Serialize};
 
-use super::{first_epoch, is_zero, yes};
+use super::{first_epoch, is_false, is_zero, yes};
 
 /// The nodes of a shard's placed copies, and the node of its placed witness.
 pub(crate) type Copyset = (Vec<NodeId>, Option<NodeId>);
@@ -39,6 +39,9 @@ pub struct ShardPlacement {
     /// Of an unborn target of a reshard: the replica that writes its tables, and begins its group alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub builder: Option<ReplicaId>,
+    /// Whether it is marked as paired ([`crate::Pairs`]). Since cluster version 27.
+    #[serde(skip_serializing_if = "is_false")]
+    pub is_paired: bool,
 }
 
 /// A [`ShardPlacement`] as any program has stored it. Before clusters had versions, `first` and `last` stood for `hashes`.
@@ -59,6 +62,8 @@ struct StoredPlacement {
     #[serde(default = "first_epoch")]
     since: Epoch,
     builder: Option<ReplicaId>,
+    #[serde(default)]
+    is_paired: bool,
 }
 
 impl TryFrom<StoredPlacement> for ShardPlacement {
@@ -77,6 +82,7 @@ impl TryFrom<StoredPlacement> for ShardPlacement {
             cancels,
             since,
             builder,
+            is_paired,
         } = stored;
         let hashes = hashes.or_else(|| Some([first?, last?].into())).ok_or("a shard has no hash range")?;
         Ok(ShardPlacement {
@@ -89,6 +95,7 @@ impl TryFrom<StoredPlacement> for ShardPlacement {
             cancels,
             since,
             builder,
+            is_paired,
         })
     }
 }

@@ -14,6 +14,7 @@ mod index_builds;
 mod key_directory;
 mod links;
 mod load;
+mod pairs;
 mod placement_keys;
 mod primaries;
 mod read_leases;
@@ -201,9 +202,14 @@ const WITNESS_SCENARIOS: &[(&str, Scenario)] = scenarios![
     witnesses::a_shard_is_split_while_a_copy_is_away,
     witnesses::a_copy_is_damaged_while_the_other_is_away,
     witnesses::each_site_is_lost,
+    witnesses::a_copy_fails_as_an_absent_witness_gets_its_vote,
+    pairs::the_disk_of_the_voter_is_lost,
+    pairs::the_second_node_is_given_up_and_replaced,
+    pairs::three_nodes_shrink_to_two,
+    pairs::a_shard_is_split_while_the_second_copy_is_away,
 ];
 
-/// The number of scenarios with witnesses.
+/// The number of scenarios with two copies, most of them with witnesses.
 pub const WITNESS_COUNT: usize = WITNESS_SCENARIOS.len();
 
 /// The number of the other scenarios. So many consecutive seeds run each of them once.

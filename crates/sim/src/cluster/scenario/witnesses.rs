@@ -2,6 +2,7 @@
 //!
 //! Invariants: either copy and the witness together have every acknowledged write, and serve again. The witness never counts as a copy.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ fn placement(fixture: &Fixture) -> Outcome<ShardPlacement> {
     Ok(catalog.placement(fixture.shard(PARTICIPANT)?).ok_or("the shard is missing")?.1.clone())
 }
 
-fn switch_off(fixture: &Fixture, node: NodeId) {
+pub(super) fn switch_off(fixture: &Fixture, node: NodeId) {
     fixture.world.schedule(&format!("{node} loses its power"));
     fixture.world.node(node).power_off(&fixture.world);
 }
@@ -153,6 +154,41 @@ pub(super) async fn the_primary_dies_while_the_other_copy_lags(fixture: &Fixture
     fixture.write(PARTICIPANT, increment()).await?;
     stream.check_against_replay().await?;
     expect("the number of events", i32::try_from(stream.events.len()), Ok(MISSED_WRITES + 1))
+}
+
+/// The factor rises to 2 while the witness's node is down. The new copy has its vote and not yet that change, when it fails. So the witness
+/// must begin without it, and later brings it up to date alone.
+pub(super) async fn a_copy_fails_as_an_absent_witness_gets_its_vote(fixture: &Fixture) -> Outcome {
+    let (world, Group { shard, witness, .. }) =
+        (&fixture.world, form(fixture, ThirdNode::OnlyWitness).await?);
+    nodes::set_factor(world, 1).await;
+    fixture.await_replicas().await?;
+    let primary = groups::leader_node(world, shard).ok_or("the shard has no primary")?;
+    let secondary = if primary == FIRST_NODE { NodeId(2) } else { FIRST_NODE };
+    switch_off(fixture, witness);
+    world.node(secondary).process().ok_or("the secondary is down")?.slow_down_disk(40);
+    let has_failed = Cell::new(false);
+    let writes = async {
+        let mut counter = 0;
+        while !has_failed.get() {
+            fixture.write(PARTICIPANT, increment()).await?;
+            counter += 1;
+        }
+        Outcome::Ok(counter)
+    };
+    let failure = async {
+        while !groups::leader(world, shard).is_some_and(|leader| leader.membership().is_joint()) {
+            sleep_ms(1).await;
+        }
+        switch_off(fixture, secondary);
+        has_failed.set(true);
+        faults::start(world, witness).await;
+    };
+    let (counter, (), ()) = join!(writes, failure, nodes::set_factor(world, 2));
+    fixture.write(PARTICIPANT, increment()).await?;
+    switch_off(fixture, primary);
+    faults::start(world, secondary).await;
+    fixture.expect(PARTICIPANT, &[counter? + 1]).await
 }
 
 /// The new copy needs a snapshot, which the old primary could not send.

@@ -6,6 +6,7 @@ use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
+use router::Shrink;
 
 use super::invitation;
 use crate::call::{Audit, Call, Needs, Spec};
@@ -13,18 +14,20 @@ use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
 /// The actions, and their [`OPTIONS`]. The value of an action is the name of a node, except that
-/// `invite` has the number of nodes that may join, and `drain` may have several names. `keepAddress` is about the node that answers.
+/// `invite` has the number of nodes that may join, and `drain` may have several names, as may `remove` in a dry run.
+/// `keepAddress` is about the node that answers.
 const FIELDS: &[Field] = &[
     field("authorities", Accepts::Bool),
     field("cancelDrain", Accepts::String),
     field("dismissLoss", Accepts::String),
     field("drain", Accepts::StringOrArray),
+    field("dryRun", Accepts::Bool),
     field("expireAfterSeconds", Accepts::Integer),
     field("force", Accepts::Bool),
     field("invite", Accepts::Integer),
     field("keepAddress", Accepts::Bool),
     field("progress", Accepts::String),
-    field("remove", Accepts::String),
+    field("remove", Accepts::StringOrArray),
     field("replaceAuthority", Accepts::Bool),
 ];
 
@@ -42,7 +45,7 @@ pub(crate) const SPEC: Spec = Spec {
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let is_given = |name: &&str| call.fields.value(name).is_some();
-        let is_action = |name: &&str| OPTIONS.iter().all(|(option, _)| option != name);
+        let is_action = |name: &&str| *name != "dryRun" && OPTIONS.iter().all(|(option, _)| option != name);
         let wanted = FIELDS.iter().map(|field| field.name).filter(is_action).filter(is_given);
         let wanted: Vec<&str> = wanted.collect();
         let [action] = wanted.as_slice() else {
@@ -55,14 +58,22 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         }
         let node = call.fields.str(action).unwrap_or_default();
         let backend = &call.state.backend;
+        let listed = listed_names(call, action)?;
+        if call.fields.bool("dryRun") == Some(true) {
+            let names = listed.unwrap_or_else(|| vec![node.to_owned()]);
+            return match *action {
+                "drain" => preview(call, Shrink::Drain(names)).await,
+                "remove" => preview(call, Shrink::Remove(names)).await,
+                _ => Err(Error::new(Code::INVALID_OPTIONS, "psdbNode: dryRun is only for 'drain' and 'remove'")),
+            };
+        }
         match *action {
-            "drain" => {
- if let Some(names) = drained_names(call)? {
- backend.drain_nodes(&names).await?;
- return Ok(Reply::new().ok());
- }
- backend.drain_nodes(&[node.to_owned()]).await?;
- }
+            "drain" if listed.is_some() => {
+                backend.drain_nodes(&listed.unwrap_or_default()).await?;
+                return Ok(Reply::new().ok());
+            }
+            "drain" => backend.drain_nodes(&[node.to_owned()]).await?,
+            "remove" if listed.is_some() => return Err(Error::bad_value("psdbNode: remove takes one node at a time")),
             "cancelDrain" => backend.cancel_drain(node).await?,
             "remove" => {
                 backend.remove_node(&call.context, node).await?;
@@ -109,11 +120,18 @@ async fn dismiss_loss(call: &Call<'_>, node: &str) -> Result<Reply> {
     Ok(reply.ok())
 }
 
-/// The names in `drain`, if that is an array.
-fn drained_names(call: &Call<'_>) -> Result<Option<Vec<String>>> {
-    let Some(Value::Array(names)) = call.fields.value("drain") else { return Ok(None) };
+/// The reply to a dry run: `harms` has a clause for each lasting harm that the change would do.
+pub(super) async fn preview(call: &Call<'_>, change: Shrink<String>) -> Result<Reply> {
+    let mut reply = Reply::new();
+    reply.value("harms", &call.state.backend.preview_shrink(change).await?.into());
+    Ok(reply.ok())
+}
+
+/// The names of an action, if they are an array.
+fn listed_names(call: &Call<'_>, action: &str) -> Result<Option<Vec<String>>> {
+    let Some(Value::Array(names)) = call.fields.value(action) else { return Ok(None) };
     let names: Option<Vec<String>> = names.iter().map(|name| name.as_str().map(str::to_owned)).collect();
-    let wrong = || Error::bad_value("psdbNode: drain needs the names of one or more nodes");
+    let wrong = || Error::bad_value(format!("psdbNode: {action} needs the names of one or more nodes"));
     names.filter(|names| !names.is_empty()).map(Some).ok_or_else(wrong)
 }
 

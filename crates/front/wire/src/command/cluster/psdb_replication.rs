@@ -4,12 +4,14 @@ use base::{Error, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
+use router::Shrink;
 
+use super::psdb_node::preview;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::command::{audited, rules};
 use crate::fields::{Accepts, Field, field};
 
-const FIELDS: &[Field] = &[field("factor", Accepts::Integer)];
+const FIELDS: &[Field] = &[field("dryRun", Accepts::Bool), field("factor", Accepts::Integer)];
 
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
@@ -24,6 +26,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let backend = &call.state.backend;
         if let Some(factor) = call.fields.non_negative("factor")? {
             let factor = u32::try_from(factor).map_err(|_| Error::bad_value("factor is too large"))?;
+            if call.fields.bool("dryRun") == Some(true) {
+                return preview(call, Shrink::Factor(factor)).await;
+            }
             backend.set_replication_factor(factor).await?;
         }
         let progress = backend.replication_progress().await?;

@@ -1,0 +1,138 @@
+//! Holds back what a client is told about paired shards until their second copies have it (`catalog::Pairs`).
+//!
+//! That concerns writes, majority reads and change streams. The wait follows the operation, and covers everything that the shards of its
+//! collections have committed by then. So it needs no knowledge of what the operation has done, or whether it was a retry.
+//!
+//! Always holds: after a successful wait, the loss of one disk takes nothing back that the operation has written or seen.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::{Code, CollectionId, Error, Namespace, Result, ShardId};
+use catalog::Catalog;
+use cluster::OperationContext;
+use cluster::command::Scope;
+use cluster::context::RETRY_MS_MAX;
+use shard::client::ShardClient;
+
+/// MongoDB's `ReadConcernMajorityNotAvailableYet`. Drivers repeat a read after it, and resume a stream.
+const MAJORITY_NOT_AVAILABLE: Code = Code(134);
+/// As long as an operation waits for a shard without a majority.
+const PATIENCE: Duration = Duration::from_millis(RETRY_MS_MAX);
+/// A wait ends so much before `maxTimeMS`, or by a tenth. A driver that has set that limit would not wait for the error.
+const REPLY_MARGIN: Duration = Duration::from_millis(500);
+
+/// What a command has changed.
+#[derive(Debug, Default)]
+pub struct Changed {
+    /// The collections, besides those that its context has noted.
+    pub scopes: Vec<Scope>,
+    /// Whether it may have changed the catalog in another way than by creating these.
+    pub is_definition: bool,
+}
+
+/// What a cursor has read, if its batches wait for second copies.
+#[derive(Clone, Debug)]
+pub(crate) struct Seen {
+    scope: Option<Scope>,
+    collections: BTreeSet<CollectionId>,
+}
+
+impl Seen {
+    /// `None` unless the read has asked for a majority.
+    pub(crate) fn of(cx: &OperationContext, namespace: &str) -> Option<Box<Seen>> {
+        let scope = || Namespace::parse(namespace).ok().map(Scope::Collection);
+        cx.reads.is_majority.then(|| Box::new(Seen { scope: scope(), collections: cx.offload.collections() }))
+    }
+}
+
+/// See the module's comment.
+pub struct SecondDisk {
+    pub(crate) client: Arc<ShardClient>,
+}
+
+impl SecondDisk {
+    /// Whether there is any group to wait for.
+    #[inline]
+    pub fn is_needed(&self) -> bool {
+        self.client.cluster().catalog.copy().pairs().exist()
+    }
+
+    /// See `router::WriteBackend::await_second_disk`.
+    pub async fn after_write(
+        &self,
+        cx: &OperationContext,
+        changed: &Changed,
+        timeout: Option<Duration>,
+    ) -> Result<()> {
+        if changed.is_definition {
+            self.client.cluster().catalog.now().await?;
+        }
+        let noted = cx.offload.collections();
+        let select = |catalog: &Catalog| {
+            let mut shards = paired(catalog, &changed.scopes, &noted);
+            // The collection of a write may be new.
+            if (changed.is_definition || !shards.is_empty()) && catalog.pairs().is_paired(CATALOG_SHARD) {
+                shards.push(CATALOG_SHARD);
+            }
+            shards
+        };
+        self.client.await_pairs(cx, self.within_deadline(cx, timeout.unwrap_or(PATIENCE)), &select).await
+    }
+
+    /// Waits after a majority read of a collection.
+    pub async fn after_read(&self, cx: &OperationContext, namespace: Namespace) -> Result<()> {
+        let seen = Seen { scope: Some(Scope::Collection(namespace)), collections: cx.offload.collections() };
+        self.await_seen(cx, &seen, self.within_deadline(cx, PATIENCE)).await
+    }
+
+    /// Waits after a batch of events. The deadline of a stream only says how long it waits for events.
+    pub(crate) async fn after_events(&self, cx: &OperationContext, scope: &Scope) -> Result<()> {
+        let select = |catalog: &Catalog| {
+            let mut shards = paired(catalog, std::slice::from_ref(scope), &BTreeSet::new());
+            shards.extend(Some(CATALOG_SHARD).filter(|shard| catalog.pairs().is_paired(*shard)));
+            shards
+        };
+        self.client.await_pairs(cx, PATIENCE, &select).await.map_err(of_read)
+    }
+
+    /// Waits after a later batch of a majority read, which may have read further collections.
+    pub(crate) async fn after_batch(&self, cx: &OperationContext, seen: &mut Seen) -> Result<()> {
+        seen.collections.extend(cx.offload.collections());
+        self.await_seen(cx, seen, PATIENCE).await
+    }
+
+    async fn await_seen(&self, cx: &OperationContext, seen: &Seen, patience: Duration) -> Result<()> {
+        let select = |catalog: &Catalog| paired(catalog, seen.scope.as_slice(), &seen.collections);
+        self.client.await_pairs(cx, patience, &select).await.map_err(of_read)
+    }
+
+    fn within_deadline(&self, cx: &OperationContext, patience: Duration) -> Duration {
+        let left = cx.deadline.map(|deadline| deadline.since(self.client.cluster().clock.monotonic()));
+        left.map_or(patience, |left| patience.min(left - REPLY_MARGIN.min(left / 10)))
+    }
+}
+
+/// The paired shards of some collections, in ascending order.
+fn paired(catalog: &Catalog, scopes: &[Scope], noted: &BTreeSet<CollectionId>) -> Vec<ShardId> {
+    let mut records = Vec::from_iter(noted.iter().filter_map(|id| catalog.collection(*id)));
+    for scope in scopes {
+        match scope {
+            Scope::Collection(namespace) => records.extend(catalog.find(namespace)),
+            _ => records.extend(catalog.active().filter(|record| scope.includes(&record.namespace))),
+        }
+    }
+    let mut shards = Vec::from_iter(records.into_iter().flat_map(|record| catalog.pairs().of(record)));
+    shards.sort_unstable();
+    shards.dedup();
+    shards
+}
+
+fn of_read(error: Error) -> Error {
+    match error.code {
+        Code::WRITE_CONCERN_FAILED => Error::new(MAJORITY_NOT_AVAILABLE, error.message),
+        _ => error,
+    }
+}
