@@ -125,8 +125,9 @@ def test_a_removal_asks_first_and_the_removed_node_turns_drivers_away(tmp_path):
         asked = subprocess.run([PROGRAM, *remove], stdin=terminal, stdout=terminal, stderr=subprocess.PIPE, timeout=120, check=False)
         os.close(keyboard)
         os.close(terminal)
-        assert asked.returncode == 1 and b"by 1 instead of 2 disks" in asked.stderr
-        assert psdb(*remove).returncode == 0
+        assert asked.returncode == 1 and b"one of their 3 voters" in asked.stderr
+        assert psdb(*remove).returncode == 1
+        assert psdb(*remove, "--yes").returncode == 0
 
         cluster.separate_regions(0)
         until(lambda: "This node was removed" in psdb("status", "--uri", third.address).stdout, "the explanation")

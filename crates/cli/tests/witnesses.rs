@@ -39,7 +39,7 @@ fn two_nodes_fail_over_after_the_remedy_of_doctor() {
     let witness = NodeProcess::start(&Vec::from_iter(
         invitation.split_whitespace().skip_while(|word| *word != "--join"),
     ));
-    assert_has(&first.run(&["node", "drain", "n3"], "").stderr, "shards lose their witness");
+    assert_has(&first.run(&["node", "drain", "n3", "--yes"], "").stderr, "shards lose their witness");
     first.ok(&["node", "drain", "n3", "--cancel"]);
     assert_has(&first.ok(&["node", "replication", "2"]), "every shard has 2 copies and a witness");
     assert_has(&first.ok(&["status"]), ", witness)");

@@ -13,6 +13,7 @@ mod chaos;
 mod child;
 mod cluster;
 mod config;
+mod consent;
 mod count;
 mod del;
 mod delete;

@@ -1,15 +1,14 @@
 //! `psdb node`: shows, invites, drains and removes the nodes of a cluster, and changes its replication factor.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use bson::{Document, doc};
+use bson::{Bson, Document, doc};
 use client::{Client, ClientError};
 
 use super::availability::{Copies, Outage};
 use super::status::{documents, nodes_table, text};
-use super::{availability, invite};
+use super::{availability, consent, invite};
 use crate::connection::ServerArgs;
 use crate::execute;
 use crate::failure::Failure;
@@ -84,7 +83,7 @@ enum Action {
         /// Cancel the drain and keep using the nodes.
         #[arg(long)]
         cancel: bool,
-        /// Do not ask before a copy or a witness that is down is given up. Only a terminal is asked.
+        /// Do not ask. A script needs this for a drain that lowers a quorum.
         #[arg(long, conflicts_with = "cancel")]
         yes: bool,
     },
@@ -96,8 +95,11 @@ enum Action {
         target: ServerArgs,
         /// The new factor, from 1 to 7. It takes 3 to keep serving without a node, or 2 and a third node for witnesses.
         factor: Option<u32>,
+        /// Do not ask. A script needs this for a factor that lowers a quorum.
+        #[arg(long, requires = "factor")]
+        yes: bool,
     },
-    /// Remove drained or dead nodes from the cluster. They can be stopped then.
+    /// Remove drained or dead nodes from the cluster, or give up the silent one of two nodes. They can be stopped then.
     #[command(after_help = "Examples:\n  psdb node remove n3 --uri 127.0.0.1:27017")]
     Remove {
         #[command(flatten)]
@@ -105,7 +107,7 @@ enum Action {
         /// The names of the nodes.
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
-        /// Do not ask if fewer disks would acknowledge a write afterwards. Only a terminal is asked.
+        /// Do not ask. A script needs this for a removal that lowers a quorum.
         #[arg(long)]
         yes: bool,
     },
@@ -163,19 +165,19 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Action::DismissLoss { target, name } => {
             let reply = ask(&target.connect()?, "dismissLoss", &name).await?;
-            let folders = Vec::from_iter(
-                reply.get_array("folders").into_iter().flatten().filter_map(bson::Bson::as_str),
-            );
+            let folders =
+                Vec::from_iter(reply.get_array("folders").into_iter().flatten().filter_map(Bson::as_str));
             output::say(format!(
                 "The report is dismissed. The former data of {name} stays in {} until you delete it",
                 folders.join(" and ")
             ))
         }
-        Action::Replication { target, factor } => replication(&target.connect()?, factor).await,
+        Action::Replication { target, factor, yes } => replication(&target.connect()?, factor, yes).await,
         Action::Remove { target, names, yes } => {
-            let client = target.connect()?;
-            for name in distinct(names) {
-                remove(&client, &name, yes).await?;
+            let (client, names) = (target.connect()?, distinct(names));
+            agree(&client, doc! { "psdbNode": 1, "remove": &names }, yes).await?;
+            for name in names {
+                remove(&client, &name).await?;
             }
             Ok(())
         }
@@ -210,28 +212,8 @@ fn distinct(mut names: Vec<String>) -> Vec<String> {
 }
 
 async fn drain(client: &Client, names: &[String], yes: bool) -> Result<(), Failure> {
-    let witnessed = super::placement::count_witnessed(client).await.unwrap_or(0);
-    if witnessed > 0 {
-        for name in names {
-            confirm_smaller_quorum(client, name, yes).await?;
-        }
-    }
-    match names {
-        // Earlier releases take no array.
-        [name] => ask(client, "drain", name).await?,
-        _ => client.run_command("admin", doc! { "psdbNode": 1, "drain": names }).await?,
-    };
-    if witnessed > 0 && super::placement::count_witnessed(client).await.is_some_and(|left| left < witnessed) {
-        let reply = super::placement::ask(client, None, &Document::new(), false).await.unwrap_or_default();
-        let (loss, remedy) = match execute::number(&reply, "copies") {
-            1 => ("have one copy left", "Add a node"),
-            _ => ("lose their witness", "Add a witness with 'psdb node invite --witness'"),
-        };
-        output::warn(format!(
-            "warning: shards {loss}, so 1 disk acknowledges their writes, and they do not fail over. {remedy}, or run 'psdb node drain {} --cancel'",
-            names.join(" ")
-        ));
-    }
+    agree(client, doc! { "psdbNode": 1, "drain": names }, yes).await?;
+    client.run_command("admin", doc! { "psdbNode": 1, "drain": names }).await?;
     let bar = output::progress(Some(0), TEMPLATE).with_message(names.join(", "));
     let mut stall = Stall::default();
     let mut empty_since: Option<Instant> = None;
@@ -268,10 +250,16 @@ async fn drain(client: &Client, names: &[String], yes: bool) -> Result<(), Failu
     ))
 }
 
-async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure> {
+async fn replication(client: &Client, factor: Option<u32>, yes: bool) -> Result<(), Failure> {
     let wanted = factor.map(i64::from);
     let mut command = doc! { "psdbReplication": 1 };
-    command.extend(wanted.map(|factor| doc! { "factor": factor }).unwrap_or_default());
+    if let Some(factor) = wanted {
+        let present = execute::number(&client.run_command("admin", command.clone()).await?, "factor");
+        command.insert("factor", factor);
+        if factor < present {
+            agree(client, command.clone(), yes).await?;
+        }
+    }
     let (bar, mut stall) = (output::progress(Some(0), REPLICATION_TEMPLATE), Stall::default());
     let ([factor, copies, shards, pending], has_witness) = loop {
         let reply = client.run_command("admin", command.clone()).await?;
@@ -358,26 +346,31 @@ impl Stall {
     }
 }
 
-/// Asks a terminal if fewer disks would acknowledge writes without a node that is down.
-async fn confirm_smaller_quorum(client: &Client, name: &str, yes: bool) -> Result<(), Failure> {
-    let asks = !yes && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    if asks && let Some(warning) = super::placement::smaller_quorum_without(client, name).await {
-        output::warn(warning);
-        if !super::recover::is_confirmed()? {
-            return Err(Failure::refused("nothing was changed"));
+/// Lets the server tell what a command would harm, and fails unless the user agrees to that.
+async fn agree(client: &Client, mut command: Document, yes: bool) -> Result<(), Failure> {
+    command.insert("dryRun", true);
+    let harms = match client.run_command("admin", command).await {
+        Ok(reply) => {
+            let harms = reply.get_array("harms").into_iter().flatten().filter_map(Bson::as_str);
+            harms.map(|harm| format!("after this change, {harm}")).collect()
         }
-    }
-    Ok(())
+        Err(error) if matches!(error.code(), Some(base::Code::UNKNOWN_FIELD | base::Code::TYPE_MISMATCH)) => {
+            vec![
+                "this node runs an earlier release, which cannot tell whether the change lowers a quorum"
+                    .to_owned(),
+            ]
+        }
+        Err(error) => return Err(error.into()),
+    };
+    consent::require(yes, &harms)
 }
 
-async fn remove(client: &Client, name: &str, yes: bool) -> Result<(), Failure> {
-    confirm_smaller_quorum(client, name, yes).await?;
+async fn remove(client: &Client, name: &str) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
         let command = doc! { "psdbNode": 1, "remove": name };
         match client.run_command("admin", command).await {
             Ok(_) => {
-                super::placement::warn_of_small_quorum(client).await;
                 return output::say(format!("{name} was removed from the cluster and can be stopped"));
             }
             // Another node is still taking over its vote in the catalog.

@@ -1,13 +1,12 @@
 //! `psdb placement`: shows and changes the regions and zones that have the data of a database.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use bson::{Document, doc};
 use client::Client;
 
+use super::consent;
 use super::node::Stall;
-use super::recover::is_confirmed;
 use super::status::{documents, text};
 use crate::connection::ServerArgs;
 use crate::execute::number;
@@ -49,7 +48,7 @@ pub(super) struct Arguments {
     /// Only show what the change would do.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before replicas move, or after a warning. Without a terminal, nothing is asked.
+    /// Do not ask. A script needs this for a change that ends a confinement, lowers a quorum, or deletes a dropped collection.
     #[arg(long, short)]
     yes: bool,
     /// Print the reply of the server as JSON, and do not wait.
@@ -67,29 +66,33 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         change.insert("reset", true);
     }
     let (database, is_done) = (database.as_deref(), dry_run || change.is_empty());
-    let shown = ask(&client, database, &change, dry_run || !json).await?;
-    if json {
-        return output::json_line(&shown);
+    let shown = ask(&client, database, &change, true).await?;
+    match json {
+        true if is_done => return output::json_line(&shown),
+        true => consent::require(yes, &harms(database, &shown))?,
+        false => {
+            output::say(describe(database, &shown))?;
+            if is_done {
+                return Ok(());
+            }
+            let is_notable = number(&shown, "replicasToMove") > 0 || !warnings(database, &shown).is_empty();
+            if !yes && (!harms(database, &shown).is_empty() || is_notable && consent::can_ask()) {
+                consent::confirm()?;
+            }
+        }
     }
-    output::say(describe(database, &shown))?;
-    if is_done {
-        return Ok(());
-    }
-    let asks = !yes
-        && (number(&shown, "replicasToMove") > 0 || !warnings(database, &shown).is_empty())
-        && std::io::stdin().is_terminal()
-        && output::is_terminal();
-    if asks && !is_confirmed()? {
-        return Err(Failure::refused("nothing was changed"));
-    }
-    if asks
-        && ask(&client, database, &change, true).await?.get("dropsToRelease") != shown.get("dropsToRelease")
+    if !yes
+        && consent::can_ask()
+        && harms(database, &ask(&client, database, &change, true).await?) != harms(database, &shown)
     {
         return Err(Failure::refused(
-            "nothing was changed, because the dropped collections differ from the preview now: repeat the command",
+            "nothing was changed, because the cluster differs from the preview now: repeat the command",
         ));
     }
-    apply(&client, database, &change).await
+    match json {
+        true => output::json_line(&ask(&client, database, &change, false).await?),
+        false => apply(&client, database, &change).await,
+    }
 }
 
 /// Changes a placement, and waits until the shards have followed.
@@ -142,101 +145,6 @@ pub(super) async fn ask(
     Ok(client.run_command("admin", command).await?)
 }
 
-/// Warns if the cluster, or the area of a database, has too few nodes for the quorum of its replication factor.
-pub(super) async fn warn_of_small_quorum(client: &Client) {
-    // The user may not be allowed to read placements.
-    let reply = ask(client, None, &Document::new(), false).await.unwrap_or_default();
-    let smallest = [&reply]
-        .into_iter()
-        .chain(documents(&reply, "databases"))
-        .min_by_key(|own| number(own, "copies") + witnesses(own))
-        .unwrap_or(&reply);
-    let (copies, factor) = (number(smallest, "copies"), number(&reply, "replicationFactor"));
-    if witnesses(smallest) > 0 {
-        return;
-    }
-    if factor == 2 {
-        output::warn(format!(
-            "warning: a write to {} is acknowledged by 1 disk, and nothing fails over. 'psdb doctor' says how to get two copies and a witness",
-            smallest.get_str("database").unwrap_or("the cluster")
-        ));
-    } else if disks(copies) < disks(factor) {
-        output::warn(format!(
-            "warning: {} has nodes for only {copies} of its {factor} copies, so a write is now acknowledged by {} instead of {} disks. Add a node to \
-             restore that quorum",
-            smallest.get_str("database").unwrap_or("the cluster"),
-            disks(copies),
-            disks(factor)
-        ));
-    }
-}
-
-/// A warning if fewer disks would acknowledge some writes after the removal of this node, which is down.
-pub(super) async fn smaller_quorum_without(client: &Client, name: &str) -> Option<String> {
-    let reply = ask(client, None, &Document::new(), false).await.ok()?;
-    let status = client.run_command("admin", doc! { "psdbStatus": 1 }).await.ok()?;
-    let is = |node: &Document, flag: &str| node.get_bool(flag).unwrap_or(false);
-    let in_use = documents(&status, "nodes")
-        .filter(|node| (is(node, "storage") || is(node, "witness")) && !is(node, "draining"));
-    let (removed, staying): (Vec<_>, Vec<_>) =
-        in_use.partition(|node| text(node, "name") == name || text(node, "listen") == name);
-    let removed = removed
-        .into_iter()
-        .find(|node| is(node, "dead") || witnesses(&reply) > 0 && text(node, "health") == "down")?;
-    let mut placements = [&reply].into_iter().chain(documents(&reply, "databases"));
-    placements.find_map(|own| {
-        let count = |role| staying.iter().filter(|node| allows(own, node) && is(node, role)).count();
-        let left = i64::try_from(count("storage")).ok()?;
-        let left = left + i64::from(left == 2 && count("witness") > 0);
-        // A node whose labels have changed still has its replicas, and their votes.
-        let database = own.get_str("database").ok();
-        let is_placed_so = |shard: &&Document| {
-            let name = shard.get_str("collection").ok().and_then(|name| name.split_once('.')).map(|(name, _)| name);
-            name.is_some_and(|name| {
-                database == documents(&reply, "databases").map(|other| text(other, "database")).any(|other| other == name).then_some(name)
-            })
-        };
-        let has_replica = |shard: &&Document| documents(shard, "replicas").any(|replica| number(replica, "node") == number(removed, "node"));
-        let held = documents(&status, "shards").filter(is_placed_so).filter(has_replica);
-        let held = held.filter_map(|shard| i64::try_from(documents(shard, "replicas").count()).ok());
-        let copies = held.chain(allows(own, removed).then(|| number(own, "copies"))).max()?;
-        let (before, after) = (disks(copies.min(number(&reply, "replicationFactor")) + witnesses(own)), disks(left));
-        (after < before).then(|| {
-            let whose = own.get_str("database").unwrap_or("the cluster");
-            format!(
-                "warning: without {name}, a write to {whose} is acknowledged by {after} instead of {before} disks. To keep the \
-                 quorum, add a node before you remove {name}"
-            )
-        })
-    })
-}
-
-/// Whether the placement in a reply allows copies on a node of the status.
-fn allows(reply: &Document, node: &Document) -> bool {
-    let Ok(area) = reply.get_document("placement").and_then(|placement| placement.get_str("only")) else {
-        return true;
-    };
-    let Ok(labels) = node.get_document("labels") else { return false };
-    let (region, zone) = (text(labels, "region"), text(labels, "zone"));
-    (area == region || area == zone) && reply.get_str("region").ok().is_none_or(|pinned| pinned == region)
-}
-
-/// How many placements give their shards a witness. `None` if the user may not read them.
-pub(super) async fn count_witnessed(client: &Client) -> Option<i64> {
-    let reply = ask(client, None, &Document::new(), false).await.ok()?;
-    Some(documents(&reply, "databases").chain([&reply]).map(witnesses).sum())
-}
-
-/// The number of witnesses that the placement in a reply gives each shard.
-fn witnesses(reply: &Document) -> i64 {
-    reply.get_bool("witness").map_or(0, i64::from)
-}
-
-/// How many disks acknowledge a write. Of an even number of replicas, one does not vote.
-fn disks(replicas: i64) -> i64 {
-    (replicas + 1) / 2
-}
-
 /// A reply in sentences.
 pub(super) fn describe(database: Option<&str>, reply: &Document) -> String {
     let inherited = if reply.get_bool("inherited").unwrap_or(false) { ", as for the cluster" } else { "" };
@@ -279,30 +187,39 @@ fn warnings(database: Option<&str>, reply: &Document) -> Vec<String> {
     if reply.get_bool("exists").is_ok_and(|exists| !exists) {
         warnings.push(format!("no database {name} exists. Its placement applies once it is created"));
     }
-    if reply.get_bool("losesWitness").unwrap_or(false) {
-        warnings.push(format!("the area has no node for a witness, so 1 disk acknowledges the writes of {name}, and nothing fails over. Writes that an \
-             absent copy lacks are then on 1 disk too. Add a witness in the area first"));
-    }
-    if let Ok(area) = reply.get_str("leavesArea") {
-        warnings.push(format!(
-            "the data of {name} had to stay in {area}. With this placement it can leave {area}"
-        ));
-    }
     if reply.get_bool("archivesAwaitUpgrade").unwrap_or(false) {
         warnings.push(format!(
             "archived change logs outside of the area may have values of {name} until all nodes are upgraded"
+        ));
+    }
+    warnings.extend(harms(database, reply));
+    warnings
+}
+
+/// The warnings that nobody may overlook.
+fn harms(database: Option<&str>, reply: &Document) -> Vec<String> {
+    let (name, mut harms) = (database.unwrap_or("the cluster"), Vec::new());
+    if reply.get_bool("losesWitness").unwrap_or(false) {
+        harms.push(format!(
+            "the area has no node for a witness, so the majority writes of {name} stop while either copy is down. Writes that an absent \
+             copy lacks are then on 1 disk. Add a witness in the area first"
+        ));
+    }
+    if let Ok(area) = reply.get_str("leavesArea") {
+        harms.push(format!(
+            "the data of {name} had to stay in {area}. With this placement it can leave {area}"
         ));
     }
     let released = Vec::from_iter(
         reply.get_array("dropsToRelease").into_iter().flatten().filter_map(bson::Bson::as_str),
     );
     if !released.is_empty() {
-        warnings.push(format!(
+        harms.push(format!(
             "these dropped collections have replicas outside of the area. Setting this placement deletes them, and `psdb undo` then cannot bring them back: {}",
             released.join(", ")
         ));
     }
-    warnings
+    harms
 }
 
 fn setting(described: &Document) -> String {

@@ -1,12 +1,11 @@
 //! `psdb recover`: makes a working cluster of the stopped survivors of one that has lost its majority for good.
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use server::{Member, Plan, Recovery, ShardPlan};
 
-use super::environment;
 use super::key_options::KeyOptions;
+use super::{consent, environment};
 use crate::failure::Failure;
 use crate::output;
 use crate::table;
@@ -58,10 +57,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         );
     }
     show(recovery.details())?;
-    if !arguments.yes && !is_confirmed()? {
-        return Err(Failure::refused(
-            "nothing was changed. To follow this plan, repeat the command with --yes",
-        ));
+    if !arguments.yes {
+        consent::confirm()?;
     }
     output::say("Writing the recovered data. This takes about as long as copying it.")?;
     for folder in recovery.apply().await? {
@@ -125,14 +122,4 @@ fn show(plan: &Plan) -> Result<(), Failure> {
         "\nWarning: nodes that are given up can still take writes if they run, until they hear from the recovered cluster. These \
          writes are lost. Make sure that they stay off, or that clients cannot reach them.\n",
     )
-}
-
-pub(super) fn is_confirmed() -> Result<bool, Failure> {
-    if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
-        return Ok(false);
-    }
-    output::say("Type yes to follow this plan:")?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(answer.trim() == "yes")
 }

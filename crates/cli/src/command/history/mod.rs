@@ -6,16 +6,4 @@ mod shown;
 pub(super) mod undo;
 mod verdict;
 
-use std::io::IsTerminal;
-
-use super::recover::is_confirmed;
-use crate::failure::Failure;
-
-/// Fails unless the user agrees at a terminal.
-fn confirm() -> Result<(), Failure> {
-    match is_confirmed()? {
-        true => Ok(()),
-        false if std::io::stdin().is_terminal() => Err(Failure::refused("nothing was changed")),
-        false => Err(Failure::refused("nothing was changed; --yes does it without asking")),
-    }
-}
+use super::consent::confirm;

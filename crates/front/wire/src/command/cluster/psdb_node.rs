@@ -122,8 +122,9 @@ async fn dismiss_loss(call: &Call<'_>, node: &str) -> Result<Reply> {
 
 /// The reply to a dry run: `harms` has a clause for each lasting harm that the change would do.
 pub(super) async fn preview(call: &Call<'_>, change: Shrink<String>) -> Result<Reply> {
+    let harms = call.state.backend.preview_shrink(change).await?;
     let mut reply = Reply::new();
-    reply.value("harms", &call.state.backend.preview_shrink(change).await?.into());
+    reply.strings("harms", harms.iter().map(String::as_str));
     Ok(reply.ok())
 }
 

@@ -1,0 +1,33 @@
+//! A script changes nothing that does lasting harm, unless it says `--yes`.
+
+use crate::process::NodeProcess;
+use crate::recover::peer;
+
+#[test]
+fn a_lower_quorum_and_the_end_of_a_confinement_take_yes() {
+    let first = NodeProcess::start(&["--region", "eu", "--zone", "a"]);
+    let _others =
+        ["eu", "eu", "us"].map(|region| NodeProcess::start(&["--region", region, "--join", &peer(&first)]));
+    first.ok(&["insert", "shop.orders", "{}"]);
+    first.ok(&["placement", "shop", "--only", "eu"]);
+    for (command, harm) in [
+        (&["placement", "shop", "--home", "eu"][..], "it can leave eu"),
+        (&["placement", "shop", "--home", "eu", "--json"], "it can leave eu"),
+        (&["placement", "shop", "--reset"], "it can leave eu"),
+        (&["node", "replication", "1"], "by 1 instead of 2 disks"),
+    ] {
+        let refused = first.run(command, "yes\n");
+        let said = format!("{}{}", refused.stdout, refused.stderr);
+        assert!(refused.code == 1 && said.contains(harm) && said.contains("--yes"), "{command:?}: {said}");
+    }
+    assert!(first.ok(&["placement", "shop"]).starts_with("Placement of shop: only eu"));
+    assert!(first.ok(&["node", "replication"]).contains("factor is 3"));
+
+    first.ok(&["placement", "shop", "--reset", "--json", "--yes"]);
+    first.ok(&["node", "replication", "2"]);
+    let refused = first.run(&["node", "drain", "n3", "n4"], "");
+    assert!(refused.code == 1 && refused.stderr.contains("shards lose their witness"), "{}", refused.stderr);
+    assert!(!first.ok(&["node", "list"]).contains("is being drained"));
+    first.ok(&["node", "drain", "n4"]);
+    first.ok(&["node", "remove", "n4"]);
+}
