@@ -1,9 +1,13 @@
 """Nodes for the tests of history and undo."""
 
+import itertools
+
 import pytest
 
 from tests.harness import Cluster, Processes
 from tests.history.support import PROGRAM
+
+NUMBERS = itertools.count()
 
 
 @pytest.fixture
@@ -25,7 +29,8 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def client(cluster):
-    with cluster[0].connect(appname="tests") as client:
+    """Each test is another author, because an undo considers the earlier removals of its author."""
+    with cluster[0].connect(appname=f"tests{next(NUMBERS)}") as client:
         yield client
 
 

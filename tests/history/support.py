@@ -32,3 +32,7 @@ def undo(client, statements, **options):
 
 def shard(collection, count=12):
     collection.database.client.admin.command("shardCollection", collection.full_name, key={"_id": "hashed"}, numInitialChunks=count)
+
+
+def application(client):
+    return client.options.pool_options.appname

@@ -11,7 +11,7 @@ import pytest
 from pymongo.errors import OperationFailure
 
 from tests.harness import Cluster, Node, until
-from tests.history.support import PROGRAM, history, psdb, shard, undo
+from tests.history.support import PROGRAM, application, history, psdb, shard, undo
 
 FIGURES = ("outcome", "collections", "conflicts", "leftOut", "reverted", "reinserted", "removed", "merged", "undo")
 NUMBERS = itertools.count()
@@ -145,7 +145,7 @@ def test_steps_are_undone_one_by_one(client, db):
     since = now()
     ids = [undo(client, 1, dryRun=True, **period(db, step))["statements"][0]["statement"] for step in steps]
     for statement in reversed(ids):
-        assert [undo(client, statement, since=since)["conflicts"] for _ in range(2)] == [[], []]
+        assert [as_previewed(db, statement, since=since, removeAnyway=True)["conflicts"] for _ in range(2)] == [[], []]
     assert state(db) == right
 
 
@@ -235,7 +235,7 @@ def test_a_write_between_two_replacements_stays_or_is_listed(cluster, client, db
         for between in ([], [lambda db: seed(shop[db.name])]):
             since = period(db, first, *between)["since"]
             with young(client) if is_young else contextlib.nullcontext():
-                choice = period(db, second) | {"since": since, "application": "tests"}
+                choice = period(db, second) | {"since": since, "application": application(db.client)}
             assert (as_previewed(db, **choice)["outcome"] == "all") == (not between)
             assert db.a.find_one("seed") if between and second is not drop else state(db)["a"] == right
     forced = as_previewed(db, force=True, **choice)
@@ -266,7 +266,7 @@ def test_a_preview_finds_the_clashes_between_two_merged_collections(cluster, db)
     with cluster[0].connect(appname="shop") as shop:
         choice = period(db, drop, lambda db: shop[db.name].a.insert_many([{"_id": 0, "mail": "new"}, {"_id": 9, "mail": "a1"}]), drop)
     seed(db)
-    assert reasons(as_previewed(db, merge=True, application="tests", **choice)) == ["idTaken", "uniqueKey"]
+    assert reasons(as_previewed(db, merge=True, application=application(db.client), **choice)) == ["idTaken", "uniqueKey"]
 
 
 def test_a_merge_copies_nothing_that_would_expire(db):
@@ -279,123 +279,18 @@ def test_a_merge_copies_nothing_that_would_expire(db):
     assert (reply["merged"], reasons(reply), db[side].distinct("_id")) == (1, ["expired"], [0, 1])
 
 
-def archive(stage):
-    return lambda db: db.a.aggregate([{"$match": {"_id": {"$gte": 1200}}}, {stage: "fresh"}])
-
-
-def drop_young(db):
-    with young(db.client):
-        drop(db)
-
-
-@pytest.mark.parametrize(("stage", "loss"), [("$out", drop_young), ("$merge", drop), ("$out", lambda db: db.a.delete_one({"_id": 1202}))])
-def test_the_last_copy_stays_if_only_the_copying_is_chosen(db, stage, loss):
-    fill(db.a, 1205)
-    db.b.insert_one({"_id": 1202, "mail": "unrelated"})
-    choice = period(db, archive(stage))
-    db.b.drop()
-    db.a.delete_one({"_id": 0})
-    assert undo(db.client, 1, dryRun=True, **choice)["outcome"] == "all"
-    loss(db)
-    reply = as_previewed(db, **choice)
-    assert (reasons(reply), db.fresh.count_documents({})) == (["withheld"], 5) and db.a.full_name in reply["leftOut"][0]
-    assert (as_previewed(db, removeAnyway=True, **choice)["outcome"], db.fresh.count_documents({})) == ("all", 0)
-
-
-@pytest.mark.parametrize("stage", ["$out", "$merge"])
-def test_a_part_of_a_document_stays_when_its_original_is_deleted_by_the_undo_of_an_undo(db, stage):
-    db.a.insert_one({"_id": 0, "mail": "a0", "street": "Elm", "town": "Port"})
-    choice = period(db, lambda db: db.a.aggregate([{"$project": {"mail": 1}}, {stage: "fresh"}]))
-    undo(db.client, as_previewed(db, **period(db, lambda db: db.a.delete_many({})))["undo"])
-    assert (reasons(as_previewed(db, **choice)), db.fresh.count_documents({})) == (["withheld"], 1)
-
-
-def test_a_delete_from_a_replacement_withholds_nothing_once_the_original_is_back(db):
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_streams_learn_that_a_collection_is_back(client, db, is_created_again):
     fill(db.a)
-    right = state(db)
-    steps = [lambda db: db.a.aggregate([{"$out": "fresh"}]), rename("fresh", "a"), copy, rename("fresh", "a"), lambda db: db.a.delete_one({})]
-    choices = [period(db, step) for step in steps]
-    assert ([as_previewed(db, **choice)["outcome"] for choice in reversed(choices)], state(db)) == (5 * ["all"], right)
-
-
-@pytest.mark.parametrize("empties", [True, False])
-@pytest.mark.parametrize("successor", ["a projection", "filled by the same undo"])
-def test_the_last_copy_stays_if_the_successor_of_its_original_cannot_take_its_place(cluster, db, successor, empties):
-    whole = {"_id": 0, "mail": "a0", "street": "Elm", "town": "Port"}
-    db.a.insert_one(whole)
-    since = now()
-    with cluster[0].connect(appname="mistaken") as mistaken:
-        mistaken[db.name].a.aggregate([{"$out": "b"}])
-        if empties:
-            db.a.delete_many({})
-        db.b.aggregate([{"$project": {"mail": 1}}, {"$out": "a"}])
-        if successor != "a projection":
-            mistaken[db.name].b.aggregate([{"$merge": "a"}])
-    assert (reasons(as_previewed(db, scope=db.name, since=since, application="mistaken")), db.b.find_one()) == (["withheld"], whole)
-
-
-def leave_stubs(db):
-    db.a.delete_many({})
-    db.fresh.aggregate([{"$project": {"mail": 1}}, {"$merge": "a"}])
-
-
-def cap_young(db, name="a"):
-    with young(db.client):
-        db.command("convertToCapped", name, size=4096)
-
-
-@pytest.mark.parametrize("stage", ["$out", "$merge"])
-@pytest.mark.parametrize("loss", [leave_stubs, cap_young])
-def test_the_last_copy_stays_although_the_place_of_its_original_is_used(db, stage, loss):
-    db.a.insert_many({"_id": n, "mail": f"m{n}", "street": "Elm", "town": "Port"} for n in range(200))
-    choice = period(db, lambda db: db.a.aggregate([{stage: "fresh"}]))
-    loss(db)
-    assert (reasons(as_previewed(db, **choice)), db.fresh.count_documents({})) == (["withheld"], 200)
-
-
-def test_the_conversion_of_another_collection_withholds_nothing(db):
-    fill(db.a)
-    fill(db.b)
-    choice = period(db, lambda db: db.a.aggregate([{"$out": "fresh"}]))
-    cap_young(db, "b")
-    assert as_previewed(db, **choice)["outcome"] == "all"
-
-
-def test_the_last_copy_stays_if_the_id_of_its_original_was_used_before(cluster, db):
-    fill(db.a)
-    since = now()
-    with cluster[0].connect(appname="job") as job:
-        job[db.name].log.insert_one({"step": "start"})
-        db.a.delete_many({})
-        db.a.insert_one({"_id": 0, "mail": "next"})
-        job[db.name].a.aggregate([{"$out": "b"}])
-    db.a.delete_many({})
-    assert (reasons(as_previewed(db, scope=db.name, since=since, application="job")), db.b.count_documents({})) == (["withheld"], 1)
-
-
-def test_flags_with_the_same_id_are_no_copies(db):
-    db.a.insert_one({"_id": "ann", "active": True})
-    choice = period(db, lambda db: db.b.insert_one({"_id": "ann", "banned": True}))
-    db.a.delete_many({})
-    assert as_previewed(db, **choice)["outcome"] == "all"
-
-
-def test_neither_one_delete_nor_a_dropped_backup_blocks_the_undo_of_a_wrong_out(db):
-    fill(db.a, 5)
-    db.b.insert_one({"_id": "old"})
-    choice = period(db, lambda db: db.a.aggregate([{"$out": "b"}]))
-    db.a.delete_one({"_id": 0})
-    db.b.aggregate([{"$out": "backup"}])
-    db.backup.drop()
-    assert (as_previewed(db, **choice)["outcome"], db.b.distinct("_id")) == ("all", ["old"])
-
-
-def test_the_drop_of_a_spare_copy_withholds_nothing(db):
-    right = prepare(db)
-    copy(db)
-    choice = period(db, rebuild)
-    db.fresh.drop()
-    assert (as_previewed(db, **choice)["outcome"], state(db)) == ("all", right)
+    choice = period(db, drop)
+    if is_created_again:
+        db.a.create_index("mail")
+    with db.watch() as wide, db.a.watch() as own:
+        undo(client, 1, **choice)
+        db.end.insert_one({})
+        *_, last = itertools.takewhile(lambda event: event["operationType"] != "insert", wide)
+        assert (last["operationType"], last["to"]["coll"]) == ("rename", "a")
+        assert [event["operationType"] for event in own][-1] == "invalidate"
 
 
 REPLACEMENTS = {"drop": [drop, lambda db: shard(db.a)], "out": [out("a")], "rename": [rename("b", "a")]}
@@ -556,4 +451,4 @@ def test_a_preview_finds_a_taken_key_in_a_collection_that_is_still_dropped(clust
     prepare(db)
     with cluster[0].connect(appname="shop") as shop:
         choice = period(db, lambda db: db.a.update_one({"_id": 1}, {"$set": {"mail": "wrong"}}), lambda db: shop[db.name].a.insert_one({"_id": "new", "mail": "a1"}), drop)
-    assert reasons(as_previewed(db, application="tests", **choice)) == ["uniqueKey"]
+    assert reasons(as_previewed(db, application=application(db.client), **choice)) == ["uniqueKey"]

@@ -109,6 +109,10 @@ def test_the_last_line_and_the_exit_code(cluster, client, db):
     done = run("--yes", "--remove-anyway", "--json", "--check")
     assert (done.returncode, json.loads(done.stdout)["removed"], "Would remove 1 document" in done.stderr) == (4, 1, True)
     assert verdict(run("--yes", "--force", "--check")) == (0, "All of it came back.")
+    db.c.update_one({"_id": 0}, {"$set": {"v": 3}})
+    mistakes = [last(db.c, 0)]
+    db.c.update_one({"_id": 0}, {"$set": {"v": 4}})
+    assert [verdict(run(*words))[0] for words in (["--yes"], ["--yes", "--json"], [], ["--dry-run"])] == [4, 4, 4, 0]
 
 
 def test_a_second_try_chooses_no_more_than_the_first(processes):

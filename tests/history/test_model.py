@@ -30,12 +30,12 @@ COVERAGE = {
     ],
     200: [
         *("earlier bytes", "step by step", "undo after its undo", "independent documents are back", "concurrent writes", "cancelled statement"),
-        *("outcome part", "outcome nothing", "by period", "by user", "by ids", "batches", "collection restore"),
+        *("outcome part", "outcome nothing", "by period", "by user", "by ids", "by half", "batches", "collection restore"),
     ],
     2000: [
         *(f"theme {theme}" for theme in THEMES),
         *(f"conflict {reason}" for reason in ["laterWrite", "idTaken", "deleted", "uniqueKey", "validator", "nameTaken", "transaction", "movedValue", "withheld"]),
-        *("collection rename", "collection view", "overwritten", "merged", "leftOut", "late writes", "force afterwards"),
+        *("collection rename", "collection view", "overwritten", "merged", "leftOut", "late writes", "force afterwards", "half of a move"),
     ],
 }
 

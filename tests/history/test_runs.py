@@ -8,7 +8,7 @@ from pymongo import UpdateMany
 from pymongo.errors import OperationFailure
 
 from tests.harness import until
-from tests.history.support import history, last, psdb, shard, undo
+from tests.history.support import application, history, last, psdb, shard, undo
 
 
 def now(db):
@@ -27,7 +27,7 @@ def test_a_period_whose_start_has_passed_the_mistake_keeps_later_writes(cluster,
         for since in (after_mistake, after_preview):
             again = undo(far, 1, scope=db.name, since=since)
             assert (again["outcome"], len(again["leftOut"]), db.c.count_documents({})) == ("nothing", 1, 2)
-    for other in ({"application": "tests"}, {"until": now(db)}):
+    for other in ({"application": application(db.client)}, {"until": now(db)}):
         assert undo(client, 1, scope=db.name, since=after_mistake, dryRun=True, **other)["removed"] == 1
     assert (undo(client, 1, scope=db.name, since=after_undo)["outcome"], db.c.distinct("_id")) == ("all", ["old"])
 
@@ -40,7 +40,7 @@ def test_a_period_does_not_grow_after_a_run_that_has_changed_nothing(cluster, db
     since = history(db)["statements"][0]["time"].isoformat(timespec="milliseconds") + "Z"
 
     def run(*words):
-        return psdb(cluster[1], "undo", "--in", db.name, "--application", "tests", "--yes", *words).stdout
+        return psdb(cluster[1], "undo", "--in", db.name, "--application", application(db.client), "--yes", *words).stdout
 
     first = run("--since", since)
     assert "Nothing came back" in first
@@ -79,7 +79,7 @@ def test_a_statement_that_still_runs_on_another_node_is_not_all_back(cluster, cl
         first = undo(client, statement) if is_killed else undo(client, 1, dryRun=True, **period)
         (advice,) = first["leftOut"]
         assert (first["outcome"], statement in advice) == ("part", True)
-        assert undo(client, 1, dryRun=True, application="tests", **period)["leftOut"] == []
+        assert undo(client, 1, dryRun=True, application=application(db.client), **period)["leftOut"] == []
         if is_killed:
             client.admin.command("killOp", op=re.search(r'killOp\("(.*)"\)', advice)[1])
             assert "11601" in str(mistake.exception())

@@ -11,7 +11,7 @@ import pytest
 from pymongo.errors import OperationFailure
 
 from tests.harness import ENVIRONMENT, Cluster, Node, until
-from tests.history.support import PROGRAM, history, last, psdb, shard, undo
+from tests.history.support import PROGRAM, application, history, last, psdb, shard, undo
 
 
 def contents(collection):
@@ -58,7 +58,7 @@ def test_a_write_after_the_preview_is_not_overwritten(client, db):
     db.c.update_one({"_id": 2}, {"$set": {"v": "unseen"}})
     reply = undo(client, statement, force=True, asOf=preview["asOf"])
     assert [each["v"] for each in contents(db.c)] == ["right", "right", "unseen"]
-    assert sorted((each["id"], each["overwritten"], each["by"]["application"]) for each in reply["conflicts"]) == [(1, True, "tests"), (2, False, "tests")]
+    assert sorted((each["id"], each["overwritten"], each["by"]["application"]) for each in reply["conflicts"]) == [(1, True, application(db.client)), (2, False, application(db.client))]
 
 
 def test_a_transaction_is_one_statement_and_its_undo_has_plain_events(client, db):
@@ -168,7 +168,7 @@ def test_the_command_line_asks_first(cluster, db):
     db.c.update_many({}, {"$set": {"v": "wrong"}})
     statement = last(db.c, 0)[:12]
     assert statement in psdb(cluster[1], "history", db.name, "--since", "1h").stdout
-    assert "update of v by tests" in psdb(cluster[1], "history", db.c.full_name, "--id", 2).stdout
+    assert f"update of v by {application(db.client)}" in psdb(cluster[1], "history", db.c.full_name, "--id", 2).stdout
     asked = psdb(cluster[1], "undo", statement)
     assert (asked.returncode, "Would restore fields of 3 documents" in asked.stdout, "\x1b" in asked.stdout) == (1, True, False)
     assert db.c.distinct("v") == ["wrong"]

@@ -6,7 +6,7 @@ import pytest
 from pymongo import UpdateOne
 from pymongo.errors import OperationFailure
 
-from tests.history.support import shard, undo
+from tests.history.support import application, shard, undo
 
 FIGURES = ("outcome", "reverted", "reinserted", "removed", "withheld", "conflictCount", "conflicts")
 
@@ -92,7 +92,7 @@ def test_copies_stay_until_the_operator_has_seen_the_loss(scene):
     scene.end()
     a.insert_one({"_id": 9, "mail": "m1"})
     assert scene.undo() == ("part", ["uniqueKey", "withheld"])
-    assert (sorted(a.distinct("_id")), scene.contents()["b"]) == ([0, 2, 9], [*scene.before["a"], {"_id": "owner", "lost": "m1"}])
+    assert (sorted(a.distinct("_id")), scene.contents()["b"]) == ([0, 2, 9], [*scene.before["a"], {"_id": "owner", "lost": "m1", "back": "m2"}])
     with pytest.raises(OperationFailure, match="preview"):
         undo(scene.db.client, 1, removeAnyway=True, **scene.choice)
     assert (scene.undo(removeAnyway=True), scene.contents()["b"]) == (("part", ["uniqueKey"]), scene.before["b"])
@@ -129,7 +129,7 @@ def test_an_open_period_does_not_grow_and_a_forced_run_is_undone_alone(cluster, 
     db.a.delete_many({})
     with cluster[1].connect(appname="other") as other:
         other[db.name].a.insert_one({"_id": 0, "v": "newer"})
-    choice = {**scene.choice, "application": "tests"}
+    choice = {**scene.choice, "application": application(db.client)}
     assert undo(client, 1, **choice)["reinserted"] == 1
     db.a.insert_one({"_id": 2, "v": "paid"})
     once = scene.contents()
@@ -163,19 +163,6 @@ def test_shifted_values_keep_their_last_copies_but_a_status_comes_back(scene):
     assert [each["_id"] for each in scene.contents()["a"] if each not in scene.before["a"]] == [10]
 
 
-def test_a_copy_stays_if_a_later_statement_has_deleted_its_original(scene):
-    scene.db.a.insert_many({"_id": n, "name": f"n{n}"} for n in range(4))
-    scene.begin()
-    scene.db.b.insert_many(each | {"archived": "today"} for each in scene.db.a.find({"_id": {"$lt": 3}}))
-    scene.db.b.insert_one({"_id": 3, "name": "no copy"})
-    scene.end()
-    scene.db.a.delete_many({"_id": {"$gt": 0}})
-    scene.db.a.insert_one(scene.before["a"][1])
-    scene.choice["scope"] = scene.db.b.full_name
-    assert (scene.undo(), scene.db.b.distinct("_id")) == (("part", ["withheld"]), [2])
-    assert (scene.undo(removeAnyway=True), scene.db.b.distinct("_id")) == (("all", []), [])
-
-
 def test_a_document_that_would_expire_at_once_keeps_its_copy(scene):
     scene.db.a.insert_many({"_id": year, "at": datetime(year, 1, 1, tzinfo=UTC)} for year in (2000, 3000))
     scene.begin()
@@ -202,7 +189,7 @@ def test_a_field_that_was_computed_from_a_lost_one_stays(scene):
     scene.end()
     scene.db.a.update_many({}, {"$set": {"from": "later"}})
     assert scene.undo() == ("part", ["laterWrite", "withheld"])
-    assert [(each["other"], each["to"]) for each in scene.contents()["a"]] == [("right", new["to"]) for _, new in changes]
+    assert [each["to"] for each in scene.contents()["a"]] == [new["to"] for _, new in changes]
 
 
 def test_the_amount_of_a_document_that_cannot_come_back_stays_where_it_was_added(scene):
@@ -229,13 +216,58 @@ def test_a_preview_finds_the_writes_that_have_no_events(scene):
     assert scene.contents()["a"][1:] == [{"_id": 1, "v": 7}]
 
 
-def test_a_repeated_forced_undo_still_sees_the_delete_of_a_transaction_that_it_has_overwritten(scene):
-    db = scene.db
-    db.a.insert_one({"_id": 101, "m": 6611})
-    db.b.insert_one({"_id": 102, "m": 3745})
+def test_force_leaves_a_later_transaction_whole_and_takes_a_later_move_back_whole(scene):
+    a = scene.db.a
+    a.insert_many({"_id": n, "v": 100, "w": 100} for n in range(4))
     scene.begin()
-    scene.transaction((db.a.insert_one, {"_id": 103, "m": 3745}), (db.b.delete_one, {"_id": 102}))
-    db.a.update_one({"_id": 101}, {"$inc": {"m": -2084}})
+    a.update_many({"_id": {"$in": [0, 2, 3]}}, {"$inc": {"v": 7}})
     scene.end()
-    scene.transaction((db.a.delete_one, {"_id": 103}), (db.a.update_one, {"_id": 101}, {"$inc": {"m": 3745}}))
-    assert scene.undo(force=True) == ("part", ["deleted", "laterWrite", "transaction"])
+    scene.transfer(0, 1)
+    a.update_one({"_id": 2}, {"$inc": {"v": -30, "w": 30}})
+    a.update_one({"_id": 3}, {"$inc": {"v": 20, "w": 9}})
+    assert scene.undo(force=True) == ("part", ["laterWrite"])
+    assert [(each["v"], each["w"]) for each in scene.contents()["a"]] == [(102, 100), (105, 100), (100, 100), (100, 109)]
+    scene.end()
+    assert (scene.undo(), scene.contents()) == (("all", []), scene.before)
+
+
+def test_force_replaces_no_collection_that_has_half_of_a_transaction(client, db):
+    scene = Scene(db, True)
+    db.a.insert_one({"_id": "old"})
+    db.b.insert_one({"_id": 0, "v": 100})
+    scene.begin()
+    db.a.drop()
+    scene.end()
+    scene.transaction((db.a.insert_one, {"_id": 0, "v": 5}), (db.b.update_one, {"_id": 0}, {"$inc": {"v": -5}}))
+    assert (scene.undo(force=True), db.a.distinct("v")) == (("nothing", ["nameTaken"]), [5])
+
+
+REWRITES = [
+    lambda scene, key: scene.db.a.update_one(key, {"$set": {"state.locked": True}}),
+    lambda scene, key: scene.db.a.update_one(key, {"$set": {"state.locked": True, "reason": "fraud"}}),
+    lambda scene, key: scene.db.a.update_many(key, {"$set": {"state": {"locked": True}}}),
+    lambda scene, key: scene.db.a.find_one_and_update(key, [{"$set": {"state.locked": True}}]),
+    lambda scene, key: scene.db.a.replace_one(key, scene.db.a.find_one(key)),
+    lambda scene, key: scene.db.a.update_one(key, {"$max": {"state.locked": False}}),
+    lambda scene, key: scene.transaction((scene.db.a.update_one, key, {"$set": {"state.locked": True}})),
+]
+
+
+def test_a_later_write_of_the_same_value_stays_and_streams_do_not_show_it(scene):
+    a, count = scene.db.a, len(REWRITES)
+    a.insert_many({"_id": n, "state": {"locked": False}, "name": "x"} for n in range(count + 3))
+    scene.begin()
+    a.update_many({}, {"$set": {"state.locked": True}})
+    scene.end()
+    with a.watch() as stream:
+        for n, rewrite in enumerate(REWRITES):
+            rewrite(scene, {"_id": n})
+        assert a.update_one({"_id": count}, {"$set": {"name": "x"}}).modified_count == 0
+        a.update_one({"_id": count + 1}, {"$setOnInsert": {"state.locked": True}}, upsert=True)
+        a.update_many({}, {"$set": {"state.locked": True}})
+        a.insert_one({"_id": "end"})
+        assert [next(stream)["documentKey"]["_id"] for _ in range(2)] == [1, "end"]
+    assert scene.undo() == ("part", ["laterWrite"])
+    assert sorted(a.distinct("_id", {"state.locked": True})) == list(range(count))
+    scene.undo(force=True)
+    assert a.distinct("_id", {"state.locked": True}) == [count - 1], "a transaction does not give way"

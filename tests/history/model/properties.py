@@ -43,6 +43,24 @@ class Step:
     period: dict
     # The collections that its `$out` has replaced.
     replaced: tuple = ()
+    # The documents that it has written without changing them.
+    rewritten: set = field(default_factory=set)
+
+    @property
+    def destroyed(self):
+        """The values of which it has destroyed a copy."""
+        return (values(self.before) - values(self.after)).keys()
+
+    @property
+    def removes(self):
+        """Whether a document, a field or a value is gone after it, or a collection may be."""
+        is_emptied = any(fields(raw).keys() - fields(self.after.get(place)).keys() for place, raw in self.before.items())
+        return bool(is_emptied or self.destroyed or self.replaced or self.is_gap or self.before == self.after)
+
+    @property
+    def only_removes(self):
+        """Whether it is a delete, an unset or a drop, and no write of other values."""
+        return set(placed_values(self.after)) < set(placed_values(self.before))
 
 
 @dataclass
@@ -71,9 +89,18 @@ class Undo:
     def conflicts(self, place):
         return [each for each in self.reply["conflicts"] if (each["collection"].partition(".")[2], each.get("id")) == place]
 
-    def given_up(self):
-        """The values of which another user has destroyed a copy. Without the mistake, that may have been the only copy."""
-        return {value for step in self.steps if not step.is_mistake for value in values(step.before) - values(step.after)}
+    def is_other_half(self, step):
+        return not step.is_mistake and step.user == self.mistakes[0].user and step.only_removes
+
+    def has_other_half(self):
+        """Whether the author of the mistakes has also removed values, and that is no mistake."""
+        return any(map(self.is_other_half, self.steps))
+
+    def given_up(self, with_halves=True):
+        """The values of which a statement that stays has destroyed a copy. Without the mistakes, that would have been the only copy, so
+        their undo may end without the value. The other half of a move gives nothing up, because it relies on the copy."""
+        steps = [step for step in self.steps if not step.is_mistake and (with_halves or not self.is_other_half(step))]
+        return {value for step in steps for value in step.destroyed}
 
     def overwritten(self):
         """The values that the reply lists as overwritten. Where collections change their names, any name may stand for them."""
@@ -93,8 +120,10 @@ def overlap(one, other):
 
 
 def sum_is_kept(undo):
-    """If no mistake has changed the sum, the undo does not either. `merge` joins two copies on purpose."""
-    if undo.options.get("force") or undo.options.get("merge") or any(total(step.before) != total(step.after) for step in undo.mistakes):
+    """If nothing that it takes back has changed the sum, the undo does not either. `merge` joins two copies on purpose."""
+    # What `force` overwrites is taken back like a mistake.
+    taken_back = undo.steps if undo.reply["overwritten"] else undo.mistakes
+    if undo.options.get("merge") or any(total(step.before) != total(step.after) for step in taken_back):
         return False
     # If another user has renamed the result of `$out` or of a conversion, the original comes back beside that listed copy.
     is_restored = any(each["action"] == "restore" for each in undo.reply["collections"])
@@ -110,10 +139,10 @@ def sum_is_kept(undo):
 
 
 def old_values_stay(undo):
-    """A value that existed both before the mistake and before the undo exists afterwards."""
+    """A value that existed both before the script and before the undo exists afterwards. `removeAnyway` asks to give that up."""
     if undo.options.get("removeAnyway"):
         return False
-    expected = (values(undo.earlier).keys() & values(undo.before).keys()) - undo.given_up() - undo.overwritten()
+    expected = (values(undo.steps[0].before).keys() & values(undo.before).keys()) - undo.given_up(with_halves=False) - undo.overwritten()
     lost = expected - values(undo.after).keys()
     demand(not lost, "old values", f"{sorted(lost)} are gone")
     return bool(expected)
@@ -172,9 +201,9 @@ def fields_are_back_or_listed(undo):
 
 def independent_documents_are_back(undo):
     """Only for collections without constraints. A document that no transaction and no other user has written can at most be withheld."""
-    entangled = {place for step in undo.steps if step.is_transaction or not step.is_mistake for place in changed(step.before, step.after)}
+    entangled = {place for step in undo.steps if step.is_transaction or not step.is_mistake for place in [*changed(step.before, step.after), *step.rewritten]}
     independent = set(changed(undo.earlier, undo.before)) - entangled
-    has_cause = undo.given_up() or any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
+    has_cause = any(step.removes for step in undo.steps if not step.is_mistake) or any(each["reason"] != "withheld" for each in undo.reply["conflicts"])
     for place in independent:
         reasons = {each["reason"] for each in undo.conflicts(place)}
         is_back = not reasons and undo.after.get(place) == undo.earlier.get(place)

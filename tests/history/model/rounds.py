@@ -48,7 +48,8 @@ class Plan:
     is_unique: bool
     # Each has a label, a user, and a method of `Generator`. The first user makes the mistakes.
     actions: tuple
-    # How the undo names the mistakes: by "period", "user" or "ids", or in "steps".
+    # How the undo names the mistakes: by "period", "user" or "ids", or in "steps". With "half", only some of the first user's statements
+    # are mistakes.
     choice: str
     options: dict
     # "late writes" between the preview and the undo, "concurrent writes", a "kill", a "reshard", or `None`.
@@ -61,7 +62,7 @@ class Plan:
 
 def make_plan(seed, number, shards, has_faults):
     rng, theme = random.Random(f"{seed} {number}"), TURNS[number % len(TURNS)]
-    choice = rng.choice(["period", "user"] + ([] if theme == "gaps" else ["period", "user", "ids", "steps"]))
+    choice = rng.choice(["period", "user", "half"] + ([] if theme == "gaps" else ["period", "user", "ids", "steps"]))
     mistakes = [(USERS[0], rng.choice(THEMES[theme][0])) for _ in range(rng.randint(1, 4))]
     others = [(rng.choice(USERS[1:3] * 3 + USERS[3:]), rng.choice(THEMES[theme][1])) for _ in range(0 if choice == "steps" else rng.choice([0, 1, 1, 2, 3, 4]))]
     later = mistakes[1:] + others
@@ -91,11 +92,12 @@ class Round:
         self.stage, self.plan, self.rng = stage, plan, random.Random(plan.seed)
         self.names = ["a", "b", "c"] if plan.changes_collections else ["a", "b"]
         self.lines, self.covered, self.steps, self.state, self.aims = [], Counter(), [], {}, {}
+        self.has_rewrite = False
 
     def run(self):
         plan, stage = self.plan, self.stage
         database = stage.own_database if plan.changes_collections or plan.disturbance == "reshard" else stage.shared_database
-        with database(plan.shards, plan.is_unique) as self.db, contextlib.ExitStack() as self.cleanup:
+        with stage.new_authors(), database(plan.shards, plan.is_unique) as self.db, contextlib.ExitStack() as self.cleanup:
             self.fill()
             self.run_script()
             if not any(step.is_mistake for step in self.steps):
@@ -104,7 +106,7 @@ class Round:
                 self.lines.append("db.command('collMod', 'a', validator={'v': 1})")
                 self.db.command("collMod", "a", validator={"v": 1})
                 self.cleanup.callback(self.db.command, "collMod", "a", validator={})
-            if plan.choice == "steps" and not self.has_gap():
+            if plan.choice == "steps" and not self.has_gap() and not self.has_rewrite:
                 self.undo_in_steps()
             else:
                 self.undo_at_once()
@@ -152,7 +154,9 @@ class Round:
             return False
         before, since, has_succeeded = self.state, self.now, True
         names = set(self.db.list_collection_names()) if user == USERS[-1] else None
-        self.lines.append(f"{statement}  # {'MISTAKE' if user == USERS[0] else user}")
+        is_gap, is_transaction = isinstance(statement, Unkept | Unlogged), isinstance(statement, Transaction)
+        is_mistake = user == USERS[0] and (self.plan.choice != "half" or not is_gap and self.rng.random() < 0.5)
+        self.lines.append(f"{statement}  # {'MISTAKE' if is_mistake else user}")
         try:
             statement.run(self.stage.clients[user][self.db.name])
         except OperationFailure as error:
@@ -161,19 +165,22 @@ class Round:
             self.lines[-1] += f", fails with {error.code}"
             has_succeeded = False
         after, self.now = self.observe(), self.stage.boundary()
+        rewritten = {place for call in calls for place in call.addressed(before) if has_succeeded and before[place] == after.get(place)}
+        self.has_rewrite |= bool(rewritten)
         if user == USERS[-1]:
-            self.undo("its undo", scope=self.db.name, since=since)
-            demand_state(self.observe(), before, "undo of the last statement")
+            self.undo_alone("its undo", before, scope=self.db.name, since=since)
             self.now = self.stage.boundary()
-            if set(self.db.list_collection_names()) - names:
-                # An undo leaves a collection that was only created, and that is the work of another user.
-                self.steps.append(Step(user, False, False, False, before, before, {"since": since, "until": self.now}))
+            if rewritten or set(self.db.list_collection_names()) - names:
+                # An undo leaves a collection that was only created, and a write that has changed nothing. Both are the work of another user.
+                self.steps.append(Step(user, False, False, False, before, before, {"since": since, "until": self.now}, rewritten=rewritten))
             self.covered["cancelled statement"] += after != before
             return False
-        is_gap, is_transaction = isinstance(statement, Unkept | Unlogged), isinstance(statement, Transaction)
-        if after != before or self.plan.changes_collections or is_transaction and has_succeeded:
+        if rewritten and after == before and self.plan.choice in ("ids", "half"):
+            # The history does not list it, so it has no id to choose.
+            is_mistake = False
+        if after != before or rewritten or self.plan.changes_collections or is_transaction and has_succeeded:
             replaced = tuple(name for call in calls if "$out" in str(call) for name in call.written())
-            self.steps.append(Step(user, user == USERS[0], is_transaction, is_gap, before, after, {"since": since, "until": self.now}, replaced))
+            self.steps.append(Step(user, is_mistake, is_transaction, is_gap, before, after, {"since": since, "until": self.now}, replaced, rewritten))
         for place in changed(before, after) if user == USERS[0] else []:
             self.aims.setdefault(place, set()).update(changed(fields(before.get(place)), fields(after.get(place))))
         return has_succeeded
@@ -189,8 +196,9 @@ class Round:
 
     def choose(self):
         mistakes = [step for step in self.steps if step.is_mistake]
-        if self.plan.choice == "ids" and (ids := [each for step in mistakes for each in self.ids(step)]):
-            return {"statements": ids}
+        if self.plan.choice in ("ids", "half"):
+            ids = [each for step in mistakes for each in self.ids(step)]
+            return {"statements": ids} if ids else None
         if self.plan.choice == "period":
             return {"scope": self.db.name, "until": mistakes[-1].period["until"]}
         return {"scope": self.db.name, "user": USERS[0]}
@@ -212,18 +220,31 @@ class Round:
         self.lines[line] += f": {prediction(reply)}"
         return reply
 
+    def undo_alone(self, title, earlier, statements=1, **options):
+        """Takes the newest statement back. If its author has removed something before, that takes `removeAnyway`. Returns the last reply."""
+        reply = self.undo(title, statements, **options)
+        self.observe()
+        if reply["withheld"]:
+            demand(any(step.removes for step in self.steps), "step by step", "it withholds, although nothing was removed")
+            as_of = self.undo("its preview", statements, dryRun=True, removeAnyway=True, **options)["asOf"]
+            reply = self.undo(title, statements, asOf=as_of, removeAnyway=True, **options)
+            self.observe()
+        demand_state(self.state, earlier, "step by step")
+        return reply
+
     def undo_in_steps(self):
         options = {name: value for name, value in self.plan.options.items() if name not in ("removeAnyway", "merge")}
         for step in reversed(self.steps):
             if ids := self.ids(step):
-                reply = self.undo("the next step back", ids, **options)
-                demand_state(self.observe(), step.before, "step by step")
+                reply = self.undo_alone("the next step back", step.before, ids, **options)
                 demand((reply["outcome"], reply["conflicts"]) == ("all", []), "step by step", "the reply denies the success")
         self.covered["step by step"] += len(self.steps) > 1
 
     def undo_at_once(self):
-        plan, before = self.plan, self.state
-        options = self.choose() | plan.options | ({"partial": True} if self.has_gap() else {})
+        plan, before, choice = self.plan, self.state, self.choose()
+        if not choice:
+            return
+        options = choice | plan.options | ({"partial": True} if self.has_gap() else {})
         began = time.monotonic()
         preview = self.undo(f"the preview by {plan.choice}", dryRun=True, **options)
         seconds = time.monotonic() - began
@@ -234,6 +255,7 @@ class Round:
         done = Undo(self.steps, options, reply, self.observe(), [value for own, _ in added for value in own], sum(amount for _, amount in added))
         self.check(done, properties.sum_is_kept, properties.old_values_stay, properties.foreign_values_stay, properties.outcome_is_true)
         self.count(done)
+        self.covered["half of a move"] += done.has_other_half() and bool(reply["withheld"])
         if added:
             self.covered[plan.disturbance] += 1
             again = replace(done, reply=self.undo("the same undo again", **seen), after=self.observe())

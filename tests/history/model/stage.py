@@ -24,9 +24,20 @@ class Stage(contextlib.ExitStack):
         self.pool = self.enter_context(ThreadPoolExecutor(4))
         self.client, self.clients = self.enter_context(cluster[0].connect()), {}
         self.client.admin.command("setParameter", historyDropMinAgeSeconds=0)
-        for number, user in enumerate(USERS):
+        for user in USERS:
             self.client.admin.command("createUser", user, pwd=user, roles=["root"])
-            self.clients[user] = self.enter_context(cluster[number % len(cluster)].connect(username=user, password=user))
+            self.clients[user] = self.enter_context(self.connect(user))
+
+    def connect(self, user, **options):
+        return self.cluster[USERS.index(user) % len(self.cluster)].connect(username=user, password=user, **options)
+
+    @contextlib.contextmanager
+    def new_authors(self):
+        """The users whose statements are undone get new applications, so that the removals of earlier rounds are not theirs."""
+        self.count += 1
+        with contextlib.ExitStack() as stack:
+            self.clients |= {user: stack.enter_context(self.connect(user, appname=f"round{self.count}")) for user in (USERS[0], USERS[-1])}
+            yield
 
     def create(self, name, shards, is_unique):
         db = self.client[name]

@@ -25,6 +25,14 @@ class Call:
             return list(self.arguments[0][-1].values())
         return [self.name] if self.method.endswith(("_one", "_many")) else []
 
+    def addressed(self, state):
+        """The documents that it writes one by one. Such a write counts even if it changes nothing."""
+        if self.method == "aggregate":
+            target = self.arguments[0][-1].get("$merge")
+            return {(target, key) for name, key in state if name == self.name} & state.keys()
+        is_addressed = self.method.startswith(("update_", "replace_")) and "_id" in self.arguments[0]
+        return {(self.name, self.arguments[0]["_id"])} & state.keys() if is_addressed else set()
+
     def __str__(self):
         words = [*map(repr, self.arguments), *(f"{name}={value!r}" for name, value in self.options.items())]
         return f"{'.'.join(filter(None, ['db', self.name, self.method]))}({', '.join(words)})"

@@ -16,6 +16,7 @@ use document::DocBuf;
 use serde::{Deserialize, Serialize};
 use storage::{Fault, KeyRange};
 
+use crate::access::AccessName;
 use crate::options::serde_document;
 use crate::record::{decode, serde_uuid};
 use crate::{
@@ -56,6 +57,9 @@ pub struct LogRecord {
     /// The drops of the collections that it has brought back. Their own records may lack a stamp, or be gone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undone_drops: Vec<(CollectionId, Namespace, KeptDrop)>,
+    /// The users and roles that it has created or changed. Since the cluster's version 27.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_access: Vec<AccessName>,
 }
 
 /// What an undo must know of a view that was created or dropped.

@@ -50,6 +50,9 @@ pub struct Event {
     /// What it has overwritten, unless `before` has that.
     #[n(4)]
     pub past: Option<Past>,
+    /// The paths that a statement for one document has written with the values that they had. Since the cluster's version 27.
+    #[n(5)]
+    pub rewritten: Option<Vec<String>>,
 }
 
 /// What has happened to a document.
@@ -80,7 +83,18 @@ pub enum Change {
 impl Event {
     /// An event without an image and without a history.
     pub fn new(change: Change, key: Option<DocBuf>) -> Event {
-        Event { change, key, before: None, stamp: None, past: None }
+        Event { change, key, before: None, stamp: None, past: None, rewritten: None }
+    }
+
+    /// The event of an update that has changed nothing. Only the history has it.
+    pub fn unchanged(key: Option<DocBuf>) -> Event {
+        Event::new(Change::Update { diff: history::empty_document(), checksum: 0 }, key)
+    }
+
+    /// Whether it is [`Event::unchanged`].
+    pub fn is_unchanged(&self) -> bool {
+        self.rewritten.is_some()
+            && matches!(&self.change, Change::Update { diff, .. } if diff.as_raw().iter().next_element().is_none())
     }
 
     /// A document with the `_id` and the shard key that the changed one had.
@@ -102,7 +116,12 @@ impl Event {
         let documents = main.into_iter().chain(&self.key).chain(&self.before);
         let documents = documents.chain(self.past.as_ref().and_then(Past::document));
         let stamp_bytes = self.stamp.as_ref().map_or(0, |stamp| STAMP_BYTES + stamp.author.size_bytes());
-        EVENT_OVERHEAD_BYTES + stamp_bytes + documents.map(|document| document.bytes().len()).sum::<usize>()
+        let path_bytes: usize =
+            self.rewritten.iter().flatten().map(|path| size_of::<String>() + path.len()).sum();
+        EVENT_OVERHEAD_BYTES
+            + stamp_bytes
+            + path_bytes
+            + documents.map(|document| document.bytes().len()).sum::<usize>()
     }
 
     /// The document after the change. `None` after a delete, and after an update without an image.

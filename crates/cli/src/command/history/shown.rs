@@ -237,7 +237,7 @@ fn conflict(conflict: &Document) -> String {
         "expired" => "has an old version that has expired",
         "transaction" => "stays, because another part of its transaction has a conflict",
         "movedValue" => "stays, because the statement has moved a value, whose other field has a conflict",
-        "withheld" => "is not removed, because something else cannot come back",
+        "withheld" => "is not removed, because it may be the last copy of something",
         _ => "was refused",
     };
     let field = conflict.get_str("field").map(|field| format!(": {field}")).unwrap_or_default();

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const STOPPED: &str = "the undo stops, and may be half done. The same command finishes it. To take it back, undo its statement \
                        psdbUndo(...), which 'psdb history' lists";
 const TEMPLATE: &str = "{bar:30} {human_pos} of {human_len} changes";
-/// The exit code with `--check` if not everything is back.
+/// The exit code if nothing is back, and with `--check` if not everything is.
 const INCOMPLETE: u8 = 4;
 
 /// Take statements back, and keep the writes that came after them.
@@ -36,8 +36,8 @@ const INCOMPLETE: u8 = 4;
     psdb undo 09c2 --merge\n  \
     psdb undo --resume\n\n\
     'psdb history' shows the statements. A conflict is listed and left alone. An undo is a statement, which can be undone.\n\n\
-    Exit codes: 0 done, perhaps with conflicts; 1 refused, or not confirmed; 2 wrong usage; 3 no server answered; \
-    4 with --check: only a part or nothing is back.")]
+    Exit codes: 0 all or a part is back; 1 refused, or not confirmed; 2 wrong usage; 3 no server answered; \
+    4 nothing is back, or with --check only a part.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     target: ServerArgs,
@@ -55,13 +55,13 @@ pub(crate) struct Arguments {
     /// If a dropped collection was created again, end with the old and the new documents in one collection.
     #[arg(long, conflicts_with_all = ["new_name", "atomic"])]
     merge: bool,
-    /// Remove what the statements have added, although something else cannot come back. Always shows a preview.
+    /// Remove what the statements have written, although it may be the last copy of something. Always shows a preview.
     #[arg(long)]
     remove_anyway: bool,
     /// Bring documents back although the validator of their collection refuses them.
     #[arg(long)]
     bypass_validation: bool,
-    /// Overwrite later writes to the same fields.
+    /// Overwrite later writes to the same fields, except those of transactions.
     #[arg(long)]
     force: bool,
     /// Take the rest back if a part of the history is gone, or cannot be undone.
@@ -129,7 +129,7 @@ impl Arguments {
     }
 
     fn exit(&self, outcome: Outcome) -> Result<(), Failure> {
-        match self.check && outcome != Outcome::All {
+        match self.check && outcome != Outcome::All || outcome == Outcome::Nothing && !self.dry_run {
             // The last line of the report is the message.
             true => Err(Failure { message: String::new(), exit_code: INCOMPLETE }),
             false => Ok(()),

@@ -137,7 +137,10 @@ impl NameResolver {
             record.map(|record| self.check_not_resharded(at, record)).transpose()?;
             return Ok(record.cloned());
         };
-        let now = catalog.collection(then.id).filter(|record| record.state == CollectionState::Active);
+        // In another database, it is no longer covered by the privileges for this name.
+        let now = catalog.collection(then.id).filter(|record| {
+            record.state == CollectionState::Active && record.namespace.database == namespace.database
+        });
         match now {
             Some(record) => Ok(Some(Arc::clone(record))),
             None => Err(self.snapshots.not_kept(at.time, &format!("{namespace} was dropped since"))),

@@ -3,6 +3,7 @@
 //! Always holds: the events of a record are numbered before any is left out, so that their tokens are the same in every stream.
 
 use base::Namespace;
+use base::namespace::RESTORE_PREFIX;
 use bson::{Bson, Document, doc};
 use catalog::log::{Definition, DefinitionChange};
 use catalog::{CollectionOptions, IndexSpec};
@@ -48,7 +49,20 @@ pub(super) fn events_in(scope: &Scope, changes: &[DefinitionChange]) -> Vec<(u64
             DefinitionChange::ShardEnded { .. } => {}
         }
     }
+    // Last, so that no drop of the same name follows, and the other events have the numbers that earlier releases gave them.
+    all.extend(changes.iter().filter_map(arrival));
     (0..).zip(all).filter_map(|(number, made)| Some((number, select(scope, made)?))).collect()
+}
+
+/// A collection that appears with its documents, as after an undo, is renamed from a temporary name. MongoDB shows `$out` in that way, and
+/// has no other event that all streams get.
+fn arrival(change: &DefinitionChange) -> Option<Made> {
+    let DefinitionChange::Collection { before: None, after: Some(new), is_rewritten: true } = change else {
+        return None;
+    };
+    let mut temporary = new.as_ref().clone();
+    temporary.namespace.collection = format!("{RESTORE_PREFIX}{}", new.id.get());
+    renamed(&temporary, new, &[])
 }
 
 /// `options` is `None` if the view was dropped.

@@ -13,6 +13,7 @@ mod change;
 mod definitions;
 mod event;
 mod feed;
+mod horizons;
 mod lookup;
 mod merge;
 mod options;
@@ -53,6 +54,7 @@ use self::window::Windows;
 use crate::batch_size::{BatchSize, first_batch};
 
 pub(crate) use self::change::Watched;
+pub(crate) use self::horizons::Horizons;
 pub(crate) use self::lookup::Finder;
 pub use self::options::is_change_stream;
 pub(crate) use self::past::{Losses, PastEvent, PastReader};
@@ -161,6 +163,9 @@ impl ChangeStreams {
             }
         };
         let is_new = matches!(options.start, Start::Now);
+        if !is_new {
+            self.check_start(cx, &options.scope, reached).boxed().await?;
+        }
         let mut stream = Box::new(Stream::new(self, options, &stages, context, (reached, head.history)));
         let (mut batch, mut more) = (Vec::new(), true);
         if !(is_new && self.cluster.host.has_bug(Bug::StartNotClosed)) {

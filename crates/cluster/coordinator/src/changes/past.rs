@@ -37,6 +37,8 @@ pub(crate) struct PastReader {
     pub(crate) now: Timestamp,
     /// The cluster's log has lost what has happened up to this time.
     trimmed: Timestamp,
+    /// Whether it also gets the events of writes that have changed nothing.
+    pub(crate) has_unchanged: bool,
 }
 
 /// An event, and its collection with the name that it had then.
@@ -77,7 +79,7 @@ impl ChangeStreams {
         let from = EventPosition::first_at(from.min(now)).max(EventPosition::first_after(trimmed));
         let mut merge = Merge::new(Arc::clone(self), Scope::Everything, from);
         merge.history = Some(HistoryMerge { read, is_wanted: Box::new(is_wanted), lost: BTreeMap::new() });
-        PastReader { streams: Arc::clone(self), merge, now, trimmed }
+        PastReader { streams: Arc::clone(self), merge, now, trimmed, has_unchanged: false }
     }
 
     /// The logs of the shards that have ended.
@@ -162,7 +164,8 @@ impl PastReader {
             let mut reports = feed.changes();
             let Step { changes, wait, .. } = self.merge.step(cx).await?;
             let events = changes.into_iter().filter(|change| change.position < goal).filter_map(into_event);
-            let events = Vec::from_iter(events);
+            let events =
+                Vec::from_iter(events.filter(|past| self.has_unchanged || !past.logged.event.is_unchanged()));
             if !events.is_empty() {
                 return Ok(Some(events));
             }

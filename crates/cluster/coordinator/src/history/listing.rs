@@ -27,7 +27,7 @@ impl History {
         limit: usize,
         authority: Option<Arc<Authority>>,
     ) -> Result<Document> {
-        let (sight, dates) = (Sight::new(&choice.scope, authority)?, Dates::of(&self.cluster));
+        let (sight, dates) = (self.sight(cx, &choice.scope, authority).await?, Dates::of(&self.cluster));
         dates.check_period(choice)?;
         let now = self.changes.present(cx, &choice.scope).await?;
         let (selection, own) = (dates.selection(choice, now), sight.clone());
@@ -38,7 +38,7 @@ impl History {
         let mut loops = Folder::default();
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         while let Some(events) = reader.next(cx).await? {
-            for past in &events {
+            for past in events.iter().filter(|past| !sight.is_former_event(past)) {
                 past.logged.event.stamp.iter().for_each(|stamp| loops.add(past, stamp));
             }
             memory.set(loops.size_bytes())?;
@@ -61,7 +61,7 @@ impl History {
             "asOf": timestamp(now),
             "dropped": Vec::from_iter(dropped),
             "definitions": definitions,
-            "gaps": gaps(&reader.into_losses(), &catalog, selection.since, dates),
+            "gaps": gaps(&sight.own_losses(reader.into_losses()), &catalog, selection.since, dates),
         })
     }
 }
@@ -74,7 +74,9 @@ fn kept_drops<'c>(
 ) -> Vec<(&'c Arc<CollectionRecord>, &'c KeptDrop)> {
     let all = catalog.collections().filter_map(|record| Some((record, record.kept_drop.as_deref()?)));
     let mut chosen = Vec::from_iter(all.filter(|(record, kept)| {
-        sight.sees(&record.namespace) && selection.has(&kept.stamp, kept.stamp.began)
+        sight.sees(&record.namespace)
+            && !sight.is_former(&record.namespace, kept.time)
+            && selection.has(&kept.stamp, kept.stamp.began)
     }));
     chosen.sort_by_key(|(_, kept)| kept.time);
     chosen

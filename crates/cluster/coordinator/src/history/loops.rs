@@ -217,7 +217,7 @@ impl History {
             Members { statements: BTreeSet::new(), period: (since, until), missing: Vec::new(), memory };
         let (mut found, mut count) = (vec![BTreeSet::new(); loops.len()], 0);
         while let Some(events) = reader.next(cx).await? {
-            for past in &events {
+            for past in events.iter().filter(|past| !sight.is_former_event(past)) {
                 let Some(stamp) = &past.logged.event.stamp else { continue };
                 let (pattern, time) = (pattern_of(past, stamp), past.logged.statement_time());
                 for (id, found) in loops.iter().zip(&mut found) {

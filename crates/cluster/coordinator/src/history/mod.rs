@@ -39,7 +39,6 @@ use cluster::command::history::{HistoryCommand, HistoryReply};
 use cluster::{Cluster, OperationContext};
 use controller::Definitions;
 
-use self::sight::Sight;
 use crate::changes::ChangeStreams;
 use crate::dispatch::Dispatcher;
 use crate::reads::Reads;
@@ -75,7 +74,9 @@ impl History {
             HistoryCommand::Forget { namespace, only_dropped } => {
                 self.forget(cx, &namespace, only_dropped, authority).await
             }
-            HistoryCommand::Reach => self.reach(cx, &Sight::new(&Scope::Everything, authority)?).await,
+            HistoryCommand::Reach => {
+                self.reach(cx, &self.sight(cx, &Scope::Everything, authority).await?).await
+            }
         };
         Ok(HistoryReply { fields: fields?, ..HistoryReply::default() })
     }

@@ -92,6 +92,7 @@ impl History {
         }
         logs.retain(|log| {
             sight.sees(&log.name)
+                && !sight.is_former(&log.name, log.newest)
                 && catalog
                     .collection(log.collection)
                     .is_some_and(|record| record.options.time_series.is_none())

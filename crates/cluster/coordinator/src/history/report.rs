@@ -71,7 +71,7 @@ pub(super) struct Report {
     pub(super) unchecked: u64,
     /// Whether something cannot come back, so that nothing is removed.
     pub(super) withholds: bool,
-    withheld: u64,
+    pub(super) withheld: u64,
     /// A sentence about each part of the statements that has no history, or cannot be undone.
     pub(super) left_out: Vec<String>,
     examples: Vec<Document>,

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access::{ActionSet, Authority, Securable, actions};
-use base::{Code, CollectionId, Error, Namespace, Result};
+use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
+use cluster::OperationContext;
 use cluster::command::Scope;
 
-use crate::changes::Watched;
+use super::History;
+use crate::changes::{Horizons, Losses, PastEvent, Watched};
 
 /// What a client needs to see the statements of a collection, with their authors and values.
 const SEE: ActionSet = actions("find psdbHistory");
@@ -21,12 +23,30 @@ pub(super) struct Sight {
     authority: Option<Arc<Authority>>,
     /// The collections that an undo follows beyond the scope, because its statements have renamed them.
     pub(super) followed: BTreeSet<CollectionId>,
+    horizons: Arc<Horizons>,
+}
+
+impl History {
+    /// The sight of a client that reads the history. Fails like [`Sight::new`].
+    pub(super) async fn sight(
+        &self,
+        cx: &OperationContext,
+        scope: &Scope,
+        authority: Option<Arc<Authority>>,
+    ) -> Result<Sight> {
+        let sight = Sight::new(scope, authority)?;
+        if sight.authority.is_some() {
+            self.cluster.catalog.now().await?;
+        }
+        Ok(Sight { horizons: Arc::new(self.changes.horizons(cx, Timestamp::default()).await?), ..sight })
+    }
 }
 
 impl Sight {
     /// Fails with `Unauthorized` (13) if the scope is a collection that the client must not see.
     pub(super) fn new(scope: &Scope, authority: Option<Arc<Authority>>) -> Result<Sight> {
-        let sight = Sight { scope: scope.clone(), authority, followed: BTreeSet::new() };
+        let sight =
+            Sight { scope: scope.clone(), authority, followed: BTreeSet::new(), horizons: Arc::default() };
         if let Scope::Collection(name) = scope {
             sight.check(name, SEE)?;
         }
@@ -47,6 +67,26 @@ impl Sight {
     /// Whether the client may see a collection, in the scope or not.
     pub(super) fn may_see(&self, name: &Namespace) -> bool {
         self.allows(name, SEE)
+    }
+
+    /// The name of a collection for a message.
+    pub(super) fn shown(&self, name: &Namespace) -> String {
+        if self.may_see(name) { name.full_name() } else { "a collection that you may not see".to_owned() }
+    }
+
+    /// Whether the name has belonged to a former owner of its database at that time.
+    pub(super) fn is_former(&self, name: &Namespace, time: Timestamp) -> bool {
+        self.horizons.hides(&name.database, time)
+    }
+
+    pub(super) fn is_former_event(&self, past: &PastEvent) -> bool {
+        self.is_former(&past.collection.namespace, past.logged.position.time)
+    }
+
+    /// Leaves out what a former owner has lost.
+    pub(super) fn own_losses(&self, mut losses: Losses) -> Losses {
+        losses.collections.retain(|_, (collection, until)| !self.is_former(&collection.namespace, *until));
+        losses
     }
 
     /// Fails with `Unauthorized` (13) unless the client may undo in a collection with these further actions.

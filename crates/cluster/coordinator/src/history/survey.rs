@@ -50,10 +50,11 @@ impl Chooser {
             })
     }
 
-    pub(super) fn has(&self, PastEvent { collection, logged }: &PastEvent) -> bool {
+    pub(super) fn has(&self, past @ PastEvent { collection, logged }: &PastEvent) -> bool {
         logged.event.stamp.as_ref().is_some_and(|stamp| {
             self.has_statement(stamp, logged.statement_time())
-                && (self.transactions.contains(&stamp.statement) || self.sight.follows(collection))
+                && (self.transactions.contains(&stamp.statement)
+                    || self.sight.follows(collection) && !self.sight.is_former_event(past))
         })
     }
 }
@@ -77,6 +78,8 @@ pub(super) struct Survey {
     pub(super) units: BTreeSet<(CollectionId, UnitId)>,
     /// The chosen statements that have changed definitions and no documents. One that cannot be undone at all has a sentence about that.
     pub(super) definers: BTreeMap<StatementId, (Stamp, Option<String>)>,
+    /// The users and applications of the statements, except those of undos.
+    pub(super) authors: BTreeSet<(String, String)>,
     /// The collections whose writes cannot be undone one by one.
     unwritable: BTreeSet<CollectionId>,
     /// No chosen event is older.
@@ -128,6 +131,7 @@ impl History {
             if loss.is_none() {
                 survey.add_match(stamp.statement, &chooser.selection);
             }
+            survey.add_author(&stamp);
             survey.definers.insert(stamp.statement, (stamp, loss));
         }
         let sight = chooser.sight.clone();
@@ -150,7 +154,7 @@ impl History {
                 ));
             }
         }
-        survey.losses = reader.into_losses();
+        survey.losses = chooser.sight.own_losses(reader.into_losses());
         let Some(first_commit) = first_commit else { return Ok(survey) };
         let sight = chooser.sight.clone();
         let is_elsewhere = move |own: &Watched| !sight.follows(own) && !own.namespace.is_temporary();
@@ -185,6 +189,7 @@ impl Survey {
         if self.tallies.add(past, stamp) {
             self.last = self.last.max(logged.statement_time());
             self.has_undo |= stamp.author.is_undo();
+            self.add_author(stamp);
             self.definers.remove(&stamp.statement);
             self.digest = self.digest.wrapping_add(hash(stamp.statement.get()));
             self.add_match(stamp.statement, selection);
@@ -210,6 +215,12 @@ impl Survey {
         match logged.event.past {
             Some(Past::Outline { bytes, .. }) => touched.bytes += u64::from(bytes),
             _ => touched.lacks_past = true,
+        }
+    }
+
+    fn add_author(&mut self, Stamp { author, .. }: &Stamp) {
+        if !author.is_undo() {
+            self.authors.insert((author.user().to_owned(), author.application().to_owned()));
         }
     }
 

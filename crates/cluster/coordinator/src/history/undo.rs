@@ -18,7 +18,7 @@ use futures::FutureExt;
 
 use super::History;
 use super::collections::{Arrangement, Journal};
-use super::documents::{Forecast, Goal, OF_TRANSACTIONS, Terms};
+use super::documents::{Forecast, Goal, Missing, OF_TRANSACTIONS, Terms};
 use super::repeats::{self, OpenRun};
 use super::report::Report;
 use super::shown::{Dates, long, timestamp};
@@ -46,7 +46,8 @@ impl History {
     ) -> Result<Document> {
         check_merge(&command)?;
         self.cluster.threads.offload(cx).await;
-        let (sight, dates) = (Sight::new(&command.choice.scope, authority)?, Dates::of(&self.cluster));
+        let (sight, dates) =
+            (self.sight(cx, &command.choice.scope, authority).await?, Dates::of(&self.cluster));
         let unfinished = self.await_undos(cx, &command.choice.ids).boxed().await?;
         let Choice { ids, loops, until, .. } = &command.choice;
         let is_period = ids.is_empty() && loops.is_empty();
@@ -104,7 +105,7 @@ impl History {
         report.left_out = [accept_gaps(marks.refused, marks.missing, command)?, marks.unknown].concat();
 
         let has_gaps = !report.left_out.is_empty();
-        report.left_out.extend(arrangement.keep_last_copies(&survey, now).boxed().await?);
+        let missing = arrangement.find_missing(&survey).boxed().await?;
         let run = CheckedUndo {
             history: self,
             cx,
@@ -114,9 +115,13 @@ impl History {
             arrangement,
             as_of,
             has_gaps,
+            missing: &missing,
             may_remove: false,
         };
         let is_atomic = run.execute(&mut report).boxed().await?;
+        if let Some(cause) = missing.cause.filter(|_| report.withheld > 0) {
+            report.left_out.push(format!("what may be the last copy of something, because {cause}"));
+        }
         if !command.is_dry_run && !unfinished.is_empty() {
             self.abandon(unfinished).await?;
         }
@@ -147,7 +152,7 @@ impl History {
         (as_of, now): (Timestamp, Timestamp),
     ) -> Result<(Chooser, Journal, Survey)> {
         let mut chooser = self.chooser(cx, (sight, dates), choice, as_of, now).boxed().await?;
-        let mut journal = Journal::read(&self.changes, chooser.selection.since).await?;
+        let mut journal = Journal::read(&self.changes, &chooser.sight, chooser.selection.since).await?;
         chooser.sight.followed = journal
             .choose(&chooser.sight, &chooser.selection, &|stamp| chooser.has_statement(stamp, stamp.began));
         let definers = journal.statements(&chooser);
@@ -167,6 +172,7 @@ struct CheckedUndo<'a> {
     as_of: Timestamp,
     /// Whether a step has no history, or cannot be undone.
     has_gaps: bool,
+    missing: &'a Missing,
     /// Whether it has found that all documents can come back, so that collections may be removed.
     may_remove: bool,
 }
@@ -221,6 +227,7 @@ impl CheckedUndo<'_> {
             unlogged: self.arrangement.unlogged(),
             carried: self.arrangement.carried_units(&self.survey).boxed().await?,
             is_incomplete,
+            missing: self.missing.clone(),
         };
         Ok(Goal::new(self.chooser.clone(), &self.survey, self.command, terms))
     }

@@ -18,7 +18,6 @@ use query::change_log::{Change, Event, HistoryRead, LoggedEvent, Past, Selection
 use super::History;
 use super::listing::gaps;
 use super::shown::{Dates, LISTED_BYTES_MAX, events_from};
-use super::sight::Sight;
 use crate::changes::Watched;
 
 /// Most bytes of the events that are kept in memory. The oldest go first.
@@ -41,7 +40,7 @@ impl History {
         limit: usize,
         authority: Option<Arc<Authority>>,
     ) -> Result<HistoryReply> {
-        let sight = Sight::new(&choice.scope, authority)?;
+        let sight = self.sight(cx, &choice.scope, authority).await?;
         let (dates, memory) = (Dates::of(&self.cluster), self.cluster.contexts.memory_of(cx).reservation());
         dates.check_period(choice)?;
         let read = HistoryRead::Document(query::encoding::document_key(&Value::from(&id)).into());
@@ -51,15 +50,17 @@ impl History {
         let mut working_bytes = COPIES * size_of_version(current.as_ref());
         memory.set(working_bytes)?;
         let now = self.changes.present(cx, &choice.scope).await?;
-        let (selection, name) = (dates.selection(choice, now), namespace.clone());
+        let (selection, name, seen) = (dates.selection(choice, now), namespace.clone(), sight.clone());
         let is_wanted = move |own: &Watched| {
             own.namespace == name
-                || record.as_ref().is_some_and(|record| record.id == own.id && sight.may_see(&own.namespace))
+                || record.as_ref().is_some_and(|record| record.id == own.id && seen.may_see(&own.namespace))
         };
         let mut reader = self.changes.read_past((events_from(selection.since), now), read, is_wanted);
         let (mut kept, mut bytes, mut selected, mut is_cut) = (VecDeque::new(), 0, 0, false);
         while let Some(events) = reader.next(cx).await? {
-            for logged in events.into_iter().map(|past| past.logged) {
+            for logged in
+                events.into_iter().filter(|past| !sight.is_former_event(past)).map(|past| past.logged)
+            {
                 working_bytes = working_bytes.max(
                     COPIES * documents_of(&logged.event).map(|part| part.bytes().len()).max().unwrap_or(0),
                 );
@@ -85,7 +86,12 @@ impl History {
         reply.fields.insert("more", is_cut || selected > limit);
         reply.fields.insert(
             "gaps",
-            gaps(&reader.into_losses(), &self.cluster.catalog.copy(), selection.since, dates),
+            gaps(
+                &sight.own_losses(reader.into_losses()),
+                &self.cluster.catalog.copy(),
+                selection.since,
+                dates,
+            ),
         );
         Ok(reply)
     }

@@ -25,6 +25,7 @@ mod rename;
 mod splice;
 mod reach;
 mod stages;
+mod rewritten;
 mod tree;
 mod upsert;
 mod walk;

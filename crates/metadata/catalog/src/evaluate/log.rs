@@ -168,9 +168,24 @@ pub fn apply_logged(
         head.trimmed = time;
     }
     let changes = before.changes(catalog, command, time);
-    if !changes.is_empty() {
-        let mut record =
-            LogRecord { wall_ms, changes, stamp: None, views: Vec::new(), undone_drops: Vec::new() };
+    let stored_access = match command {
+        Command::ChangeAccess { change, .. }
+            if catalog.has(Feature::UnchangedWrites) && !batch.is_empty() =>
+        {
+            let users = change.users.iter().map(|user| &user.name);
+            users.chain(change.roles.iter().map(|role| &role.name)).cloned().collect()
+        }
+        _ => Vec::new(),
+    };
+    if !changes.is_empty() || !stored_access.is_empty() {
+        let mut record = LogRecord {
+            wall_ms,
+            changes,
+            stamp: None,
+            views: Vec::new(),
+            undone_drops: Vec::new(),
+            stored_access,
+        };
         if catalog.has(Feature::WholeUndos) && catalog.logging().keeps_history() {
             before.add_history(catalog, stamp, &mut record);
         }

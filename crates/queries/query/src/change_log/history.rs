@@ -1,6 +1,6 @@
 //! The history in a change log: what an event has overwritten, and which events a reader of the history gets.
 //!
-//! Always holds: a change stream gets neither the stamp nor the past of an event.
+//! Always holds: a change stream gets neither the stamp nor the past of an event, and no event of a write that has changed nothing.
 
 use base::{Author, EventPosition, Stamp, StatementId, Timestamp};
 use bytes::Bytes;
@@ -42,6 +42,10 @@ impl Past {
     }
 }
 
+pub(super) fn empty_document() -> DocBuf {
+    DocBuf::from_validated(Bytes::from_static(&[5, 0, 0, 0, 0]))
+}
+
 impl Event {
     /// The whole document before the change, if the event has it.
     pub fn old(&self) -> Option<&DocBuf> {
@@ -54,6 +58,7 @@ impl Event {
     /// What an update or a replacement has done to each field. `None` if the event lacks its past.
     pub fn edits(&self) -> Option<Vec<Edit>> {
         match (&self.change, &self.past) {
+            _ if self.is_unchanged() => Some(Vec::new()),
             (Change::Update { diff, .. }, Some(Past::Diff(reversed, _))) => {
                 diff::edits(diff.as_raw(), reversed.as_raw())
             }
@@ -83,15 +88,17 @@ impl Event {
 
     /// The event with empty documents.
     fn into_outline(self) -> Event {
-        let empty = || DocBuf::from_validated(Bytes::from_static(&[5, 0, 0, 0, 0]));
+        if self.is_unchanged() {
+            return Event { stamp: self.stamp, rewritten: Some(Vec::new()), ..Event::unchanged(None) };
+        }
         let bytes = match (&self.change, &self.past) {
             (Change::Insert(_), _) => Some(0),
             (_, Some(Past::Diff(_, bytes))) => Some(*bytes),
             _ => self.old().and_then(|old| old.bytes().len().try_into().ok()),
         };
         let change = match self.change {
-            Change::Insert(_) => Change::Insert(empty()),
-            Change::Replace(_) | Change::Update { .. } => Change::Replace(empty()),
+            Change::Insert(_) => Change::Insert(empty_document()),
+            Change::Replace(_) | Change::Update { .. } => Change::Replace(empty_document()),
             Change::Delete => Change::Delete,
         };
         let past = bytes.map(|bytes| Past::Outline { events: 1, bytes });

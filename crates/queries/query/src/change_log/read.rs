@@ -99,9 +99,10 @@ pub fn read(reader: &dyn Reader, read: &LogRead, is_checked: bool) -> Result<Log
             if position >= read.until {
                 return Ok(page);
             }
+            let is_hidden = read.history.is_none() && event.is_unchanged();
             match read.history {
                 Some(_) => stored.fill(&mut event),
-                None => (event.stamp, event.past) = (None, None),
+                None => (event.stamp, event.past, event.rewritten) = (None, None, None),
             }
             if position < read.from {
                 continue;
@@ -113,7 +114,7 @@ pub fn read(reader: &dyn Reader, read: &LogRead, is_checked: bool) -> Result<Log
             let logged = LoggedEvent { position, wall_ms, event, transaction };
             let selected = match &read.history {
                 Some(history) => history.select(logged, &mut page.lost),
-                None => Some(logged),
+                None => (!is_hidden).then_some(logged),
             };
             let Some(mut logged) = selected else { continue };
             sent.omit(&mut logged.event);

@@ -72,6 +72,22 @@ impl Events {
         }
     }
 
+    /// Whether an undo can take back what is written here, and so must know the writes that change nothing.
+    pub(super) fn are_undoable(&self, state: &ShardState) -> bool {
+        self.is_on && self.stamp.is_some() && (self.keeps_past || state.options.keeps_images)
+    }
+
+    /// Adds the paths that were written with the values that they had: to the last event if the document `is_changed`.
+    pub(super) fn rewrite(&mut self, state: &ShardState, old: &DocBuf, is_changed: bool, paths: Vec<String>) {
+        let changed = if is_changed { self.list.pop() } else { None };
+        self.bytes -= changed.as_ref().map_or(0, |(_, event)| event.size_bytes());
+        let (number, event) = changed.unwrap_or_else(|| {
+            let unchanged = Event::unchanged(Some(state.shard_key.document_key(old.as_raw())));
+            (self.list.len() as u64, Event { stamp: self.stamp.clone(), ..unchanged })
+        });
+        self.push(number, Event { rewritten: Some(paths), ..event });
+    }
+
     pub(super) fn delete(&mut self, state: &ShardState, old: &DocBuf) {
         if self.is_on {
             self.push(self.list.len() as u64, self.of_stored(state, old, Change::Delete));
@@ -183,7 +199,7 @@ impl Events {
             _ => Some(Past::Document(old.clone())),
         };
         let before = state.options.keeps_images.then(|| old.clone());
-        Event { change, key: Some(key), before, stamp: self.stamp.clone(), past }
+        Event { change, key: Some(key), before, stamp: self.stamp.clone(), past, rewritten: None }
     }
 }
 

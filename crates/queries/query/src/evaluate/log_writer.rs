@@ -90,6 +90,10 @@ impl LogWriter {
             Origin::Other(..) => self.store(&mut open, batch),
             Origin::Command | Origin::Anchor => self.open = Some(open),
         }
+        // A command without changes would get no entry, and a write that has changed nothing can have an event.
+        if batch.is_empty() && events.origin == Origin::Command {
+            batch.put(LogId::Own.head_key(), self.head.to_record());
+        }
     }
 
     /// Moves the events of a record to a batch.

@@ -12,7 +12,7 @@ use base::{Code, Epoch, Error, Namespace, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
 use document::filter::Filter;
-use document::update::Update;
+use document::update::{Update, has_equalities};
 use document::validate::{check_id, is_deeper_than};
 use document::{DocBuf, EvalContext, Value};
 use storage::{Fault, KvBatch};
@@ -452,6 +452,9 @@ impl Writer<'_> {
     ) -> Result<Outcome, Stop> {
         let touched = self.maintainer.touched(update);
         let may_change_owner = self.may_change_owner(update);
+        let notes_rewrites = scratch.events.are_undoable(self.maintainer.state)
+            && self.cx.cluster_version.has(Feature::UnchangedWrites)
+            && (walk.is_none() || has_equalities(filter, &["_id".to_owned()]));
         let (mut matched, mut modified, mut returned) = (0, 0, None);
         for (position, key) in candidates.keys.iter().enumerate() {
             if walk.as_ref().is_some_and(|walk| walk.skips(key)) {
@@ -477,17 +480,22 @@ impl Writer<'_> {
                 Effect::Changed(new) => Some(new),
             };
             matched += 1;
+            let mut is_here = true;
             if let Some(new) = &new {
                 check_updated(key, new, self.cx.cluster_version)?;
                 if may_change_owner && self.leaves(new, walk.is_some())? {
                     self.maintainer.remove(scratch, key, &old)?;
                     scratch.events.delete(self.maintainer.state, &old);
                     self.moved.borrow_mut().push(new.clone());
+                    is_here = false;
                 } else {
                     self.maintainer.replace(scratch, key, &old, new, &touched)?;
                     scratch.events.update(self.maintainer.state, &old, new, update);
                 }
                 modified += 1;
+            }
+            if notes_rewrites && is_here {
+                self.note_rewrite(scratch, key, (&old, new.as_ref()), update)?;
             }
             returned = match return_document {
                 ReturnDocument::None => None,
@@ -499,6 +507,26 @@ impl Writer<'_> {
             walk.reached = Some((key.slice_ref(place::document_key(key)), outcome));
         }
         Ok(Outcome::Updated { matched, modified, upserted: None, document: returned })
+    }
+
+    /// Lets the history know the fields that an update has written without changing them.
+    fn note_rewrite(
+        &self,
+        scratch: &mut Scratch<'_>,
+        key: &[u8],
+        (old, new): (&DocBuf, Option<&DocBuf>),
+        update: &Update,
+    ) -> Result<(), Stop> {
+        let paths = update.rewritten_paths(old.as_raw(), new.unwrap_or(old).as_raw());
+        if paths.is_empty() {
+            return Ok(());
+        }
+        // A transaction commits events only in the shards that it has written to.
+        if new.is_none() && self.moves_documents {
+            self.maintainer.replace(scratch, key, old, old, &[])?;
+        }
+        scratch.events.rewrite(self.maintainer.state, old, new.is_some(), paths);
+        Ok(())
     }
 
     fn prepared_effect(&self, position: usize, version: Timestamp) -> Option<&base::Result<Effect>> {

@@ -227,19 +227,19 @@ impl<'a> Arrangement<'a> {
         self.plan.moves.get(&object).cloned().unwrap_or_else(|| now.or_else(aside))
     }
 
-    /// Visits the events of a collection in a period. Returns whether its log has all of them.
+    /// Visits the events of a collection in a period.
     pub(super) async fn visit_events(
         &self,
         id: CollectionId,
         period: (Timestamp, Timestamp),
         visit: &mut (dyn FnMut(&PastEvent) -> Result<()> + Send),
-    ) -> Result<bool> {
+    ) -> Result<()> {
         let mut reader =
             self.history.changes.read_past(period, HistoryRead::Everything, move |own| own.id == id);
         while let Some(events) = reader.next(self.cx).boxed().await? {
             events.iter().try_for_each(&mut *visit)?;
         }
-        Ok(reader.into_losses().collections.is_empty())
+        Ok(())
     }
 
     /// Plans without removals from now on.
@@ -503,6 +503,13 @@ impl<'a> Arrangement<'a> {
             {
                 Some(
                     "Even force does not replace a collection that has got a merge. Repeat the merge, or undo it first",
+                )
+            }
+            "nameTaken" | "laterWrite"
+                if self.command.is_forced && self.subjects.values().any(|own| own.usage.has_transaction) =>
+            {
+                Some(
+                    "Even force does not take back a part of a transaction. Choose the later transactions too, or merge",
                 )
             }
             _ => None,

@@ -136,8 +136,12 @@ pub(in crate::history) struct Journal {
 }
 
 impl Journal {
-    /// The journal of the statements that began at a time or later.
-    pub(in crate::history) async fn read(changes: &ChangeStreams, since: Timestamp) -> Result<Journal> {
+    /// The journal of the statements that began at a time or later. It lacks what a former owner has done in the client's databases.
+    pub(in crate::history) async fn read(
+        changes: &ChangeStreams,
+        sight: &Sight,
+        since: Timestamp,
+    ) -> Result<Journal> {
         let (from, catalog) = (events_from(since), Arc::default());
         let mut journal = Journal {
             entries: Vec::new(),
@@ -153,6 +157,11 @@ impl Journal {
         }
         for (id, name, kept) in drops.into_iter().filter(|(_, _, kept)| kept.time >= from) {
             journal.add_drop(Object::Collection(id), &name, kept);
+        }
+        for Entry { time, moves, alterations, .. } in &mut journal.entries {
+            let is_former = |name: &Namespace| sight.is_former(name, *time) && sight.may_see(name);
+            moves.retain(|moved| !moved.names().any(is_former));
+            alterations.retain(|(_, name, _)| !is_former(name));
         }
         Ok(journal)
     }

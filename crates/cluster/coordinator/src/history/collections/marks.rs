@@ -176,8 +176,11 @@ impl History {
         sight: &Sight,
         selection: &Selection,
     ) -> Result<Vec<Document>> {
-        let (journal, dates, mut rows) =
-            (Journal::read(&self.changes, selection.since).await?, Dates::of(&self.cluster), Vec::new());
+        let (journal, dates, mut rows) = (
+            Journal::read(&self.changes, sight, selection.since).await?,
+            Dates::of(&self.cluster),
+            Vec::new(),
+        );
         for entry in journal.entries.iter().rev() {
             let statement = match &entry.stamp {
                 _ if rows.len() >= ROWS_MAX => break,

@@ -2,8 +2,8 @@
 //!
 //! 1. The `journal` has the drops and renames. The `trace` of an object leads through them to its former name.
 //! 2. `usage` finds the writes of other statements to the collections that would lose their names.
-//! 3. `names` plans all moves together, and the `arrangement` keeps that plan up to date. It spares last `copies`, and `carried`
-//!    transactions.
+//! 3. `names` plans all moves together, and the `arrangement` keeps that plan up to date. It spares `carried` transactions, and
+//!    removes nothing while data is missing in the `vicinity` of the statements.
 //! 4. `swap` fences these collections, plans again, and changes all names in one entry of the catalog.
 //! 5. After the documents are undone, `finish` runs each `merge`, and removes the collections whose names nobody has needed.
 
@@ -17,7 +17,7 @@ mod clashes;
 mod merge;
 
 mod arrangement;
-mod copies;
+mod vicinity;
 mod carried;
 mod swap;
 mod finish;

@@ -117,14 +117,14 @@ impl Rules {
         })
     }
 
-    /// The write of another statement after a time, and whether `force` covers all such writes.
+    /// The write of another statement after a time, and whether `force` covers all such writes. It covers no transaction.
     pub(super) fn foreign_write(self, usage: &Usage, after: Timestamp) -> Option<Write> {
         let (first, last) = usage.foreign.as_ref().filter(|(_, last)| *last >= after)?;
         Some(match self.forced_until {
             Some(until) if first.time <= until && *last > until => {
                 (Cause { time: *last, stamp: None }, false)
             }
-            until => (first.clone(), until.is_some_and(|until| *last <= until)),
+            until => (first.clone(), !usage.has_transaction && until.is_some_and(|until| *last <= until)),
         })
     }
 }

@@ -46,8 +46,6 @@ pub(super) struct Trace {
     pub(super) diverted: Option<(Cause, Option<Namespace>)>,
     /// Its last move, and the name before that move.
     pub(super) last: (Cause, Option<Namespace>),
-    /// Whether that move was neither chosen nor made by an undo.
-    pub(super) is_moved_by_other: bool,
     /// The names that the chosen statements have given it and taken again, each with the period in which it had the name.
     pub(super) interims: Vec<(Namespace, Range<Timestamp>)>,
     /// The time of the last chosen move.
@@ -83,7 +81,6 @@ impl Trace {
         } else if self.diverted.take_if(|(_, name)| *name == moved.to).is_none() && !entry.is_undo() {
             self.diverted.get_or_insert_with(|| (cause.clone(), moved.from.clone()));
         }
-        self.is_moved_by_other = !moved.is_chosen && !entry.is_undo();
         (self.now, self.last) = (moved.to.clone(), (cause, moved.from.clone()));
     }
 

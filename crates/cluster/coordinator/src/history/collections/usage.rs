@@ -20,6 +20,7 @@ use query::change_log::{Change, Event, HistoryRead, Selection};
 
 use super::trace::Cause;
 use crate::changes::{ChangeStreams, PastEvent};
+use crate::history::documents::UnitId;
 use crate::history::survey::{Chooser, undo_of};
 
 /// What the shape of a merge's inserts has in place of the chosen statements.
@@ -38,6 +39,9 @@ pub(super) struct Usage {
     pub(super) merges: BTreeSet<StatementId>,
     /// The time of the last write of a chosen statement.
     pub(super) last_chosen: Option<Timestamp>,
+    /// Whether a transaction is among the writes of other statements.
+    pub(super) has_transaction: bool,
+    /// Whether its balance does not tell all writes.
     is_incomplete: bool,
     /// The events from the first time up to the second were read.
     read: (Timestamp, Option<Timestamp>),
@@ -87,6 +91,7 @@ impl Usages {
         let all =
             HistoryRead::Outlines(Selection { until: Timestamp::from_u64(u64::MAX), ..Selection::default() });
         let mut reader = changes.read_past((from, now), all, move |own| ids.contains(&own.id));
+        reader.has_unchanged = true;
         while let Some(events) = reader.next(cx).await? {
             undone
                 .extend(events.iter().filter(|past| self.add(past, chooser)).map(|past| past.collection.id));
@@ -114,6 +119,12 @@ impl Usages {
         let Some(usage) = self.known.get_mut(&past.collection.id).filter(|usage| time >= usage.next()) else {
             return false;
         };
+        if past.logged.event.is_unchanged() {
+            if chooser.has(past) {
+                return false;
+            }
+            usage.is_incomplete = true;
+        }
         let undo = stamp.filter(|stamp| stamp.author.is_undo());
         if let Some(undo) = undo {
             usage.merges.retain(|merge| undo_of(*merge) != undo.statement);
@@ -126,6 +137,7 @@ impl Usages {
             usage.last_chosen = Some(time);
         } else if !is_harmless {
             usage.add_foreign(Cause { time, stamp: stamp.cloned() });
+            usage.has_transaction |= UnitId::of(&past.logged).is_some();
         }
         // Clients take writes back too, and the plan must not change when an undo's event comes. Later reads are short, because clients wait.
         let may_cancel = match past.logged.event.change {

@@ -14,7 +14,7 @@ use document::{DocBuf, RawDoc, diff};
 
 use super::entry::{Act, Origin, UnitId, Write};
 use super::paths::{child, inside, overlapping, overlaps};
-use super::values::{fields, moves_value};
+use super::values::fields;
 use crate::history::repeats::named_by;
 
 /// Most bytes that one walk takes for single fields, whose paths can be far larger than their document.
@@ -47,10 +47,12 @@ pub(super) fn remainder(writes: Vec<Write>, undoes: impl Fn(&Write) -> bool) -> 
 fn walk(mut writes: Vec<Write>, undoes: &dyn Fn(&Write) -> bool, trusts_names: bool) -> Option<Remainder> {
     let (mut named, mut first_writes) = (BTreeSet::new(), BTreeMap::new());
     for (at, write) in writes.iter().enumerate().rev() {
-        let overwriting = write
-            .acts
-            .iter()
-            .filter(|act| !matches!((act, act.kind()), (Act::Insert(_), _) | (_, Some(EditKind::Added(_)))));
+        let overwriting = write.acts.iter().filter(|act| {
+            !matches!(
+                (act, act.kind()),
+                (Act::Insert(_) | Act::Rewrite(_), _) | (_, Some(EditKind::Added(_)))
+            )
+        });
         first_writes.extend(overwriting.filter_map(|act| Some((act.path()?.to_owned(), at))));
     }
     let (mut left, mut debts, mut later_paths) = (Remainder::default(), Debts::default(), BTreeMap::new());
@@ -106,8 +108,11 @@ fn walk(mut writes: Vec<Write>, undoes: &dyn Fn(&Write) -> bool, trusts_names: b
             }
             debts.pass(act, goes_further)?;
         }
-        if !cancelled.is_empty() {
+        if cancelled.iter().any(|act| !act.is_rewrite()) {
             write.acts.retain(|act| act.path().is_some());
+            if write.acts.iter().all(Act::is_rewrite) {
+                write.acts.clear();
+            }
             if !is_undo || write.is_chosen() {
                 left.note_cancelled(&write);
             }
@@ -162,9 +167,7 @@ fn split_additions(write: &mut Write, is_shared: &dyn Fn(&str) -> bool, debts: &
         }
         _ => false,
     };
-    if !write.acts.iter().any(is_entered)
-        || write.is_chosen() && moves_value(write.acts.iter().filter_map(Act::edit))
-    {
+    if !write.acts.iter().any(is_entered) || write.is_chosen() && write.moves_value() {
         return Some(());
     }
     let mut waiting = Vec::from_iter(write.acts.drain(..).rev());
@@ -247,6 +250,7 @@ impl Debts {
                         .try_for_each(|value| self.add_value(&mut changed, (&edit.path, side), value))?;
                 }
             }
+            Act::Rewrite(_) => {}
             Act::Unknown => return None,
         }
         let count_before = self.by_path.len();

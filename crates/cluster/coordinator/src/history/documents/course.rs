@@ -11,7 +11,6 @@ use query::change_log::Change;
 use super::cancel::{self, Remainder};
 use super::entry::{Act, Entry, Origin, Role, UnitId, Write};
 use super::judge::Judgement;
-use super::originals;
 use super::pending::Pending;
 use super::rulings::{Findings, Refusal, Rulings};
 use super::step::Remedy;
@@ -51,7 +50,6 @@ pub(super) struct Course {
     /// The current version, if an insert has shown it.
     current: Option<DocBuf>,
     is_deleted: bool,
-    twins: originals::Twins,
     /// The chosen transactions.
     units: BTreeSet<UnitId>,
 }
@@ -64,12 +62,16 @@ impl Course {
         }
         self.is_deleted = event.change == Change::Delete;
         self.current = match &event.change {
+            _ if event.is_unchanged() => self.current.take(),
             Change::Update { diff, .. } => {
                 self.current.take().and_then(|old| diff::apply(old.as_raw(), diff.as_raw()))
             }
             _ => event.after(),
         };
         let mut write = Write { source, acts: Act::all_of(&event), stamp: event.stamp };
+        if !write.is_chosen() {
+            write.acts.extend(event.rewritten.into_iter().flatten().map(Act::Rewrite));
+        }
         if !write.is_chosen() && self.bytes > COMPLETE_BYTES_MAX {
             self.forget_unrelated(&mut write);
         }
@@ -92,19 +94,16 @@ impl Course {
         self.writes.push(write);
     }
 
-    /// Adds an event of [`Role::Elsewhere`].
-    pub(super) fn add_namesake(&mut self, entry: &Entry) {
-        if let Some([Act::Insert(own)]) = self.writes.first().map(|write| &write.acts[..]) {
-            self.twins.add(own, entry);
-        }
-    }
-
     fn forget_unrelated(&mut self, write: &mut Write) {
-        let field = |act: &Act| act.edit().map(|edit| edit.top().to_owned());
-        self.fields.extend(self.writes.iter().skip(self.indexed).flat_map(|write| &write.acts).map(field));
+        let field = |act: &Act| {
+            let path = act.edit().map_or(act.path(), |edit| Some(&edit.path))?;
+            path.split_once('\0').map(|(top, _)| top.to_owned())
+        };
+        let acts = self.writes.iter().skip(self.indexed).flat_map(|write| &write.acts);
+        self.fields.extend(acts.filter(|act| !act.is_rewrite()).map(field));
         self.indexed = self.writes.len();
         if !self.fields.contains(&None) && write.source.origin != Origin::EarlierRun {
-            write.acts.retain(|act| act.edit().is_none() || self.fields.contains(&field(act)));
+            write.acts.retain(|act| field(act).is_none() || self.fields.contains(&field(act)));
         }
     }
 
@@ -115,8 +114,6 @@ impl Course {
         found: &mut Findings,
         cx: &EvalContext,
     ) -> Outcome {
-        let last_copy = (self.twins.is_one_lost() && !self.is_deleted).then(originals::last_copy);
-        let refusal = refusal.or(last_copy.as_ref());
         let outcome = self.decide((rulings, refusal), found, cx).unwrap_or_else(|reason| {
             found.staying.extend(self.units.iter().map(|unit| (*unit, TRANSACTION)));
             found.has_loss |= !rulings.removes_anyway;
@@ -159,7 +156,7 @@ impl Course {
         let (judgement, was_undone) =
             (Judgement::new(&writes, rulings, refusal), was_undone || ends_with_run);
         judgement.note(found);
-        let acts = || judgement.taken().map(|(_, act)| act);
+        let acts = || judgement.taken().map(|(_, act)| act).filter(|act| !act.is_rewrite());
         let is_done = (was_undone || has_only_new_fields(acts())) && cancel::change_nothing(acts());
         let chosen = || judgement.taken().map(|(write, _)| write).filter(|write| write.is_chosen());
         Ok(Outcome {
@@ -174,12 +171,8 @@ impl Course {
     /// An undo has no event for a field in which its transactions had cancelled out. So these transactions are tried as undos of each other.
     fn remainder(&mut self, rulings: &Rulings) -> Option<Remainder> {
         let is_undo = |write: &Write| write.source.origin != Origin::Client;
-        let is_undone = |write: &Write| match write.source.unit.and_then(|unit| rulings.undone.get(&unit)) {
-            // A forced run overwrites only a part of another transaction, and never its deletes.
-            Some(true) => write.is_chosen() || !matches!(write.acts[..], [Act::Delete(_)]),
-            Some(false) => true,
-            None => false,
-        };
+        let is_undone =
+            |write: &Write| write.source.unit.is_some_and(|unit| rulings.undone.contains_key(&unit));
         let mut left = cancel::remainder(std::mem::take(&mut self.writes), is_undo)?;
         if left.writes.iter().any(is_undone) {
             let further = cancel::remainder(left.writes.iter().rev().cloned().collect(), is_undone)?;
@@ -201,6 +194,7 @@ impl Course {
         for act in acts {
             match act {
                 Act::Edit(edit) | Act::Nest(edit) => edits.push(edit),
+                Act::Rewrite(_) => {}
                 Act::Insert(_) => (whole, edits) = (Some(None), Vec::new()),
                 Act::Delete(Some(old)) => (whole, edits) = (Some(Some(old)), Vec::new()),
                 Act::Delete(None) | Act::Unknown => return Err("historyLost"),
@@ -239,11 +233,12 @@ fn join(last: &mut Write, next: &Write) -> bool {
     let is_alike = |write: &Write| {
         (write.source.role, write.source.origin) == (next.source.role, Origin::Client)
             && (write.source.unit.is_none() || !write.is_chosen())
-            && write.acts.iter().all(|act| matches!(act.kind(), Some(EditKind::Set(..))))
+            && write.acts.iter().all(|act| act.is_rewrite() || matches!(act.kind(), Some(EditKind::Set(..))))
     };
     if !is_alike(last)
         || !is_alike(next)
         || !last.acts.iter().map(Act::path).eq(next.acts.iter().map(Act::path))
+        || !last.acts.iter().map(Act::is_rewrite).eq(next.acts.iter().map(Act::is_rewrite))
     {
         return false;
     }

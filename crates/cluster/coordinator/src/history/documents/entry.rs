@@ -41,15 +41,12 @@ pub(super) enum Role {
     /// Its writes stay.
     #[n(1)]
     Other,
-    /// Its writes give way, because the undo is forced.
+    /// Its writes give way, because the undo is forced. Those of a transaction never do.
     #[n(2)]
     Overruled,
     /// It came after the preview, so no option concerns it.
     #[n(3)]
     Unseen,
-    /// It has inserted or deleted a document with the same `_id` in another collection.
-    #[n(4)]
-    Elsewhere,
 }
 
 /// Whether a statement that is not chosen has taken others back.
@@ -104,6 +101,8 @@ pub(super) enum Act {
     Edit(Edit),
     /// The addition of an empty nested document, whose fields are acts of their own. Later writes may have put further fields there.
     Nest(Edit),
+    /// A write of the value that this path had. There is nothing to take back, but it is in the way of an undo.
+    Rewrite(String),
     /// An update whose event lacks the old values.
     Unknown,
 }
@@ -141,10 +140,20 @@ impl Act {
 
     /// What it has written. `None` if it has only changed the order of fields, which is in nobody's way.
     pub(super) fn path(&self) -> Option<&str> {
-        match self.edit() {
-            Some(Edit { kind: EditKind::Moved(_), .. }) => None,
-            edit => Some(edit.map_or("", |edit| &edit.path)),
+        match (self, self.edit()) {
+            (Act::Rewrite(path), _) => Some(path),
+            (_, Some(Edit { kind: EditKind::Moved(_), .. })) => None,
+            (_, edit) => Some(edit.map_or("", |edit| &edit.path)),
         }
+    }
+
+    pub(super) fn is_rewrite(&self) -> bool {
+        matches!(self, Act::Rewrite(_))
+    }
+
+    /// Whether it may have changed the whole document.
+    pub(super) fn is_whole(&self) -> bool {
+        matches!(self, Act::Insert(_) | Act::Delete(_) | Act::Unknown)
     }
 
     /// Whether the history lacks what it has overwritten.
@@ -155,6 +164,7 @@ impl Act {
     pub(super) fn size_bytes(&self) -> usize {
         match self {
             Act::Insert(document) | Act::Delete(Some(document)) => size_of::<Act>() + document.bytes().len(),
+            Act::Rewrite(path) => size_of::<Act>() + path.len(),
             _ => self.edit().map_or(size_of::<Act>(), Edit::size_bytes),
         }
     }
@@ -171,6 +181,10 @@ pub(super) struct Write {
 impl Write {
     pub(super) fn is_chosen(&self) -> bool {
         self.source.role == Role::Chosen
+    }
+
+    pub(super) fn moves_value(&self) -> bool {
+        super::values::moves_value(self.acts.iter().filter_map(Act::edit))
     }
 
     pub(super) fn statement(&self) -> Option<StatementId> {

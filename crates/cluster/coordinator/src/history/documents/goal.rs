@@ -8,6 +8,7 @@ use cluster::command::history::UndoCommand;
 use query::staged::Size;
 
 use super::entry::{Origin, Role, Source, UnitId};
+use super::removals::Missing;
 use super::rulings::Rulings;
 use crate::changes::PastEvent;
 use crate::history::report::TRANSACTION;
@@ -30,6 +31,8 @@ pub(in crate::history) struct Terms {
     pub(in crate::history) carried: BTreeSet<UnitId>,
     /// Whether a collection cannot come back, or a step has no history.
     pub(in crate::history) is_incomplete: bool,
+    /// What statements that are not chosen have removed.
+    pub(in crate::history) missing: Missing,
 }
 
 /// See the module's comment.
@@ -38,8 +41,6 @@ pub(in crate::history) struct Goal {
     pub(in crate::history) id: StatementId,
     as_of: Timestamp,
     pub(in crate::history) collections: BTreeSet<CollectionId>,
-    /// Those into which the statements have inserted.
-    pub(super) filled: Vec<CollectionId>,
     /// See [`Terms::unlogged`].
     pub(super) unlogged: BTreeSet<CollectionId>,
     /// The collections whose chosen writes stay, unless the operator has accepted that.
@@ -64,7 +65,8 @@ impl Goal {
         command: &UndoCommand,
         terms: Terms,
     ) -> Goal {
-        let Terms { id, as_of, written: mut collections, leaving, unlogged, carried, is_incomplete } = terms;
+        let Terms { id, as_of, written: mut collections, leaving, unlogged, carried, is_incomplete, missing } =
+            terms;
         collections.retain(|id| survey.collections.contains_key(id));
         let (mut counts, mut document_bytes) = (Counts::default(), 0);
         for touched in collections.iter().filter_map(|id| survey.collections.get(id)) {
@@ -74,9 +76,10 @@ impl Goal {
             document_bytes += touched.bytes;
         }
         let UndoCommand { is_forced, removes_anyway, .. } = *command;
-        let mut rulings = Rulings { is_forced, removes_anyway, ..Rulings::default() };
+        let mut rulings =
+            Rulings { is_forced, removes_anyway, stranded: missing.values, ..Rulings::default() };
         rulings.doubtful_until = survey.lost_until().filter(|_| command.is_partial);
-        rulings.withholds = is_incomplete && !removes_anyway;
+        rulings.withholds = is_incomplete && !removes_anyway || missing.cause.is_some();
         rulings.stranded.is_anything = rulings.withholds;
         rulings.staying.extend(carried.into_iter().map(|unit| (unit, TRANSACTION)));
         let mut leaving_units = BTreeSet::new();
@@ -88,13 +91,10 @@ impl Goal {
                 false => _ = rulings.staying.insert(*unit, TRANSACTION),
             }
         }
-        let is_filled =
-            |id: &CollectionId| survey.collections.get(id).is_some_and(|touched| touched.counts.inserted > 0);
         let is_abandoned =
             |id: &CollectionId| rulings.withholds && !collections.contains(id) && !leaving.contains(id);
         Goal {
             abandoned: survey.collections.keys().copied().filter(is_abandoned).collect(),
-            filled: collections.iter().copied().filter(is_filled).collect(),
             chooser,
             unlogged,
             id,
@@ -123,10 +123,11 @@ impl Goal {
     }
 
     pub(super) fn source(&self, past: &PastEvent) -> Source {
+        let unit = UnitId::of(&past.logged);
         let role = match () {
             () if self.chooser.has(past) => Role::Chosen,
             () if past.logged.position.time > self.as_of => Role::Unseen,
-            () if self.rulings.is_forced => Role::Overruled,
+            () if self.rulings.is_forced && unit.is_none() => Role::Overruled,
             () => Role::Other,
         };
         let origin = match past.logged.event.stamp.as_ref().filter(|_| role != Role::Chosen) {
@@ -134,6 +135,6 @@ impl Goal {
             Some(stamp) if stamp.author.is_undo() => Origin::OtherUndo,
             _ => Origin::Client,
         };
-        Source { role, origin, unit: UnitId::of(&past.logged), time: past.logged.statement_time() }
+        Source { role, origin, unit, time: past.logged.statement_time() }
     }
 }

@@ -11,11 +11,13 @@ use document::edit::EditKind;
 use super::entry::{Act, Role, UnitId, Write};
 use super::paths::{self, inside, overlapping, overlaps};
 use super::rulings::{Findings, Refusal, Rulings};
-use super::values::{Balance, Scalar, moves_value};
+use super::values::Balance;
 use crate::history::report::{Conflict, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
 const ROUNDS_MAX: usize = 16;
+/// Among so many earlier acts, a removed field is recognised as one that the chosen statements cannot have read.
+const LOOKED_BACK_MAX: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fate {
@@ -137,12 +139,13 @@ impl<'w> Judgement<'w> {
                     first_in(&foreign).or_else(|| first_in(&chosen).filter(|_| part.fate == Fate::Taken));
                 part.fate = blocker.map_or(part.fate, Fate::Blocked);
             }
-            if own.len() > 1
-                && self.parts[own.clone()].iter().any(|part| part.is_conflict() && !part.is_tied)
-                && moves_value(write.acts.iter().filter_map(Act::edit))
-            {
+            let is_stuck = |part: &Part<'_>| part.stays() && part.act.path().is_some() && !part.is_tied;
+            if own.len() > 1 && self.parts[own.clone()].iter().any(is_stuck) && write.moves_value() {
                 self.hold(own.clone(), "movedValue");
-                self.parts[own.clone()].iter_mut().for_each(|part| part.is_tied = true);
+                for part in &mut self.parts[own.clone()] {
+                    part.is_tied = true;
+                    part.fate = if part.fate == Fate::Taken { Fate::Left } else { part.fate };
+                }
             }
             let staying = own.clone().filter(|at| self.parts[*at].fate != Fate::Taken);
             let staying = staying.filter_map(|at| Some((self.parts[at].act.path()?.to_owned(), at)));
@@ -157,11 +160,11 @@ impl<'w> Judgement<'w> {
 
     /// The chosen inserts and deletes that are taken back.
     fn taken_whole(&self) -> impl Iterator<Item = &'w Act> {
-        self.taken().filter(|(write, act)| write.is_chosen() && act.edit().is_none()).map(|(_, act)| act)
+        self.taken().filter(|(write, act)| write.is_chosen() && act.is_whole()).map(|(_, act)| act)
     }
 
     fn removes_document(&self) -> bool {
-        let newest = self.parts.iter().map(|part| part.act).find(|act| act.edit().is_none());
+        let newest = self.parts.iter().map(|part| part.act).find(|act| act.is_whole());
         matches!((newest, self.taken_whole().last()), (Some(Act::Insert(_)), Some(Act::Insert(_))))
     }
 
@@ -184,51 +187,55 @@ impl<'w> Judgement<'w> {
 
     /// Holds the acts that may have made the last copy of a value. Returns whether it has found any.
     fn keep_last_copies(&mut self) -> bool {
-        let (mut lost_at, mut lacks_field) = (BTreeMap::<_, BTreeSet<_>>::new(), false);
         // A later statement may have removed the original, because it has relied on the copy.
-        let may_rely = |part: &&Part<'_>| {
+        let may_rely = |(at, part): &(usize, &Part<'_>)| {
+            let is_addition = |earlier: &Part<'_>| {
+                matches!(earlier.act.kind(), Some(EditKind::Added(_)))
+                    && earlier.act.path() == part.act.path()
+            };
             !part.write.is_chosen()
-                && part.act.edit().is_some()
                 && (!self.rulings.removes_anyway || part.write.source.role == Role::Unseen)
+                && part.act.edit().is_some()
+                && Balance::is_removal(part.act)
+                && !self.parts.iter().skip(*at).take(LOOKED_BACK_MAX).any(is_addition)
         };
-        for part in self.losses().chain(self.parts.iter().filter(may_rely)) {
+        let mut lost_at = BTreeMap::<_, BTreeSet<_>>::new();
+        let (mut lacks_field, mut lacks_text, mut is_unset) = (false, false, false);
+        for part in self.losses().chain(self.parts.iter().enumerate().filter(may_rely).map(|(_, part)| part))
+        {
             let own = Balance::of([part.act]);
-            for scalar in own.lost().filter(|_| part.write.is_chosen() || own.only_removes()) {
-                lost_at.entry(scalar).or_default().insert(part.act.path());
+            own.lost().for_each(|scalar| _ = lost_at.entry(scalar).or_default().insert(part.act.path()));
+            if !part.write.is_chosen() {
+                is_unset |= !part.write.moves_value();
+            } else if !part.is_tied {
+                let has_text = own.lost().any(|scalar| scalar.is_telling());
+                lacks_text |= has_text;
+                lacks_field |=
+                    has_text && own.only_removes() || matches!(part.act.kind(), Some(EditKind::Removed(..)));
             }
-            let is_blanked = own.only_removes() && own.lost().any(|scalar| scalar.is_telling());
-            lacks_field |= part.write.is_chosen()
-                && !part.is_tied
-                && (is_blanked || matches!(part.act.kind(), Some(EditKind::Removed(..))));
         }
         let stranded = &self.rulings.stranded;
         let ends_absent = matches!(self.taken_whole().last(), Some(Act::Insert(_)));
         if lost_at.is_empty() && stranded.is_empty() || ends_absent {
             return false;
         }
+        // What is missing may have been computed into any new field, or even into any written value.
+        let keeps_added = stranded.is_anything || lacks_field || is_unset;
+        let keeps_written = stranded.is_unknown || lacks_field || is_unset && stranded.is_anything;
         let destroyed = Balance::of(self.taken().filter(|(write, _)| write.is_chosen()).map(|(_, act)| act));
-        let overwritten =
-            self.losses().flat_map(|part| Vec::from_iter(Balance::of_words(part.act.edit()).lost()));
-        let (lost_words, mut is_found) = (BTreeSet::from_iter(overwritten), false);
-        let gone = self.overruled_removals();
+        let (gone, mut is_found) = (self.overruled_removals(), false);
         for part in self.parts.iter_mut().filter(|part| part.fate == Fate::Taken && part.write.is_chosen()) {
             let own = Balance::of([part.act]);
-            let only_adds = own.only_adds();
-            // A new or filled field may have been computed from the missing one.
             let is_new = matches!(part.act, Act::Edit(edit) if matches!(edit.kind, EditKind::Added(_)));
-            let is_filled = only_adds
-                && own.gained().any(|scalar| !scalar.is_common)
-                && own.lost().all(|scalar| !scalar.is_number);
-            let is_successor = lacks_field && (is_new || is_filled)
-                || has_text_of(part.act, &lost_words)
-                || stranded.has(own.growth(), false);
-            let is_suspect = stranded.is_anything && only_adds && may_add(part.act);
+            let is_filled = own.lost().all(|scalar| scalar.is_common && !scalar.is_number);
+            let is_kept = keeps_written || is_filled && (keeps_added || lacks_text);
             let is_last = own.gained().filter(|scalar| destroyed.has_gained(*scalar)).any(|scalar| {
                 let is_from_here = lost_at
                     .get(&scalar)
                     .is_some_and(|paths| paths.iter().any(|path| *path != part.act.path()));
-                is_successor
-                    || !scalar.is_common && (is_from_here || is_suspect || stranded.has(scalar, only_adds))
+                is_new && keeps_added
+                    || stranded.has(own.growth(), false)
+                    || !scalar.is_common && (is_kept || is_from_here || stranded.has(scalar, own.only_adds()))
             });
             if is_last && !part.act.path().is_some_and(|path| gone.contains(path)) {
                 (part.fate, is_found) = (Fate::Held(WITHHELD), true);
@@ -254,13 +261,22 @@ impl<'w> Judgement<'w> {
     /// Leaves the overruled acts that are in nobody's way, and the nested documents that keep fields.
     fn spare_unrelated(&mut self) {
         let mut taken = BTreeMap::new();
-        for part in self.parts.iter_mut().rev().filter(|part| part.fate == Fate::Taken) {
-            match part.act.path() {
-                path if !part.write.is_chosen() && !path.is_some_and(|path| overlaps(&taken, path)) => {
-                    part.fate = Fate::Left
+        for own in self.parts.chunk_by_mut(|one, next| std::ptr::eq(one.write, next.write)).rev() {
+            let Some(write) = own.first().map(|part| part.write) else { continue };
+            let is_in_the_way = |part: &Part<'_>, taken: &BTreeMap<String, ()>| {
+                part.fate == Fate::Taken && part.act.path().is_some_and(|path| overlaps(taken, path))
+            };
+            // A later write that has moved a value gives way as a whole.
+            let goes_whole = !write.is_chosen()
+                && own.iter().any(|part| !part.act.is_rewrite() && is_in_the_way(part, &taken))
+                && write.moves_value();
+            for part in own.iter_mut().rev().filter(|part| part.fate == Fate::Taken) {
+                let is_change = part.act.path().is_some() && !part.act.is_rewrite();
+                if !(write.is_chosen() || goes_whole && is_change || is_in_the_way(part, &taken)) {
+                    part.fate = Fate::Left;
+                } else if is_change && !matches!(part.act, Act::Nest(_)) {
+                    taken.extend(part.act.path().map(|path| (path.to_owned(), ())));
                 }
-                Some(path) if !matches!(part.act, Act::Nest(_)) => _ = taken.insert(path.to_owned(), ()),
-                _ => {}
             }
         }
         let mut staying = BTreeMap::new();
@@ -288,17 +304,11 @@ impl<'w> Judgement<'w> {
         let (mut conflicts, mut listed, mut is_whole) = (Vec::new(), BTreeSet::new(), false);
         for part in self.parts.iter().rev() {
             let Some(path) = part.act.path() else { continue };
-            is_whole |= part.fate == Fate::Taken && path.is_empty();
+            is_whole |= part.fate == Fate::Taken && part.act.is_whole();
             let conflict = match part.fate {
-                Fate::Taken if !part.write.is_chosen() => Conflict {
-                    is_overwritten: true,
-                    message: part
-                        .write
-                        .source
-                        .unit
-                        .map(|_| "that is a transaction, whose other writes stay".to_owned()),
-                    ..meeting(if is_whole { "" } else { path }, part)
-                },
+                Fate::Taken if !part.write.is_chosen() => {
+                    Conflict { is_overwritten: true, ..meeting(if is_whole { "" } else { path }, part) }
+                }
                 _ if !part.is_conflict() => continue,
                 Fate::Blocked(at) => meeting(path, &self.parts[at]),
                 Fate::Held(reason) => match self.refusal.filter(|refusal| refusal.reason == reason) {
@@ -325,7 +335,7 @@ impl<'w> Judgement<'w> {
     pub(super) fn note(&self, found: &mut Findings) {
         for part in self.losses() {
             found.has_loss = true;
-            found.stranded.is_anything |= part.act.lacks_past();
+            found.stranded.is_anything |= part.act.is_whole();
             found.stranded.add(&Balance::of([part.act]));
         }
         if self.rulings.stranded.count() > 0 {
@@ -354,23 +364,6 @@ impl<'w> Judgement<'w> {
     }
 }
 
-/// Whether an act has written a part of a text with these words, or a text that includes most of it.
-fn has_text_of(act: &Act, words: &BTreeSet<Scalar>) -> bool {
-    let own = Balance::of_words(act.edit().filter(|_| !words.is_empty()));
-    2 * own.gained().filter(|word| words.contains(word)).count() > own.gained().count().min(words.len())
-}
-
-/// Whether an act may have added a field, or elements to an array.
-fn may_add(act: &Act) -> bool {
-    match act.kind() {
-        Some(EditKind::Added(_) | EditKind::Elements(..)) => true,
-        Some(EditKind::Set(_, after)) => {
-            document::edit::value_of(after).is_some_and(|after| after.is_array() || after.is_document())
-        }
-        _ => false,
-    }
-}
-
 /// The conflict of a chosen act at a path with a later act.
 fn meeting(path: &str, later: &Part<'_>) -> Conflict {
     let reason = match later.act {
@@ -379,7 +372,19 @@ fn meeting(path: &str, later: &Part<'_>) -> Conflict {
         Act::Delete(_) => "deleted",
         _ => "laterWrite",
     };
-    let outermost = later.act.path().filter(|other| other.len() < path.len()).unwrap_or(path);
+    let is_outside = |other: &&str| other.len() < path.len() && !later.act.is_rewrite();
+    let outermost = later.act.path().filter(is_outside).unwrap_or(path);
+    let message = match later.write.source.unit {
+        Some(_) if !later.write.is_chosen() => {
+            Some("That is a transaction, which gives way only if it is chosen too")
+        }
+        _ => later.act.is_rewrite().then_some("That statement has written the same value again"),
+    };
     let by = later.write.stamp.clone().map(|stamp| (stamp, later.write.source.time));
-    Conflict { field: paths::field(outermost), by, ..Conflict::new(reason) }
+    Conflict {
+        field: paths::field(outermost),
+        by,
+        message: message.map(str::to_owned),
+        ..Conflict::new(reason)
+    }
 }

@@ -12,10 +12,9 @@ use document::{DocBuf, DocWriter};
 use query::change_log::{Change, Event, HistoryRead};
 
 use super::course::{Course, Outcome};
-use super::entry::{Act, Entry, Origin, Role, Source};
+use super::entry::{Act, Entry, Origin, Role};
 use super::goal::Goal;
 use super::groups::Groups;
-use super::originals;
 use super::rulings::{Findings, Rulings};
 use super::step::{Ordinal, Step};
 use super::stranded::Stranded;
@@ -75,11 +74,11 @@ impl History {
     /// Also returns what the logs have lost.
     pub(super) async fn plan(&self, cx: &OperationContext, goal: &Goal) -> Result<(Plan, Losses)> {
         let now = self.changes.present(cx, &goal.chooser.sight.scope).await?;
-        let mut collections = self.places_of_originals(cx, goal, now).await?;
-        collections.extend(goal.collections.iter().chain(&goal.abandoned));
+        let collections = &goal.collections | &goal.abandoned;
         let period = (events_from(goal.first), now);
         let mut reader =
             self.changes.read_past(period, HistoryRead::Everything, move |own| collections.contains(&own.id));
+        reader.has_unchanged = true;
         let (mut entries, mut touched) = (Spool::new(&self.cluster, cx), KeyFilter::new(goal.counts.total()));
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         memory.set(size_of_val(&touched.0[..]))?;
@@ -89,6 +88,9 @@ impl History {
                 let source = goal.source(&past);
                 let is_chosen = source.role == Role::Chosen;
                 let Some(id_key) = past.logged.event.id_key() else { continue };
+                if is_chosen && past.logged.event.is_unchanged() {
+                    continue;
+                }
                 if is_chosen && rulings.withholds {
                     strand(
                         &mut rulings.stranded,
@@ -96,20 +98,8 @@ impl History {
                         goal.abandoned.contains(&past.collection.id),
                     );
                 }
-                let key_in = |collection: CollectionId| {
-                    let mut key = Vec::with_capacity(8 + id_key.len() + EventPosition::BYTES);
-                    key.extend(collection.get().to_be_bytes().iter().chain(&id_key));
-                    key
-                };
-                if originals::counts(goal, source, &past.logged.event) {
-                    let others = goal.filled.iter().copied().filter(|other| *other != past.collection.id);
-                    for mut key in others.map(key_in).filter(|key| touched.has(key, false)) {
-                        key.extend(past.logged.position.to_bytes());
-                        let source = Source { role: Role::Elsewhere, ..source };
-                        entries.add(key, Entry { source, event: past.logged.event.clone() })?;
-                    }
-                }
-                let mut key = key_in(past.collection.id);
+                let mut key = Vec::with_capacity(8 + id_key.len() + EventPosition::BYTES);
+                key.extend(past.collection.id.get().to_be_bytes().iter().chain(&id_key));
                 if !goal.collections.contains(&past.collection.id) || !touched.has(&key, is_chosen) {
                     continue;
                 }
@@ -193,10 +183,6 @@ impl Plan {
                 break;
             }
             next = self.entries.next()?;
-            if entry.source.role == Role::Elsewhere {
-                tracks.iter_mut().for_each(|track| track.course.add_namesake(&entry));
-                continue;
-            }
             self.passed += u64::from(entry.source.role == Role::Chosen);
             let at = if has_own_key { track_of(&tracks, &entry.event) } else { 0 };
             if at == tracks.len() {

@@ -80,8 +80,7 @@ impl Rulings {
     pub(super) fn reason_to_stay(&self, unit: UnitId) -> Option<&'static str> {
         match self.staying.get(&unit) {
             Some(reason) => Some(reason),
-            None if self.is_forced => None,
-            None if self.undone.get(&unit) == Some(&false) => Some(TRANSACTION),
+            None if !self.is_forced && self.undone.get(&unit) == Some(&false) => Some(TRANSACTION),
             None => (Some(unit.commit) <= self.doubtful_until).then_some("historyLost"),
         }
     }

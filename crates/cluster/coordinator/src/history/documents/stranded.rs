@@ -13,10 +13,13 @@ const EXCHANGED_MAX: usize = 2_000_000;
 /// A value that more fields have received, for each that has lost it, is a constant of the statements, such as a status.
 pub(super) const COPIES_MAX: usize = 3;
 
-/// Values that the chosen statements have removed, and that cannot come back. A copy of one may be the last.
+/// Values that were removed, and that the undo does not bring back. A copy of one may be the last.
 #[derive(Clone, Default)]
 pub(super) struct Stranded {
+    /// Whether any added field may be such a copy.
     pub(super) is_anything: bool,
+    /// Whether even a value that has replaced another one may be a copy, because the missing values are not known.
+    pub(super) is_unknown: bool,
     known: BTreeMap<Scalar, Loss>,
 }
 
@@ -66,6 +69,12 @@ impl Stranded {
             let times = 1 + self.known.get(&scalar).map_or(0, |loss| loss.times);
             self.raise(scalar, Loss { evidence, times });
         }
+    }
+
+    /// Adds a value that a statement outside the undo has removed.
+    pub(super) fn add_removed(&mut self, scalar: Scalar) {
+        let times = 1 + self.known.get(&scalar).map_or(0, |loss| loss.times);
+        self.raise(scalar, Loss { evidence: Evidence::Removed, times });
     }
 
     /// Adds what a change has copied from a place that may be gone.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use document::edit::{Edit, EditKind};
 use document::number::Numeric;
 use document::value::RawElement;
-use document::{DocBuf, RawDoc, Value};
+use document::{RawDoc, Value};
 
 use super::entry::Act;
 
@@ -17,10 +17,6 @@ const SUBSET_NUMBERS_MAX: usize = 8;
 const ROUNDING: f64 = 4.0 * f64::EPSILON;
 /// Amounts are compared in millionths, because their sums are rounded.
 const AMOUNT_PARTS: f64 = 1e6;
-/// Shorter words agree by chance.
-const WORD_BYTES_MIN: usize = 3;
-/// Most words of a string that count.
-const WORDS_MAX: usize = 10_000;
 
 /// The hash of a value that is no document and no array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +25,8 @@ pub(super) struct Scalar {
     /// Whether it is so common that two statements have it by chance, as `true` and 0.
     pub(super) is_common: bool,
     pub(super) is_number: bool,
+    /// Whether it stands for no value, as `null`, 0 and an empty string.
+    is_blank: bool,
 }
 
 impl Scalar {
@@ -37,9 +35,14 @@ impl Scalar {
         !self.is_common && !self.is_number
     }
 
-    fn of(value: &Value<'_>, is_common: bool) -> Scalar {
+    /// A document or an array must be empty.
+    fn of(value: &Value<'_>) -> Scalar {
         let hash = document::key::hash(&query::encoding::document_key(value));
-        Scalar { hash, is_common, is_number: Numeric::of(value).is_some() }
+        let number = Numeric::of(value).map(Numeric::to_f64);
+        let is_blank = number == Some(0.0)
+            || matches!(value, Value::Null | Value::String("") | Value::Document(_) | Value::Array(_));
+        let is_common = is_blank || number.map(f64::abs) == Some(1.0) || matches!(value, Value::Boolean(_));
+        Scalar { hash, is_common, is_number: number.is_some(), is_blank }
     }
 }
 
@@ -50,8 +53,6 @@ pub(super) struct Balance {
     /// By how much the sum of all numbers has grown, and the sum of their magnitudes.
     growth: f64,
     magnitude: f64,
-    /// Whether it counts the words of strings, in place of values.
-    is_of_words: bool,
 }
 
 impl Balance {
@@ -73,20 +74,14 @@ impl Balance {
         balance
     }
 
-    /// Counts words, by which a text is recognised after it was split or joined.
-    pub(super) fn of_words<'a>(edits: impl IntoIterator<Item = &'a Edit>) -> Balance {
-        let mut balance = Balance { is_of_words: true, ..Balance::default() };
-        edits.into_iter().for_each(|edit| balance.add_edit(edit));
-        balance
-    }
-
-    /// As if all fields of a document but its `_id` were written.
-    fn of_contents(document: &DocBuf) -> Balance {
-        let mut balance = Balance::default();
-        fields(document.as_raw())
-            .filter(|field| field.name != b"_id")
-            .for_each(|field| balance.add(&field, 1));
-        balance
+    /// Whether an act is a delete or an unset, or has only emptied a field or taken elements out of it.
+    pub(super) fn is_removal(act: &Act) -> bool {
+        if matches!((act, act.kind()), (Act::Delete(_) | Act::Unknown, _) | (_, Some(EditKind::Removed(..))))
+        {
+            return true;
+        }
+        let own = Balance::of([act]);
+        own.gained().all(|scalar| scalar.is_blank) && own.lost().any(|scalar| !scalar.is_blank)
     }
 
     /// Whether nothing was overwritten but placeholders, such as `null`.
@@ -109,11 +104,15 @@ impl Balance {
 
     /// The amount by which its numbers have grown.
     pub(super) fn growth(&self) -> Scalar {
-        Scalar::of(&Value::Double((self.growth * AMOUNT_PARTS).round() / AMOUNT_PARTS), false)
+        Scalar::of(&Value::Double((self.growth * AMOUNT_PARTS).round() / AMOUNT_PARTS))
     }
 
     pub(super) fn has_gained(&self, scalar: Scalar) -> bool {
         self.counts.get(&scalar).is_some_and(|count| *count > 0)
+    }
+
+    pub(super) fn has_lost(&self, scalar: Scalar) -> bool {
+        self.counts.get(&scalar).is_some_and(|count| *count < 0)
     }
 
     fn add_edit(&mut self, edit: &Edit) {
@@ -132,41 +131,11 @@ impl Balance {
             return self.add_fields(nested, sign);
         }
         let Some(value) = value.decode() else { return };
-        if self.is_of_words {
-            let words = value.as_str().unwrap_or_default().split(|letter: char| !letter.is_alphanumeric());
-            for word in words.filter(|word| word.len() >= WORD_BYTES_MIN).take(WORDS_MAX) {
-                *self.counts.entry(Scalar::of(&Value::String(&word.to_lowercase()), false)).or_default() +=
-                    i64::from(sign);
-            }
-            return;
-        }
         let number = Numeric::of(&value).map(Numeric::to_f64).filter(|number| number.is_finite());
         self.growth += f64::from(sign) * number.unwrap_or(0.0);
         self.magnitude += number.map_or(0.0, f64::abs);
-        let is_common = nested.is_some()
-            || matches!(value, Value::Null | Value::Boolean(_) | Value::String(""))
-            || number.is_some_and(|number| [-1.0, 0.0, 1.0].contains(&number));
-        *self.counts.entry(Scalar::of(&value, is_common)).or_default() += i64::from(sign);
+        *self.counts.entry(Scalar::of(&value)).or_default() += i64::from(sign);
     }
-}
-
-/// The sorted hashes of the values by which a copy of a document can be recognised.
-pub(in crate::history) fn rare_values(document: &DocBuf) -> Vec<u64> {
-    Balance::of_contents(document)
-        .gained()
-        .filter(|scalar| !scalar.is_common)
-        .map(|scalar| scalar.hash)
-        .collect()
-}
-
-/// Whether a document with the [`rare_values`] `own` has most of the `wanted` ones.
-pub(in crate::history) fn has_most_of(own: &[u64], wanted: &[u64]) -> bool {
-    2 * wanted.iter().filter(|value| own.binary_search(value).is_ok()).count() > wanted.len()
-}
-
-/// Whether one of two documents has most of the [`rare_values`] of the other one.
-pub(in crate::history) fn are_twins(one: &[u64], other: &[u64]) -> bool {
-    has_most_of(one, other) || has_most_of(other, one)
 }
 
 pub(super) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {

@@ -1,0 +1,119 @@
+//! Finds what is missing near the chosen statements: drops, steps without a history, and through `documents::removals` deletes and unsets.
+//!
+//! Always holds: it changes nothing, and its sentences have only names that the client may see.
+
+use std::collections::BTreeSet;
+
+use base::{Code, Namespace, Result, Timestamp};
+use cluster::command::Scope;
+use futures::FutureExt;
+
+use super::Arrangement;
+use super::journal::{Alteration, Journal};
+use super::trace::traces;
+use crate::history::documents::{Missing, Vicinity};
+use crate::history::survey::Survey;
+
+/// A client can remove data first, and write it elsewhere from its memory. Its removals count for so long before a statement.
+const BEFORE_MS: i64 = 10 * 60 * 1_000;
+
+impl Arrangement<'_> {
+    /// Finds nothing if the undo destroys nothing anyway, or if the client has accepted the risk.
+    pub(in crate::history) async fn find_missing(&self, survey: &Survey) -> Result<Missing> {
+        let (history, cx, mut missing) = (self.history, self.cx, Missing::default());
+        let Some(vicinity) = self.vicinity(survey).filter(|_| !self.command.removes_anyway) else {
+            return Ok(missing);
+        };
+        let searched = async {
+            let now = history.changes.present(cx, &Scope::Everything).await?;
+            history.find_removals(cx, (self.chooser, &vicinity), now, &mut missing).boxed().await?;
+            self.find_steps(&vicinity, (survey.last_time(), now), &mut missing).boxed().await
+        };
+        match searched.await {
+            // A shard of another database must not keep old values from coming back.
+            Err(error) if error.code == Code::HOST_UNREACHABLE => missing.add(
+                "a part of the history cannot be read, because a shard has no primary".to_owned(),
+                false,
+            ),
+            searched => searched?,
+        }
+        Ok(missing)
+    }
+
+    fn vicinity(&self, survey: &Survey) -> Option<Vicinity> {
+        let (written, leaving) = (self.written(survey), self.leaving());
+        let touched =
+            || survey.collections.iter().filter(|(id, _)| written.contains(id) || leaving.contains(id));
+        let has_writes = touched().any(|(_, own)| own.counts.inserted + own.counts.updated > 0);
+        let removes_collection = self.removes_documents();
+        let definers = survey.definers.values().map(|(stamp, _)| stamp.began);
+        let first = definers.chain(survey.first).min()?;
+        let moved = self.plan.moves.keys().filter_map(|object| self.name_now(*object));
+        let names = survey.collections.values().map(|own| &own.name).chain(moved);
+        (!survey.authors.is_empty() && (has_writes || removes_collection)).then(|| Vicinity {
+            undo: self.usages.undo,
+            authors: survey.authors.clone(),
+            // What only `$out` or a rename has put in place cannot come from a client's memory.
+            since: if has_writes { Timestamp::from_millis(first.millis() - BEFORE_MS) } else { first },
+            databases: names.map(|name| name.database.clone()).collect(),
+            first,
+            filled: touched().filter(|(_, own)| own.counts.inserted > 0).map(|(id, _)| *id).collect(),
+            removes_collection,
+            leaving: leaving.clone(),
+        })
+    }
+
+    /// Adds the drops, and the collections that were written without a change log. The chosen statements cannot have read a collection
+    /// that is newer than the `last` of them.
+    async fn find_steps(
+        &self,
+        vicinity: &Vicinity,
+        (last, now): (Timestamp, Timestamp),
+        missing: &mut Missing,
+    ) -> Result<()> {
+        let (changes, sight) = (&self.history.changes, &self.chooser.sight);
+        let journal = Journal::read(changes, sight, vicinity.since).await?;
+        let (traces, is_here) =
+            (traces(&journal.entries), |name: &Namespace| vicinity.databases.contains(&name.database));
+        let chosen =
+            self.journal.entries.iter().flat_map(|entry| &entry.moves).filter(|moved| moved.is_chosen);
+        let made_or_dropped =
+            BTreeSet::from_iter(chosen.filter(|moved| moved.names().count() < 2).map(|moved| moved.object));
+        for entry in journal.entries.iter().filter(|entry| entry.time >= vicinity.since && !entry.is_undo()) {
+            let (is_own, is_later) =
+                (vicinity.has_author(entry.stamp.as_ref()), entry.time >= vicinity.first);
+            let dropped = entry.moves.iter().filter(|moved| {
+                moved.to.is_none()
+                    && moved.object.collection().is_some_and(|id| journal.name_of(id).is_none())
+                    && !made_or_dropped.contains(&moved.object)
+                    && traces.get(&moved.object).is_none_or(|trace| trace.first_named <= last)
+            });
+            let altered = |kind: Alteration| {
+                entry.alterations.iter().filter(move |(.., what)| *what == kind).map(|(_, name, _)| name)
+            };
+            for name in dropped.filter_map(|moved| moved.from.as_ref()).chain(altered(Alteration::Capped)) {
+                if is_own || is_later && is_here(name) {
+                    let who = entry.stamp.as_ref().map_or_else(
+                        || "a command without a history".to_owned(),
+                        |stamp| format!("the statement {}", stamp.statement),
+                    );
+                    let cause =
+                        format!("{who} has dropped or replaced {}, and is not chosen", sight.shown(name));
+                    missing.add(cause, is_own && is_later);
+                }
+            }
+            for name in altered(Alteration::Unlogged).filter(|name| is_here(name)) {
+                missing.add(format!("{} had no change log for a while", sight.shown(name)), false);
+            }
+        }
+        let unlogged = journal.catalog.active().filter(|record| {
+            record.options.skips_change_log && is_here(&record.namespace) && !record.namespace.is_temporary()
+        });
+        let unlogged = Vec::from_iter(unlogged);
+        for record in changes.maybe_written(unlogged, (vicinity.since, now)).await {
+            missing
+                .add(format!("{} has no change log, and was written", sight.shown(&record.namespace)), false);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,62 @@
+"""The next owner of a database's name gets nothing of its past, and the former owner and the administrator keep it."""
+
+import pytest
+from pymongo.errors import OperationFailure
+
+from tests.harness import Node
+from tests.history.support import PROGRAM, history, last, undo
+
+OWNER = [{"role": "dbOwner", "db": "slot"}]
+
+
+def code_of(action, *arguments, **options):
+    with pytest.raises(OperationFailure) as raised:
+        action(*arguments, **options)
+    return raised.value.code
+
+
+@pytest.mark.parametrize("drops_database", [True, False])
+def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, drops_database):
+    node = Node(processes, PROGRAM, "single", ["--auth"]).start()
+    with node.connect() as first:
+        first.admin.command("createUser", "root", pwd="root", roles=["root"])
+    root = node.connect(username="root", password="root")
+    admin = root.admin.command
+    admin("setParameter", historyDropMinAgeSeconds=0)
+    admin("createRole", "tenant", privileges=[], roles=[])
+    for name, roles in {"former": OWNER, "reused": OWNER, "granted": [], "member": ["tenant"]}.items():
+        admin("createUser", name, pwd=name, roles=roles)
+    start = history(root.slot)["asOf"]
+    root.slot.people.insert_one({"_id": 1, "passport": "secret"})
+    insert = last(root.slot.people, 1)
+    with root.start_session(snapshot=True) as snapshot:
+        then = root.slot.command("find", "people", session=snapshot)["cursor"]["atClusterTime"]
+        if drops_database:
+            root.drop_database("slot")
+        else:
+            root.slot.people.drop()
+        drop = history(root.slot)["dropped"][0]["statement"]
+        admin("createUser", "new", pwd="new", roles=OWNER)
+        admin("updateUser", "reused", pwd="reused")
+        admin("grantRolesToUser", "granted", roles=OWNER)
+        admin("grantRolesToRole", "tenant", roles=OWNER)
+        for name in ("new", "reused", "granted", "member"):
+            with node.connect(username=name, password=name) as owner:
+                listing = history(owner.slot)
+                assert [listing[part] for part in ("statements", "folded", "dropped", "definitions", "gaps")] == [[]] * 5, name
+                assert history(owner.slot.people, id=1)["versions"] == []
+                assert [code_of(undo, owner, statement, dryRun=True) for statement in (insert, drop)] == [47, 47]
+                assert undo(owner, 1, scope="slot", since=start)["statementCount"] == 0
+                assert [code_of(each.watch, start_at_operation_time=start) for each in (owner.slot, owner.slot.people)] == [13, 13]
+        with node.connect(username="former", password="former") as former, former.slot.watch(start_at_operation_time=start) as stream:
+            assert next(stream)["fullDocument"]["passport"] == "secret"
+            assert undo(former, drop, dryRun=True)["outcome"] == "all"
+        admin("createUser", "operator", pwd="operator", roles=["root"])
+        with node.connect(username="operator", password="operator") as operator:
+            assert undo(operator, drop, **{"as": "vault.people"})["outcome"] == "all"
+        with node.connect(username="new", password="new") as owner:
+            assert code_of(owner.slot.command, "find", "people", readConcern={"level": "snapshot", "atClusterTime": then}) in (239, 246)
+            owner.slot.people.insert_one({"_id": 1, "passport": "own"})
+            owner.slot.people.delete_one({})
+            assert undo(owner, last(owner.slot.people, 1))["reinserted"] == 1
+            assert "secret" not in str(history(owner.slot.people, id=1))
