@@ -127,7 +127,7 @@ const MONTH_BUGS: [Bug; 3] = [Bug::DeadNodesLowerQuorum, Bug::FailureQuotesValue
 const WITNESS_GROUP_BUGS: [Bug; 2] = [Bug::WitnessCompactsEarly, Bug::NewWitnessVotesEarly];
 
 /// The bugs that the scenarios with witnesses find.
-const WITNESS_SCENARIO_BUGS: [Bug; 11] = [
+const WITNESS_SCENARIO_BUGS: [Bug; 15] = [
     Bug::WitnessOffersSnapshot,
     Bug::WitnessServesReads,
     Bug::WitnessKeepsLeading,
