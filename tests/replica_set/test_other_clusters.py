@@ -55,7 +55,7 @@ def test_a_driver_outlives_its_cluster(tmp_path, is_set, replace):
         node = Node(processes, PROGRAM, "single", REPLICA_SET if is_set else []).start()
         node.kill()
         shutil.copytree(node.data, tmp_path / "early")
-        # Each start is an election, which the next cluster has not had.
+        # Each start is an election that the next cluster has not had, and sets the clock a few seconds ahead.
         for _ in range(3):
             node.start().kill()
         node.start()

@@ -4,7 +4,7 @@
 //! the catalog's leader, and `electionId` is the time of its election. Every node still executes every command.
 //! A node that is only a witness looks like an arbiter, of which drivers are not told.
 //!
-//! Always holds: the counter of the topology rises whenever what `hello` says of the set changes.
+//! Always holds: the counter of the topology rises whenever the members or their roles change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -127,8 +127,8 @@ impl ReplicaSet {
     }
 
     /// The fields of `hello` that describe the set, except for whether this node is the primary. Every node reads current data,
-    /// so its last write is `now`.
-    pub(crate) fn describe(&self, now: Timestamp) -> Document {
+    /// so its last write is `now`. `confirmed` is a time at which it was known to lead.
+    pub(crate) fn describe(&self, now: Timestamp, confirmed: Timestamp) -> Document {
         let is_witness = self.witnesses.contains(&self.own);
         let mut set = doc! {
             "hosts": Vec::from_iter(self.serving_hosts().cloned()),
@@ -149,7 +149,7 @@ impl ReplicaSet {
             set.insert("tags", self.tags.clone());
         }
         if let Some(election) = self.election.filter(|_| self.is_primary()) {
-            let [a, b, c, d, e, f, g, h] = election.to_be_bytes();
+            let [a, b, c, d, e, f, g, h] = election.max(confirmed.to_u64()).to_be_bytes();
             set.insert("electionId", ObjectId::from_bytes([0x7f, 0xff, 0xff, 0xff, a, b, c, d, e, f, g, h]));
         }
         let (time, date) = (self.operation_time(now), DateTime::from_millis(now.millis()));

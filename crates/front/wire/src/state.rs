@@ -142,6 +142,8 @@ pub struct WireState {
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
     topologies: Topologies,
+    /// See [`WireState::confirm_primary`].
+    pub(crate) confirmed_primary: Mutex<Timestamp>,
     impairment: Mutex<Option<Impairment>>,
     stopping: watch::Sender<bool>,
 }
@@ -182,6 +184,7 @@ impl WireState {
             cursor_sessions: CursorSessions::default(),
             throttle: Throttle::default(),
             topologies: Topologies::default(),
+            confirmed_primary: Mutex::default(),
             impairment: Mutex::default(),
             stopping: watch::Sender::new(false),
         }
@@ -308,7 +311,12 @@ impl WireState {
         self.topology().set.is_some()
     }
 
-    /// The same as of the last `hello`, which is cheap to ask.
+    /// Raises `electionId` to a time at which this node has proved that it leads the catalog.
+    pub fn confirm_primary(&self, time: Timestamp) {
+        *self.confirmed_primary.lock() = time;
+    }
+
+    /// The same as [`WireState::is_replica_set`] as of the last `hello`, which is cheap to ask.
     pub(crate) fn has_shown_replica_set(&self) -> bool {
         self.topologies.has_set()
     }

@@ -13,6 +13,7 @@ use catalog::{NodeFacts, SettingChange};
 use router::{ClusterBackend, Host, Router};
 use rpc::Network;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tracing::info;
 
 use super::foundation::Foundation;
@@ -28,6 +29,8 @@ const CURSOR_SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const PINNED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long it takes until a node uses the settings that a client of another node has changed.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest interval in which the primary of a replica set raises its `electionId`.
+const CONFIRMATION_INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// Delay before the next try to update the node's facts in the catalog.
 const UPDATE_FACTS_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -77,6 +80,30 @@ pub(super) async fn follow_settings(state: Arc<wire::WireState>) {
     loop {
         state.follow_settings();
         tokio::time::sleep(SETTINGS_INTERVAL).await;
+    }
+}
+
+/// Raises the `electionId` of a replica set's primary from time to time. A driver may remember a later one of an earlier cluster, whose
+/// clock was ahead, and ignores this primary until then. The intervals grow with the term, because drivers log each change.
+pub(super) async fn confirm_primary(host: Host, state: Arc<wire::WireState>) {
+    // The term, when this node first saw it, and when the next confirmation is due.
+    let mut schedule: Option<(base::Term, Instant, Instant)> = None;
+    loop {
+        tokio::time::sleep(CONFIRMATION_INTERVAL_MIN).await;
+        let Some(catalog) = host.catalog().filter(|catalog| catalog.leader() == Some(catalog.replica()))
+        else {
+            continue;
+        };
+        let (term, now) = (catalog.term(), Instant::now());
+        let (_, since, due) = schedule.filter(|(known, _, _)| *known == term).unwrap_or((term, now, now));
+        if now < due || !catalog.state().has(Feature::ForeignClusters) || !state.is_replica_set() {
+            continue;
+        }
+        let time = host.clock().now();
+        if catalog.read_internal().await.is_ok() {
+            state.confirm_primary(time);
+            schedule = Some((term, since, now + (now - since) / 4));
+        }
     }
 }
 

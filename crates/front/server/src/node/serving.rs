@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use super::Server;
-use super::background::{follow_impairment, follow_settings};
+use super::background::{confirm_primary, follow_impairment, follow_settings};
 use super::foundation::Foundation;
 use super::recorder::Recorder;
 use super::spare::SpareKeeper;
@@ -93,6 +93,7 @@ impl Foundation {
     ) -> Result<Server, Failure> {
         let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
         background.push(spawn(follow_settings(state.clone())));
+        background.push(spawn(confirm_primary(host.clone(), state.clone())));
         background.push(spawn(follow_impairment(router.clone(), state.clone())));
         for keys in state.issuer_keys() {
             let following =

@@ -109,7 +109,7 @@ fn storage_engine(state: &WireState) -> Document {
 /// The section `repl`. Telegraf crashes without it if `replSetGetStatus` lists members, so a router has it too.
 fn replica_set(state: &WireState) -> Document {
     let set = state.monitored_set();
-    let mut section = set.describe(state.backend.operation_time());
+    let mut section = set.describe(state.backend.operation_time(), *state.confirmed_primary.lock());
     section.insert("isWritablePrimary", set.is_primary());
     section
 }

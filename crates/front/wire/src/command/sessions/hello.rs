@@ -154,7 +154,9 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     reply.bool(if legacy { "ismaster" } else { "isWritablePrimary" }, set.is_none_or(|set| set.is_primary()));
     match set {
         Some(set) => {
-            reply.fields(&set.describe(call.state.backend.operation_time()));
+            reply.fields(
+                &set.describe(call.state.backend.operation_time(), *call.state.confirmed_primary.lock()),
+            );
             // The command line stays with the node that it was given, also while there is no primary.
             reply.bool("psdbRouter", true);
         }
