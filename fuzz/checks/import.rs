@@ -6,7 +6,7 @@
 
 use std::io::{Cursor, Read};
 
-use interchange::{FileName, ReadOptions, Reader, Source};
+use interchange::{Error, FileName, ReadOptions, Reader, Source};
 
 const WORKBOOK_PARTS: [&str; 5] =
     ["xl/sheet.xml", "xl/strings.xml", "xl/styles.xml", "xl/workbook.xml", "xl/_rels/workbook.xml.rels"];
@@ -24,15 +24,22 @@ pub(crate) fn run(target: &str, data: &[u8]) -> usize {
 
 /// A file has the same documents when it arrives through a pipe, a few bytes at a time.
 fn file(name: &str, data: &[u8]) -> usize {
-    let whole = documents(name, Source::from_bytes(data.to_vec()));
-    let piped = documents(name, Source::from_pipe(Box::new(Pipe(Cursor::new(data.to_vec())))));
+    let whole = documents(name, &|| Source::from_bytes(data.to_vec()));
+    let pipe = || Source::from_pipe(Box::new(Pipe(Cursor::new(data.to_vec()))));
+    let piped = documents(name, &pipe);
     assert_eq!(whole, piped);
     whole.map_or(0, |documents| documents.len())
 }
 
-/// The documents of a file, which must be valid BSON. `None` if the file is refused.
-fn documents(name: &str, source: Source) -> Option<Vec<Vec<u8>>> {
-    let reader = Reader::open(source, FileName::of(name.as_ref()), &ReadOptions::default()).ok()?;
+/// The documents of a file in its first reading, which must be valid BSON. `None` if the file is refused.
+fn documents(name: &str, source: &dyn Fn() -> Source) -> Option<Vec<Vec<u8>>> {
+    let reader = match Reader::open(source(), FileName::of(name.as_ref()), &ReadOptions::default()) {
+        Err(Error::Ambiguous(doubt)) if doubt.readings[0].is_complete => {
+            Reader::open(source(), FileName::of(name.as_ref()), &doubt.readings[0].options)
+                .expect("no doubt is left")
+        }
+        opened => opened.ok()?,
+    };
     let mut documents = Vec::new();
     let read = reader.read(&mut |record| {
         if let Ok(found) = record.document {

@@ -70,7 +70,8 @@ fn text_is_no_table() {
     readings("first day\nday  5\nday 12\n", "one column")[0]
         .has("{'first day': 'day  5'}, {'first day': 'day 12'}");
     readings("home address\nHauptstr. 5\n", "one column")[0].has("{'home address': 'Hauptstr. 5'}");
-    read_with("-", "a  b\nx  2\n", options!(format: Some(Format::Csv))).has("{'a  b': 'x  2'}");
+    read_with("-", "a  b\nx  2\n", options!(format: Some(Format::Csv), header: Some(true)))
+        .has("{'a  b': 'x  2'}");
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn times_and_versions_prove_no_decimal_point() {
         let text = format!("city;people;{name}\nTurin;843.839;10.30\nGenoa;558.745;11.45\n");
         readings(&text.replace(';', delimiter), "\"people\"");
     }
-    readings("name,Net Long\nGold,215.301\nOil,850\n", "215.301");
+    readings("name;Net Long\nGold;215.301\nOil;850\n", "215.301");
 }
 
 #[test]

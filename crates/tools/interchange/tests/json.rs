@@ -1,7 +1,7 @@
 //! The layouts of JSON, Extended JSON, and the recovery after a broken record.
 
 use bson::Document;
-use interchange::{Format, Source};
+use interchange::{Encoding, Format, Source};
 use protocol::literal::{self, json};
 
 use crate::support::{is_refused, options, read, read_source, read_with};
@@ -43,9 +43,13 @@ fn a_broken_record_does_not_take_others_along() {
     read("-", "[{\"a\": 1}, \"x,]\", {\"a\": 3}")
         .has("{a: 1}, {a: 3}")
         .rejects(&[(2, "a string"), (4, "truncated")]);
-    read("-", b"{\"a\": \"\xc3\xa9\xc3\xa9\"}\n{\"a\": \"\xff\"}\n")
-        .has("{a: 'éé'}")
-        .rejects(&[(2, "encoding")]);
+    read_with(
+        "-",
+        b"{\"a\": \"\xc3\xa9\xc3\xa9\"}\n{\"a\": \"\xff\"}\n",
+        options!(encoding: Some(Encoding::UTF_8)),
+    )
+    .has("{a: 'éé'}")
+    .rejects(&[(2, "encoding")]);
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn titles_are_skipped_with_a_warning() {
     csv("By,Ada,\nOn,2024-01-01,\n,,\na,b,c\nx,y,z\n").has("{a: 'x', b: 'y', c: 'z'}");
     csv("Who,,What,\na,b,c,d\nx,y,1,2\n").has("{a: 'x', b: 'y', c: 1, d: 2}");
     read_with("a.csv", "a,b\nname,count\nTee,3\n", options!(skip_lines: Some(1))).has(TEE).is_clean();
-    read_with("a.csv", "a,\nb,c\nd,1\n", options!(skip_lines: Some(0)))
+    read_with("a.csv", "a,\nb,c\nd,1\n", options!(skip_lines: Some(0), header: Some(true)))
         .has("{a: 'b', column2: 'c'}, {a: 'd', column2: '1'}");
     csv(",name\nx,Ada\ny,Bob\n").has("{column1: 'x', name: 'Ada'}, {column1: 'y', name: 'Bob'}").is_clean();
     csv("a,b\nx,y,z\nu,v\n").has("{a: 'u', b: 'v'}").rejects(&[(1, "3 cells")]);
@@ -168,7 +168,7 @@ fn the_columns_of_fields_win_over_the_json_of_their_document() {
 
 #[test]
 fn a_given_delimiter_means_a_table() {
-    read_with("-", "{\"a\":1};x\n{\"a\":2};y\n", options!(delimiter: Some(b';')))
+    read_with("-", "{\"a\":1};x\n{\"a\":2};y\n", options!(delimiter: Some(b';'), header: Some(false)))
         .has("{column1: {a: 1}, column2: 'x'}, {column1: {a: 2}, column2: 'y'}");
 }
 

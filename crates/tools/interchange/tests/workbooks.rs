@@ -289,7 +289,11 @@ fn long_shared_texts_leave_the_memory_and_are_not_repeated_without_end() {
     let strings = format!("<sst><si><t>first</t></si>{long}<si><t>last</t></si></sst>");
     let row = |position: u32| format!(r#"<row><c t="s"><v>{position}</v></c></row>"#);
     let read = |sheet: String, strings| {
-        read_source(Source::from_bytes(book(&sheet, "", strings)), "-", &options!(only_strings: true))
+        read_source(
+            Source::from_bytes(book(&sheet, "", strings)),
+            "-",
+            &options!(only_strings: true, header: Some(true)),
+        )
     };
     read(row(0) + &row(34) + &row(0), &strings).expect("readable").has("{first: 'last'}, {first: 'first'}");
     let error = read(grid(&["v"]) + &row(0).repeat(1_100), &long[..long.len() / 33]).err();

@@ -13,7 +13,9 @@ use crate::number;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 use crate::warning::Warnings;
-use crate::words::{names_a_code, names_a_coordinate, names_a_sequence, names_a_time, names_an_amount};
+use crate::words::{
+    names_a_code, names_a_coordinate, names_a_count, names_a_sequence, names_a_time, names_an_amount,
+};
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
@@ -276,7 +278,7 @@ impl<'c> Chooser<'c> {
         }
     }
 
-    /// The mark of a column whose numbers all fit both marks, as `1.250` does, if its name or the other columns leave no doubt.
+    /// The mark of a column whose numbers all fit both marks, as `1.250` does, if its name or the rest of the file leave no doubt.
     fn implied_mark(&self, name: &str, profile: &Profile) -> Option<DecimalMark> {
         let fractions =
             [DecimalMark::Point, DecimalMark::Comma].into_iter().find(|mark| !profile.with(*mark).has_groups);
@@ -284,9 +286,14 @@ impl<'c> Chooser<'c> {
         let mark = self.evident_mark.filter(|_| self.delimiter.is_some());
         // A program that writes `3` does not write `1.200` for 1.2.
         let numbers = profile.with(fractions.or(mark)?);
-        let are_thousands = numbers.padded.any() && numbers.has_unmarked;
+        let are_thousands = (numbers.padded.any() && numbers.has_unmarked) || names_a_count(name);
         let is_plausible = match mark {
             _ if names_a_coordinate(name) && fractions.is_some() => return fractions,
+            // Commas between cells are the convention of countries with a decimal point.
+            None if self.delimiter == Some(b',') && !self.has_evident_marks => {
+                let fits = are_thousands == (fractions == Some(DecimalMark::Comma));
+                return fits.then_some(DecimalMark::Point);
+            }
             // Spreadsheets write semicolons where the comma is the decimal mark.
             Some(DecimalMark::Point) if mark == fractions && self.delimiter == Some(b';') => {
                 !are_thousands && numbers.padded.count < numbers.marked.count

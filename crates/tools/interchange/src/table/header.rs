@@ -210,7 +210,8 @@ fn check_second_row(table: &[Row], options: &ReadOptions) -> Result<(), Doubt> {
             .cells()
             .enumerate()
             .any(|(column, cell)| is_word(cell.text) && class_below(below, column, &mut scratch).is_some());
-    let is_alone = first.filled() == 1 && second.filled() > first.width();
+    let wider = table.iter().filter(|row| row.filled() > first.width()).count();
+    let is_alone = first.filled() == 1 && wider * 2 > below.len() + 1;
     if !is_alone && (has_values || !is_above_values) {
         return Ok(());
     }
@@ -413,11 +414,13 @@ fn weigh_values<'r>(first: &'r Row, below: &[Row], scratch: &mut Scratch) -> Ver
     }
     let Some(value) = values.first() else { return evidence::weigh(first, below, scratch) };
     let names = (0..first.len()).filter(|column| evidence::is_name(first, below, *column, scratch)).count();
+    let all_years = |values: &[&str]| values.iter().all(|value| are_labels(&[*value]));
+    let are_years = values.len() > 1 && all_years(&values);
     let has_labels = |row: &Row| {
         let cells = row.cells().zip(&classes).filter(|(_, class)| **class == Some(Class::Number));
-        are_labels(&cells.map(|(cell, _)| cell.text).collect::<Vec<_>>())
+        let numbers: Vec<_> = cells.map(|(cell, _)| cell.text).collect();
+        are_labels(&numbers) && (!are_years || all_years(&numbers))
     };
-    let are_years = values.len() > 1 && values.iter().all(|value| are_labels(&[value]));
     if names > values.len()
         || (are_labels(&values)
             && (names > 0 || are_years)
