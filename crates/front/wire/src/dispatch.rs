@@ -300,6 +300,9 @@ async fn check_and_run<'c, 'r>(
     }
     crate::read_only::check(call)?;
     config_writes::check(call.spec, call.database)?;
+    if crate::migration_target::may_refuse(call) {
+        Box::pin(crate::migration_target::check(call)).await?;
+    }
     if call.fields.element("collectionUUID").is_some()
         && let Err(error) = Box::pin(collection_uuid::check(call)).await
     {

@@ -64,6 +64,7 @@ mod acknowledgement;
 mod departure;
 mod dismissal;
 mod author;
+mod migration_target;
 mod dispatch;
 
 // Where requests come from, and what else `server` calls.

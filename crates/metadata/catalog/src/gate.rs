@@ -6,7 +6,7 @@ use base::versions::{ClusterVersion, Feature, Versions};
 use base::{Code, Error, Result};
 
 use crate::settings::{APPROXIMATE_VECTOR_SEARCH, HISTORY_ENABLED};
-use crate::{Catalog, SettingChange};
+use crate::{Catalog, SettingChange, migration};
 
 /// Refuses what the version of the cluster does not allow.
 #[derive(Clone, Copy)]
@@ -41,6 +41,10 @@ impl VersionGate {
     pub fn check_settings(self, changes: &[SettingChange]) -> Result<()> {
         if changes.iter().any(|change| change.name == HISTORY_ENABLED.name) {
             self.check_history()?;
+        }
+        if changes.iter().any(|change| change.name.starts_with(migration::SETTING) && change.value.is_some())
+        {
+            self.require(Feature::MigrationTargets, "migrations")?;
         }
         match changes.iter().any(|change| change.name == APPROXIMATE_VECTOR_SEARCH.name) {
             true => self.check_search_segments(),

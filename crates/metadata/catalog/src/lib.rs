@@ -21,6 +21,7 @@ pub mod settings;
 pub mod trust;
 pub mod view;
 pub mod log;
+mod migration;
 
 // The catalog in memory, and the commands that change it.
 mod shared_map;
@@ -64,6 +65,7 @@ pub use hold::{Hold, Holds};
 pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
 pub use log_rules::LogRules;
 pub use lost_writes::LostWrites;
+pub use migration::MigratedNames;
 pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,
 };

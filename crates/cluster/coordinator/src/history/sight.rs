@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use access::{ActionSet, Authority, Securable, actions};
 use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
+use catalog::Settings;
 use cluster::OperationContext;
 use cluster::command::Scope;
 
@@ -23,6 +24,8 @@ pub(super) struct Sight {
     authority: Option<Arc<Authority>>,
     /// The collections that an undo follows beyond the scope, because its statements have renamed them.
     pub(super) followed: BTreeSet<CollectionId>,
+    /// For an undo: they say which collections only a migration may write to.
+    pub(super) settings: Arc<Settings>,
     horizons: Arc<Horizons>,
 }
 
@@ -45,8 +48,13 @@ impl History {
 impl Sight {
     /// Fails with `Unauthorized` (13) if the scope is a collection that the client must not see.
     pub(super) fn new(scope: &Scope, authority: Option<Arc<Authority>>) -> Result<Sight> {
-        let sight =
-            Sight { scope: scope.clone(), authority, followed: BTreeSet::new(), horizons: Arc::default() };
+        let sight = Sight {
+            scope: scope.clone(),
+            authority,
+            followed: BTreeSet::new(),
+            settings: Arc::default(),
+            horizons: Arc::default(),
+        };
         if let Scope::Collection(name) = scope {
             sight.check(name, SEE)?;
         }
@@ -95,7 +103,8 @@ impl Sight {
             let message = "not authorized to undo: a chosen statement has also written to a collection whose history you may not see";
             return Err(Error::new(Code::UNAUTHORIZED, message));
         }
-        self.check(name, UNDO.and(further))
+        self.check(name, UNDO.and(further))?;
+        self.settings.migrated().check(name)
     }
 
     fn check(&self, name: &Namespace, needed: ActionSet) -> Result<()> {

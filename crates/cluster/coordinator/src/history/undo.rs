@@ -80,6 +80,7 @@ impl History {
             .chain(&chooser.sight.followed)
             .for_each(|id| cx.offload.note_collection(*id));
         let catalog = self.cluster.catalog.now().await?;
+        chooser.sight.settings = Arc::clone(catalog.settings());
         survey.check_rights(&chooser.sight, &catalog, (command.is_forced, cx.bypasses_validator))?;
         survey.check_ids(&chooser.selection, &catalog)?;
 

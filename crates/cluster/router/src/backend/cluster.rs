@@ -46,6 +46,10 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn members_changed<'a>(&'a self, known: &'a Members) -> BoxFuture<'a, ()>;
     /// The settings as this node's copy of the catalog has them. It may be a moment behind.
     fn settings(&self) -> Arc<Settings>;
+    /// The settings with every change that was acknowledged before, or those of that copy if the catalog's leader does not answer soon.
+    fn current_settings(&self) -> BoxFuture<'_, Arc<Settings>>;
+    /// Whether that copy says that a migration is filling a collection, or lacks the collection.
+    fn may_be_migrated(&self, name: &Namespace) -> bool;
     /// The collections in that copy.
     fn known_collections(&self) -> Vec<Arc<CollectionRecord>>;
     /// A view in that copy.
@@ -152,6 +156,18 @@ impl ClusterBackend for Router {
 
     fn settings(&self) -> Arc<Settings> {
         self.cluster.catalog.copy().settings().clone()
+    }
+
+    fn current_settings(&self) -> BoxFuture<'_, Arc<Settings>> {
+        let catalog = &self.cluster.catalog;
+        Box::pin(
+            async move { catalog.if_reachable().await.unwrap_or_else(|| catalog.copy()).settings().clone() },
+        )
+    }
+
+    fn may_be_migrated(&self, name: &Namespace) -> bool {
+        let catalog = self.cluster.catalog.copy();
+        catalog.find(name).is_none() || catalog.settings().migrated().has(name)
     }
 
     fn known_collections(&self) -> Vec<Arc<CollectionRecord>> {

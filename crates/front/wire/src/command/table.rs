@@ -111,6 +111,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &backups::hold::SPEC,
     &diagnostics::psdb_log::SPEC,
     &diagnostics::psdb_metrics::SPEC,
+    &cluster::psdb_migration::SPEC,
     &cluster::psdb_move::SPEC,
     &cluster::psdb_node::SPEC,
     &diagnostics::psdb_operations::SPEC,

@@ -32,7 +32,7 @@ pub(crate) const GENERIC: &[Field] = &[
     field("lsid", Accepts::Object),
     field("maxTimeMS", Accepts::Integer),
     ignored("maxTimeMSOpOnly", Accepts::Integer, SERVERS),
-    ignored("mayBypassWriteBlocking", Accepts::Bool, SERVERS),
+    field("mayBypassWriteBlocking", Accepts::Bool),
     field("readConcern", Accepts::Object),
     ignored("requestGossipRoutingCache", Accepts::Any, SERVERS),
     ignored("shardVersion", Accepts::Any, SERVERS),

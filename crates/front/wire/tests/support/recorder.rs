@@ -606,6 +606,14 @@ impl ClusterBackend for Recorder {
         None
     }
 
+    fn current_settings(&self) -> BoxFuture<'_, Arc<Settings>> {
+        Box::pin(async move { self.settings() })
+    }
+
+    fn may_be_migrated(&self, name: &Namespace) -> bool {
+        self.settings().migrated().has(name)
+    }
+
     fn settings(&self) -> Arc<Settings> {
         self.settings.lock().clone()
     }

@@ -22,6 +22,7 @@ pub(super) mod merge_chunks;
 pub(super) mod move_chunk;
 pub(super) mod psdb_balancer;
 pub(super) mod psdb_encryption;
+pub(super) mod psdb_migration;
 pub(super) mod psdb_move;
 pub(super) mod psdb_node;
 pub(super) mod psdb_placement;
