@@ -8,6 +8,8 @@ import time
 from processes import ENVIRONMENT, PROGRAM, RAW, TIMEOUT_S, until
 
 DIFFERS = 4
+REFUSAL = "is the target of a migration"
+WITHOUT_SOURCE = {"status", "finish", "abandon"}
 
 
 class Migration:
@@ -15,7 +17,7 @@ class Migration:
         self.processes, self.to, self.sides = processes, ["--to", target], ["--from", source, "--to", target]
 
     def run(self, code, part, *words):
-        words = [PROGRAM, "migrate", *words, *(self.to if "status" in words else self.sides)]
+        words = [PROGRAM, "migrate", *words, *(self.to if WITHOUT_SOURCE & set(words) else self.sides)]
         done = subprocess.run(words, capture_output=True, text=True, env=ENVIRONMENT, timeout=TIMEOUT_S, check=False)
         assert code in (done.returncode, None) and part in done.stderr + done.stdout, (done.returncode, done.stdout, done.stderr)
         return done
@@ -46,6 +48,19 @@ class Migration:
         self.run(0, "Start the application", "cutover")
         print(f"the cutover took {time.monotonic() - began:.1f} s")
         assert self.process.wait(TIMEOUT_S) == 0
+
+
+def forced(database, *command, **fields):
+    """Runs a command that the target would refuse, as the migration does."""
+    return database.command(*command, **fields, mayBypassWriteBlocking=True)
+
+
+def change(database, collection, query, update):
+    assert forced(database, "update", collection, updates=[{"q": query, "u": update}])["nModified"] == 1
+
+
+def remove(database, collection, query, limit=1):
+    assert forced(database, "delete", collection, deletes=[{"q": query, "limit": limit}])["n"]
 
 
 def comparable(fields):

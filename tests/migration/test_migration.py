@@ -9,7 +9,7 @@ import mongodb
 import pymongo
 import pytest
 from bson import Decimal128, Int64, MaxKey, MinKey, ObjectId, Timestamp
-from migrating import DIFFERS, Migration, assert_equal
+from migrating import DIFFERS, Migration, assert_equal, change, forced, remove
 from processes import TIMEOUT_S, Cluster, stop, until
 
 GERMAN = {"locale": "de", "strength": 2}
@@ -172,7 +172,9 @@ def test_refusals_users_and_repairs(processes):
     migration.await_current()
     assert stop(migration.process) == 1
     # Somebody else has written to the copy, before it is verified.
-    target.shop.orders.bulk_write([pymongo.DeleteOne({"_id": 1}), pymongo.InsertOne({"_id": 99}), pymongo.ReplaceOne({"_id": 2}, {"n": 1})])
+    remove(target.shop, "orders", {"_id": 1})
+    forced(target.shop, "insert", "orders", documents=[{"_id": 99}])
+    change(target.shop, "orders", {"_id": 2}, {"n": 1})
     stored = target.admin["psdb.migration"]
     entry = bson.decode(stored.find_one("shop.orders")["entry"]) | {"phase": "verifying"}
     stored.update_one({"_id": "shop.orders"}, {"$set": {"entry": bson.encode(entry)}})

@@ -6,7 +6,7 @@ use bson::{DateTime, doc};
 use client::ConnectionString;
 use futures::FutureExt;
 use job::{Progress, Selection};
-use migration::{Error, Findings, Migration, Options, Status};
+use migration::{Error, Findings, Migration, Options, Status, Target};
 
 use super::running::{shown, stop_signal};
 use crate::connection::prompted_options;
@@ -20,7 +20,8 @@ const DIFFERS: u8 = 4;
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(
-    after_help = "Runs until the cutover, or until Ctrl-C or SIGTERM. The same command, without --restart, continues.\n\n\
+    after_help = "Runs until the cutover, or until Ctrl-C or SIGTERM. The same command, without --restart, continues.\n\
+    Until the migration ends, the target refuses other clients' writes to the copies.\n\n\
     Exit codes: 0 success; 1 refused, failed, stopped early or not ready; 2 wrong usage; 3 no server answered; \
     4 the target differs from the source.\n\n\
     Examples:\n  \
@@ -59,6 +60,25 @@ enum Action {
         from: Source,
         #[command(flatten)]
         to: DestinationArgs,
+    },
+    /// If the source is lost: say what the target lacks. With --yes, end the migration all the same, so that the target accepts writes.
+    Finish {
+        #[command(flatten)]
+        to: DestinationArgs,
+        /// Accept what is missing. The migration cannot continue afterwards.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Give up an unfinished migration, and drop what it has copied. Needs no source.
+    Abandon {
+        #[command(flatten)]
+        to: DestinationArgs,
+        /// Only these collections and views; the others go on. May be repeated.
+        #[arg(long, value_name = "PATTERN")]
+        namespace: Vec<String>,
+        /// Drop them. Without it, they are only listed.
+        #[arg(long)]
+        yes: bool,
     },
     /// Show how far a migration is. Exits with 1 until a cutover may begin.
     Status {
@@ -118,10 +138,20 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             output::warn(format!("done in {:.1} s", began.elapsed().as_secs_f64()));
             report(&status, to.json)
         }
-        Some(Action::Status { to }) => {
-            let status = migration::status(to.options()?).await?;
+        Some(Action::Finish { to, yes }) => {
+            let target = Target::new(to.options()?, progress);
+            let status = shown(progress, target.finish(*yes).boxed_local()).await?;
             let printed = report(&status, to.json);
-            if status.is_ready {
+            let advice = "nothing was changed. If the source can come back, cut over instead. --yes finishes without it";
+            if status.is_done { printed } else { Err(Failure::refused(advice)) }
+        }
+        Some(Action::Abandon { to, namespace, yes }) => {
+            abandon(to, namespace, *yes, progress).boxed_local().await
+        }
+        Some(Action::Status { to }) => {
+            let status = Target::new(to.options()?, progress).status().await?;
+            let printed = report(&status, to.json);
+            if status.is_ready || status.is_done {
                 printed
             } else {
                 Err(Failure::refused("the migration is not ready for a cutover"))
@@ -158,11 +188,30 @@ async fn migrate(arguments: Arguments, progress: &Progress) -> Result<(), Failur
     }
     let status = shown(progress, migration.follow(&options, stop_signal()?).boxed_local()).await?;
     let printed = report(&status, is_json);
-    if status.is_done {
-        printed
+    let ending = match (status.is_done, status.missing.is_empty()) {
+        (true, true) => return printed,
+        (true, false) => "the migration was finished without a cutover",
+        (false, _) => "the migration was stopped; the same command, without --restart, continues it",
+    };
+    Err(Failure::refused(ending))
+}
+
+async fn abandon(
+    to: &DestinationArgs,
+    patterns: &[String],
+    yes: bool,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let target = Target::new(to.options()?, progress);
+    let names = shown(progress, target.abandon(patterns, yes).boxed_local()).await?;
+    if to.json {
+        output::json_line(&doc! { "dropped": yes, "collections": names })?;
     } else {
-        Err(Failure::refused("the migration was stopped; the same command, without --restart, continues it"))
+        let verb = if yes { "dropped" } else { "would drop" };
+        names.iter().try_for_each(|name| output::say(format!("{verb} {name}")))?;
     }
+    let advice = "nothing was changed. --yes drops the copies, and 'psdb migrate finish' keeps them";
+    if yes { Ok(()) } else { Err(Failure::refused(advice)) }
 }
 
 fn report(status: &Status, is_json: bool) -> Result<(), Failure> {
@@ -174,8 +223,17 @@ fn report(status: &Status, is_json: bool) -> Result<(), Failure> {
         });
         let collections = Vec::from_iter(collections);
         return output::json_line(
-            &doc! { "ready": status.is_ready, "done": status.is_done, "appliedUntil": until, "collections": collections },
+            &doc! { "ready": status.is_ready, "done": status.is_done, "appliedUntil": until, "collections": collections, "missing": &status.missing },
         );
+    }
+    if !status.missing.is_empty() {
+        output::say(match status.is_done {
+            true => {
+                "The migration was finished without its source, and the target accepts writes. What is missing:"
+            }
+            false => "What would be missing without the source:",
+        })?;
+        return status.missing.iter().try_for_each(|sentence| output::say(format!("- {sentence}")));
     }
     if status.is_done {
         let count = status.collections.len();

@@ -1,9 +1,14 @@
 //! The users and roles of the source, with their credentials. Those that the target has under the same names are kept.
+//!
+//! Always holds: no copied user gets a role that allows other things than it does in the source.
+
+use std::collections::BTreeSet;
 
 use base::Code;
 use bson::{Bson, Document, doc};
 use job::Progress;
 
+use crate::digest::hash_of_set;
 use crate::error::ignoring;
 use crate::server::Server;
 use crate::{Error, Result};
@@ -39,6 +44,23 @@ fn command(name: &str, subject: &str, holder: &Document) -> Document {
     command
 }
 
+/// What a role allows, in a form that is the same for both servers.
+fn rights(role: &Document) -> BTreeSet<String> {
+    let documents = |name| role.get_array(name).into_iter().flatten().filter_map(Bson::as_document);
+    let sorted = |fields: &Document| {
+        format!("{:?}", BTreeSet::from_iter(fields.iter().map(|(name, value)| format!("{name} {value}"))))
+    };
+    let mut rights =
+        BTreeSet::from_iter(documents("roles").chain(documents("authenticationRestrictions")).map(sorted));
+    for privilege in documents("privileges") {
+        let resource = privilege.get_document("resource").map(sorted).unwrap_or_default();
+        rights.extend(
+            privilege.get_array("actions").into_iter().flatten().map(|action| format!("{resource} {action}")),
+        );
+    }
+    rights
+}
+
 impl Access {
     pub(crate) async fn read(source: &Server) -> Result<Access> {
         let users = source.collect("admin", doc! { "find": "system.users" }).await?;
@@ -56,9 +78,28 @@ impl Access {
         }
     }
 
+    pub(crate) fn hash(&self) -> i64 {
+        hash_of_set(self.roles.iter().chain(&self.users).flat_map(Document::to_vec))
+    }
+
+    /// Sentences about the roles that the target has under the same names, but with other rights.
+    pub(crate) async fn clashes(&self, target: &Server) -> Result<Vec<String>> {
+        let own = target.collect("admin", doc! { "find": "system.roles" }).await?;
+        let clashes = |role: &&Document| {
+            own.iter().any(|own| text(own, "_id") == text(role, "_id") && rights(own) != rights(role))
+        };
+        let sentence = |role| {
+            format!(
+                "the target has another role {}, whose rights the source's users would get; drop it there, or use --no-users",
+                text(role, "_id")
+            )
+        };
+        Ok(self.roles.iter().filter(clashes).map(sentence).collect())
+    }
+
     /// What the target would refuse. Tries the privileges, built-in roles and restrictions of each in a role called `probe`.
     pub(crate) async fn problems(&self, target: &Server, probe: &str) -> Result<Vec<String>> {
-        let mut problems = Vec::new();
+        let mut problems = self.clashes(target).await?;
         for (kind, holder) in
             self.roles.iter().map(|role| ("role", role)).chain(self.users.iter().map(|user| ("user", user)))
         {

@@ -13,7 +13,7 @@ use crate::access::Access;
 use crate::definition::{Definition, Kind};
 use crate::error::ignoring;
 use crate::source::Source;
-use crate::state::State;
+use crate::state::{COLLECTION, State};
 use crate::target::TargetServer;
 use crate::{Error, Result, search_indexes};
 
@@ -34,12 +34,18 @@ pub struct Findings {
     pub notes: Vec<String>,
 }
 
+/// Fails unless it is a PSDB.
+pub(crate) async fn check_target(target: &TargetServer) -> Result<()> {
+    match target.server.run("admin", doc! { "buildInfo": 1 }).await?.contains_key("psdb") {
+        true => Ok(()),
+        false => Err(Error::Refused("the target is no PSDB. Are --from and --to swapped?".to_owned())),
+    }
+}
+
 /// Fails unless the two servers are of the right kinds. Tells the source how old it is.
 pub(crate) async fn check_servers(source: &Source, target: &TargetServer) -> Result<()> {
     let refused = |message: &str| Err(Error::Refused(message.to_owned()));
-    if !target.server.run("admin", doc! { "buildInfo": 1 }).await?.contains_key("psdb") {
-        return refused("the target is no PSDB. Are --from and --to swapped?");
-    }
+    check_target(target).await?;
     let hello = source.server.run("admin", doc! { "hello": 1 }).await?;
     let version = hello.get_i32("maxWireVersion").unwrap_or(0);
     if version < WIRE_VERSION_MIN {
@@ -93,7 +99,7 @@ pub(crate) async fn check_selection(
     {
         return Err(Error::Refused(format!(
             "the unfinished migration into this target has copied {name}, which --namespace or --exclude now leave out. Select it \
-             too, drop it in the target, or use --restart, which drops all copies"
+             too, or drop the copy with 'psdb migrate abandon --namespace {name}'"
         )));
     }
     Ok(())
@@ -133,6 +139,23 @@ pub(crate) async fn taken(
         .collect())
 }
 
+/// The collections of another PSDB whose writes have no events, so that no copy can follow them.
+pub(crate) fn unlogged(definitions: &BTreeMap<String, Definition>) -> impl Iterator<Item = String> {
+    let is_unlogged = |definition: &Definition| {
+        definition.has_events() && definition.options.get("psdbChangeLog") == Some(&Bson::Boolean(false))
+    };
+    definitions.iter().filter(move |(_, definition)| is_unlogged(definition)).map(|(name, _)| {
+        format!("{name} has no change log in the source; run collMod with psdbChangeLog: true there, or leave it out with --exclude")
+    })
+}
+
+/// The full names of the collections that applications have in `admin`.
+async fn in_admin(source: &Source) -> Result<Vec<String>> {
+    let names = source.server.names("admin").await?.into_iter();
+    let own = names.filter(|name| !name.starts_with("system.") && name != COLLECTION);
+    Ok(own.map(|name| format!("admin.{name}")).collect())
+}
+
 /// `state` has what was selected, and the entries that an earlier command has made.
 pub(crate) async fn check(
     source: &Source,
@@ -144,9 +167,15 @@ pub(crate) async fn check(
     let mut problems = taken(target, state, &definitions).await?;
     let unmatched = state.selection.unmatched(&Vec::from_iter(definitions.keys().map(String::as_str)));
     problems.extend(unmatched.map(|pattern| format!("the source has nothing that matches {pattern}")));
+    problems.extend(unlogged(&definitions));
+    let mut names = in_admin(source).await?;
+    problems.extend(names.iter().filter(|name| state.selection.has(name)).map(|name| {
+        format!(
+            "{name} cannot be moved, because that database has no change stream; leave it out with --exclude"
+        )
+    }));
     if !state.selection.excluded.is_empty() {
-        let names =
-            Vec::from_iter(source.collections().await?.iter().map(|definition| definition.name.full_name()));
+        names.extend(source.collections().await?.iter().map(|definition| definition.name.full_name()));
         for pattern in state.selection.all_unmatched(&Vec::from_iter(names.iter().map(String::as_str))) {
             progress.say(format!(
                 "{pattern} matches nothing in the source; a pattern is DATABASE or DATABASE.COLLECTION"
@@ -251,15 +280,9 @@ async fn notes(source: &Source, definitions: &BTreeMap<String, Definition>) -> R
             ));
         }
     }
-    let in_admin =
-        source.server.names("admin").await?.into_iter().filter(|name| !name.starts_with("system."));
-    notes.extend(
-        in_admin
-            .map(|name| format!("admin.{name} is not copied, because that database has no change stream")),
-    );
     for database in source.databases().await? {
         if source.server.names(&database).await?.iter().any(|name| name == "system.js") {
-            notes.push(format!("{database}.system.js is not copied, because PSDB runs no JavaScript"));
+            notes.push(format!("{database}.system.js is not copied, because PSDB has no stored JavaScript"));
         }
     }
     Ok(notes)

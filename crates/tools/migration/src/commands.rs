@@ -1,6 +1,7 @@
 //! What users run. Each command takes the lease, and begins a new run from the stored state after each failure that may pass.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -9,14 +10,16 @@ use futures::future::{Either, LocalBoxFuture, select};
 use job::{Progress, Selection};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::check::{Findings, check, check_origin, check_same_source, check_selection, check_servers};
+use crate::check::{
+    Findings, check, check_origin, check_same_source, check_selection, check_servers, check_target,
+};
 use crate::lease::{Claim, Lease};
 use crate::run::Migrator;
 use crate::server::Server;
 use crate::source::Source;
 use crate::state::{State, Status};
 use crate::target::{TargetServer, WRITE_TIME_MAX};
-use crate::{Error, Result};
+use crate::{Error, Result, ending};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// For how long a cutover tries again. The application is stopped meanwhile.
@@ -48,9 +51,58 @@ pub struct Migration<'p> {
     failure: Cell<Option<(String, u32)>>,
 }
 
-/// How far the migration into a target is.
-pub async fn status(target: ConnectionString) -> Result<Status> {
-    Ok(begun(&TargetServer::new(target).server).await?.status())
+/// The commands that need no source.
+pub struct Target<'p> {
+    target: TargetServer,
+    progress: &'p Progress,
+}
+
+impl<'p> Target<'p> {
+    /// Connects to nothing yet.
+    pub fn new(target: ConnectionString, progress: &'p Progress) -> Target<'p> {
+        Target { target: TargetServer::new(target), progress }
+    }
+
+    /// How far the migration is.
+    pub async fn status(&self) -> Result<Status> {
+        Ok(begun(&self.target.server).await?.status())
+    }
+
+    /// Ends the migration with what the target has. Unless that `is_confirmed`, it only finds out what would be missing.
+    pub async fn finish(&self, is_confirmed: bool) -> Result<Status> {
+        let mut state = begun(&self.target.server).await?;
+        if !is_confirmed && state.cutover.is_none() {
+            state.missing = Some(ending::missing(&self.target, &state).await?);
+            return Ok(state.status());
+        }
+        self.with_lease(Box::pin(async {
+            let mut state = begun(&self.target.server).await?;
+            ending::finish(&self.target, &mut state).await.map(|()| state.status())
+        }))
+        .await
+    }
+
+    /// Drops the copies that match the patterns, or all. Returns their names. Unless that `is_confirmed`, it changes nothing.
+    pub async fn abandon(&self, patterns: &[String], is_confirmed: bool) -> Result<Vec<String>> {
+        check_target(&self.target).await?;
+        // Somebody may have removed the state, and the target still refuses writes.
+        let load = async || State::load(&self.target.server).await.map(Option::unwrap_or_default);
+        let names = ending::abandoned(&load().await?, patterns)?;
+        if !is_confirmed {
+            return Ok(names);
+        }
+        self.with_lease(Box::pin(async { ending::abandon(&self.target, load().await?, patterns).await }))
+            .await
+    }
+
+    async fn with_lease<T>(&self, work: LocalBoxFuture<'_, Result<T>>) -> Result<T> {
+        let (lease, server) = (Lease::new(), &self.target.server);
+        lease.acquire(server, Claim::Ask, self.progress).await?;
+        let done = lease.during(server, work).await?;
+        // If this fails, the lease runs out.
+        drop(lease.release(server).await);
+        Ok(done)
+    }
 }
 
 async fn begun(target: &Server) -> Result<State> {
@@ -104,7 +156,7 @@ impl<'p> Migration<'p> {
                     Ok(state) if state.cutover.is_some() || self.is_stopped.get() => {
                         return Ok(state.status());
                     }
-                    Ok(_) => self.progress.say("pausing for a cutover"),
+                    Ok(_) => self.progress.say("pausing for another command"),
                     Err(error) => self.bear(error).await?,
                 }
             }
@@ -128,7 +180,7 @@ impl<'p> Migration<'p> {
     pub async fn cut_over(&self) -> Result<Status> {
         check_servers(&self.source, &self.target).await?;
         let state = begun(&self.target.server).await?;
-        if !state.is_ready {
+        if !state.is_ready && state.cutover.is_none() {
             let message =
                 "the copy is not complete. 'psdb migrate' says when it is, and so does 'psdb migrate status'";
             return Err(Error::Refused(message.to_owned()));
@@ -140,11 +192,18 @@ impl<'p> Migration<'p> {
         let mut failing = None;
         loop {
             let work = async |run: &mut Migrator<'_>| match run.state.cutover {
-                Some(last) => run.check_abandoned(last).await,
-                None => run.cut_over().await,
+                Some(last) => {
+                    self.open_target().await?;
+                    run.check_unwritten(last).await
+                }
+                None => {
+                    run.cut_over().await?;
+                    self.open_target().await
+                }
             };
             match self.run(Claim::Ask, &|| false, work).await {
-                Ok(state) => return Ok(state.status()),
+                // If it was finished without the source, that has now shown that nothing is missing.
+                Ok(state) => return Ok(Status { missing: Vec::new(), ..state.status() }),
                 Err(error) if failing.get_or_insert_with(Instant::now).elapsed() > CUTOVER_FAILING_MAX => {
                     return Err(error);
                 }
@@ -171,9 +230,14 @@ impl<'p> Migration<'p> {
     async fn follow_until_paused(&self) -> Result<State> {
         let pauses = || self.is_stopped.get() || self.lease.is_wanted.get();
         let work = async |run: &mut Migrator<'_>| {
-            if run.state.cutover.is_some() { Ok(()) } else { run.follow().await }
+            if run.state.cutover.is_some() { self.open_target().await } else { run.follow().await }
         };
         self.run(Claim::Wait, &pauses, work).await
+    }
+
+    /// Lets all clients write. Each command does so after the cutover, which may have been interrupted just before.
+    async fn open_target(&self) -> Result<()> {
+        self.target.reserve(&BTreeSet::new()).await
     }
 
     /// One run, with the lease. Returns its last state.

@@ -6,7 +6,7 @@
 use base::Namespace;
 use bson::{Bson, Document, doc};
 
-const EXPIRY: &str = "expireAfterSeconds";
+pub(crate) const EXPIRY: &str = "expireAfterSeconds";
 /// The options that are set at the cutover, and their names in `collMod`.
 const LATE_OPTIONS: [(&str, &str); 3] = [("size", "cappedSize"), ("max", "cappedMax"), (EXPIRY, EXPIRY)];
 const PREPARE_UNIQUE: &str = "prepareUnique";
@@ -116,6 +116,16 @@ impl Definition {
             options.filter(|(name, _)| !is_late(name) && !changeable().contains_key(name)).collect()
         };
         self.uuid == earlier.uuid && is_same(&fixed(self), &fixed(earlier))
+    }
+
+    /// Whether two listings of the source agree. Its members may list indexes in different orders.
+    pub(crate) fn is_same_as(&self, other: &Definition) -> bool {
+        // A document with a NaN is not equal to itself.
+        let agree = |a: &Document, b: &Document| a == b || is_same(a, b);
+        self.uuid == other.uuid
+            && agree(&self.options, &other.options)
+            && self.indexes.len() == other.indexes.len()
+            && self.indexes.iter().all(|index| other.indexes.iter().any(|other| agree(index, other)))
     }
 
     /// Whether what the target lists is still the kind of collection, or the view, that was created from this.

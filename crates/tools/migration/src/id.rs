@@ -9,6 +9,8 @@ use crate::{Error, Result};
 
 /// The most bytes of ids in one filter.
 const FILTER_BYTES: usize = 1 << 20;
+/// The most ids in one filter.
+pub(crate) const IDS_IN_GROUP: usize = 2_000;
 
 /// Kept as `{_id: VALUE}`. Ids are equal if their bytes are: which others are the same, the servers decide.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

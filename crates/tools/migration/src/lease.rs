@@ -70,7 +70,7 @@ impl Lease {
             } else if is_alive && claim == Claim::Fail {
                 return Err(Error::Refused("another 'psdb migrate' is writing to this target".to_owned()));
             } else if claim == Claim::Ask && began.elapsed() > ASKING_MAX {
-                let message = "'psdb migrate' is busy, and has not paused for the cutover. See what it prints, or stop it";
+                let message = "'psdb migrate' is busy, and has not paused. See what it prints, or stop it";
                 return Err(Error::Refused(message.to_owned()));
             } else if silence > 5 * BEAT_INTERVAL && !std::mem::replace(&mut has_said, true) {
                 progress

@@ -8,6 +8,7 @@ use bson::{Document, doc};
 use futures::StreamExt;
 
 use crate::definition::Definition;
+use crate::digest::hash_of_set;
 use crate::server::Server;
 use crate::{Error, Result};
 
@@ -84,6 +85,16 @@ pub(crate) async fn read<'d>(
         }
     }
     Ok(found)
+}
+
+/// A hash of what [`read`] has returned, in whichever order the indexes were listed.
+pub(crate) fn hash(found: &[(&Definition, Vec<SearchIndex>)]) -> i64 {
+    let described = found.iter().flat_map(|(collection, indexes)| {
+        indexes.iter().map(|SearchIndex { name, kind, definition }| {
+            doc! { "on": collection.name.full_name(), "name": name, "type": kind, "definition": definition }
+        })
+    });
+    hash_of_set(described.flat_map(|index| index.to_vec()))
 }
 
 /// Creates or updates the indexes of `origin` in a collection of the target. Returns a note for each one that is refused.

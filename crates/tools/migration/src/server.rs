@@ -5,12 +5,18 @@ use bson::{Document, doc};
 use client::{Client, ClientError, ConnectionString, DocumentCursor, INVALID_DOCUMENT};
 use document::{DocBuf, DocRef, Value};
 
+use crate::definition::Definition;
+use crate::digest::Digest;
 use crate::error::REPAIR_ADVICE;
+use crate::expiry::Expiry;
 use crate::id::Id;
 use crate::{Error, Result};
 
 /// Enough for all commands that run at the same time, so that none delays the lease.
 const CONNECTIONS: usize = 100;
+/// The field of a command that may write to what the target has reserved for the migration.
+pub(crate) const BYPASS: &str = "mayBypassWriteBlocking";
+pub(crate) const TARGET: &str = "target";
 
 /// See the module's comment.
 pub(crate) struct Server {
@@ -41,7 +47,11 @@ impl Server {
         Ok(count_in(&self.run(&name.database, doc! { "count": &name.collection }).await?))
     }
 
-    pub(crate) async fn run(&self, database: &str, command: Document) -> Result<Document> {
+    pub(crate) async fn run(&self, database: &str, mut command: Document) -> Result<Document> {
+        // The commands in `admin` also find out whether the target is a PSDB at all.
+        if self.side == TARGET && database != "admin" {
+            command.insert(BYPASS, true);
+        }
         let context = self.context(database, &command);
         self.client.run_command(database, command).await.map_err(|error| Error::Server { context, error })
     }
@@ -87,6 +97,15 @@ impl Cursor {
             Some(problem) => Err(Error::Refused(format!("{}: {problem}. {REPAIR_ADVICE}", self.context))),
             None => Ok(batch),
         }
+    }
+
+    /// Sums up all remaining measurements.
+    pub(crate) async fn digest(mut self, definition: &Definition) -> Result<Digest> {
+        let (mut digest, expiry) = (Digest::default(), Expiry::of(definition));
+        while let Some(batch) = self.next().await? {
+            digest.add(&batch, &expiry);
+        }
+        Ok(digest)
     }
 
     /// The ids of all remaining documents.

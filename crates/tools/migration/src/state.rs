@@ -2,15 +2,16 @@
 //!
 //! Always holds: the stored state is behind the collections, never ahead of them. A collection has its entry before it is created.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use base::Namespace;
 use bson::spec::BinarySubtype;
-use bson::{Binary, Bson, Document, Timestamp, doc};
+use bson::{Binary, Bson, DateTime, Document, Timestamp, doc};
 use document::validate::into_document;
 use job::Selection;
 
 use crate::definition::Definition;
+use crate::digest::Digest;
 use crate::events::time_of;
 use crate::id::Id;
 use crate::server::Server;
@@ -88,6 +89,8 @@ pub(crate) struct Entry {
     pub(crate) built: Vec<Document>,
     /// The copy has all changes up to this time.
     pub(crate) since: Timestamp,
+    /// Of a time series: the measurements that a cutover has copied.
+    pub(crate) digest: Option<Digest>,
     pub(crate) place: CopyState,
     /// The place that is stored. It stays behind while the next two fields have ids, which are not.
     pub(crate) stored: CopyState,
@@ -121,8 +124,13 @@ pub(crate) struct State {
     pub(crate) origin: Option<Bson>,
     /// Whether all collections have been copied and verified.
     pub(crate) is_ready: bool,
-    /// Once the cutover is complete: the time of the source's last state.
+    /// Once the migration has ended: the time of the source's last state.
     pub(crate) cutover: Option<Timestamp>,
+    /// If it has ended without its source: what the target lacks, besides the changes after the token.
+    pub(crate) missing: Option<Vec<String>>,
+    /// Hashes of the users and roles, and of the search indexes, that the cutover has read.
+    pub(crate) access_hash: Option<i64>,
+    pub(crate) search_hash: Option<i64>,
     pub(crate) entries: BTreeMap<String, Entry>,
 }
 
@@ -131,8 +139,10 @@ pub(crate) struct State {
 pub struct Status {
     /// Whether a cutover has nothing to copy but time series.
     pub is_ready: bool,
-    /// Whether the cutover is complete.
+    /// Whether the migration has ended.
     pub is_done: bool,
+    /// Sentences about what the target lacks because it was finished without the source, or would lack then.
+    pub missing: Vec<String>,
     /// The second since 1970, on the source's clock, before which all changes are applied.
     pub applied_until: Option<u32>,
     /// The full name and the phase of each collection and view, and the documents that the phase has handled.
@@ -146,6 +156,7 @@ impl Entry {
             definition,
             built: Vec::new(),
             since,
+            digest: None,
             stored: place.clone(),
             place,
             deferred: HashMap::new(),
@@ -166,6 +177,7 @@ impl Entry {
         };
         let after = if place.is_in_target { "afterInTarget" } else { "after" };
         fields.extend(place.after.as_ref().map(|id| (after.to_owned(), id.value())));
+        fields.extend(self.digest.as_ref().map(|digest| ("digest".to_owned(), digest.to_document().into())));
         // As bytes: validators have names, and a depth, that a document may not have.
         let bytes = fields.to_vec().map_err(|error| Error::Refused(error.to_string()))?;
         put(
@@ -222,7 +234,11 @@ impl Entry {
             documents: fields.get_i64("documents").ok()?.cast_unsigned(),
         };
         let entry = Entry::new(definition, fields.get_timestamp("since").ok()?);
-        Some(Entry { built: documents("built")?, stored: place.clone(), place, ..entry })
+        let digest = match fields.get_document("digest") {
+            Ok(stored) => Some(Digest::read(stored)?),
+            Err(_) => None,
+        };
+        Some(Entry { built: documents("built")?, digest, stored: place.clone(), place, ..entry })
     }
 }
 
@@ -263,6 +279,9 @@ impl State {
             backlog: own.get_timestamp("backlog").ok(),
             is_ready: own.get_bool("ready").ok()?,
             cutover: own.get_timestamp("cutover").ok(),
+            missing: texts("missing"),
+            access_hash: own.get_i64("accessHash").ok(),
+            search_hash: own.get_i64("searchHash").ok(),
             entries: entries
                 .map(|(name, stored)| Some((name.to_owned(), Entry::read(name, stored)?)))
                 .collect::<Option<_>>()?,
@@ -275,6 +294,7 @@ impl State {
             "format": FORMAT, "included": &self.selection.included, "excluded": &self.selection.excluded, "users": self.has_users,
             "token": self.token.clone(), "ready": self.is_ready, "cutover": self.cutover,
             "targetToken": self.target_token.clone(), "origin": self.origin.clone(), "backlog": self.backlog,
+            "missing": self.missing.clone(), "accessHash": self.access_hash, "searchHash": self.search_hash,
         };
         // A command that was suspended must not undo a cutover.
         put(target, doc! { "_id": STATE, "cutover": { "$in": [null, self.cutover] } }, fields).await
@@ -290,6 +310,7 @@ impl State {
                 Some(_) => entry.remove(&target.server).await?,
             }
         }
+        target.reserve(&BTreeSet::new()).await?;
         remove(&target.server, STATE).await
     }
 
@@ -298,13 +319,29 @@ impl State {
         self.token.as_ref().and_then(time_of)
     }
 
+    /// Where the target's changes begin that are not compared yet, as options of `$changeStream`. `None` if no verification has begun.
+    pub(crate) fn comparison_start(&self) -> Option<Document> {
+        let first = self.entries.values().filter_map(|entry| entry.place.watched).min()?;
+        Some(match self.target_token.as_ref().filter(|token| time_of(token) >= Some(first)) {
+            Some(token) => doc! { "startAfter": token },
+            None => doc! { "startAtOperationTime": first },
+        })
+    }
+
     pub(crate) fn status(&self) -> Status {
+        let date =
+            |time: Timestamp| DateTime::from_millis(i64::from(time.time) * 1000).try_to_rfc3339_string().ok();
+        let latest = self.position().and_then(date).map(|date| {
+            format!("the source's changes from {date} on are absent or applied in part, also those of one transaction")
+        });
+        let missing = self.missing.iter().flat_map(|missing| latest.iter().chain(missing).cloned());
         let collections =
             self.entries.iter().map(|(name, entry)| (name.clone(), entry.place.phase, entry.place.documents));
         Status {
             is_ready: self.is_ready
                 && self.entries.values().all(|entry| entry.place.phase == Phase::Following),
             is_done: self.cutover.is_some(),
+            missing: missing.collect(),
             applied_until: self.backlog.or(self.position()).map(|position| position.time),
             collections: collections.collect(),
         }

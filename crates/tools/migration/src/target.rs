@@ -4,7 +4,7 @@
 //! without an answer cannot be overtaken by it.
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use base::{Code, Namespace};
@@ -15,9 +15,9 @@ use futures::{StreamExt, TryStreamExt};
 
 use crate::definition::{Definition, Kind, index_name, is_copy_of, is_id_index, is_same};
 use crate::error::ignoring;
-use crate::events::{Events, time_of};
+use crate::events::{Event, Events, time_of};
 use crate::id::{Id, among, between, portions};
-use crate::server::{Cursor, Server};
+use crate::server::{BYPASS, Cursor, Server, TARGET};
 use crate::{Error, Result};
 
 pub(crate) const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub(crate) struct TargetServer {
 
 impl TargetServer {
     pub(crate) fn new(options: ConnectionString) -> TargetServer {
-        TargetServer { server: Server::new(options, "target"), unanswered: Cell::new(0) }
+        TargetServer { server: Server::new(options, TARGET), unanswered: Cell::new(0) }
     }
 
     pub(crate) async fn has_change_log(&self) -> Result<bool> {
@@ -51,6 +51,35 @@ impl TargetServer {
             return Ok(None);
         }
         Ok(time_of(&Events::new(&self.server, Document::new(), None).next().await?.1))
+    }
+
+    /// Visits the events that match, from a `start` of `$changeStream` up to now. Returns false if the log does not have them all.
+    pub(crate) async fn read_log(
+        &self,
+        start: Document,
+        filter: Document,
+        mut visit: impl AsyncFnMut(Vec<Event>) -> Result<()>,
+    ) -> Result<bool> {
+        let Some(now) = self.now().await? else { return Ok(false) };
+        let mut events = Events::new(&self.server, start, Some(filter));
+        while let Some((batch, token)) = ignoring(Code::CHANGE_STREAM_HISTORY_LOST, events.next().await)? {
+            visit(batch).await?;
+            if time_of(&token) >= Some(now) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes it refuse other clients' writes to exactly these full names.
+    pub(crate) async fn reserve(&self, names: &BTreeSet<String>) -> Result<()> {
+        let command = doc! { "psdbMigration": 1, "collections": Vec::from_iter(names) };
+        match ignoring(Code::COMMAND_NOT_FOUND, self.server.run("admin", command).await)? {
+            None if !names.is_empty() => Err(Error::Refused(
+                "the target runs an earlier release, which would accept writes that the migration undoes. Upgrade it first".to_owned(),
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// The options of all collections and views in the databases of these definitions, by their full names.
@@ -124,6 +153,15 @@ impl TargetServer {
 
     pub(crate) async fn these(&self, name: &Namespace, ids: &[Id]) -> Result<Cursor> {
         self.find(name, doc! { "filter": among(ids), "batchSize": ids.len() as i64 + 1 }).await
+    }
+
+    /// Those of the ids that it has no document for.
+    pub(crate) async fn lacking(&self, name: &Namespace, ids: &[Id]) -> Result<HashSet<Id>> {
+        let mut lacking = HashSet::from_iter(ids.iter().cloned());
+        for id in self.these(name, ids).await?.ids().await? {
+            lacking.remove(&id);
+        }
+        Ok(lacking)
     }
 
     pub(crate) async fn find(&self, name: &Namespace, fields: Document) -> Result<Cursor> {
@@ -218,6 +256,7 @@ impl TargetServer {
 
     async fn write(&self, name: &Namespace, mut command: Document, documents: &[DocBuf]) -> Result<()> {
         command.insert("maxTimeMS", WRITE_TIME_MAX.as_millis() as i64);
+        command.insert(BYPASS, true);
         let invalid = |error: bson::error::Error| {
             Error::Refused(format!("{name} has a document that is not valid: {error}"))
         };

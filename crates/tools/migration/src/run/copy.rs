@@ -3,6 +3,7 @@
 use super::Turn;
 use crate::Result;
 use crate::definition::Kind;
+use crate::expiry::Expiry;
 use crate::id::Id;
 use crate::state::{CopyState, Entry, Phase};
 
@@ -16,7 +17,7 @@ impl Turn<'_> {
             entry.stored = CopyState::at(if can_continue { Phase::Copying } else { Phase::Creating });
             entry.save(&self.target.server).await?;
         }
-        let name = &entry.definition.name;
+        let (name, expiry) = (&entry.definition.name, Expiry::of(&entry.definition));
         let mut cursor = match can_continue {
             true => self.source.after(name, entry.place.after.as_ref()).await?,
             false => self.source.all(name).await?,
@@ -26,6 +27,9 @@ impl Turn<'_> {
             let (refused, next) =
                 futures::join!(self.target.insert(&entry.definition, &documents), cursor.next());
             entry.deferred.extend(refused?);
+            if let Some(digest) = &mut entry.digest {
+                digest.add(&documents, &expiry);
+            }
             entry.place.documents += documents.len() as u64;
             let bytes = documents.iter().map(|document| document.bytes().len() as u64).sum();
             self.progress.add(Phase::Copying.name(), documents.len() as u64, bytes);

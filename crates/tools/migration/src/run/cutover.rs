@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
-use bson::Timestamp;
+use base::Namespace;
+use bson::{Document, Timestamp};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Migrator, Turn, definitions};
 use crate::access::Access;
 use crate::definition::Kind;
+use crate::digest::Digest;
 use crate::error::differs;
 use crate::state::{CopyState, Entry, Phase};
 use crate::{Error, Result};
@@ -19,10 +21,19 @@ use crate::{Error, Result};
 const QUIET: Duration = Duration::from_secs(1);
 const COUNTS_AT_A_TIME: usize = 8;
 
+/// A collection whose sides have different numbers of documents.
+struct Miscount {
+    name: Namespace,
+    copies: u64,
+    originals: u64,
+    /// Whether the source's documents may have expired between the two counts.
+    may_be_expiry: bool,
+}
+
 impl Migrator<'_> {
     pub(crate) async fn cut_over(&mut self) -> Result<()> {
         let (began, last) = (Instant::now(), self.source.now().await?);
-        self.is_cutover = true;
+        self.quiet_since = Some(last);
         self.prepare().await?;
         // If the stream takes many seconds to pass the present, it is awaited only once, after the quiet time.
         let mut quiet_until = None;
@@ -30,53 +41,64 @@ impl Migrator<'_> {
             sleep_until(began + QUIET).await;
             quiet_until = Some(self.source.now().await?);
         }
-        self.complete(quiet_until.unwrap_or(last), last).await?;
+        self.complete(quiet_until.unwrap_or(last)).await?;
         self.compare_changes().await?;
-        self.copy_time_series().await?;
-        let access = if self.state.has_users { Some(Access::read(&self.source.server).await?) } else { None };
+        if let Some(read_at) = self.copy_time_series().await? {
+            sleep_until(read_at + QUIET).await;
+            self.note_written_series().await?;
+            quiet_until = None;
+        }
         sleep_until(began + QUIET).await;
+        self.compare_last(quiet_until).await?;
+        // They were created during the cutover.
+        self.written.extend(self.series_without_digest());
+        self.check_quiet()?;
+        if let Some((collection, index)) = self.source.unfinished_indexes.take().pop_first() {
+            return Err(Error::Refused(format!(
+                "the source is still building the index {index} of {collection}. Wait for it or drop it, and repeat the cutover"
+            )));
+        }
+        let search_hash = self.copy_search_indexes().await?;
+        let access_hash = if self.state.has_users { Some(self.copy_access().await?) } else { None };
+        for entry in self.state.entries.values() {
+            self.target.finish(&entry.definition).await?;
+        }
+        (self.state.cutover, self.state.search_hash, self.state.access_hash) =
+            (Some(last), search_hash, access_hash);
+        self.checkpoint().await
+    }
+
+    /// Applies events and compares the sides, until nothing is left of either.
+    async fn compare_last(&mut self, quiet_until: Option<Timestamp>) -> Result<()> {
         loop {
             let is_compared = self.compare_changes().await?;
-            let miscounted = if is_compared { self.miscounted().await? } else { None };
+            let miscounts = if is_compared { self.miscounts().await? } else { Vec::new() };
             // A write to the source explains any difference, so it is reported first.
-            let time = quiet_until.filter(|_| miscounted.is_none()).unwrap_or(self.source.now().await?);
-            let has_worked = self.complete(time, last).await?;
+            let time = quiet_until.filter(|_| miscounts.is_empty()).unwrap_or(self.source.now().await?);
+            let has_worked = self.complete(time).await?;
             if has_worked || !is_compared {
                 continue;
             }
-            if let Some((name, found)) = miscounted {
-                self.state
-                    .entries
-                    .entry(name)
-                    .and_modify(|entry| entry.place = CopyState::at(Phase::Verifying));
+            for Miscount { name, copies, originals, may_be_expiry } in miscounts {
+                if may_be_expiry && self.has_followed_expiry(&name, originals).await? {
+                    continue;
+                }
+                let entry = self.state.entries.entry(name.full_name());
+                entry.and_modify(|entry| entry.place = CopyState::at(Phase::Verifying));
                 self.checkpoint().await?;
-                return Err(differs(&found));
+                return Err(differs(&format!(
+                    "{name} has {copies} documents in the target, but {originals} in the source"
+                )));
             }
             // This is last, because applying events takes the unique indexes of capped collections away again.
             self.update_definitions(true).await?;
             if self.is_complete() {
-                break;
+                return Ok(());
             }
         }
-        for (collection, index) in self.source.unfinished_indexes.take() {
-            self.progress.say(format!(
-                "the source is still building the index {index} of {collection}, so it was not copied: create it in the target"
-            ));
-        }
-        self.copy_search_indexes().await?;
-        if let Some(access) = access {
-            let created = access.copy(&self.target.server, self.progress).await?;
-            self.progress.say(format!("created {created} users and roles"));
-        }
-        for entry in self.state.entries.values() {
-            self.target.finish(&entry.definition).await?;
-        }
-        self.state.cutover = Some(last);
-        self.checkpoint().await
     }
 
-    /// The name of a collection whose sides have different numbers of documents, and a sentence about it.
-    async fn miscounted(&self) -> Result<Option<(String, String)>> {
+    async fn miscounts(&self) -> Result<Vec<Miscount>> {
         let collections = self
             .state
             .entries
@@ -84,32 +106,42 @@ impl Migrator<'_> {
             .map(|entry| &entry.definition)
             .filter(|definition| definition.has_events());
         let counted = futures::stream::iter(collections).map(async |definition| {
-            let name = &definition.name;
-            let copies = self.target.server.count(name).await?;
-            // Documents go on expiring in the source.
-            let fits = |originals| originals == copies || definition.expires() && originals < copies;
-            let mut originals = self.source.server.count(name).await?;
-            if !fits(originals) {
-                originals = self.source.count_exactly(name).await?;
+            let name = definition.name.clone();
+            let copies = self.target.server.count(&name).await?;
+            let may_be_expiry = |originals| definition.expires() && originals < copies;
+            let mut originals = self.source.server.count(&name).await?;
+            if originals != copies && !may_be_expiry(originals) {
+                originals = self.source.count_exactly(&name).await?;
             }
-            let found = format!("{name} has {copies} documents in the target, but {originals} in the source");
-            Ok::<_, Error>((!fits(originals)).then(|| (name.full_name(), found)))
+            let may_be_expiry = may_be_expiry(originals);
+            Ok::<_, Error>((originals != copies).then_some(Miscount {
+                name,
+                copies,
+                originals,
+                may_be_expiry,
+            }))
         });
-        Ok(counted.buffered(COUNTS_AT_A_TIME).try_collect::<Vec<_>>().await?.into_iter().flatten().next())
+        Ok(counted.buffered(COUNTS_AT_A_TIME).try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    }
+
+    /// Whether the events since a count of the source have left the target without surplus documents.
+    async fn has_followed_expiry(&mut self, name: &Namespace, originals: u64) -> Result<bool> {
+        if self.target.server.count(name).await? <= originals {
+            return Ok(true);
+        }
+        // The source's stored number may be wrong.
+        let originals = self.source.count_exactly(name).await?;
+        self.complete(self.source.now().await?).await?;
+        Ok(self.target.server.count(name).await? <= originals)
     }
 
     /// Applies all events up to `time`, and does the work that they cause. Returns whether anything was copied or verified.
-    /// Fails if a client has written after `last`.
-    async fn complete(&mut self, time: Timestamp, last: Timestamp) -> Result<bool> {
+    /// Fails if a client has written.
+    async fn complete(&mut self, time: Timestamp) -> Result<bool> {
         let mut has_worked = false;
         loop {
             let is_current = self.catch_up(time).await?;
-            if let Some(name) = self.written_after(last) {
-                let message = format!(
-                    "{name} is still being written in the source. Stop all writers, and repeat the cutover"
-                );
-                return Err(Error::Refused(message));
-            }
+            self.check_quiet()?;
             if self.take_turn().await? {
                 has_worked = true;
             } else if is_current && self.is_complete() {
@@ -118,47 +150,49 @@ impl Migrator<'_> {
         }
     }
 
-    fn written_after(&self, time: Timestamp) -> Option<&str> {
-        self.last_write.as_ref().filter(|(written, _)| *written > time).map(|(_, name)| name.as_str())
+    fn check_quiet(&self) -> Result<()> {
+        self.written.first().map_or(Ok(()), |name| {
+            Err(Error::Refused(format!(
+                "{name} is still being written in the source. Stop all writers, and repeat the cutover"
+            )))
+        })
     }
 
-    /// The two servers return the fields of a measurement in different orders, so only their numbers are compared.
-    async fn copy_time_series(&mut self) -> Result<()> {
+    /// Copies them, and reads them back. Returns when the last one was read in the source, if there are any.
+    async fn copy_time_series(&mut self) -> Result<Option<Instant>> {
         let turn =
             Turn { source: self.source, target: self.target, progress: self.progress, is_over: &|| false };
         let is_series = |entry: &&mut Entry| entry.definition.kind() == Kind::TimeSeries;
+        let mut read_at = None;
         for entry in self.state.entries.values_mut().filter(is_series) {
             let name = entry.definition.name.clone();
             self.progress.begin(Phase::Copying.name(), 0, "measurements");
             *entry = definitions::create(self.target, entry.definition.clone(), entry.since).await?;
+            entry.digest = Some(Digest::default());
             turn.copy(entry).await?;
+            read_at = Some(Instant::now());
             entry.place.phase = Phase::Following;
             definitions::update_indexes(self.target, entry, true).await?;
-            let (found, copied) = (self.target.server.count(&name).await?, entry.place.documents);
-            if found != copied {
+            let found = self.target.find(&name, Document::new()).await?.digest(&entry.definition).await?;
+            if Some(&found) != entry.digest.as_ref() {
                 return Err(Error::Mismatch(format!(
-                    "{name} has {found} measurements in the target, but {copied} in the source"
+                    "the {} measurements of {name} in the target differ from the {} in the source. Repeat the cutover",
+                    found.count(),
+                    entry.place.documents
                 )));
             }
         }
-        Ok(())
+        Ok(read_at)
     }
 
-    /// After the cutover: fails if a client has written to the source since. It changes nothing.
-    pub(crate) async fn check_abandoned(&mut self, last: Timestamp) -> Result<()> {
-        let now = self.source.now().await?;
-        while !self.has_passed(now) {
-            drop(self.source.advance().await);
-            let (events, token) = self.events.next().await?;
-            events.iter().for_each(|event| self.note_write(event));
-            self.state.token = Some(token);
-            if let Some(name) = self.written_after(last) {
-                let message = format!(
-                    "{name} was written in the source after the cutover. The target does not have that write"
-                );
-                return Err(Error::Mismatch(message));
-            }
+    /// Returns the hash of the users and roles.
+    async fn copy_access(&self) -> Result<i64> {
+        let access = Access::read(&self.source.server).await?;
+        if let Some(clash) = access.clashes(&self.target.server).await?.pop() {
+            return Err(Error::Refused(clash));
         }
-        Ok(())
+        let created = access.copy(&self.target.server, self.progress).await?;
+        self.progress.say(format!("created {created} users and roles"));
+        Ok(access.hash())
     }
 }

@@ -1,11 +1,13 @@
 //! Gives the target the collections, views, options and indexes that the source has now. Events only say when to look.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base::Code;
 use bson::{Document, Timestamp};
 use tokio::time::Instant;
 
 use super::Migrator;
-use crate::check::{check_origin, taken};
+use crate::check::{check_origin, taken, unlogged};
 use crate::definition::{Definition, Kind, is_same, is_unique};
 use crate::error::differs;
 use crate::state::{CopyState, Entry, Phase};
@@ -23,9 +25,7 @@ impl Migrator<'_> {
         // Another deployment may have taken the address. What it lacks must not be dropped.
         check_origin(self.source, &self.state).await?;
         self.listed_at = Instant::now();
-        if let Some(problem) = taken(target, &self.state, &definitions).await?.pop() {
-            return Err(Error::Refused(problem));
-        }
+        self.claim(&definitions).await?;
         for (_, mut entry) in
             Vec::from_iter(self.state.entries.extract_if(.., |name, _| !definitions.contains_key(name)))
         {
@@ -50,16 +50,39 @@ impl Migrator<'_> {
             self.is_outdated |= !update_indexes(target, &mut entry, is_final).await?;
             self.state.entries.insert(name, entry);
         }
+        self.reserve(self.state.entries.keys().cloned().collect()).await
+    }
+
+    /// Reserves the names that are new. Fails if the target has one of them, or if a collection cannot be followed.
+    async fn claim(&mut self, definitions: &BTreeMap<String, Definition>) -> Result<()> {
+        let mut problem =
+            unlogged(definitions).chain(taken(self.target, &self.state, definitions).await?).next();
+        if problem.is_none() {
+            self.reserve(self.state.entries.keys().chain(definitions.keys()).cloned().collect()).await?;
+            // A client may have created one just before that.
+            problem = taken(self.target, &self.state, definitions).await?.pop();
+        }
+        let Some(problem) = problem else { return Ok(()) };
+        self.reserve(self.state.entries.keys().cloned().collect()).await?;
+        Err(Error::Refused(problem))
+    }
+
+    async fn reserve(&mut self, names: BTreeSet<String>) -> Result<()> {
+        if self.reserved.as_ref() != Some(&names) {
+            self.target.reserve(&names).await?;
+            self.reserved = Some(names);
+        }
         Ok(())
     }
 
-    /// Gives the target the search indexes that the source has now, and names those that it refuses.
-    pub(super) async fn copy_search_indexes(&self) -> Result<()> {
+    /// Gives the target the search indexes that the source has now, and names those that it refuses. Returns their hash, if the source has
+    /// listed all.
+    pub(super) async fn copy_search_indexes(&self) -> Result<Option<i64>> {
         let (definitions, mut notes) =
             (self.state.entries.values().map(|entry| &entry.definition), Vec::new());
-        for (definition, indexes) in
-            search_indexes::read(&self.source.server, definitions, &mut notes).await?
-        {
+        let found = search_indexes::read(&self.source.server, definitions, &mut notes).await?;
+        let hash = notes.is_empty().then(|| search_indexes::hash(&found));
+        for (definition, indexes) in found {
             notes.extend(
                 search_indexes::write(&self.target.server, &definition.name, definition, &indexes).await?,
             );
@@ -67,7 +90,7 @@ impl Migrator<'_> {
         for note in notes {
             self.progress.say(note);
         }
-        Ok(())
+        Ok(hash)
     }
 }
 
@@ -82,10 +105,13 @@ pub(super) async fn create(target: &TargetServer, definition: Definition, since:
 }
 
 async fn change(target: &TargetServer, mut entry: Entry, definition: Definition) -> Result<Entry> {
-    let change = definition.change_from(&entry.definition);
+    let (change, is_same) =
+        (definition.change_from(&entry.definition), definition.is_same_as(&entry.definition));
     entry.definition = definition;
     if let Some(change) = change {
         target.server.run(&entry.definition.name.database, change).await?;
+    }
+    if !is_same {
         entry.save(&target.server).await?;
     }
     Ok(entry)

@@ -1,4 +1,4 @@
-//! Applies events: each document that they name is deleted in the target, read from the source, and inserted if it is there.
+//! Applies events: each document that they name is read from the source, deleted in the target, and inserted if the source has it.
 //!
 //! A document may be newer than the stream's position, and have a unique key that an outdated one still has. It is then *deferred*:
 //! left out, and tried again after further events. One of these replaces the outdated document.
@@ -12,14 +12,13 @@ use futures::{StreamExt, TryStreamExt};
 use super::Migrator;
 use crate::definition::{Definition, Kind};
 use crate::events::Event;
-use crate::id::{Id, groups};
+use crate::id::{IDS_IN_GROUP, Id, groups};
 use crate::state::{CopyState, Phase};
 use crate::target::Duplicates;
 use crate::{Error, Result};
 
 const COLLECTIONS_AT_A_TIME: usize = 8;
 const TRIES_MAX: u32 = 10;
-pub(super) const IDS_IN_GROUP: usize = 2_000;
 /// The documents of a group of a capped collection are all in memory, to be sorted.
 const IDS_IN_CAPPED_GROUP: usize = 100;
 
@@ -39,6 +38,7 @@ impl Migrator<'_> {
     /// Returns the number of events.
     pub(super) async fn apply_batch(&mut self) -> Result<usize> {
         let (events, token) = self.events.next().await?;
+        self.note_writes(&events).await?;
         let (count, mut changes) = (events.len(), BTreeMap::<String, Changes>::new());
         for (number, event) in events.into_iter().enumerate() {
             let is_insert = event.operation == "insert";
@@ -55,7 +55,6 @@ impl Migrator<'_> {
 
     /// Notes what an event means for its collections. Returns the document that must be read again, if any.
     fn note(&mut self, event: Event) -> Option<(String, Id)> {
-        self.note_write(&event);
         let replaces_collection = event.replaces_collection();
         let Event { time, operation, mut names, id, has_invalid_id } = event;
         if has_invalid_id {
@@ -81,16 +80,6 @@ impl Migrator<'_> {
         entry.suspects.remove(&id);
         entry.stuck.take_if(|(stuck, _)| *stuck == id);
         (entry.since < time).then_some((name, id))
-    }
-
-    pub(super) fn note_write(&mut self, event: &Event) {
-        let Some(name) = event.names.iter().find(|name| self.state.selection.has(name)) else { return };
-        // Documents go on expiring when the writers have stopped.
-        let may_be_expiry = event.operation == "delete"
-            && self.state.entries.get(name).is_some_and(|entry| entry.definition.expires());
-        if !may_be_expiry {
-            self.last_write = Some((event.time, name.clone()));
-        }
     }
 
     /// Fails if a document stays deferred although the stream `is_current`, so that no other one can be outdated.
@@ -155,11 +144,9 @@ impl Migrator<'_> {
     async fn replace_in_any_order(&self, definition: &Definition, changes: &Changes) -> Result<Duplicates> {
         let (ids, mut refused) = (Vec::from_iter(changes.keys().cloned()), Vec::new());
         for group in groups(&ids, IDS_IN_GROUP) {
-            let (deleted, cursor) = futures::join!(
-                self.target.delete(&definition.name, group),
-                self.source.these(&definition.name, group)
-            );
-            let mut cursor = deleted.and(cursor)?;
+            // The cursor has its first batch, so the loss of the source rarely leaves a document deleted.
+            let mut cursor = self.source.these(&definition.name, group).await?;
+            self.target.delete(&definition.name, group).await?;
             while let Some(documents) = cursor.next().await? {
                 refused.extend(self.target.insert(definition, &documents).await?);
             }

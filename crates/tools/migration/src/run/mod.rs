@@ -12,7 +12,9 @@ mod definitions;
 mod follow;
 mod verify;
 mod watch;
+mod writers;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::Code;
@@ -52,15 +54,16 @@ pub(crate) struct Migrator<'r> {
     is_outdated: bool,
     /// When the stream has passed this time, no event can explain a suspect any more.
     verified_at: Option<Timestamp>,
-    /// The latest event that a client of the source has caused, and its collection.
-    last_write: Option<(Timestamp, String)>,
+    /// In a cutover: the time after which no client may write to the source, and the collections that one has written to.
+    quiet_since: Option<Timestamp>,
+    written: BTreeSet<String>,
+    /// The names that this run has reserved in the target.
+    reserved: Option<BTreeSet<String>>,
     is_behind: bool,
     /// When the source's definitions were last read.
     listed_at: Instant,
     /// Whether the source writes an empty entry on request, so that its stream passes the present at once.
     writes_notes: bool,
-    /// A cutover reports differences instead of repairing them.
-    is_cutover: bool,
     /// Whether it has stored that more is copied or verified, or that all is.
     pub(crate) has_advanced: bool,
 }
@@ -83,11 +86,12 @@ impl<'r> Migrator<'r> {
             events,
             is_outdated: true,
             verified_at: None,
-            last_write: None,
+            quiet_since: None,
+            written: BTreeSet::new(),
+            reserved: None,
             is_behind: false,
             listed_at: Instant::now(),
             writes_notes: true,
-            is_cutover: false,
             has_advanced: false,
         }
     }
@@ -131,7 +135,7 @@ impl<'r> Migrator<'r> {
     /// What each run does first.
     async fn prepare(&mut self) -> Result<()> {
         check_origin(self.source, &self.state).await?;
-        let has_log = self.target.has_change_log().await?;
+        let (has_log, is_cutover) = (self.target.has_change_log().await?, self.is_cutover());
         for entry in self.state.entries.values_mut() {
             // A cutover that has failed, or an earlier release, may have set it. The index need not exist yet.
             for command in entry.definition.prepare_unique(false) {
@@ -143,7 +147,7 @@ impl<'r> Migrator<'r> {
             let is_unwatched = entry.definition.has_events()
                 && entry.place.phase >= Phase::Verifying
                 && entry.place.watched.is_none();
-            if is_unwatched && (has_log || self.is_cutover) {
+            if is_unwatched && (has_log || is_cutover) {
                 entry.place = CopyState::at(Phase::Verifying);
             }
         }
@@ -183,6 +187,11 @@ impl<'r> Migrator<'r> {
             self.progress.say(format!("the target is {lag} seconds behind the source"));
         }
         Ok(self.has_passed(time))
+    }
+
+    /// A cutover reports differences instead of repairing them.
+    fn is_cutover(&self) -> bool {
+        self.quiet_since.is_some()
     }
 
     fn has_passed(&self, time: Timestamp) -> bool {

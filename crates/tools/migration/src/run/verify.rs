@@ -11,11 +11,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use bson::doc;
 use document::DocBuf;
 
-use super::follow::IDS_IN_GROUP;
 use super::{Migrator, Turn};
 use crate::definition::Kind;
 use crate::error::differs;
-use crate::id::{Id, between, groups};
+use crate::id::{IDS_IN_GROUP, Id, between, groups};
 use crate::server::Cursor;
 use crate::source::SCAN_BATCH;
 use crate::state::{CopyState, Entry, Phase};
@@ -151,7 +150,7 @@ impl Migrator<'_> {
             return Ok(());
         }
         self.verified_at = None;
-        let mut changes = BTreeMap::new();
+        let (mut changes, is_cutover) = (BTreeMap::new(), self.is_cutover());
         for (name, entry) in &mut self.state.entries {
             let suspects = std::mem::take(&mut entry.suspects);
             let again = entry.repaired.clone().filter(|(id, _)| suspects.contains(id));
@@ -161,7 +160,7 @@ impl Migrator<'_> {
             };
             let found = format!("{name} differs in {} documents, such as {example}", suspects.len());
             let is_verified = entry.stored.phase == Phase::Following && entry.place.watched.is_some();
-            if self.is_cutover {
+            if is_cutover {
                 // No change of the target may lead the next run to it.
                 if !is_verified {
                     entry.place = CopyState::at(Phase::Verifying);

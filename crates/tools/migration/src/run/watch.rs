@@ -1,4 +1,5 @@
-//! Notices other writers of the target. Each document that its change log names is compared with the source.
+//! Notices writes that the target has not refused: those of a client that bypasses the refusal, or that were under way when it began.
+//! Each document that the target's change log names is compared with the source.
 //!
 //! Events do not say who has written, so the migration's own writes are compared too. Always holds: every write to a collection is seen
 //! by its verification or has an event after the stored token. If events are lost, the verification is repeated.
@@ -39,20 +40,16 @@ impl Migrator<'_> {
 
     /// `None` if no verification has begun. A new stream reaches the present at once, and an open one only after a second.
     fn target_events(&self) -> Option<Events> {
-        let watched = || self.state.entries.values().filter(|entry| entry.place.watched.is_some());
-        let first = watched().filter_map(|entry| entry.place.watched).min()?;
-        let start = match self.state.target_token.as_ref().filter(|token| time_of(token) >= Some(first)) {
-            Some(token) => doc! { "startAfter": token },
-            None => doc! { "startAtOperationTime": first },
-        };
-        let names = BTreeSet::from_iter(watched().map(|entry| &entry.definition.name.collection));
+        let start = self.state.comparison_start()?;
+        let watched = self.state.entries.values().filter(|entry| entry.place.watched.is_some());
+        let names = BTreeSet::from_iter(watched.map(|entry| &entry.definition.name.collection));
         let filter =
             doc! { "$or": [{ "ns.coll": { "$in": Vec::from_iter(names) } }, { "operationType": "rename" }] };
         Some(Events::new(&self.target.server, start, Some(filter)))
     }
 
     async fn compare_batch(&mut self, events: Vec<Event>) -> Result<()> {
-        let mut changed = BTreeMap::<&String, HashSet<Id>>::new();
+        let (mut changed, is_cutover) = (BTreeMap::<&String, HashSet<Id>>::new(), self.is_cutover());
         for (event, name) in events.iter().flat_map(|event| event.names.iter().map(move |name| (event, name)))
         {
             let entry = self.state.entries.get_mut(name);
@@ -64,7 +61,7 @@ impl Migrator<'_> {
             changed.entry(name).or_default().extend(event.id.clone());
             if event.replaces_collection() {
                 let found = format!("{name} was dropped or replaced in the target");
-                if self.is_cutover {
+                if is_cutover {
                     return Err(differs(&found));
                 }
                 self.progress.say(format!("{found}. Copying it again"));

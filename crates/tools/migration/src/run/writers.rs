@@ -1,0 +1,185 @@
+//! Notices the writers of the source, during a cutover and after it.
+//!
+//! Most writes have events. A delete is taken for expiry only if the target's copy of the document has expired. What has no events is read
+//! again, and compared with what the cutover has copied: time series, users and roles, search indexes, and the definitions of old sources.
+//!
+//! Always holds: nothing here changes the target.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use base::words::listed;
+use bson::{Timestamp, doc};
+
+use super::Migrator;
+use crate::access::Access;
+use crate::definition::{Definition, Kind};
+use crate::events::Event;
+use crate::expiry::{Expiry, end_ms};
+use crate::id::{IDS_IN_GROUP, Id, groups};
+use crate::{Error, Result, search_indexes};
+
+impl Migrator<'_> {
+    /// Adds the collections to `written` that clients have written to since `quiet_since`. The events must not be applied yet.
+    pub(super) async fn note_writes(&mut self, events: &[Event]) -> Result<()> {
+        let Some(since) = self.quiet_since else { return Ok(()) };
+        let mut deletes = BTreeMap::<&String, HashMap<Id, Timestamp>>::new();
+        for event in events.iter().filter(|event| event.time > since) {
+            let Some(name) = event.names.iter().find(|name| self.state.selection.has(name)) else { continue };
+            let expires = self.state.entries.get(name).is_some_and(|entry| entry.definition.expires());
+            if let Some(id) = event.id.as_ref().filter(|_| expires && event.operation == "delete") {
+                deletes.entry(name).or_default().insert(id.clone(), event.time);
+            } else {
+                self.written.insert(name.clone());
+            }
+        }
+        for (name, deleted) in deletes {
+            if let Some(entry) = self.state.entries.get(name).filter(|_| !self.written.contains(name))
+                && self.has_early_delete(&entry.definition, &deleted).await?
+            {
+                self.written.insert(name.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the target has one of these documents, although it had not expired when the source deleted it.
+    async fn has_early_delete(
+        &self,
+        definition: &Definition,
+        deleted: &HashMap<Id, Timestamp>,
+    ) -> Result<bool> {
+        let (expiry, ids) = (Expiry::of(definition), Vec::from_iter(deleted.keys().cloned()));
+        let mut early = HashSet::new();
+        for group in groups(&ids, IDS_IN_GROUP) {
+            let mut copies = self.target.these(&definition.name, group).await?;
+            while let Some(documents) = copies.next().await? {
+                for copy in &documents {
+                    let id = Id::of(copy)?;
+                    if deleted.get(&id).is_none_or(|time| expiry.time_ms(copy) >= end_ms(*time)) {
+                        early.insert(id);
+                    }
+                }
+            }
+        }
+        // After the cutover, the application may have given the copy a later date.
+        if let Some(token) =
+            self.state.cutover.and(self.state.target_token.as_ref()).filter(|_| !early.is_empty())
+        {
+            let mut filter =
+                doc! { "ns.db": &definition.name.database, "ns.coll": &definition.name.collection };
+            filter.extend(expiry.renewals());
+            let excuse = async |events: Vec<Event>| {
+                for id in events.iter().filter_map(|event| event.id.as_ref()) {
+                    early.remove(id);
+                }
+                Ok(())
+            };
+            if !self.target.read_log(doc! { "startAfter": token }, filter, excuse).await? {
+                self.progress.say(format!(
+                    "the target's change log does not go back to the cutover. So a document of {} that has expired in the source counts \
+                     as deleted if the application has renewed it in the target",
+                    definition.name
+                ));
+            }
+        }
+        Ok(!early.is_empty())
+    }
+
+    /// Adds the time series to `written` that the source no longer has as they were copied.
+    pub(super) async fn note_written_series(&mut self) -> Result<()> {
+        // Reads then have every write that was acknowledged so far.
+        self.source.now().await?;
+        for (name, entry) in &self.state.entries {
+            let Some(copied) = &entry.digest else { continue };
+            let digest = self.source.all(&entry.definition.name).await?.digest(&entry.definition).await?;
+            if !digest.continues(copied, end_ms(self.source.now().await?)) {
+                self.written.insert(name.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// The time series that no cutover has summed up.
+    pub(super) fn series_without_digest(&self) -> Vec<String> {
+        let entries = self.state.entries.iter();
+        let unknown = entries
+            .filter(|(_, entry)| entry.definition.kind() == Kind::TimeSeries && entry.digest.is_none());
+        unknown.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// After the migration has ended: fails if the source has anything that the target did not get.
+    pub(crate) async fn check_unwritten(&mut self, last: Timestamp) -> Result<()> {
+        // Without a cutover, no event after the token is applied, whatever its time.
+        self.quiet_since =
+            Some(if self.state.missing.is_some() { Timestamp { time: 0, increment: 0 } } else { last });
+        self.note_written_series().await?;
+        self.note_changed_definitions().await?;
+        let mut findings = self.changes_without_events().await?;
+        let now = self.source.now().await?;
+        while !self.has_passed(now) {
+            drop(self.source.advance().await);
+            let (events, token) = self.events.next().await?;
+            self.note_writes(&events).await?;
+            self.state.token = Some(token);
+        }
+        let written = Vec::from_iter(self.written.iter().map(String::as_str));
+        if written.len() > 1 {
+            written.iter().for_each(|name| self.progress.say(format!("written in the source: {name}")));
+        }
+        if !written.is_empty() {
+            let verb = if written.len() == 1 { "was" } else { "were" };
+            findings
+                .insert(0, format!("{} {verb} written in the source after the cutover", listed(&written)));
+        }
+        findings.extend(self.state.missing.iter().flatten().cloned());
+        if !findings.is_empty() {
+            return Err(Error::Mismatch(format!(
+                "the target differs from the source: {}",
+                findings.join("; ")
+            )));
+        }
+        match self.series_without_digest() {
+            unknown if unknown.is_empty() => Ok(()),
+            unknown => Err(Error::Refused(format!(
+                "an earlier release has cut over, so writes to the time series {} cannot be noticed. Nothing else was written in the source",
+                listed(&unknown)
+            ))),
+        }
+    }
+
+    async fn note_changed_definitions(&mut self) -> Result<()> {
+        let (definitions, entries) =
+            (self.source.definitions(&self.state.selection).await?, &self.state.entries);
+        let is_kept = |name: &String| {
+            definitions
+                .get(name)
+                .zip(entries.get(name))
+                .is_some_and(|(now, entry)| now.is_same_as(&entry.definition))
+        };
+        let names = BTreeSet::from_iter(definitions.keys().chain(entries.keys()));
+        self.written.extend(names.into_iter().filter(|name| !is_kept(name)).cloned());
+        Ok(())
+    }
+
+    /// Sentences about the users, roles and search indexes.
+    async fn changes_without_events(&self) -> Result<Vec<String>> {
+        let mut findings = Vec::new();
+        if let Some(copied) = self.state.access_hash
+            && Access::read(&self.source.server).await?.hash() != copied
+        {
+            findings.push("users or roles were changed in the source after the cutover".to_owned());
+        }
+        if let Some(copied) = self.state.search_hash {
+            let (definitions, mut notes) =
+                (self.state.entries.values().map(|entry| &entry.definition), Vec::new());
+            let found = search_indexes::read(&self.source.server, definitions, &mut notes).await?;
+            if let Some(failure) = notes.pop() {
+                return Err(Error::Refused(failure));
+            }
+            if search_indexes::hash(&found) != copied {
+                findings.push("search indexes were changed in the source after the cutover".to_owned());
+            }
+        }
+        Ok(findings)
+    }
+}
