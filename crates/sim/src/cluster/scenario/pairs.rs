@@ -29,6 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Creates [`PARTICIPANT`] on the first node, and then adds the others.
 async fn form(fixture: &Fixture, others: &[NodeId]) -> Outcome {
     fixture.world.network.report_outages();
+    await_router(fixture, FIRST_NODE).await;
     fixture.call(FIRST_NODE, |router| async move { router.set_balancer(false).await }).await?;
     create(fixture, PARTICIPANT).await?;
     for node in others {
@@ -36,6 +37,12 @@ async fn form(fixture: &Fixture, others: &[NodeId]) -> Outcome {
     }
     sleep_ms(1_000).await;
     Ok(())
+}
+
+async fn await_router(fixture: &Fixture, node: NodeId) {
+    while fixture.world.node(node).process().and_then(|process| process.router()).is_none() {
+        sleep_ms(10).await;
+    }
 }
 
 /// Inserts a counter with the write concern `w: 1`.
@@ -79,12 +86,14 @@ pub(super) async fn the_disk_of_the_voter_is_lost(fixture: &Fixture) -> Outcome 
     switch_off(fixture, SECOND_NODE);
     expect_timeout(fixture, FIRST_NODE, PARTICIPANT, SECOND_NODE).await?;
     fixture.crash(FIRST_NODE).await;
+    await_router(fixture, FIRST_NODE).await;
     create(fixture, ANCHOR).await?;
     for collection in [PARTICIPANT, ANCHOR] {
         expect_timeout(fixture, FIRST_NODE, collection, SECOND_NODE).await?;
     }
     let (written, ()) = join!(write(fixture, FIRST_NODE, ANCHOR), faults::start(world, SECOND_NODE));
     written?;
+    await_router(fixture, SECOND_NODE).await;
     world.node(SECOND_NODE).process().ok_or("the second node is down")?.slow_down_disk(200);
     write(fixture, world.pick(&[FIRST_NODE, SECOND_NODE]), PARTICIPANT).await?;
     recoveries::recover(world, &[FIRST_NODE]).await?;
