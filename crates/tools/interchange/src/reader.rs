@@ -280,7 +280,10 @@ impl Reader {
                 Some(layout)
             }
             (Some(_), _) => Some(Layout::Sequence),
-            (None, Opening::Nothing) => {
+            // What is only comments to JSON may be rows.
+            (None, Opening::Nothing)
+                if text.window().trim_ascii().is_empty() || named.is_some_and(|it| !it.is_table()) =>
+            {
                 self.findings.push("nothing".to_owned());
                 return Ok(Content::Nothing);
             }

@@ -166,7 +166,7 @@ fn times_and_versions_prove_no_decimal_point() {
         let text = format!("city;people;{name}\nTurin;843.839;10.30\nGenoa;558.745;11.45\n");
         readings(&text.replace(';', delimiter), "\"people\"");
     }
-    readings("name;Net Long\nGold;215.301\nOil;850\n", "215.301");
+    readings("name,Net Long\nGold,215.301\nOil,850\n", "215.301");
 }
 
 #[test]
@@ -297,6 +297,7 @@ fn a_row_of_data_may_begin_like_a_comment() {
         "id,n\n1,2\n\"# text\"\n",
         "colour,n\n111,2\n#fff\n",
         "tag,n\n#rust,2\n#go,3\n",
+        "//cdn,25\n//www,31\n",
     ] {
         assert_eq!(csv(text).documents.len(), 2, "{text}");
     }

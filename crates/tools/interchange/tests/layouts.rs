@@ -97,7 +97,7 @@ fn titles_are_skipped_with_a_warning() {
     read_with("a.csv", "a,\nb,c\nd,1\n", options!(skip_lines: Some(0), header: Some(true)))
         .has("{a: 'b', column2: 'c'}, {a: 'd', column2: '1'}");
     csv(",name\nx,Ada\ny,Bob\n").has("{column1: 'x', name: 'Ada'}, {column1: 'y', name: 'Bob'}").is_clean();
-    csv("a,b\nx,y,z\nu,v\n").has("{a: 'u', b: 'v'}").rejects(&[(1, "3 cells")]);
+    csv("a,b\nAda,1,2\nBob,3\n").has("{a: 'Bob', b: 3}").rejects(&[(1, "3 cells")]);
 }
 
 #[test]

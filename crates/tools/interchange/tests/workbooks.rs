@@ -292,7 +292,7 @@ fn long_shared_texts_leave_the_memory_and_are_not_repeated_without_end() {
         read_source(
             Source::from_bytes(book(&sheet, "", strings)),
             "-",
-            &options!(only_strings: true, header: Some(true)),
+            &options!(only_strings: true, header: Some(true), keep_rows: vec![RowKind::Header]),
         )
     };
     read(row(0) + &row(34) + &row(0), &strings).expect("readable").has("{first: 'last'}, {first: 'first'}");

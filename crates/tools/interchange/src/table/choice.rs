@@ -22,6 +22,7 @@ pub(super) struct Chooser<'c> {
     options: &'c ReadOptions,
     delimiter: Option<u8>,
     header_line: u64,
+    has_header: bool,
     /// Whether the writer has quoted some values and not others, or may be an export that has only strings.
     do_quotes_mean_text: bool,
     /// Whether a value has no quotes.
@@ -65,6 +66,7 @@ impl<'c> Chooser<'c> {
             has_groups: marked.clone().any(|(_, numbers)| numbers.has_groups),
             delimiter,
             header_line: heading.line,
+            has_header: heading.has_header,
             do_quotes_mean_text: !heading.is_quoted && (has_bare || may_be_export),
             has_bare,
             evident_mark: unanimous(marked.map(|(mark, _)| mark)),
@@ -290,8 +292,12 @@ impl<'c> Chooser<'c> {
         let is_plausible = match mark {
             _ if names_a_coordinate(name) && fractions.is_some() => return fractions,
             // Commas between cells are the convention of countries with a decimal point.
-            None if self.delimiter == Some(b',') && !self.has_evident_marks => {
-                let fits = are_thousands == (fractions == Some(DecimalMark::Comma));
+            None if self.delimiter == Some(b',') && self.has_header && !self.has_evident_marks => {
+                let fits = if fractions == Some(DecimalMark::Comma) {
+                    are_thousands
+                } else {
+                    !are_thousands && !numbers.has_unmarked
+                };
                 return fits.then_some(DecimalMark::Point);
             }
             // Spreadsheets write semicolons where the comma is the decimal mark.
