@@ -87,6 +87,8 @@ async fn purge_derived(
         listed.filter_map(|listed| cluster.search.definition(catalog, record.id, &listed).ok()),
     );
     let (segments, keyspace) = (Arc::clone(&cluster.search.segments), replica.keyspace());
+    let columns = segments.optional_indexes().into_iter().filter(|index| index.keyspace() == keyspace);
+    let columns = Vec::from_iter(columns.map(|index| Arc::downgrade(&index)));
     let work = |offload: offload::Offload| async move {
         offload.leave(u64::MAX).await;
         segments.remove(&|index| index.keyspace() == keyspace && index.definition().is_some());
@@ -97,7 +99,13 @@ async fn purge_derived(
         Ok(())
     };
     let purged = offload::run(|task| cluster.spawner.spawn_query(task), base::Interrupt::new(), work).await;
-    purged.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "rewriting a search index panicked")))
+    purged.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "rewriting a search index panicked")))?;
+    // The files of the columns go when their upkeep has noticed the removal.
+    while columns.iter().any(|index| index.strong_count() > 0) {
+        cluster.columns_due.notify_one();
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
 }
 
 /// Waits until the nodes that answer have erased all removed histories. Returns the names of the nodes that have not.
