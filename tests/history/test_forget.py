@@ -29,7 +29,7 @@ def test_no_file_of_any_node_keeps_a_forgotten_value(processes):
     with cluster[0].connect(w=3) as client:
         db = client.shop
         db.people.create_index("passport")
-        db.other.insert_one({"_id": spared})
+        db.other.insert_many([{"_id": spared}] + [{"_id": n} for n in range(5)])
         db.people.insert_many([{"_id": mark, "passport": mark} for mark in (deleted, returned)] + [{"_id": 1, "passport": overwritten}])
         client.admin.command("psdbReshard", "shop.people", shards=2)
         db.command("compact", "people")
@@ -37,6 +37,8 @@ def test_no_file_of_any_node_keeps_a_forgotten_value(processes):
         cluster[2].kill()
     with cluster[0].connect() as client, client.start_session() as session:
         db = client.shop
+        cursor = db.other.find(batch_size=2)
+        next(cursor)
         db.people.delete_one({"_id": deleted})
         db.people.update_one({"_id": 1}, {"$set": {"passport": "none"}})
         removal = {"findAndModify": "people", "query": {"_id": returned}, "remove": True, "txnNumber": Int64(100)}
@@ -44,6 +46,7 @@ def test_no_file_of_any_node_keeps_a_forgotten_value(processes):
         forgotten = psdb(cluster[0], "history", "shop.people", "--forget", "--yes")
         assert forgotten.returncode == 1 and f"the files of {cluster[2].name} may" in forgotten.stderr
         assert [holders(cluster[number], mark) for number in (0, 1) for mark in marks[:3]] == [[]] * 6
+        assert len(list(cursor)) == 5
         with pytest.raises(OperationFailure, match="was executed"):
             db.command(removal, session=session)
         cluster[2].start()

@@ -79,7 +79,7 @@ impl Erasure {
                 host.compact_logs();
                 return Ok(Some("replicas that are behind need the old files of the Raft log"));
             }
-            Ok((!is_store_erased).then_some("a long read or a damaged replica uses these files"))
+            Ok((!is_store_erased).then_some("a long compaction or a damaged replica uses these files"))
         })
         .await;
     }

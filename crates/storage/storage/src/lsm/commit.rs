@@ -168,6 +168,7 @@ pub(super) fn hold(group: &Arc<Group>) {
     for table in &group.tables {
         table.file.live_bytes.fetch_add(table.facts.bytes(), Ordering::Relaxed);
         table.file.is_obsolete.store(false, Ordering::Relaxed);
+        table.file.is_released.store(false, Ordering::Relaxed);
     }
 }
 
@@ -175,5 +176,6 @@ fn release(group: &Arc<Group>) {
     for table in &group.tables {
         let before = table.file.live_bytes.fetch_sub(table.facts.bytes(), Ordering::Relaxed);
         table.file.is_obsolete.store(before == table.facts.bytes(), Ordering::Relaxed);
+        table.file.is_released.store(before == table.facts.bytes(), Ordering::Relaxed);
     }
 }

@@ -32,7 +32,16 @@ impl LsmStore {
     }
 
     pub(crate) fn finish_erasure(&self, erasure: &TableErasure) -> Result<bool> {
-        let is_done = self.empty_files(&erasure.0)?;
+        self.empty_files(&erasure.0)?;
+        let mut is_done = true;
+        {
+            // The snapshots and cursors of other collections go on, and must not keep the files.
+            let _manifest = self.shared.manifest.lock();
+            self.shared.check_poison()?;
+            for file in self.shared.files.all().iter().filter(|file| erasure.0.contains(&file.number)) {
+                is_done &= file.unlink()?;
+            }
+        }
         if is_done {
             self.shared.manifest.lock().note_replaced_keys();
             self.erase_manifest()?;

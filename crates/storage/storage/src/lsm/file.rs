@@ -1,7 +1,7 @@
 //! The files of tables, and the cache of their descriptors.
 //!
 //! A file is written once. It has one large table, or the small tables of several keyspaces. Invariant: a file is removed
-//! only after the manifest has durably stopped naming it, and when no view reads it any more.
+//! only after the manifest has durably stopped naming it, and when no view reads it any more or it is held open for the views.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +75,10 @@ pub(super) struct TableFile {
     pub(super) live_bytes: AtomicU64,
     /// Whether it is removed with its last reference.
     pub(super) is_obsolete: AtomicBool,
+    /// Whether the manifest has named it, and no longer does.
+    pub(super) is_released: AtomicBool,
+    /// Its descriptor, once it has lost its name while views read it.
+    unlinked: OnceLock<Arc<dyn OpenFile>>,
     /// The key of its blocks, once that is known. `None` for plaintext.
     pub(super) key: OnceLock<Option<KeyId>>,
     /// The keyspaces in its labels, once they were read. `None` if they cannot be read.
@@ -160,6 +164,8 @@ impl Files {
             bytes,
             live_bytes,
             is_obsolete,
+            is_released: false.into(),
+            unlinked: OnceLock::new(),
             key: OnceLock::new(),
             keyspaces: OnceLock::new(),
             cached_metadata: Mutex::default(),
@@ -230,12 +236,24 @@ impl TableFile {
     }
 
     pub(super) fn descriptor(&self) -> Result<Arc<dyn OpenFile>> {
-        self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::from))
+        self.files.descriptors.get_or_insert_with(&self.number, || self.open())
     }
 
-    /// Opens the file by its name.
-    pub(super) fn open(&self) -> Result<Box<dyn OpenFile>> {
-        self.files.system.open(&self.path()).map_err(|error| self.read_fault(&error))
+    /// Opens the file by its name, as long as it has one.
+    pub(super) fn open(&self) -> Result<Arc<dyn OpenFile>> {
+        let opened = self.files.system.open(&self.path()).map(Arc::from);
+        opened.or_else(|error| self.unlinked.get().cloned().ok_or_else(|| self.read_fault(&error)))
+    }
+
+    /// Removes the file now if only views read it, which go on with its descriptor. Returns whether it has. The manifest must be locked.
+    pub(super) fn unlink(&self) -> Result<bool> {
+        let is_unused = self.extension == TEMPORARY_EXTENSION || self.is_released.load(Ordering::Relaxed);
+        if is_unused {
+            let opened = self.open()?;
+            self.unlinked.get_or_init(|| opened);
+            self.files.system.remove_if_present(&self.path())?;
+        }
+        Ok(is_unused)
     }
 
     /// The plain bytes of a block, not from the cache.
