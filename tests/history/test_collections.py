@@ -238,7 +238,8 @@ def test_a_write_between_two_replacements_stays_or_is_listed(cluster, client, db
                 choice = period(db, second) | {"since": since, "application": application(db.client)}
             assert (as_previewed(db, **choice)["outcome"] == "all") == (not between)
             assert db.a.find_one("seed") if between and second is not drop else state(db)["a"] == right
-    forced = as_previewed(db, force=True, **choice)
+    # The first pair of migrations has dropped a copy, which its undo has not brought back.
+    forced = as_previewed(db, force=True, removeAnyway=first is migrate, **choice)
     assert ({(each["by"]["application"], each["overwritten"]) for each in forced["conflicts"]}, state(db)["a"]) == ({("shop", True)}, right)
 
 

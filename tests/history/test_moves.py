@@ -121,6 +121,15 @@ def test_a_computed_field_stays_whatever_it_has_replaced(db, earlier):
     assert_withheld(db, choice)
 
 
+def test_a_copy_stays_if_its_original_is_overwritten(db):
+    archive = chosen(db, COPIES["same ids"])
+    db.a.update_many({}, {"$set": {"tags": ["anonymous"]}})
+    assert_withheld(db, archive)
+    backup = chosen(db, lambda db: db.a.update_many({}, [{"$set": {"old": "$price"}}]))
+    db.a.update_one({"_id": 1}, {"$set": {"price": 99}})
+    assert (undo(db.client, 1, **backup)["outcome"], db.a.distinct("old")) == ("part", [3.5])
+
+
 def test_a_computed_flag_stays_if_another_author_has_unset_a_field_of_its_document(db, other):
     choice = chosen(db, lambda db: db.a.update_many({}, [{"$set": {"closed": {"$not": "$active"}}}]))
     other.a.update_one({"_id": 1}, {"$unset": {"active": 1}})

@@ -54,7 +54,8 @@ class Step:
     @property
     def removes(self):
         """Whether a document, a field or a value is gone after it, or a collection may be."""
-        is_emptied = any(fields(raw).keys() - fields(self.after.get(place)).keys() for place, raw in self.before.items())
+        versions = [(fields(raw), fields(self.after.get(place))) for place, raw in self.before.items()]
+        is_emptied = any(path not in new or value and not new[path] for old, new in versions for path, value in old.items())
         return bool(is_emptied or self.destroyed or self.replaced or self.is_gap or self.before == self.after)
 
     @property
@@ -122,7 +123,7 @@ def overlap(one, other):
 def sum_is_kept(undo):
     """If nothing that it takes back has changed the sum, the undo does not either. `merge` joins two copies on purpose."""
     # What `force` overwrites is taken back like a mistake.
-    taken_back = undo.steps if undo.reply["overwritten"] else undo.mistakes
+    taken_back = undo.steps if any(each["overwritten"] for each in undo.reply["conflicts"]) else undo.mistakes
     if undo.options.get("merge") or any(total(step.before) != total(step.after) for step in taken_back):
         return False
     # If another user has renamed the result of `$out` or of a conversion, the original comes back beside that listed copy.
@@ -151,8 +152,8 @@ def old_values_stay(undo):
 def foreign_values_stay(undo):
     """What another user has written stays, unless `force` lists it. What came after the preview stays in any case."""
     written = {value for step in undo.steps if not step.is_mistake for value in values(step.after).keys() - values(step.before).keys()}
-    if undo.options.get("removeAnyway") or undo.options.get("force"):
-        # The reply names the place of the write, from which a later mistake may have moved the value.
+    if undo.options.get("removeAnyway"):
+        # A mistake may have moved the value from a place that cannot come back, and the option asks to remove that last copy.
         written -= {value for step in undo.mistakes for value, _, _ in set(placed_values(step.after)) - set(placed_values(step.before))}
     if undo.options.get("removeAnyway") and any(each["reason"] == "nameTaken" for each in undo.reply["conflicts"]):
         # `$out` in place moves a value without changing its place. The collection with the write itself is listed as not coming back.

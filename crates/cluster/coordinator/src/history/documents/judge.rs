@@ -16,7 +16,7 @@ use crate::history::report::{Conflict, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
 const ROUNDS_MAX: usize = 16;
-/// Among so many earlier acts, a removed field is recognised as one that the chosen statements cannot have read.
+/// Among so many earlier acts, the judge looks for an earlier write of a field.
 const LOOKED_BACK_MAX: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -187,17 +187,19 @@ impl<'w> Judgement<'w> {
 
     /// Holds the acts that may have made the last copy of a value. Returns whether it has found any.
     fn keep_last_copies(&mut self) -> bool {
-        // A later statement may have removed the original, because it has relied on the copy.
+        // A later statement may have removed or overwritten the original, because it has relied on the copy.
         let may_rely = |(at, part): &(usize, &Part<'_>)| {
-            let is_addition = |earlier: &Part<'_>| {
-                matches!(earlier.act.kind(), Some(EditKind::Added(_)))
-                    && earlier.act.path() == part.act.path()
+            // Only the first write of a field overwrites an original, and a new field has none.
+            let is_earlier_write = |earlier: &Part<'_>| {
+                earlier.act.path() == part.act.path()
+                    && earlier.act.edit().is_some()
+                    && (matches!(earlier.act.kind(), Some(EditKind::Added(_)))
+                        || !Balance::is_removal(part.act))
             };
             !part.write.is_chosen()
                 && (!self.rulings.removes_anyway || part.write.source.role == Role::Unseen)
                 && part.act.edit().is_some()
-                && Balance::is_removal(part.act)
-                && !self.parts.iter().skip(*at).take(LOOKED_BACK_MAX).any(is_addition)
+                && !self.parts.iter().skip(*at + 1).take(LOOKED_BACK_MAX).any(is_earlier_write)
         };
         let mut lost_at = BTreeMap::<_, BTreeSet<_>>::new();
         let (mut lacks_field, mut lacks_text, mut is_unset) = (false, false, false);
@@ -206,7 +208,7 @@ impl<'w> Judgement<'w> {
             let own = Balance::of([part.act]);
             own.lost().for_each(|scalar| _ = lost_at.entry(scalar).or_default().insert(part.act.path()));
             if !part.write.is_chosen() {
-                is_unset |= !part.write.moves_value();
+                is_unset |= Balance::is_removal(part.act) && !part.write.moves_value();
             } else if !part.is_tied {
                 let has_text = own.lost().any(|scalar| scalar.is_telling());
                 lacks_text |= has_text;

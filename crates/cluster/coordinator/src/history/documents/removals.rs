@@ -13,7 +13,7 @@ use cluster::OperationContext;
 use query::change_log::{Change, HistoryRead, Selection};
 
 use super::entry::Act;
-use super::stranded::Stranded;
+use super::stranded::{COPIES_MAX, Stranded};
 use super::values::{Balance, Scalar};
 use crate::changes::{PastEvent, Watched};
 use crate::history::History;
@@ -85,6 +85,8 @@ struct Search<'a> {
     /// The values that the chosen statements have written. `None` stands for an inserted document.
     written: BTreeSet<(Place, Option<Scalar>)>,
     inserted_ids: BTreeSet<u64>,
+    /// How many inserted documents have each value. To overwrite the original of such a copy is a removal too.
+    copies: BTreeMap<Scalar, usize>,
     removed: BTreeMap<Place, BTreeMap<Scalar, Removal>>,
     removed_count: usize,
     /// A removal whose values are not known.
@@ -151,9 +153,17 @@ impl History {
             return Ok(());
         }
         suspects.extend(&vicinity.filled);
-        let (written, inserted_ids, removed) = Default::default();
-        let mut search =
-            Search { chooser, vicinity, written, inserted_ids, removed, removed_count: 0, unknown: None };
+        let (written, inserted_ids, copies, removed) = Default::default();
+        let mut search = Search {
+            chooser,
+            vicinity,
+            written,
+            inserted_ids,
+            copies,
+            removed,
+            removed_count: 0,
+            unknown: None,
+        };
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         let is_suspect = move |own: &Watched| suspects.contains(&own.id);
         let mut reader = self.changes.read_past((vicinity.since, now), HistoryRead::Everything, is_suspect);
@@ -162,7 +172,11 @@ impl History {
         {
             events.iter().for_each(|past| search.add(past));
             memory.set(
-                REMEMBERED_BYTES * (search.written.len() + search.inserted_ids.len() + search.removed_count),
+                REMEMBERED_BYTES
+                    * (search.written.len()
+                        + search.inserted_ids.len()
+                        + search.copies.len()
+                        + search.removed_count),
             )?;
         }
         let describe = |Removal { collection, statement, .. }: &Removal| {
@@ -227,13 +241,15 @@ impl Search<'_> {
             Act::all_of(event),
             Removal { collection: Arc::clone(collection), statement, is_own, is_back: false },
         );
-        let (change, removing) =
-            (Balance::of(&acts), || acts.iter().filter(|act| is_near && Balance::is_removal(act)));
-        if removing().any(|act| act.lacks_past() || self.removed_count >= REMEMBERED_MAX) {
+        let is_copied = |scalar: Scalar| self.copies.get(&scalar).is_some_and(|count| *count <= COPIES_MAX);
+        let removes =
+            |act: &&Act| is_near && (Balance::is_removal(act) || Balance::of([*act]).lost().any(is_copied));
+        let (change, removing) = (Balance::of(&acts), Vec::from_iter(acts.iter().filter(removes)));
+        if removing.iter().any(|act| act.lacks_past() || self.removed_count >= REMEMBERED_MAX) {
             self.unknown = self.unknown.take().filter(|earlier| earlier.is_own).or(Some(removal));
             return;
         }
-        for scalar in Balance::of(removing()).lost().filter(|scalar| change.has_lost(*scalar)) {
+        for scalar in Balance::of(removing).lost().filter(|scalar| change.has_lost(*scalar)) {
             if !self.written.contains(&(place, Some(scalar))) {
                 self.removed.entry(place).or_default().insert(scalar, removal.clone());
                 self.removed_count += 1;
@@ -250,6 +266,13 @@ impl Search<'_> {
         let has_room = self.written.len() < REMEMBERED_MAX;
         match &past.logged.event.change {
             Change::Insert(_) => {
+                if self.copies.len() < REMEMBERED_MAX {
+                    for scalar in
+                        Balance::of(&Act::all_of(&past.logged.event)).gained().filter(Scalar::is_telling)
+                    {
+                        *self.copies.entry(scalar).or_default() += 1;
+                    }
+                }
                 self.written.extend(has_room.then_some((place, None)));
                 self.inserted_ids.extend((self.inserted_ids.len() < REMEMBERED_MAX).then_some(place.1));
             }

@@ -81,7 +81,10 @@ impl Balance {
             return true;
         }
         let own = Balance::of([act]);
-        own.gained().all(|scalar| scalar.is_blank) && own.lost().any(|scalar| !scalar.is_blank)
+        // A counter that goes from 1 to 0 has lost nothing.
+        let is_zeroed = own.gained().any(|scalar| scalar.is_number);
+        own.gained().all(|scalar| scalar.is_blank)
+            && own.lost().any(|scalar| if is_zeroed { !scalar.is_common } else { !scalar.is_blank })
     }
 
     /// Whether nothing was overwritten but placeholders, such as `null`.
