@@ -25,7 +25,7 @@ fn options() -> Vec<(String, String)> {
         let is_option = line.starts_with("  -") || line.starts_with("      --");
         match line.split_once("--").filter(|_| is_option) {
             Some((_, rest)) => {
-                options.push((rest.split(' ').next().expect("a name").to_owned(), String::new()))
+                options.push((rest.split([' ', '[']).next().expect("a name").to_owned(), String::new()))
             }
             None if line.starts_with("Examples:") => break,
             None => {}
