@@ -158,7 +158,8 @@ impl Reconciler {
         has_second_copy: bool,
     ) -> Option<Command> {
         let correction = catalog.pairs().correction(shard, membership.voters.len(), has_second_copy);
-        correction.filter(|_| !self.cluster.host.has_bug(Bug::ShrunkWithoutPair))
+        correction
+            .filter(|_| membership.voters.len() == 1 || !self.cluster.host.has_bug(Bug::ShrunkWithoutPair))
     }
 
     /// The nodes that must not vote in a group if others can.

@@ -16,7 +16,7 @@ use super::fixture::{ANCHOR, Fixture, PARTICIPANT, expect, increment, insertion}
 use super::witnesses::switch_off;
 use super::{Outcome, recoveries};
 use crate::cluster::client::namespace;
-use crate::cluster::drain;
+use crate::cluster::{check, drain};
 use crate::rpc::{CallFailure, acknowledge};
 use crate::world::sleep_ms;
 use crate::{boot, faults, groups};
@@ -68,6 +68,13 @@ async fn expect_timeout(fixture: &Fixture, node: NodeId, collection: &str, absen
         }
         other => Err(format!("without {absent}, a majority write of {collection} ends with {other:?}")),
     }
+}
+
+async fn mark_dead(fixture: &Fixture, node: NodeId) -> Outcome {
+    let Some(groups::Member::Catalog(catalog)) = groups::leader(&fixture.world, CATALOG_SHARD) else {
+        return Err("the catalog has no leader".to_owned());
+    };
+    Ok(catalog.write(Command::MarkDead { node }).await.map(drop).map_err(CallFailure::Refused)?)
 }
 
 async fn remove(fixture: &Fixture, node: NodeId, through: NodeId) -> Outcome {
@@ -127,14 +134,17 @@ pub(super) async fn three_nodes_shrink_to_two(fixture: &Fixture) -> Outcome {
     form(fixture, &[SECOND_NODE, THIRD_NODE]).await?;
     let shard = fixture.shard(PARTICIPANT)?;
     switch_off(fixture, THIRD_NODE);
+    mark_dead(fixture, THIRD_NODE).await?;
     let has_shrunk = async {
         let is_alone =
             |leader: groups::Member| !leader.membership().is_joint() && leader.membership().voters.len() == 1;
         while !groups::leader(world, shard).is_some_and(is_alone) {
-            sleep_ms(5).await;
+            sleep_ms(1).await;
         }
+        check::catalog(world).is_some_and(|catalog| catalog.pairs().is_paired(shard))
     };
-    join!(drain::remove_dead(world, THIRD_NODE), has_shrunk);
+    let ((), is_paired) = join!(drain::remove_dead(world, THIRD_NODE), has_shrunk);
+    expect("whether the group is a pair when it has one voter", is_paired, true)?;
     world.remove_member(THIRD_NODE);
     let voter = groups::leader_node(world, shard).ok_or("the shard has no primary")?;
     let other = if voter == FIRST_NODE { SECOND_NODE } else { FIRST_NODE };
@@ -149,11 +159,7 @@ pub(super) async fn a_shard_is_split_while_the_second_copy_is_away(fixture: &Fix
     form(fixture, &[SECOND_NODE]).await?;
     let source = fixture.shard(PARTICIPANT)?;
     switch_off(fixture, SECOND_NODE);
-    let Some(groups::Member::Catalog(catalog)) = groups::leader(world, CATALOG_SHARD) else {
-        return Err("the catalog has no leader".to_owned());
-    };
-    catalog.write(Command::MarkDead { node: SECOND_NODE }).await.map_err(CallFailure::Refused)?;
-    drop(catalog);
+    mark_dead(fixture, SECOND_NODE).await?;
     let (cx, name, selector) = (OperationContext::default(), namespace(PARTICIPANT), ShardSelector::Hash(0));
     let split =
         fixture.call(FIRST_NODE, |router| async move { router.split_shard(&cx, &name, &selector, 2).await });
