@@ -36,6 +36,7 @@ fn ordinary_tables_get_no_warning() {
         "name,weight\na,3.5\nb,4.20\nc,12.99\n",
         "name,v\nTotal Recall,1\nAverage,2\nNorth Total,3\n",
         "id,name\n1.0,Ada\n2.0,Bob\n",
+        "title,year\nAlien,1979\n(500) Days of Summer,\nUp,2009\n",
         "name,code\nNamibia,NA\nPeru,PE\n",
     ] {
         csv(text).is_clean();
@@ -131,6 +132,8 @@ fn the_header_may_be_below_notes_that_fill_every_column() {
     let (notes, header, rows) = ("Checked,on,Monday\n", "item,size,price\n", "a,1,1.5\n".repeat(4));
     let documents = "{item: 'a', size: 1, price: 1.5},".repeat(4);
     csv(&format!("Stock,,\n{notes}{header}{rows}")).has(&documents).warns("line 3", Some(Setting::SkipLines));
+    csv(&format!("Stock,,\nBy,,Ada\n{notes}{header}{rows}")).has(&documents);
+    readings(&format!("{notes}{notes}{header}{rows}").replacen("on", "at", 1), "line 3")[1].has(&documents);
     readings(&format!("{notes}{header}{rows}"), "line 1")[1].has(&documents);
     readings(&format!("Stock,,\n{header},cm,EUR\n{rows}"), "two rows")
         .last()

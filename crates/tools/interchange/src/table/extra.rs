@@ -58,7 +58,7 @@ pub(super) struct ExtraRows {
     totals: Tally,
     /// The number of rows of data after the last sum.
     after_total: u64,
-    /// The notes that read like a sentence, and those after the last row of data and an empty line.
+    /// The notes after the last row of data that read like a sentence, and those that follow an empty line.
     sentences: Tally,
     footnotes: Tally,
     has_data: bool,
@@ -92,7 +92,7 @@ impl ExtraRows {
                 self.sentences.add(label, line);
             }
         } else {
-            (self.footnotes.count, self.has_data) = (0, true);
+            (self.footnotes.count, self.sentences.count, self.has_data) = (0, 0, true);
             self.has_sentences = self.has_sentences || is_sentence(row.cell(0).text);
             self.has_gaps |= follows_gap;
             self.after_total += 1;

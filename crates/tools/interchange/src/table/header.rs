@@ -196,15 +196,16 @@ fn short_header(header: &Row, below: &[Row], options: &ReadOptions) -> Doubt {
     doubt
 }
 
-/// Fails if the row below the header may be the real header, or may have units: if the first row has a single name, or if the second has
+/// Fails if a row below the header may be the real header, or may have units: if the first row has a single name, or if the next rows have
 /// only words, also above values.
 fn check_second_row(table: &[Row], options: &ReadOptions) -> Result<(), Doubt> {
-    let [first, second, below @ ..] = table else { return Ok(()) };
+    let last_words = name_rows(table).len().max(2) - 1;
+    let (Some(first), Some([second, below @ ..])) = (table.first(), table.get(last_words..)) else {
+        return Ok(());
+    };
     let mut scratch = Scratch::default();
     let has_values = !values(second, &classes(second, &mut scratch)).is_empty();
-    let is_word = |text: &str| {
-        !text.contains(|c: char| c.is_ascii_digit()) && !is_missing(text) && !names_nothing(text)
-    };
+    let is_word = |text: &str| !text.contains(char::is_numeric) && !is_missing(text) && !names_nothing(text);
     let is_above_values = below.len() > 1
         && second
             .cells()
@@ -221,9 +222,9 @@ fn check_second_row(table: &[Row], options: &ReadOptions) -> Result<(), Doubt> {
             .or(format!("line {line} is the header, and line {next} is data"), |it| {
                 (it.header, it.skip_lines) = (Some(true), Some(line - 1))
             })
-            .or(format!("line {line} is a title"), |it| it.skip_lines = Some(next - 1));
+            .or(format!("the lines above line {next} are a title"), |it| it.skip_lines = Some(next - 1));
     if !is_alone && options.columns.is_empty() {
-        doubt = doubt.or(format!("line {line} is the header, and line {next} is skipped"), |it| {
+        doubt = doubt.or(format!("line {line} is the header, and the data begins below line {next}"), |it| {
             (it.header, it.skip_lines, it.columns) =
                 (Some(true), Some(next - 1), given_names(first, second.len()));
         });
@@ -238,21 +239,19 @@ fn given_names(header: &Row, width: usize) -> Vec<String> {
     complete_names(&names)
 }
 
-/// The first rows of `table`, as long as they are complete, have only text, and stand above several columns of values.
+/// The first rows of `table`, as long as they have only text, if they stand above a column of values.
 fn name_rows(table: &[Row]) -> &[Row] {
-    let (mut scratch, width) = (Scratch::default(), usual_width(table));
-    let is_text = |row: &&Row| {
-        row.filled() >= width
-            && classes(row, &mut scratch).iter().flatten().all(|class| *class == Class::Text)
-    };
+    let mut scratch = Scratch::default();
+    let is_text = |row: &&Row| classes(row, &mut scratch).iter().flatten().all(|class| *class == Class::Text);
     let (names, below) = table.split_at(table.iter().take(TITLE_ROWS_MAX).take_while(is_text).count());
-    let value_columns =
-        (0..width).filter(|column| class_below(below, *column, &mut scratch).is_some()).count();
-    if value_columns > 1 && below.len() > names.len() { names } else { &[] }
+    let has_values = (0..usual_width(table)).any(|column| class_below(below, column, &mut scratch).is_some());
+    if has_values && below.len() > names.len() { names } else { &[] }
 }
 
+/// The number of usual names in `row`. One alone may be chance.
 fn usual_names(row: &Row) -> usize {
-    row.cells().filter(|cell| cell.text.len() > 2 && has_usual_name(cell.text)).count()
+    let count = row.cells().filter(|cell| cell.text.len() > 2 && has_usual_name(cell.text)).count();
+    if count > 1 { count } else { 0 }
 }
 
 /// Whether the header has a cell that is above no column, as in the `# x y` that NumPy writes.
