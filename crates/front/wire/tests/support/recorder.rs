@@ -392,7 +392,7 @@ impl WriteBackend for Recorder {
         _: &'a router::Changed,
         _: Option<std::time::Duration>,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async {})
+        Box::pin(async { Ok(()) })
     }
 
     fn has_witness(&self, namespace: Option<&Namespace>) -> bool {
