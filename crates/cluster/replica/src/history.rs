@@ -137,6 +137,8 @@ pub struct HistoryKeeper {
     durable: Arc<DurableCounts>,
     /// Entries that a process writes before it has admitted a peer cannot have reached another node.
     has_peer: AtomicBool,
+    /// Whether this process has submitted such entries. The first are recorded at once, so that a fork is still seen after a crash.
+    has_appended: AtomicBool,
     peers: Mutex<Peers>,
     bug: InjectedBug,
 }
@@ -153,6 +155,8 @@ struct Peers {
     histories: BTreeMap<NodeId, History>,
     is_stored: bool,
     are_histories_stored: bool,
+    /// The count of this process's own first append.
+    first_append: Option<u64>,
 }
 
 impl Peers {
@@ -170,7 +174,7 @@ impl Peers {
             };
             true
         });
-        Ok(Peers { marks, histories, is_stored: true, are_histories_stored: true })
+        Ok(Peers { marks, histories, is_stored: true, are_histories_stored: true, first_append: None })
     }
 
     /// Takes a history that is not older than the known one. Returns whether it is that of another process.
@@ -237,6 +241,7 @@ impl HistoryKeeper {
             submitted: Mutex::new(writes),
             durable: Arc::new(DurableCounts { writes: writes.into(), appended }),
             has_peer: false.into(),
+            has_appended: false.into(),
             peers: Mutex::new(peers),
             bug: InjectedBug::default(),
         })
@@ -313,13 +318,16 @@ impl HistoryKeeper {
     }
 
     /// What has changed about other nodes since the last call, for the write with this count.
-    fn take_peers(&self, stored_at: u64) -> Vec<(String, Bytes)> {
+    fn take_peers(&self, stored_at: u64, is_first_append: bool) -> Vec<(String, Bytes)> {
         let mut peers = self.peers.lock();
-        if std::mem::replace(&mut peers.is_stored, true) {
+        if std::mem::replace(&mut peers.is_stored, true) && !is_first_append {
             return Vec::new();
         }
         let appended = peers.histories.iter().filter_map(|(node, history)| Some((*node, history.appended?)));
-        let appends = Appends { stored_at, own: self.appended(), peers: appended.collect() };
+        // An earlier append may not be durable yet. It will be before this write is.
+        peers.first_append = peers.first_append.or(is_first_append.then_some(stored_at));
+        let own = peers.first_append.max(self.appended());
+        let appends = Appends { stored_at, own, peers: appended.collect() };
         let mut values = vec![value(PEERS_KEY, &peers.marks), value(APPENDS_KEY, &appends)];
         if !std::mem::replace(&mut peers.are_histories_stored, true) {
             values.push(value(PEER_HISTORIES_KEY, &peers.histories));
@@ -354,9 +362,10 @@ impl LogWriter for HistoryKeeper {
         }
         let appends = self.has_peer.load(Ordering::SeqCst)
             && batch.replicas.iter().any(|(_, changes)| !changes.entries.is_empty());
+        let is_first_append = appends && !self.has_appended.swap(true, Ordering::Relaxed);
         // The bound of the clock is a batch without replicas, and is written every few seconds.
-        if batch.replicas.is_empty() || writes.is_multiple_of(PEERS_EVERY_WRITES) {
-            batch.node.extend(self.take_peers(writes));
+        if is_first_append || batch.replicas.is_empty() || writes.is_multiple_of(PEERS_EVERY_WRITES) {
+            batch.node.extend(self.take_peers(writes, is_first_append));
         }
         batch.node.push(value(COUNT_KEY, &writes));
         let counted = move |result: storage::Result<()>| {
@@ -446,7 +455,7 @@ mod tests {
         append(&process);
         let restored = start(&snapshot, 3);
         append(&restored);
-        assert!(start(&own, 4).peer_histories()[&PEER].is_fork_of(&restored.history()));
+        assert!(start(&own, 4).peer_histories()[&PEER].is_fork_of(&start(&snapshot, 5).history()));
     }
 
     #[test]
