@@ -75,9 +75,9 @@ pub struct History {
 #[derive(Default, Encode, Decode)]
 #[cbor(map)]
 struct Appends {
-    /// The count of the write that has stored this.
+    /// The count of this node's writes up to which this is complete. Other nodes may have the entries of later ones.
     #[n(0)]
-    stored_at: u64,
+    known_until: u64,
     #[n(1)]
     own: Option<u64>,
     #[n(2)]
@@ -167,7 +167,7 @@ impl Peers {
         histories.retain(|node, history| {
             let Some(mark) = marks.get(node).filter(|mark| mark.boot == history.boot()) else { return false };
             history.newest = *mark;
-            history.appended = match writes > appends.stored_at {
+            history.appended = match writes > appends.known_until {
                 // The other nodes may have appended what this one has written since.
                 true => Some(mark.writes),
                 false => appends.peers.get(node).copied(),
@@ -318,16 +318,16 @@ impl HistoryKeeper {
     }
 
     /// What has changed about other nodes since the last call, for the write with this count.
-    fn take_peers(&self, stored_at: u64, is_first_append: bool) -> Vec<(String, Bytes)> {
+    fn take_peers(&self, writes: u64, appends: bool, is_first_append: bool) -> Vec<(String, Bytes)> {
         let mut peers = self.peers.lock();
         if std::mem::replace(&mut peers.is_stored, true) && !is_first_append {
             return Vec::new();
         }
-        let appended = peers.histories.iter().filter_map(|(node, history)| Some((*node, history.appended?)));
         // An earlier append may not be durable yet. It will be before this write is.
-        peers.first_append = peers.first_append.or(is_first_append.then_some(stored_at));
+        peers.first_append = peers.first_append.or(is_first_append.then_some(writes));
         let own = peers.first_append.max(self.appended());
-        let appends = Appends { stored_at, own, peers: appended.collect() };
+        let appended = peers.histories.iter().filter_map(|(node, history)| Some((*node, history.appended?)));
+        let appends = Appends { known_until: writes - u64::from(appends), own, peers: appended.collect() };
         let mut values = vec![value(PEERS_KEY, &peers.marks), value(APPENDS_KEY, &appends)];
         if !std::mem::replace(&mut peers.are_histories_stored, true) {
             values.push(value(PEER_HISTORIES_KEY, &peers.histories));
@@ -365,7 +365,7 @@ impl LogWriter for HistoryKeeper {
         let is_first_append = appends && !self.has_appended.swap(true, Ordering::Relaxed);
         // The bound of the clock is a batch without replicas, and is written every few seconds.
         if is_first_append || batch.replicas.is_empty() || writes.is_multiple_of(PEERS_EVERY_WRITES) {
-            batch.node.extend(self.take_peers(writes, is_first_append));
+            batch.node.extend(self.take_peers(writes, appends, is_first_append));
         }
         batch.node.push(value(COUNT_KEY, &writes));
         let counted = move |result: storage::Result<()>| {
