@@ -121,6 +121,13 @@ def test_a_cutover_notices_the_writers_of_a_time_series(sides):
     until(lambda: heat.count_documents({}) == count - 1, "the expiry")
     new.heat.insert_one({"at": later(0), "room": "of the application"})
     migration.run(0, "Start the application", "cutover")
+    # An earlier release has stored no digest.
+    stored = new.client.admin["psdb.migration"]
+    whole = stored.find_one("shop.heat")
+    earlier = {name: value for name, value in bson.decode(whole["entry"]).items() if name != "digest"}
+    stored.replace_one({"_id": "shop.heat"}, {"entry": bson.encode(earlier)})
+    migration.run(1, "writes to the time series shop.heat cannot be noticed", "cutover")
+    stored.replace_one({"_id": "shop.heat"}, whole)
     heat.update_many({"room": 1}, {"$set": {"room": 5}})
     migration.run(DIFFERS, "shop.heat was written in the source after the cutover", "cutover")
 
