@@ -4,6 +4,7 @@
 //! The node of the shard's primary does it, and the next one starts again. Always holds: the catalog records the end only when the
 //! log is final. The replicas are removed after that record, so a reader finds the events in them or in the archive, or learns that
 //! they are lost. A log waits for its archive however long that takes. If space is what it waits for, its shard deletes its documents.
+//! Only the log of a dropped collection is ever discarded, and only while writes are refused without its space.
 
 mod in_place;
 mod replace;
@@ -37,6 +38,8 @@ use crate::witness_log;
 
 /// After this time without an answer of the archive, the copy frees its read view and begins again.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
+/// The nodes have measured their disks again by then.
+const SPACE_NOTICED_AFTER: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A larger log stays in its shard while a copy of the archive is away, because the archive's witness would have to keep it.
 const WITNESSED_BYTES_MAX: u64 = 256 << 10;
@@ -138,23 +141,46 @@ impl Archiver {
         if head.bytes > 0 {
             match self.copy_log(replica, view, (collection, shard), None).await {
                 Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
-                Err(error) if self.fills_witness_log(replica).await => {
-                    tracing::warn!(%error, %shard, "the change log of a dropped collection is discarded, so that writes can go on");
-                }
                 Err(error) => {
-                    if !state.is_vacated
-                        && state.may_be_vacated()
-                        && self.cluster.catalog.has(Feature::ParallelSplits)
-                    {
-                        replica.write_internal(ShardCommand::Vacate).await?;
+                    if !self.fills_witness_log(replica).await && !self.vacate(replica).await? {
+                        return Err(error);
                     }
-                    return Err(error);
+                    tracing::warn!(%error, %shard, "the change log of a dropped collection is discarded, so that writes can go on");
                 }
                 Ok(key) => area = key,
             }
         }
         let newest = head.newest.map(|newest| newest.time);
         self.cluster.catalog.change(Command::LogArchived { shard, newest, area }).await.map(drop)
+    }
+
+    /// Frees the documents of a shard whose log waits for space. Returns whether it was dropped, and full disks refuse writes even so.
+    async fn vacate(&self, replica: &ShardHandle) -> Result<bool> {
+        let state = replica.state();
+        if !state.is_vacated && state.may_be_vacated() && self.cluster.catalog.has(Feature::ParallelSplits) {
+            replica.write_internal(ShardCommand::Vacate).await?;
+        }
+        if !self.is_drop_on_full_disk(replica) {
+            return Ok(false);
+        }
+        match replica.compact().await {
+            Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
+            _ => tokio::time::sleep(SPACE_NOTICED_AFTER).await,
+        }
+        Ok(self.is_drop_on_full_disk(replica))
+    }
+
+    /// Whether the collection of a shard was dropped, and writes are refused while a running node with one of its copies is full.
+    fn is_drop_on_full_disk(&self, replica: &ShardHandle) -> bool {
+        let catalog = self.cluster.catalog.copy();
+        let Some((record, placement)) = catalog.placement(replica.shard()) else { return false };
+        let mut running =
+            placement.members().filter(|placed| !self.cluster.roster.is_disconnected(placed.node));
+        record.state == CollectionState::Dropping
+            && record.kept_drop.is_none()
+            && replica.check_space(|| storage::Purpose::Write).is_err()
+            && (!self.cluster.host.disk().allows(storage::Purpose::Write)
+                || running.any(|placed| catalog.node(placed.node).is_some_and(|node| node.lacks_space)))
     }
 
     /// Whether writes are refused for a full log, of which the dropped collection of this shard has a large part.

@@ -502,7 +502,8 @@ async fn a_kept_drop_follows_a_drain_and_a_lower_factor() {
 async fn a_log_waits_for_a_full_archive_without_its_documents() {
     let cluster = filled(3, SUPPORTED).await;
     let (first, shard) = (cluster.node(1), cluster.shard(1));
-    (1..=3).for_each(|node| cluster.set_free_mib(node, FULL_MIB));
+    // Background work stops there, and writes go on.
+    (1..=3).for_each(|node| cluster.set_free_mib(node, (first.host().disk().reserve_bytes() >> 20) + 8));
     sleep(SETTLING).await;
     first.router().drop_collection(&OperationContext::default(), things()).await.expect("drops");
     sleep(Duration::from_mins(7)).await;
