@@ -88,6 +88,7 @@ impl Coordinator {
             catalog_views,
             cursors: cursors.clone(),
         });
+        let second_disk = SecondDisk { dispatcher: dispatcher.clone() };
         let backups = Backups::new(&cluster, &transactions, &reads);
         let history = History {
             cluster: cluster.clone(),
@@ -108,7 +109,7 @@ impl Coordinator {
             advisor,
             changes,
             cursors,
-            second_disk: SecondDisk { client },
+            second_disk,
             reads,
             backups,
             history,

@@ -15,7 +15,8 @@ use catalog::Catalog;
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::context::RETRY_MS_MAX;
-use shard::client::ShardClient;
+
+use crate::dispatch::Dispatcher;
 
 /// MongoDB's `ReadConcernMajorityNotAvailableYet`. Drivers repeat a read after it, and resume a stream.
 const MAJORITY_NOT_AVAILABLE: Code = Code(134);
@@ -50,14 +51,14 @@ impl Seen {
 
 /// See the module's comment.
 pub struct SecondDisk {
-    pub(crate) client: Arc<ShardClient>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
 }
 
 impl SecondDisk {
     /// Whether there is any group to wait for.
     #[inline]
     pub fn is_needed(&self) -> bool {
-        self.client.cluster().catalog.copy().pairs().exist()
+        self.dispatcher.cluster().catalog.copy().pairs().exist()
     }
 
     /// See `router::WriteBackend::await_second_disk`.
@@ -68,7 +69,7 @@ impl SecondDisk {
         timeout: Option<Duration>,
     ) -> Result<()> {
         if changed.is_definition {
-            self.client.cluster().catalog.now().await?;
+            self.dispatcher.cluster().catalog.now().await?;
         }
         let noted = cx.offload.collections();
         let select = |catalog: &Catalog| {
@@ -79,7 +80,7 @@ impl SecondDisk {
             }
             shards
         };
-        self.client.await_pairs(cx, self.within_deadline(cx, timeout.unwrap_or(PATIENCE)), &select).await
+        self.dispatcher.await_pairs(cx, self.within_deadline(cx, timeout.unwrap_or(PATIENCE)), &select).await
     }
 
     /// Waits after a majority read of a collection.
@@ -95,7 +96,7 @@ impl SecondDisk {
             shards.extend(Some(CATALOG_SHARD).filter(|shard| catalog.pairs().is_paired(*shard)));
             shards
         };
-        self.client.await_pairs(cx, PATIENCE, &select).await.map_err(of_read)
+        self.dispatcher.await_pairs(cx, PATIENCE, &select).await.map_err(of_read)
     }
 
     /// Waits after a later batch of a majority read, which may have read further collections.
@@ -106,11 +107,11 @@ impl SecondDisk {
 
     async fn await_seen(&self, cx: &OperationContext, seen: &Seen, patience: Duration) -> Result<()> {
         let select = |catalog: &Catalog| paired(catalog, seen.scope.as_slice(), &seen.collections);
-        self.client.await_pairs(cx, patience, &select).await.map_err(of_read)
+        self.dispatcher.await_pairs(cx, patience, &select).await.map_err(of_read)
     }
 
     fn within_deadline(&self, cx: &OperationContext, patience: Duration) -> Duration {
-        let left = cx.deadline.map(|deadline| deadline.since(self.client.cluster().clock.monotonic()));
+        let left = cx.deadline.map(|deadline| deadline.since(self.dispatcher.cluster().clock.monotonic()));
         left.map_or(patience, |left| patience.min(left - REPLY_MARGIN.min(left / 10)))
     }
 }

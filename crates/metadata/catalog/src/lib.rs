@@ -40,11 +40,11 @@ mod cbor;
 // Where replicas belong.
 pub mod locality;
 pub mod policy;
-pub mod quorum;
 mod witness;
 pub mod confinement;
 pub mod survival;
 pub mod voters;
+pub mod quorum;
 mod pair;
 pub mod balance;
 pub mod placement;

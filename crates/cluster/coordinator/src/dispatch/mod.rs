@@ -77,6 +77,16 @@ impl Dispatcher {
         self.client.cluster()
     }
 
+    /// See [`ShardClient::await_pairs`].
+    pub(crate) fn await_pairs<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        patience: std::time::Duration,
+        select: &'a (dyn Fn(&Catalog) -> Vec<base::ShardId> + Sync),
+    ) -> BoxFuture<'a, Result<()>> {
+        self.client.await_pairs(cx, patience, select)
+    }
+
     /// What this node knows now.
     pub(crate) fn topology<'a>(&'a self, cx: &'a OperationContext) -> Live<'a> {
         Live { client: &self.client, cx }
