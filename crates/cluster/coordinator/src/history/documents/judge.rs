@@ -11,7 +11,7 @@ use document::edit::EditKind;
 use super::entry::{Act, Role, UnitId, Write};
 use super::paths::{self, inside, overlapping, overlaps};
 use super::rulings::{Findings, Refusal, Rulings};
-use super::values::Balance;
+use super::values::{Balance, words};
 use crate::history::report::{Conflict, TRANSACTION, WITHHELD};
 
 /// After so many rounds in which one kept copy has led to the next, all of a document stays.
@@ -202,7 +202,7 @@ impl<'w> Judgement<'w> {
                 && !self.parts.iter().skip(*at + 1).take(LOOKED_BACK_MAX).any(is_earlier_write)
         };
         let mut lost_at = BTreeMap::<_, BTreeSet<_>>::new();
-        let (mut lacks_field, mut lacks_text, mut is_unset) = (false, false, false);
+        let (mut lacks_field, mut is_unset, mut lost_words) = (false, false, BTreeSet::new());
         for part in self.losses().chain(self.parts.iter().enumerate().filter(may_rely).map(|(_, part)| part))
         {
             let own = Balance::of([part.act]);
@@ -211,7 +211,7 @@ impl<'w> Judgement<'w> {
                 is_unset |= Balance::is_removal(part.act) && !part.write.moves_value();
             } else if !part.is_tied {
                 let has_text = own.lost().any(|scalar| scalar.is_telling());
-                lacks_text |= has_text;
+                lost_words.append(&mut new_words(part.act, true));
                 lacks_field |=
                     has_text && own.only_removes() || matches!(part.act.kind(), Some(EditKind::Removed(..)));
             }
@@ -230,7 +230,10 @@ impl<'w> Judgement<'w> {
             let own = Balance::of([part.act]);
             let is_new = matches!(part.act, Act::Edit(edit) if matches!(edit.kind, EditKind::Added(_)));
             let is_filled = own.lost().all(|scalar| scalar.is_common && !scalar.is_number);
-            let is_kept = keeps_written || is_filled && (keeps_added || lacks_text);
+            let written = if lost_words.is_empty() { BTreeSet::new() } else { new_words(part.act, false) };
+            let has_lost_text =
+                2 * written.intersection(&lost_words).count() > written.len().min(lost_words.len());
+            let is_kept = keeps_written || is_filled && keeps_added || has_lost_text;
             let is_last = own.gained().filter(|scalar| destroyed.has_gained(*scalar)).any(|scalar| {
                 let is_from_here = lost_at
                     .get(&scalar)
@@ -364,6 +367,12 @@ impl<'w> Judgement<'w> {
             }
         }
     }
+}
+
+/// The words that an act has written, or that its undo would write.
+fn new_words(act: &Act, of_undo: bool) -> BTreeSet<String> {
+    let [before, after] = act.edit().map(|edit| edit.values().map(words)).unwrap_or_default();
+    if of_undo { &before - &after } else { &after - &before }
 }
 
 /// The conflict of a chosen act at a path with a later act.

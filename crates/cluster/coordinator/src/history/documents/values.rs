@@ -17,6 +17,10 @@ const SUBSET_NUMBERS_MAX: usize = 8;
 const ROUNDING: f64 = 4.0 * f64::EPSILON;
 /// Amounts are compared in millionths, because their sums are rounded.
 const AMOUNT_PARTS: f64 = 1e6;
+/// Shorter words agree by chance.
+const WORD_BYTES_MIN: usize = 3;
+/// Most words of some values that count.
+const WORDS_MAX: usize = 10_000;
 
 /// The hash of a value that is no document and no array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,6 +143,22 @@ impl Balance {
         self.magnitude += number.map_or(0.0, f64::abs);
         *self.counts.entry(Scalar::of(&value)).or_default() += i64::from(sign);
     }
+}
+
+/// The words of the texts in some values, by which a text is recognised after it was split or joined.
+pub(super) fn words<'v>(values: impl IntoIterator<Item = RawElement<'v>>) -> BTreeSet<String> {
+    let (mut waiting, mut words) = (Vec::from_iter(values), BTreeSet::new());
+    while let Some(value) = waiting.pop() {
+        if value.is_document() || value.is_array() {
+            waiting.extend(fields(RawDoc::new(value.value)));
+        } else if let Some(Value::String(text)) = value.decode() {
+            let own = text
+                .split(|letter: char| !letter.is_alphanumeric())
+                .filter(|word| word.len() >= WORD_BYTES_MIN);
+            words.extend(own.take(WORDS_MAX.saturating_sub(words.len())).map(str::to_lowercase));
+        }
+    }
+    words
 }
 
 pub(super) fn fields(document: RawDoc<'_>) -> impl Iterator<Item = RawElement<'_>> {
