@@ -71,6 +71,8 @@ def test_a_month_keeps_its_promises(tmp_path):
             has_ended.set()
         client.result()
         month.mend_all()
+        # A short month may not have drawn it.
+        steps.empty_first_node(month)
         checks.await_service(month, "service without faults")
         checks.await_placements(month)
         checks.search_abroad(month)
