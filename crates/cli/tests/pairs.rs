@@ -63,6 +63,30 @@ async fn only_w_1_or_an_operator_settles_for_one_disk() {
 }
 
 #[tokio::test]
+async fn a_write_still_waits_when_its_collection_is_renamed_or_dropped() {
+    let [first, second] = two_nodes();
+    second.kill();
+    for (collection, id, change) in [
+        (
+            "orders",
+            1,
+            "db.getSiblingDB('admin').runCommand({renameCollection: 'shop.orders', to: 'shop.old', writeConcern: {w: 1}})",
+        ),
+        ("old", 2, "db.getSiblingDB('shop').runCommand({drop: 'old', writeConcern: {w: 1}})"),
+    ] {
+        let insert = doc! { "insert": collection, "documents": [{ "_id": id }] };
+        let mut write = std::pin::pin!(error_of(&first, insert));
+        let mut waits = async || tokio::time::timeout(Duration::from_millis(500), &mut write).await.is_err();
+        while first.ok(&["count", &format!("shop.{collection}")]) != format!("{}\n", id + 1) {
+            assert!(waits().await, "one disk has the write");
+        }
+        let changed = first.shell(&["--eval", change], "");
+        assert_eq!(changed.code, 0, "{}", changed.stderr);
+        assert!(waits().await, "{change} has ended the wait");
+    }
+}
+
+#[tokio::test]
 async fn a_stream_gets_an_event_when_both_disks_have_it() {
     let [first, second] = two_nodes();
     let client = Client::new(ConnectionString::parse(&first.uri()).expect("a connection string"));

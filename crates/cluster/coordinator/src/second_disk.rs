@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{Code, CollectionId, Error, Namespace, Result, ShardId};
-use catalog::Catalog;
+use catalog::{Catalog, CollectionRecord};
 use cluster::OperationContext;
 use cluster::command::Scope;
 use cluster::context::RETRY_MS_MAX;
@@ -71,11 +71,16 @@ impl SecondDisk {
         if changed.is_definition {
             self.dispatcher.cluster().catalog.now().await?;
         }
-        let noted = cx.offload.collections();
+        // A rename must not end the wait. After a drop, the loss of one disk must not bring the collection back without the write.
+        let (mut written, known) = (cx.offload.collections(), self.dispatcher.cluster().catalog.copy());
+        written.extend(within(&known, &changed.scopes).map(|record| record.id));
+        let was_paired = !paired(&known, &[], &written).is_empty();
+        drop(known);
         let select = |catalog: &Catalog| {
-            let mut shards = paired(catalog, &changed.scopes, &noted);
+            let mut shards = paired(catalog, &[], &written);
             // The collection of a write may be new.
-            if (changed.is_definition || !shards.is_empty()) && catalog.pairs().is_paired(CATALOG_SHARD) {
+            let needs_catalog = changed.is_definition || was_paired || !shards.is_empty();
+            if needs_catalog && catalog.pairs().is_paired(CATALOG_SHARD) {
                 shards.push(CATALOG_SHARD);
             }
             shards
@@ -116,16 +121,22 @@ impl SecondDisk {
     }
 }
 
-/// The paired shards of some collections, in ascending order.
-fn paired(catalog: &Catalog, scopes: &[Scope], noted: &BTreeSet<CollectionId>) -> Vec<ShardId> {
-    let mut records = Vec::from_iter(noted.iter().filter_map(|id| catalog.collection(*id)));
+/// The collections in some scopes.
+fn within<'c>(catalog: &'c Catalog, scopes: &[Scope]) -> impl Iterator<Item = &'c Arc<CollectionRecord>> {
+    let mut records = Vec::new();
     for scope in scopes {
         match scope {
             Scope::Collection(namespace) => records.extend(catalog.find(namespace)),
             _ => records.extend(catalog.active().filter(|record| scope.includes(&record.namespace))),
         }
     }
-    let mut shards = Vec::from_iter(records.into_iter().flat_map(|record| catalog.pairs().of(record)));
+    records.into_iter()
+}
+
+/// The paired shards of some collections, in ascending order.
+fn paired(catalog: &Catalog, scopes: &[Scope], noted: &BTreeSet<CollectionId>) -> Vec<ShardId> {
+    let records = noted.iter().filter_map(|id| catalog.collection(*id)).chain(within(catalog, scopes));
+    let mut shards = Vec::from_iter(records.flat_map(|record| catalog.pairs().of(record)));
     shards.sort_unstable();
     shards.dedup();
     shards
