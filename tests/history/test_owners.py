@@ -27,7 +27,9 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
     for name, roles in {"former": OWNER, "reused": OWNER, "granted": [], "member": ["tenant"]}.items():
         admin("createUser", name, pwd=name, roles=roles)
     start = history(root.slot)["asOf"]
+    root.slot.command("profile", 2)
     root.slot.people.insert_one({"_id": 1, "passport": "secret"})
+    root.slot.people.find_one({"passport": "secret"})
     insert = last(root.slot.people, 1)
     with root.start_session(snapshot=True) as snapshot:
         then = root.slot.command("find", "people", session=snapshot)["cursor"]["atClusterTime"]
@@ -45,11 +47,13 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
                 listing = history(owner.slot)
                 assert [listing[part] for part in ("statements", "folded", "dropped", "definitions", "gaps")] == [[]] * 5, name
                 assert history(owner.slot.people, id=1)["versions"] == []
+                assert "secret" not in str(list(owner.slot.system.profile.find()))
                 assert [code_of(undo, owner, statement, dryRun=True) for statement in (insert, drop)] == [47, 47]
                 assert undo(owner, 1, scope="slot", since=start)["statementCount"] == 0
                 assert [code_of(each.watch, start_at_operation_time=start) for each in (owner.slot, owner.slot.people)] == [13, 13]
         with node.connect(username="former", password="former") as former, former.slot.watch(start_at_operation_time=start) as stream:
             assert next(stream)["fullDocument"]["passport"] == "secret"
+            assert "secret" in str(list(former.slot.system.profile.find()))
             assert undo(former, drop, dryRun=True)["outcome"] == "all"
         admin("createUser", "operator", pwd="operator", roles=["root"])
         with node.connect(username="operator", password="operator") as operator:

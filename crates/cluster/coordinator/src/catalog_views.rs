@@ -17,6 +17,7 @@ use document::Collation;
 use query::read::Hint;
 use storage::Direction;
 
+use crate::changes::ChangeStreams;
 use crate::dispatch::Dispatcher;
 
 /// Makes the documents of these collections.
@@ -24,6 +25,7 @@ pub(crate) struct CatalogViews {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) status: Arc<Status>,
+    pub(crate) changes: Arc<ChangeStreams>,
 }
 
 impl CatalogViews {
@@ -41,6 +43,19 @@ impl CatalogViews {
         Ok(documents)
     }
 
+    /// The entries of `system.profile`. Those from before a drop of the database are not for the next owner of its name.
+    async fn profile(&self, cx: &OperationContext, database: &str) -> Result<Vec<Document>> {
+        let time_of = |entry: &Document| {
+            base::Timestamp::from_millis(entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()))
+        };
+        let mut entries = self.cluster.clients.profile_entries(cx, database).await?;
+        if let Some(oldest) = entries.first().map(time_of) {
+            let horizons = self.changes.horizons(cx, oldest).await?;
+            entries.retain(|entry| !horizons.hides(database, time_of(entry)));
+        }
+        Ok(entries)
+    }
+
     /// The documents of a collection that shows the catalog. Empty for any other name.
     pub(crate) async fn documents(
         &self,
@@ -48,7 +63,7 @@ impl CatalogViews {
         namespace: &Namespace,
     ) -> Result<Vec<Document>> {
         if namespace.collection == PROFILE_COLLECTION {
-            return self.cluster.clients.profile_entries(cx, &namespace.database).await;
+            return self.profile(cx, &namespace.database).await;
         }
         let catalog = self.cluster.cutoffs.catalog_to_read(cx).await?;
         Ok(match namespace.collection.as_str() {

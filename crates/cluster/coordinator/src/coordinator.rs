@@ -71,12 +71,13 @@ impl Coordinator {
         let writes = Arc::new(Writes::new(&cluster, &dispatcher, &definitions, &transactions));
         let statistics = Arc::new(Statistics { cluster: cluster.clone(), dispatcher: dispatcher.clone() });
         let advisor = Arc::new(Advisor { cluster: cluster.clone(), dispatcher: dispatcher.clone() });
+        let changes = Arc::new(ChangeStreams::new(cluster.clone(), client.service().clone()));
         let catalog_views = Arc::new(CatalogViews {
             cluster: cluster.clone(),
             dispatcher: dispatcher.clone(),
             status: status.clone(),
+            changes: changes.clone(),
         });
-        let changes = Arc::new(ChangeStreams::new(cluster.clone(), client.service().clone()));
         let cursors = Arc::new(Cursors::new(&cluster, &transactions, &registry));
         let reads = Arc::new(Reads {
             cluster: cluster.clone(),
