@@ -86,6 +86,24 @@ def test_forgetting_the_dropped_collections_spares_the_present_one(cluster, db):
     assert [len(history(db.people, id=key)["versions"]) for key in ("old", "new")] == [0, 1]
 
 
+def test_forgetting_refuses_a_name_without_a_history(cluster, db):
+    db.people.insert_one({})
+    for name, options in (("peple", []), ("people", ["--dropped"])):
+        refused = psdb(cluster[0], "history", db[name].full_name, "--forget", "--yes", *options)
+        assert refused.returncode == 1 and "Nothing was removed" in refused.stderr
+
+
+def test_forgetting_empties_the_profile_on_all_nodes(cluster, db):
+    with cluster[1].connect() as other:
+        there = other[db.name]
+        there.command("profile", 2)
+        there.people.update_one({"_id": 1}, {"$set": {"passport": "secret"}}, upsert=True)
+        there.command("profile", 0)
+    assert "secret" in str(list(db.system.profile.find()))
+    history(db.people, forget=True)
+    assert "secret" not in str(list(db.system.profile.find()))
+
+
 def test_a_young_collection_is_kept_if_it_is_large(processes):
     with Node(processes, PROGRAM, "single").start().connect() as client:
         db = client.shop

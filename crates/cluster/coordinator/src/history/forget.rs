@@ -14,7 +14,7 @@ use bson::{Document, doc};
 use catalog::{Catalog, CollectionRecord, CollectionState, Command, Forgotten};
 use cluster::OperationContext;
 use cluster::command::Scope;
-use cluster::peer::{Operation, PeerRequest};
+use cluster::peer::{ClientRequest, Operation, PeerRequest};
 use cluster::resolve::{ShardRef, sole_shard};
 use cluster::retry::{Retries, unavailable};
 use futures::future::join_all;
@@ -96,7 +96,19 @@ impl History {
                 && lasting_archives(&catalog, name) == Some(archives)
             {
                 self.check_forgotten(cx, target, limits.until).await?;
+                // A misspelt name must not pass for an erasure.
+                if ids.is_empty() {
+                    let kind = if only_dropped { "dropped collection" } else { "collection" };
+                    let message =
+                        format!("Nothing was removed: the history has no {kind} with the name {name}");
+                    return Err(Error::new(Code::NAMESPACE_NOT_FOUND, message));
+                }
                 self.request_erasure(&ids).await?;
+                // The profiler has recorded the values of commands.
+                self.cluster
+                    .clients
+                    .execute(None, ClientRequest::ForgetProfile(name.database.clone()))
+                    .await?;
                 not_reached.extend(self.inform_nodes(&not_reached).await);
                 return Ok(doc! { "droppedCollections": released, "notReached": not_reached });
             }
