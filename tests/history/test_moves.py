@@ -121,6 +121,14 @@ def test_a_computed_field_stays_whatever_it_has_replaced(db, earlier):
     assert_withheld(db, choice)
 
 
+@pytest.mark.parametrize("blank", [None, "", 0])
+def test_a_value_that_has_filled_a_blank_stays_if_its_source_is_deleted(db, blank):
+    db.b.insert_one({"_id": 1, "cents": blank})
+    choice = chosen(db, lambda db: db.b.update_one({}, {"$set": {"cents": db.a.find_one(1)["price"] * 100}}))
+    db.a.delete_many({})
+    assert_withheld(db, choice)
+
+
 def test_a_copy_stays_if_its_original_is_overwritten(db):
     archive = chosen(db, COPIES["same ids"])
     db.a.update_many({}, {"$set": {"tags": ["anonymous"]}})

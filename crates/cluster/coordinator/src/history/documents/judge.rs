@@ -229,7 +229,7 @@ impl<'w> Judgement<'w> {
         for part in self.parts.iter_mut().filter(|part| part.fate == Fate::Taken && part.write.is_chosen()) {
             let own = Balance::of([part.act]);
             let is_new = matches!(part.act, Act::Edit(edit) if matches!(edit.kind, EditKind::Added(_)));
-            let is_filled = own.lost().all(|scalar| scalar.is_common && !scalar.is_number);
+            let is_filled = own.lost().all(|scalar| scalar.is_blank || scalar.is_common && !scalar.is_number);
             let written = if lost_words.is_empty() { BTreeSet::new() } else { new_words(part.act, false) };
             let has_lost_text =
                 2 * written.intersection(&lost_words).count() > written.len().min(lost_words.len());

@@ -30,7 +30,7 @@ pub(super) struct Scalar {
     pub(super) is_common: bool,
     pub(super) is_number: bool,
     /// Whether it stands for no value, as `null`, 0 and an empty string.
-    is_blank: bool,
+    pub(super) is_blank: bool,
 }
 
 impl Scalar {
