@@ -44,6 +44,8 @@ async fn only_w_1_or_an_operator_settles_for_one_disk() {
         doc! { "create": "empty", "writeConcern": &concern },
         doc! { "delete": "orders", "deletes": [{ "q": { "_id": 1 }, "limit": 1 }], "maxTimeMS": 2_000 },
         doc! { "find": "orders", "readConcern": { "level": "majority" }, "maxTimeMS": 1_000 },
+        doc! { "drop": "copy", "writeConcern": &concern },
+        doc! { "find": "copy", "readConcern": { "level": "majority" }, "maxTimeMS": 1_000 },
     ] {
         let error = error_of(&first, command.clone()).await;
         for advice in ["psdb node remove n2 --yes", "psdb node invite --witness"] {

@@ -111,7 +111,15 @@ impl SecondDisk {
     }
 
     async fn await_seen(&self, cx: &OperationContext, seen: &Seen, patience: Duration) -> Result<()> {
-        let select = |catalog: &Catalog| paired(catalog, seen.scope.as_slice(), &seen.collections);
+        let select = |catalog: &Catalog| {
+            let mut shards = paired(catalog, seen.scope.as_slice(), &seen.collections);
+            // The read may have seen a drop or a rename, which only the catalog has.
+            let is_missing = shards.is_empty() && within(catalog, seen.scope.as_slice()).next().is_none();
+            if is_missing && catalog.pairs().is_paired(CATALOG_SHARD) {
+                shards.push(CATALOG_SHARD);
+            }
+            shards
+        };
         self.dispatcher.await_pairs(cx, patience, &select).await.map_err(of_read)
     }
 
