@@ -1,11 +1,15 @@
 """The process under the name mongod, which `run` has put on the path."""
 
+import contextlib
+import os
 import signal
 import socket
+import struct
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import bson
 import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
@@ -186,6 +190,28 @@ def test_init_scripts_reach_the_node_by_each_local_address(server: Mongod, tmp_p
     script = "\n".join(f"""mongosh --host {host} --eval 'db.c.insertOne({{_id: "{host}"}})'""" for host in hosts)
     with with_scripts(server, tmp_path, {"1.sh": script}).start().connect() as client:
         assert sorted(client.test.c.distinct("_id")) == hosts
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not Path("/proc/net/tcp").exists(), reason="needs a second account, on Linux")
+def test_the_port_of_init_scripts_admits_no_other_account(server: Mongod, tmp_path: Path) -> None:
+    script = f"echo $PSDB_INITDB_PORT > {tmp_path}/new; mv {tmp_path}/new {tmp_path}/port; while kill -0 $PPID; do sleep 0.05; done"
+    with_scripts(server, tmp_path, {"1.sh": script}).spawn()
+    until((tmp_path / "port").exists, "the script")
+    port = int((tmp_path / "port").read_text())
+    body = bytes(5) + bson.encode({"listDatabases": 1, "$db": "admin"})
+
+    def is_answered(account: int) -> bool:
+        os.seteuid(account)
+        try:
+            connection = socket.create_connection(("127.0.0.1", port), TIMEOUT_S)
+        finally:
+            os.seteuid(0)
+        with connection, contextlib.suppress(ConnectionError):
+            connection.sendall(struct.pack("<4i", 16 + len(body), 1, 0, 2013) + body)
+            return bool(connection.recv(1))
+        return False
+
+    assert is_answered(0) and not is_answered(65534)
 
 
 @pytest.mark.parametrize("script", ["false\ntrue", "false | true", "set -u; echo $UNSET", "return 1", "exit 3", "if", "set +e"])

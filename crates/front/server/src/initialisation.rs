@@ -1,7 +1,7 @@
 //! Fills a new data directory before the node serves its clients: the first user, and whatever init scripts write.
 //!
 //! For that time, the node listens only on a port of loopback that the system chooses, so no health check succeeds early. As scripts
-//! for MongoDB expect, it asks for neither TLS nor a password there.
+//! for MongoDB expect, it asks for neither TLS nor a password there. So it admits only its own account (`own_account`), and no other node.
 //!
 //! Invariant: clients get the result of all scripts or nothing. After a failure or a crash, the next start begins with no data.
 

@@ -17,6 +17,7 @@ mod memory;
 mod logging;
 mod warnings;
 mod surroundings;
+mod own_account;
 mod draft;
 
 // Options and the configuration file.

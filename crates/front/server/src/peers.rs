@@ -102,6 +102,10 @@ impl PeerService {
 
     /// Fails unless a node may join without an invitation.
     async fn check_applicant(&self, router: &Router, applicant: Applicant) -> Result<(), Error> {
+        // The scripts may not have created the users yet.
+        if self.settings.is_initialising {
+            return Err(Error::new(Code::UNAUTHORIZED, "no node can join while the init scripts run"));
+        }
         if applicant.is_admitted {
             return Ok(());
         }

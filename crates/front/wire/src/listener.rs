@@ -73,6 +73,10 @@ async fn accept(
     };
     // Fails if the client has disconnected.
     let Ok(server) = stream.local_addr() else { return };
+    if !(state.settings.admits)(peer, server) {
+        debug!(%peer, "connection not admitted");
+        return;
+    }
     let Some(client) = state.clients.register(peer, server.ip(), state.settings.connections_max) else {
         state.note_refusal(peer);
         if let Ok(place) = Arc::clone(refusals).try_acquire_owned() {

@@ -67,6 +67,8 @@ pub struct Settings {
     pub cluster_key: i64,
     /// `None` if no other cluster can reach this node.
     pub address_claim: Option<Arc<dyn AddressClaim>>,
+    /// Gets the client's and the node's address of a new connection. If it says no, the connection is closed.
+    pub admits: fn(SocketAddr, SocketAddr) -> bool,
 }
 
 impl Settings {
@@ -103,6 +105,7 @@ impl Default for Settings {
             node: None,
             cluster_key: 0,
             address_claim: None,
+            admits: |_, _| true,
         }
     }
 }

@@ -59,6 +59,11 @@ impl Foundation {
             node: Some(node),
             cluster_key: wire::cluster_key(&identity.cluster_id, &catalog.cluster().recoveries),
             address_claim: Some(claims),
+            admits: if self.settings.is_initialising {
+                crate::own_account::has_connected
+            } else {
+                |_, _| true
+            },
             connections_max: self.settings.max_connections.min(self.files.clients),
             lacks_files: self.files.clients < self.settings.max_connections,
             test_commands: self.settings.test_commands,
