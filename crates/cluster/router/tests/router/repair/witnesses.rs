@@ -67,7 +67,9 @@ impl Cluster {
         let (record, placed) = catalog.placement(shard).expect("it is kept");
         assert!(record.can_be_restored() && placed.leaving_witnesses.is_empty(), "{record:?}");
         let members = self.node(1).host().shard(shard).expect("it is kept").membership();
-        assert_eq!(Vec::from_iter(members.nodes.values().map(|node| node.get())), voters);
+        let mut nodes = Vec::from_iter(members.nodes.values().map(|node| node.get()));
+        nodes.sort_unstable();
+        assert_eq!(nodes, voters);
         assert_eq!(members.voters.len(), 3);
     }
 
@@ -402,12 +404,13 @@ async fn the_witness_of_a_kept_drop_leaves_a_dead_node_and_returns_with_it() {
     cluster.add_node(4).await;
     let settings = BalancerSettings { node_dead_after_s: 10, ..Default::default() };
     cluster.propose(Command::ChangeBalancerSettings { settings }).await;
-    cluster.expect_kept(shard, [1, 2, 3]).await;
+    // The balancer gives the new node one of its copies.
+    cluster.expect_kept(shard, [1, 3, 4]).await;
     cluster.kill(3);
     cluster.expect_kept(shard, [1, 2, 4]).await;
     cluster.start_node(3).await;
-    cluster.expect_kept(shard, [1, 2, 3]).await;
-    assert!(cluster.node(4).host().witness(shard).is_none());
+    cluster.expect_kept(shard, [1, 3, 4]).await;
+    assert!(cluster.node(2).host().witness(shard).is_none());
 }
 
 #[tokio::test(start_paused = true)]
