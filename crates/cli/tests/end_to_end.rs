@@ -170,16 +170,16 @@ fn truncated_input_is_reported() {
 }
 
 #[test]
-fn fields_that_are_missing_in_the_csv_header_are_reported() {
+fn a_csv_export_has_the_fields_of_its_last_document() {
     let node = NodeProcess::start(&[]);
     let lines: String = (0..1200).map(|id| format!("{{\"_id\": {id}, \"early\": {{\"a\": 1}}}}\n")).collect();
     let late = "{\"_id\": 1200, \"early\": {\"a\": 2}, \"late\": {\"b\": 1}}\n";
     assert_eq!(node.run(&["insert", "shop.rows"], &(lines + late)).code, 0);
     let export = node.run(&["export", "shop.rows", "--sort", "{_id: 1}", "--format", "csv"], "");
     assert_eq!(export.code, 0, "{}", export.stderr);
-    assert!(export.stderr.contains("were omitted, see --columns: late.b\n"), "{}", export.stderr);
-    let chosen = ["export", "shop.rows", "--format", "csv", "--columns", "_id"];
-    assert!(!node.run(&chosen, "").stderr.contains("left out"));
+    assert!(
+        export.stdout.starts_with("_id,early.a,late.b\n0,1,\n") && export.stdout.ends_with("\n1200,2,1\n")
+    );
     node.stop();
 }
 

@@ -53,10 +53,7 @@ impl Input {
 
     /// Fails if text without a named encoding is not UTF-8, up to about `limit` bytes.
     fn check_encoding(&mut self, limit: usize, options: &ReadOptions) -> Result<(), Error> {
-        match self.encoding {
-            Some(_) => Ok(()),
-            None => encoding::require_utf8(self.text()?, limit, options),
-        }
+        if self.encoding.is_some() { Ok(()) } else { encoding::require_utf8(self.text()?, limit, options) }
     }
 
     /// Passes on the records.
@@ -121,12 +118,8 @@ impl Reader {
     /// Examines the input. That reads all of a table or of a JSON file, and only the start of BSON or of a pipe with JSON.
     pub fn open(source: Source, name: FileName, options: &ReadOptions) -> Result<Reader, Error> {
         let input = Input { source, packing: Packing::Plain, encoding: None };
-        let mut reader = Reader {
-            input,
-            content: Content::Nothing,
-            findings: Vec::new(),
-            warnings: Warnings::new(options),
-        };
+        let warnings = Warnings::new(options);
+        let mut reader = Reader { input, content: Content::Nothing, findings: Vec::new(), warnings };
         reader.content = match reader.examine(name, options) {
             Err(Error::Ambiguous(doubt)) => return Err(reader.explore(name, doubt)),
             examined => examined?,

@@ -133,7 +133,7 @@ fn the_header_may_be_below_notes_that_fill_every_column() {
     let documents = "{item: 'a', size: 1, price: 1.5},".repeat(4);
     csv(&format!("Stock,,\n{notes}{header}{rows}")).has(&documents).warns("line 3", Some(Setting::SkipLines));
     csv(&format!("Stock,,\nBy,,Ada\n{notes}{header}{rows}")).has(&documents);
-    readings(&format!("Seen,by,Ada\n{notes}{header}{rows}"), "line 3")[1].has(&documents);
+    readings(&format!("Seen,by,Ada\n{notes}{header}{rows}"), "line 1")[1].has(&documents);
     readings(&format!("{notes}{header}{rows}"), "line 1")[1].has(&documents);
     readings(&format!("Stock,,\n{header},cm,EUR\n{rows}"), "two rows")
         .last()
@@ -261,7 +261,7 @@ fn one_column_may_mix_both_decimal_marks() {
 #[test]
 fn text_that_may_be_no_value_gets_a_warning() {
     csv("name,city\nAda,Bonn\nBob,NULL\n").warns("\"city\" has text", Some(Setting::Missing));
-    csv("city,age\nBonn,NA\nNA,36\n").warns("\"city\" has text", Some(Setting::Missing));
+    csv("city,age\nBonn,NA\nNA,36\n").has("{city: 'Bonn'}, {city: 'NA', age: 36}");
 }
 
 #[test]

@@ -70,7 +70,6 @@ fn codes_stay_text_and_the_column_says_why() {
         &["1.00000000000000000000000000000000001"],
         &["2024-03-05"],
         &["$5", "$6"],
-        &["12 kg"],
     ] {
         let values: Vec<_> = cells.iter().map(|cell| format!("'{cell}'")).collect();
         let outcome = column(cells, options!(), &values.iter().map(String::as_str).collect::<Vec<_>>());

@@ -3,10 +3,9 @@
 //! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text. Where the
 //! same cells may be two different values, nothing is chosen: that is a doubt.
 
-use super::class::MissingWords;
 use super::column::Column;
 use super::header::Heading;
-use super::profile::{Numbers, Profile, TextHint};
+use super::profile::{Numbers, Profile};
 use crate::date::{EARLY_FIRST_YEAR, USUAL_FIRST_YEAR};
 use crate::doubt::Doubt;
 use crate::number;
@@ -21,7 +20,6 @@ use crate::words::{
 pub(super) struct Chooser<'c> {
     options: &'c ReadOptions,
     delimiter: Option<u8>,
-    header_line: u64,
     has_header: bool,
     /// Whether the writer has quoted some values and not others, or may be an export that has only strings.
     do_quotes_mean_text: bool,
@@ -34,8 +32,6 @@ pub(super) struct Chooser<'c> {
     has_groups: bool,
     /// Whether any column shows its own mark.
     has_evident_marks: bool,
-    /// The words that may stand for a missing value even among text: this writer uses them so in other columns, or all do.
-    missing_words: MissingWords,
     warnings: &'c mut Warnings,
 }
 
@@ -65,16 +61,11 @@ impl<'c> Chooser<'c> {
             has_evident_marks: profiles.iter().any(|profile| profile.evident_mark().is_some()),
             has_groups: marked.clone().any(|(_, numbers)| numbers.has_groups),
             delimiter,
-            header_line: heading.line,
             has_header: heading.has_header,
             do_quotes_mean_text: !heading.is_quoted && (has_bare || may_be_export),
             has_bare,
             evident_mark: unanimous(marked.map(|(mark, _)| mark)),
             evident_order: unanimous(profiles.iter().filter_map(evident_order)),
-            missing_words: profiles
-                .iter()
-                .filter(|profile| profile.numbers.any() && !profile.texts.any())
-                .fold(MissingWords::unmistakable(), |words, profile| words.with(profile.bare_missing)),
             warnings,
         }
     }
@@ -110,12 +101,9 @@ impl<'c> Chooser<'c> {
         if profile.given.is_none() && column.kind != ColumnType::String && profile.missing.any() {
             column.omits_missing = true;
             self.warn(&column, format!("has no value for {}", profile.missing), Setting::Missing);
-        } else if profile.given.is_none() && profile.bare_missing.meets(self.missing_words) {
-            self.warn(
-                &column,
-                format!("has text that may stand for no value: {}", profile.missing),
-                Setting::Missing,
-            );
+        } else if profile.given.is_none() && profile.has_null_word {
+            let text = format!("has text that may stand for no value: {}", profile.missing);
+            self.warn(&column, text, Setting::Missing);
         }
         if profile.dates.disputed_years.any() && self.options.first_year.is_none() {
             let text = about(
@@ -162,23 +150,17 @@ impl<'c> Chooser<'c> {
         // A value such as "1,5" needs its quotes, and so says nothing.
         let is_marked = marked == values || (marked > 0 && !profile.has_bare);
         if kind == ColumnType::String {
-            let remark = |what| Problem::new(format!("{} {what}", usual.first));
-            let as_type = |kind| Setting::Type(column.name.clone(), kind);
-            column.remark = match profile.first_text {
-                TextHint::Nothing => None,
-                TextHint::Date => Some(remark("looks like a date").see(as_type(ColumnType::Date))),
-                TextHint::Amount => Some(remark("looks like a number").see(as_type(ColumnType::Double))),
-                TextHint::NumberWithUnit => Some(remark("has a unit")),
-            };
+            column.remark = profile.hinted.map(|kind| {
+                let what = if kind == ColumnType::Date { "date" } else { "number" };
+                let advice = Problem::new(format!("{} looks like a {what}", usual.first));
+                advice.see(Setting::Type(column.name.clone(), kind))
+            });
             return ColumnType::String;
         }
         if is_marked {
             if !self.has_bare && !profile.declared.any() {
-                self.warn(
-                    column,
-                    format!("is text, because {} has quotes and the header has none", usual.first),
-                    as_type,
-                );
+                let text = format!("is text, because {} has quotes and the header has none", usual.first);
+                self.warn(column, text, as_type);
                 return ColumnType::String;
             }
             // A workbook has no other way to store an id, and with a string, an upsert would miss its document.
@@ -194,23 +176,17 @@ impl<'c> Chooser<'c> {
             return ColumnType::Auto;
         }
         if let Some((other, _)) = classes.iter().find(|(tally, other)| tally.any() && *other != kind) {
-            // One word at the top is rather a second header, or a unit.
-            let is_at_top = other.count == 1 && other.first_line == self.header_line + 1;
             let text =
                 format!("is text because of {other}, and a given type refuses the rows that do not fit");
-            let advice = Problem::new(about(&column.name, &text)).see(as_type).see(Setting::Missing);
-            self.warnings.advise(if is_at_top { advice.see(Setting::SkipLines) } else { advice });
+            self.warnings.advise(Problem::new(about(&column.name, &text)).see(as_type).see(Setting::Missing));
             return ColumnType::String;
         }
         // The spreadsheet has not taken these texts for numbers, so their marks may be those of another country.
         let foreign = &profile.with_comma.marked;
         if self.delimiter.is_none() && profile.given_mark.is_none() && profile.declared.any() && foreign.any()
         {
-            self.warn(
-                column,
-                format!("is text, because it has text cells among its numbers: {foreign}"),
-                Setting::DecimalMark,
-            );
+            let text = format!("is text, because it has text cells among its numbers: {foreign}");
+            self.warn(column, text, Setting::DecimalMark);
             return ColumnType::String;
         }
         let kind = match kind {
@@ -233,16 +209,10 @@ impl<'c> Chooser<'c> {
     fn infer_number(&mut self, column: &mut Column, profile: &Profile) -> ColumnType {
         let numbers = profile.with(column.mark);
         if numbers.misfits.any() {
-            let setting = match (profile.given_mark, profile.with(other(column.mark)).misfits.any()) {
-                (None, _) => Setting::DecimalMark,
-                (_, false) => Setting::ColumnMark(column.name.clone(), other(column.mark)),
-                (_, true) => Setting::Type(column.name.clone(), ColumnType::String),
-            };
-            self.warn(
-                column,
-                format!("is text, because {} has another decimal mark", numbers.misfits),
-                setting,
-            );
+            let text = format!("is text, because {} has another decimal mark", numbers.misfits);
+            let as_text = Setting::Type(column.name.clone(), ColumnType::String);
+            let setting = profile.given_mark.map_or(Setting::DecimalMark, |_| as_text);
+            self.warn(column, text, setting);
             return ColumnType::String;
         }
         if numbers.month_years > 0 && numbers.month_years == numbers.marked.count && !numbers.codes.any() {
@@ -409,10 +379,6 @@ fn or_text(doubt: Doubt, column: &str) -> Doubt {
 
 fn about(column: &str, what: &str) -> String {
     format!("the column {} {what}", excerpt(column))
-}
-
-fn other(mark: DecimalMark) -> DecimalMark {
-    if mark == DecimalMark::Point { DecimalMark::Comma } else { DecimalMark::Point }
 }
 
 /// The numbers of a column whose marks may separate the parts of versions, periods, times, lists or other codes, and what they may do.

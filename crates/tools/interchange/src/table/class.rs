@@ -17,29 +17,6 @@ const MISSING: [&str; 18] = [
 /// Those of them that are also ordinary text, such as the code of Namibia.
 const ALSO_TEXT: [&str; 8] = ["na", "n/a", "nan", "nat", "none", "nil", "-", "\u{2013}"];
 
-/// A set of the words for a missing value.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct MissingWords(u32);
-
-impl MissingWords {
-    pub(super) fn of(text: &str) -> MissingWords {
-        MissingWords(MISSING.iter().position(|word| word.eq_ignore_ascii_case(text)).map_or(0, |at| 1 << at))
-    }
-
-    /// Those that are not ordinary text.
-    pub(super) fn unmistakable() -> MissingWords {
-        MissingWords(ALSO_TEXT.iter().fold(u32::MAX, |rest, word| rest & !MissingWords::of(word).0))
-    }
-
-    pub(super) fn with(self, other: MissingWords) -> MissingWords {
-        MissingWords(self.0 | other.0)
-    }
-
-    pub(super) fn meets(self, other: MissingWords) -> bool {
-        self.0 & other.0 != 0
-    }
-}
-
 /// See the module's comment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
@@ -119,6 +96,11 @@ pub(crate) fn has_syntax(text: &str) -> bool {
 
 pub(super) fn is_missing(text: &str) -> bool {
     MISSING.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// Whether `text` stands for no value even among text, as `NULL` does.
+pub(super) fn is_never_text(text: &str) -> bool {
+    is_missing(text) && !ALSO_TEXT.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
 pub(super) fn boolean(text: &str) -> Option<bool> {

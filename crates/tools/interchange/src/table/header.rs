@@ -219,12 +219,12 @@ fn check_second_row(table: &[Row], options: &ReadOptions) -> Result<(), Doubt> {
     let (line, next) = (first.line, second.line);
     let mut doubt =
         Doubt::new(format!("the header may be line {line} or line {next}, or may have two rows"), options)
-            .or(format!("line {line} is the header, and line {next} is data"), |it| {
+            .or(format!("line {next} is data"), |it| {
                 (it.header, it.skip_lines) = (Some(true), Some(line - 1))
             })
             .or(format!("the lines above line {next} are a title"), |it| it.skip_lines = Some(next - 1));
     if !is_alone && options.columns.is_empty() {
-        doubt = doubt.or(format!("line {line} is the header, and the data begins below line {next}"), |it| {
+        doubt = doubt.or(format!("the data begins below line {next}"), |it| {
             (it.header, it.skip_lines, it.columns) =
                 (Some(true), Some(next - 1), given_names(first, second.len()));
         });

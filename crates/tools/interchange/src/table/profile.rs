@@ -1,6 +1,6 @@
 //! What all cells of one column look like, in constant memory. `choice` derives the column's type from it.
 
-use super::class::{Class, MissingWords, Scratch, has_syntax, is_deceptive, is_missing};
+use super::class::{Class, Scratch, has_syntax, is_deceptive, is_missing, is_never_text};
 use super::row::{Cell, Marking};
 use crate::date::{EARLY_FIRST_YEAR, USUAL_FIRST_YEAR, WrittenDate};
 use crate::number;
@@ -174,10 +174,10 @@ pub(super) struct Profile {
     pub(super) json: Tally,
     pub(super) missing: Tally,
     pub(super) texts: Tally,
-    /// Those of the `missing` that the file does not mark as text.
-    pub(super) bare_missing: MissingWords,
-    /// What the first text could be, if the user says so.
-    pub(super) first_text: TextHint,
+    /// Whether one of the `missing` is a word such as `NULL` that the file does not mark as text.
+    pub(super) has_null_word: bool,
+    /// The type that the first text could have, if the user says so.
+    pub(super) hinted: Option<ColumnType>,
     pub(super) with_point: Numbers,
     pub(super) with_comma: Numbers,
     pub(super) dates: Dates,
@@ -212,9 +212,7 @@ impl Profile {
         }
         let tally = match class {
             Class::Missing if finds_missing => {
-                if cell.marking == Marking::Bare {
-                    self.bare_missing = self.bare_missing.with(MissingWords::of(text));
-                }
+                self.has_null_word |= cell.marking == Marking::Bare && is_never_text(text);
                 return self.missing.add(text, line);
             }
             Class::Number => {
@@ -230,7 +228,7 @@ impl Profile {
             Class::Json => &mut self.json,
             Class::Missing | Class::Text => {
                 if !self.texts.any() {
-                    self.first_text = TextHint::of(text, scratch);
+                    self.hinted = hint(text, scratch);
                 }
                 &mut self.texts
             }
@@ -281,31 +279,12 @@ impl Profile {
     }
 }
 
-/// What a text could be beside text.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) enum TextHint {
-    #[default]
-    Nothing,
-    Date,
-    /// Such as `$5` or `(3.50)`, which a given type accepts.
-    Amount,
-    /// Such as `12 kg` or `7%`.
-    NumberWithUnit,
-}
-
-impl TextHint {
-    fn of(text: &str, scratch: &mut Scratch) -> TextHint {
-        let mut is_number = |text: &str| Class::of(text, false, scratch) == Class::Number;
-        let before_unit = match text.rsplit_once([' ', '\u{a0}']) {
-            Some((amount, unit)) if unit.len() <= 3 && unit.chars().all(char::is_alphabetic) => amount,
-            _ => text.trim_end_matches('%').trim_end(),
-        };
-        // `1.2.10` is rather a version.
-        match WrittenDate::read(text).filter(|date| !date.has_short_year || !text.contains('.')) {
-            Some(_) => TextHint::Date,
-            None if is_number(&number::undecorated(text)) => TextHint::Amount,
-            None if is_number(before_unit) => TextHint::NumberWithUnit,
-            None => TextHint::Nothing,
-        }
+/// The type for a text such as `5 Mar 2024`, `$5` or `(3.50)`, which only a given type accepts.
+fn hint(text: &str, scratch: &mut Scratch) -> Option<ColumnType> {
+    // `1.2.10` is rather a version.
+    match WrittenDate::read(text).filter(|date| !date.has_short_year || !text.contains('.')) {
+        Some(_) => Some(ColumnType::Date),
+        None => (Class::of(&number::undecorated(text), false, scratch) == Class::Number)
+            .then_some(ColumnType::Double),
     }
 }
