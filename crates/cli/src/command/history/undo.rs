@@ -116,7 +116,6 @@ impl Arguments {
         let optional = [
             ("scope", self.scope.as_deref().map(Bson::from)),
             ("as", self.new_name.as_deref().map(Bson::from)),
-            // Older servers refuse these fields, even if they are false.
             ("merge", self.merge.then_some(true.into())),
             ("removeAnyway", self.remove_anyway.then_some(true.into())),
             ("bypassDocumentValidation", self.bypass_validation.then_some(true.into())),
@@ -179,9 +178,7 @@ async fn execute(client: &Client, command: Document, json: bool) -> Result<Outco
 
 fn report(reply: &Document, command: &Document, json: bool) -> Result<(), Failure> {
     if json {
-        let mut reply = reply.clone();
-        reply.insert("outcome", Outcome::of(&reply).name());
-        output::json_line(&reply)?;
+        output::json_line(reply)?;
     }
     if shown::count(reply, "statementCount") == 0 {
         shown::left_out(reply).filter(|_| !json).try_for_each(output::say)?;
@@ -278,10 +275,6 @@ async fn pin(client: &Client, command: &mut Document) -> Result<(), ClientError>
     let never = bson::Timestamp { time: u32::MAX, increment: 0 };
     let mut reply =
         client.run_command("admin", doc! { "psdbHistory": scope, "since": never, "limit": 0 }).await?;
-    // An older server tells the time only in a preview.
-    if !reply.contains_key("asOf") {
-        reply = preview(client, command).await?;
-    }
     command.insert("asOf", reply.remove("asOf"));
     Ok(())
 }

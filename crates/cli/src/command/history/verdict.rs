@@ -46,23 +46,11 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// An older server sends no `outcome`, which then follows from its counts.
     pub(super) fn of(reply: &Document) -> Outcome {
         match reply.get_str("outcome") {
             Ok("all") => Outcome::All,
-            Ok("nothing") => Outcome::Nothing,
-            Ok(_) => Outcome::Part,
-            Err(_) if count(reply, "statementCount") > 0 && remaining(reply) == [0, 0] => Outcome::All,
-            Err(_) if changes_something(reply) || count(reply, "alreadyUndone") > 0 => Outcome::Part,
-            Err(_) => Outcome::Nothing,
-        }
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Outcome::Nothing => "nothing",
-            Outcome::Part => "part",
-            Outcome::All => "all",
+            Ok("part") => Outcome::Part,
+            _ => Outcome::Nothing,
         }
     }
 }
@@ -144,14 +132,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_counts_of_an_older_server_give_the_verdict() {
-        for (mut reply, expected) in [
-            (doc! { "reverted": 2, "conflictCount": 1, "overwritten": 1 }, "All of it came back."),
-            (doc! { "alreadyUndone": 2, "conflictCount": 1 }, "Only a part came back: 1 conflict."),
-            (doc! { "removed": 2, "leftOut": ["a"] }, "Only a part came back: 1 step left out."),
-            (doc! { "conflictCount": 2, "dryRun": true }, "Nothing would come back: 2 conflicts."),
+    fn the_last_line_counts_what_remains() {
+        for (reply, expected) in [
+            (doc! { "outcome": "all", "conflictCount": 1, "overwritten": 1 }, "All of it came back."),
+            (doc! { "outcome": "part", "conflictCount": 1 }, "Only a part came back: 1 conflict."),
+            (doc! { "outcome": "part", "leftOut": ["a"] }, "Only a part came back: 1 step left out."),
+            (
+                doc! { "outcome": "nothing", "conflictCount": 2, "dryRun": true },
+                "Nothing would come back: 2 conflicts.",
+            ),
         ] {
-            reply.insert("statementCount", 1);
             assert_eq!(last_line(&reply), expected);
         }
     }

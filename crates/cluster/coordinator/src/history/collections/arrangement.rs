@@ -13,7 +13,6 @@ use cluster::OperationContext;
 use cluster::command::history::UndoCommand;
 use controller::Definitions;
 use futures::FutureExt;
-use query::change_log::HistoryRead;
 
 use super::journal::{Alteration, Journal, Object};
 use super::marks::{Marks, not_kept};
@@ -21,7 +20,6 @@ use super::merge::{copies_validator, is_side_name, side_name};
 use super::names::{self, Obstacle, Plan, Reason, Rules, Subject};
 use super::trace::{Trace, traces};
 use super::usage::Usages;
-use crate::changes::PastEvent;
 use crate::history::History;
 use crate::history::documents::Pages;
 use crate::history::report::{Conflict, Report, WITHHELD};
@@ -225,21 +223,6 @@ impl<'a> Arrangement<'a> {
         let (object, now) = (Object::Collection(id), self.journal.name_of(id).cloned());
         let aside = || self.plan.merges.get(&object).map(|(_, name)| side_name(name, id));
         self.plan.moves.get(&object).cloned().unwrap_or_else(|| now.or_else(aside))
-    }
-
-    /// Visits the events of a collection in a period.
-    pub(super) async fn visit_events(
-        &self,
-        id: CollectionId,
-        period: (Timestamp, Timestamp),
-        visit: &mut (dyn FnMut(&PastEvent) -> Result<()> + Send),
-    ) -> Result<()> {
-        let mut reader =
-            self.history.changes.read_past(period, HistoryRead::Everything, move |own| own.id == id);
-        while let Some(events) = reader.next(self.cx).boxed().await? {
-            events.iter().try_for_each(&mut *visit)?;
-        }
-        Ok(())
     }
 
     /// Plans without removals from now on.

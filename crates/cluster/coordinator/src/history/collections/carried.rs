@@ -9,11 +9,11 @@ use base::{Result, Timestamp};
 use catalog::CollectionRecord;
 use cluster::resolve::live_indexes;
 use futures::FutureExt;
+use query::change_log::HistoryRead;
 
 use super::Arrangement;
 use super::clashes::{Claims, Side};
 use super::journal::Object;
-use crate::changes::PastEvent;
 use crate::history::documents::{Forecast, Pages, UnitId, id_key};
 use crate::history::shown::events_from;
 use crate::history::survey::Survey;
@@ -65,15 +65,20 @@ impl Arrangement<'_> {
         let (history, cx, forecast) = (self.history, self.cx, &Forecast::default());
         let (memory, mut bytes) = (history.cluster.contexts.memory_of(cx).reservation(), 0);
         let (mut written, mut units) = (BTreeMap::<Vec<u8>, Vec<UnitId>>::new(), BTreeSet::new());
-        let mut visit = |past: &PastEvent| {
-            let unit = UnitId::of(&past.logged).filter(|_| self.chooser.has(past));
-            let Some((unit, key)) = unit.zip(past.logged.event.id_key()) else { return Ok(()) };
-            bytes += WRITE_BYTES + key.len();
-            written.entry(key).or_default().push(unit);
-            memory.set(bytes)
-        };
-        let now = history.changes.present(cx, &self.chooser.sight.scope).await?;
-        self.visit_events(source.id, (events_from(first), now), &mut visit).await?;
+        let (now, id) = (history.changes.present(cx, &self.chooser.sight.scope).await?, source.id);
+        let mut reader =
+            history
+                .changes
+                .read_past((events_from(first), now), HistoryRead::Everything, move |own| own.id == id);
+        while let Some(events) = reader.next(cx).boxed().await? {
+            for past in &events {
+                let unit = UnitId::of(&past.logged).filter(|_| self.chooser.has(past));
+                let Some((unit, key)) = unit.zip(past.logged.event.id_key()) else { continue };
+                bytes += WRITE_BYTES + key.len();
+                written.entry(key).or_default().push(unit);
+            }
+            memory.set(bytes)?;
+        }
         let mut pages = Pages::of(target, forecast);
         while let Some(page) = pages.next_with(history, cx, &written).await? {
             for (_, document) in page {

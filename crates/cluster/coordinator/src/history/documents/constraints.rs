@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Result};
 use bytes::Bytes;
 use catalog::{Catalog, CollectionRecord, CollectionState, IndexSpec};
@@ -174,10 +173,6 @@ impl<'a> Constraints<'a> {
     async fn check(&mut self, steps: &[Step]) -> Result<()> {
         let record = steps.first().and_then(|step| self.catalog.collection(step.collection));
         let Some(record) = record.cloned() else { return Ok(()) };
-        if record.state != CollectionState::Active && !self.catalog.has(Feature::WholeUndos) {
-            self.checked.unchecked += steps.len() as u64;
-            return Ok(());
-        }
         let (history, cx) = (self.history, self.cx);
         if self.unlogged.contains(&record.id) {
             for document in history.misfits(cx, steps).boxed().await? {

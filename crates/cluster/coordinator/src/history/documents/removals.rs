@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{CollectionId, Namespace, Result, Stamp, StatementId, Timestamp};
+use base::{CollectionId, Result, Stamp, StatementId, Timestamp};
 use cluster::OperationContext;
-use query::change_log::{Change, HistoryRead, Selection};
+use query::change_log::{Change, Event, HistoryRead, Selection};
 
 use super::entry::Act;
 use super::stranded::{COPIES_MAX, Stranded};
@@ -79,9 +79,8 @@ struct Removal {
     is_back: bool,
 }
 
-struct Search<'a> {
-    chooser: &'a Chooser,
-    vicinity: &'a Vicinity,
+#[derive(Default)]
+struct Search {
     /// The values that the chosen statements have written. `None` stands for an inserted document.
     written: BTreeSet<(Place, Option<Scalar>)>,
     inserted_ids: BTreeSet<u64>,
@@ -102,90 +101,67 @@ impl History {
         now: Timestamp,
         missing: &mut Missing,
     ) -> Result<()> {
-        let name_of = |name: &Namespace| chooser.sight.shown(name);
-        let is_foreign = |past: &PastEvent| {
-            let is_undo = past.logged.event.stamp.as_ref().is_some_and(|stamp| stamp.author.is_undo());
-            !is_undo && !chooser.has(past) && !vicinity.leaving.contains(&past.collection.id)
-        };
-        // Outlines are cheap, and tell which collections must be read.
-        let (mut suspects, anybody) = (BTreeSet::new(), Selection { until: now, ..Selection::default() });
-        let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1);
-        let (user, application) = only_author.cloned().unzip();
-        let own = HistoryRead::Outlines(Selection { user, application, ..anybody.clone() });
-        let mut reader =
-            self.changes.read_past((vicinity.since, now), own, |own| !own.namespace.is_temporary());
-        while let Some(events) = reader.next(cx).await? {
-            for past in events.iter().filter(|past| is_foreign(past)) {
-                let event = &past.logged.event;
-                if !matches!(event.change, Change::Insert(_)) && vicinity.has_author(event.stamp.as_ref()) {
-                    suspects.insert(past.collection.id);
+        // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody's deletes.
+        let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1).cloned();
+        let (mut suspects, mut losses) = (BTreeSet::new(), BTreeMap::new());
+        let counts_deletes = vicinity.removes_collection || !vicinity.filled.is_empty();
+        let passes =
+            [(vicinity.since, only_author, None), (vicinity.first, None, Some(vicinity.databases.clone()))];
+        for (since, author, databases) in passes {
+            let ((user, application), is_anybody) = (author.unzip(), databases.is_some());
+            let read =
+                HistoryRead::Outlines(Selection { user, application, until: now, ..Selection::default() });
+            let mut reader =
+                self.changes.read_past((since, now), read, move |Watched { namespace, .. }: &Watched| {
+                    !namespace.is_temporary()
+                        && databases.as_ref().is_none_or(|all| all.contains(&namespace.database))
+                });
+            while let Some(events) = reader.next(cx).await? {
+                for past in &events {
+                    let event = &past.logged.event;
+                    let may_remove = match event.change {
+                        Change::Insert(_) => false,
+                        Change::Delete if is_anybody && counts_deletes => true,
+                        _ => vicinity.has_author(event.stamp.as_ref()),
+                    };
+                    suspects.extend(
+                        (may_remove && !is_undo(past) && !chooser.has(past)).then_some(past.collection.id),
+                    );
                 }
             }
-        }
-        let databases = vicinity.databases.clone();
-        let is_near =
-            move |own: &Watched| databases.contains(&own.namespace.database) && !own.namespace.is_temporary();
-        let mut reader =
-            self.changes.read_past((vicinity.first, now), HistoryRead::Outlines(anybody), is_near);
-        while let Some(events) = reader.next(cx).await? {
-            for past in
-                events.iter().filter(|past| past.logged.event.change == Change::Delete && is_foreign(past))
-            {
-                if (vicinity.removes_collection || !vicinity.filled.is_empty())
-                    && suspects.insert(past.collection.id)
-                {
-                    suspects.extend(&vicinity.filled);
-                }
-            }
+            losses = reader.into_losses().collections;
         }
         let catalog = self.cluster.catalog.copy();
-        for (id, (collection, until)) in reader.into_losses().collections {
+        for (id, (collection, until)) in losses {
             // The expiry of a time series has no stamps.
             let is_series = catalog.collection(id).is_some_and(|record| record.options.time_series.is_some());
             if until >= vicinity.first && !is_series {
-                missing.add(
-                    format!("later writes to {} have no history", name_of(&collection.namespace)),
-                    false,
-                );
+                let name = chooser.sight.shown(&collection.namespace);
+                missing.add(format!("later writes to {name} have no history"), false);
             }
         }
         if suspects.is_empty() {
             return Ok(());
         }
         suspects.extend(&vicinity.filled);
-        let (written, inserted_ids, copies, removed) = Default::default();
-        let mut search = Search {
-            chooser,
-            vicinity,
-            written,
-            inserted_ids,
-            copies,
-            removed,
-            removed_count: 0,
-            unknown: None,
-        };
+        let mut search = Search::default();
         let memory = self.cluster.contexts.memory_of(cx).reservation();
         let is_suspect = move |own: &Watched| suspects.contains(&own.id);
         let mut reader = self.changes.read_past((vicinity.since, now), HistoryRead::Everything, is_suspect);
         while search.unknown.as_ref().is_none_or(|removal| !removal.is_own)
             && let Some(events) = reader.next(cx).await?
         {
-            events.iter().for_each(|past| search.add(past));
+            events.iter().for_each(|past| search.add(chooser, vicinity, past));
+            let Search { written, inserted_ids, copies, removed_count, .. } = &search;
             memory.set(
-                REMEMBERED_BYTES
-                    * (search.written.len()
-                        + search.inserted_ids.len()
-                        + search.copies.len()
-                        + search.removed_count),
+                REMEMBERED_BYTES * (written.len() + inserted_ids.len() + copies.len() + removed_count),
             )?;
         }
         let describe = |Removal { collection, statement, .. }: &Removal| {
             let who = statement
                 .map_or_else(|| "a write without a history".to_owned(), |id| format!("the statement {id}"));
-            format!(
-                "{who} has deleted or unset data in {}, and is not chosen",
-                name_of(&collection.namespace)
-            )
+            let name = chooser.sight.shown(&collection.namespace);
+            format!("{who} has deleted or unset data in {name}, and is not chosen")
         };
         search.unknown.iter().for_each(|removal| missing.add(describe(removal), removal.is_own));
         for (scalar, removal) in search.removed.values().flatten().filter(|(_, removal)| !removal.is_back) {
@@ -203,16 +179,19 @@ impl History {
     }
 }
 
-impl Search<'_> {
-    fn add(&mut self, past: &PastEvent) {
-        let (PastEvent { collection, logged }, vicinity) = (past, self.vicinity);
+fn is_undo(past: &PastEvent) -> bool {
+    past.logged.event.stamp.as_ref().is_some_and(|stamp| stamp.author.is_undo())
+}
+
+impl Search {
+    fn add(&mut self, chooser: &Chooser, vicinity: &Vicinity, past: &PastEvent) {
+        let PastEvent { collection, logged } = past;
         let (event, stamp) = (&logged.event, logged.event.stamp.as_ref());
         let Some(id) = event.id_key().map(|key| document::key::hash(&key)) else { return };
         let (place, statement) = ((collection.id, id), stamp.map(|stamp| stamp.statement));
-        let (is_undo, is_delete) =
-            (stamp.is_some_and(|own| own.author.is_undo()), event.change == Change::Delete);
-        if !is_undo && self.chooser.has(past) {
-            return self.add_chosen(place, past);
+        let (is_undo, is_delete) = (is_undo(past), event.change == Change::Delete);
+        if !is_undo && chooser.has(past) {
+            return self.add_chosen(place, event);
         }
         // A second run must find what the first has found.
         if statement.is_some_and(|own| [vicinity.undo, undo_of(vicinity.undo)].contains(&own)) {
@@ -225,22 +204,16 @@ impl Search<'_> {
             && (vicinity.removes_collection
                 || self.inserted_ids.contains(&id)
                 || self.inserted_ids.len() >= REMEMBERED_MAX);
-        let is_chosen_insert = if is_delete && !is_undo {
-            self.written.remove(&(place, None))
-        } else {
-            self.written.contains(&(place, None))
-        };
-        let is_near = (is_own || may_be_original)
-            && !is_undo
-            && !is_chosen_insert
-            && !vicinity.leaving.contains(&collection.id);
+        let is_near = (is_own || may_be_original) && !is_undo && !vicinity.leaving.contains(&collection.id);
+        let is_near = is_near && !self.written.contains(&(place, None));
+        if is_delete && !is_undo {
+            self.written.remove(&(place, None));
+        }
         if !is_near && !self.removed.contains_key(&place) {
             return;
         }
-        let (acts, removal) = (
-            Act::all_of(event),
-            Removal { collection: Arc::clone(collection), statement, is_own, is_back: false },
-        );
+        let acts = Act::all_of(event);
+        let removal = Removal { collection: Arc::clone(collection), statement, is_own, is_back: false };
         let is_copied = |scalar: Scalar| self.copies.get(&scalar).is_some_and(|count| *count <= COPIES_MAX);
         let removes =
             |act: &&Act| is_near && (Balance::is_removal(act) || Balance::of([*act]).lost().any(is_copied));
@@ -262,25 +235,19 @@ impl Search<'_> {
         }
     }
 
-    fn add_chosen(&mut self, place: Place, past: &PastEvent) {
-        let has_room = self.written.len() < REMEMBERED_MAX;
-        match &past.logged.event.change {
-            Change::Insert(_) => {
-                if self.copies.len() < REMEMBERED_MAX {
-                    for scalar in
-                        Balance::of(&Act::all_of(&past.logged.event)).gained().filter(Scalar::is_telling)
-                    {
-                        *self.copies.entry(scalar).or_default() += 1;
-                    }
-                }
-                self.written.extend(has_room.then_some((place, None)));
-                self.inserted_ids.extend((self.inserted_ids.len() < REMEMBERED_MAX).then_some(place.1));
+    fn add_chosen(&mut self, place: Place, event: &Event) {
+        let is_insert = matches!(event.change, Change::Insert(_));
+        self.inserted_ids.extend((is_insert && self.inserted_ids.len() < REMEMBERED_MAX).then_some(place.1));
+        if self.written.len() >= REMEMBERED_MAX {
+            return;
+        }
+        self.written.extend(is_insert.then_some((place, None)));
+        for scalar in Balance::of(&Act::all_of(event)).gained() {
+            if !is_insert {
+                self.written.insert((place, Some(scalar)));
+            } else if scalar.is_telling() && self.copies.len() < REMEMBERED_MAX {
+                *self.copies.entry(scalar).or_default() += 1;
             }
-            _ if has_room => {
-                let change = Balance::of(&Act::all_of(&past.logged.event));
-                self.written.extend(change.gained().map(|scalar| (place, Some(scalar))));
-            }
-            _ => {}
         }
     }
 }
