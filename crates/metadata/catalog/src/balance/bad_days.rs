@@ -169,7 +169,10 @@ proptest! {
         if 2 * alive > voters {
             cluster.run(&creation("shop"));
             let are_dead = Vec::from_iter(cluster.shards()[0].all_members().map(|placed| dead[placed.node.get() as usize - 1]));
-            prop_assert_eq!(are_dead, Vec::from_iter((0..voters).map(|at| at >= alive)));
+            // The second copy of a pair has no vote.
+            let is_pair = dead.len() == 2 && factor > 1;
+            prop_assert_eq!(cluster.shards()[0].is_paired, is_pair);
+            prop_assert_eq!(are_dead, Vec::from_iter((0..voters + usize::from(is_pair)).map(|at| at >= alive)));
         } else {
             prop_assert_eq!(cluster.refusal(&creation("shop")).code, Code::OPERATION_FAILED);
         }
