@@ -251,7 +251,8 @@ impl History {
                 all.filter(|(at, own)| *at < serving || record.must_archive(own.shard)).map(|(_, own)| own);
             shards.extend(logging.map(|placement| ShardRef::of_placement(record, placement)));
         }
-        let limits = TrimLimits { forgets_replies: Some(true), ..limits };
+        // An older node would answer a retry with "not executed", and its client would send the write again.
+        let limits = TrimLimits { forgets_replies: catalog.has(Feature::Erasure).then_some(true), ..limits };
         let trim = |shard| ShardCall::new(shard, Operation::TrimLogs(limits));
         self.dispatcher.call_all(cx, shards.into_iter().map(trim).collect()).await.map(drop)
     }

@@ -33,7 +33,7 @@ pub struct TrimLimits {
     /// The only archived log that is trimmed.
     #[n(3)]
     pub only: Option<ShardId>,
-    /// Whether retry records lose their documents too, because the history is removed on request. Earlier releases ignore it.
+    /// Whether retry records lose their documents too, because the history is removed on request. Since the cluster's version 27.
     #[n(4)]
     pub forgets_replies: Option<bool>,
 }
