@@ -143,10 +143,13 @@ impl LogReader {
         limits: TrimLimits,
     ) -> Result<()> {
         self.cluster.threads.offload(cx).await;
-        let mut has_replies = limits.forgets_replies == Some(true);
-        while has_replies {
-            let reply = replica.write_internal(ShardCommand::ForgetReplies { until: limits.until }).await?;
-            has_replies = matches!(reply, ShardReply::Expired { done: false, .. });
+        if limits.forgets_replies == Some(true) {
+            let forget = |from| ShardCommand::ForgetReplies { until: limits.until, from };
+            let mut reply = replica.write_internal(forget(None)).await?;
+            while let ShardReply::RepliesForgotten { rest: Some(rest) } = reply {
+                cx.check(self.cluster.clock.monotonic())?;
+                reply = replica.write_internal(forget(Some(rest))).await?;
+            }
         }
         loop {
             cx.check(self.cluster.clock.monotonic())?;

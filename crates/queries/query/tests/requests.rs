@@ -144,6 +144,34 @@ fn retry_records_of_idle_sessions_are_removed() {
     assert_eq!(shard.run(&expire).reply, Ok(ShardReply::Expired { sessions: 0, done: true }));
 }
 
+#[test]
+fn replies_are_forgotten_in_steps_and_their_statements_do_not_run_again() {
+    let (mut shard, mut writes) = (Shard::new(), Vec::new());
+    for id in 0..1_100_i32 {
+        let (filter, update) = (doc! { "_id": id }, doc! { "$inc": { "n": 1 } });
+        let op = shard.update_op(&filter, &update, false, Some(id.into()), ReturnDocument::After);
+        let mut write = request(vec![op.expect("valid")]);
+        write.session = Some((SessionId((u128::MAX - u128::from(id.unsigned_abs())).to_be_bytes()), 1));
+        shard.write(write.clone());
+        writes.push(write);
+    }
+    let mut forget = |from| {
+        let until = Timestamp::from_u64(u64::MAX);
+        match shard.run(&ShardCommand::ForgetReplies { until, from }).reply {
+            Ok(ShardReply::RepliesForgotten { rest }) => rest,
+            other => panic!("{other:?}"),
+        }
+    };
+    let rest = forget(None);
+    assert!(rest.is_some());
+    assert_eq!(forget(rest), None);
+    let documents = shard.documents();
+    for write in writes {
+        assert_eq!(shard.write(write)[0].outcome, Ok(Outcome::Refused(Code(217))));
+    }
+    assert_eq!(shard.documents(), documents);
+}
+
 /// A command with many statements may take longer than the idle timeout of a session, and is then retried as a whole.
 #[test]
 fn all_retry_records_of_a_transaction_expire_together() {

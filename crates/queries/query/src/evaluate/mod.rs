@@ -151,6 +151,8 @@ pub enum ShardCommand {
     ForgetReplies {
         /// Only from records whose last write was in an entry of this time or an earlier one.
         until: Timestamp,
+        /// The `rest` of the previous reply. `None` begins with the first record.
+        from: Option<Bytes>,
     },
 }
 
@@ -432,7 +434,12 @@ pub enum ShardReply {
         /// Whether all notes are removed.
         done: bool,
     },
-    /// To `ExpireSessions` and `ForgetReplies`.
+    /// To `ForgetReplies`.
+    RepliesForgotten {
+        /// The key of the first page that was not read. `None` at the end.
+        rest: Option<Bytes>,
+    },
+    /// To `ExpireSessions`.
     Expired {
         /// The number of records that were removed.
         sessions: u64,
@@ -562,7 +569,7 @@ fn evaluate(
         }
         ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
-        ShardCommand::ForgetReplies { until } => retry::forget_replies(reader, *until),
+        ShardCommand::ForgetReplies { until, from } => retry::forget_replies(reader, *until, from.clone()),
         ShardCommand::Series(command) => series::evaluate(state, cx, reader, command),
         ShardCommand::Receive(batch) => receive::evaluate(state, derived.count, reader, batch),
         ShardCommand::Probe(probe)

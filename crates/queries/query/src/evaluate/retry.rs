@@ -10,7 +10,7 @@ use std::sync::Arc;
 use base::limits::SESSION_IDLE_MS_MAX;
 use base::{SessionId, ShardId, Timestamp};
 use bytes::Bytes;
-use storage::{Direction, KvBatch, Result};
+use storage::{Direction, KeyRange, KvBatch, Result};
 
 use super::configure::with_state;
 use super::retry_record::{RetryPage, RetryRecord};
@@ -21,8 +21,8 @@ use crate::transaction::PreparedRecord;
 
 /// The number of removed pages after which an `ExpireSessions` ends.
 const EXPIRE_MAX: usize = 10_000;
-/// The number of rewritten pages after which a `ForgetReplies` ends.
-const FORGET_MAX: usize = 256;
+/// The number of pages that one `ForgetReplies` reads. The shard's writes wait meanwhile.
+const FORGET_MAX: usize = 1_000;
 
 /// How long the decisions of prepared transactions are kept, from the time of their snapshots.
 const DECISION_MS_MAX: u64 = 20 * 60 * 1000;
@@ -63,20 +63,25 @@ pub(super) fn expire(state: &ShardState, reader: &dyn Reader, until: Timestamp) 
 }
 
 /// Replaces the outcomes that have a document or an `_id` in the records up to a time.
-pub(super) fn forget_replies(reader: &dyn Reader, until: Timestamp) -> Result<Evaluation> {
-    let mut batch = KvBatch::default();
-    for entry in reader.scan(encoding::retry_range(), Direction::Forward) {
+pub(super) fn forget_replies(
+    reader: &dyn Reader,
+    until: Timestamp,
+    from: Option<Bytes>,
+) -> Result<Evaluation> {
+    let (all, mut batch, mut rest) = (encoding::retry_range(), KvBatch::default(), None);
+    let unread = KeyRange { start: from.unwrap_or(all.start), end: all.end };
+    for (position, entry) in reader.scan(unread, Direction::Forward).enumerate() {
         let (key, value) = entry?;
+        if position == FORGET_MAX {
+            rest = Some(key);
+            break;
+        }
         let page = RetryPage::decode(&key, &value)?;
         if let Some(value) = (page.time <= until).then(|| page.without_values()).flatten() {
             batch.put(key, value);
         }
-        if batch.ops.len() >= FORGET_MAX {
-            break;
-        }
     }
-    let reply = ShardReply::Expired { sessions: batch.ops.len() as u64, done: batch.ops.len() < FORGET_MAX };
-    Ok(Evaluation::new(batch, Ok(reply)))
+    Ok(Evaluation::new(batch, Ok(ShardReply::RepliesForgotten { rest })))
 }
 
 /// Removes the decisions of prepared transactions that no snapshot is old enough for. Returns whether it has removed all.
