@@ -123,7 +123,7 @@ def test_a_write_after_a_rename_is_a_conflict_and_its_former_name_is_not_forgott
     assert "renamed" in str(refusal(history, db.stage, forget=True))
 
 
-def test_a_lost_node_ends_the_keeping(processes):
+def test_a_kept_drop_outlives_a_lost_disk(processes):
     cluster = Cluster(processes, PROGRAM, count=3)
     cluster.await_replicas()
     with cluster[0].connect() as client:
@@ -135,7 +135,8 @@ def test_a_lost_node_ends_the_keeping(processes):
         cluster[2].kill()
         shutil.rmtree(cluster[2].data)
         cluster[2].start()
-        until(lambda: not history(client.shop)["dropped"], "the release")
+        cluster.await_replicas()
+        assert (undo(client, dropping(client.shop))["outcome"], client.shop.c.count_documents({})) == ("all", 1)
 
 
 def test_forgetting_removes_values_and_drops(cluster, client, db):
