@@ -138,6 +138,16 @@ def test_a_copy_stays_if_its_original_is_overwritten(db):
     assert (undo(db.client, 1, **backup)["outcome"], db.a.distinct("old")) == ("part", [3.5])
 
 
+def test_a_transaction_with_a_withheld_half_of_a_moved_amount_says_so(db):
+    def transfer(db):
+        with db.client.start_session() as session, session.start_transaction():
+            db.a.update_one({"_id": 0}, {"$inc": {"price": -2, "tax": 2}}, session=session)
+
+    choice = chosen(db, transfer)
+    db.a.delete_one({"_id": 3})
+    assert_withheld(db, choice)
+
+
 def test_a_computed_flag_stays_if_another_author_has_unset_a_field_of_its_document(db, other):
     choice = chosen(db, lambda db: db.a.update_many({}, [{"$set": {"closed": {"$not": "$active"}}}]))
     other.a.update_one({"_id": 1}, {"$unset": {"active": 1}})

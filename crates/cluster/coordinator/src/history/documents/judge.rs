@@ -351,14 +351,14 @@ impl<'w> Judgement<'w> {
                 found.exchanges.add(&Balance::of(field.iter().copied()), &self.rulings.stranded);
             }
         }
+        let withheld = self.parts.iter().filter(|part| part.fate == Fate::Held(WITHHELD));
+        let withheld = BTreeSet::from_iter(withheld.filter_map(|part| part.write.source.unit));
         let mut later_units = BTreeMap::<String, UnitId>::new();
         for part in self.parts.iter().filter(|part| part.write.is_chosen()) {
             let Some((unit, path)) = part.write.source.unit.zip(part.act.path()) else { continue };
             if part.stays() {
-                let reason = self
-                    .rulings
-                    .reason_to_stay(unit)
-                    .or((part.fate == Fate::Held(WITHHELD)).then_some(WITHHELD));
+                let reason =
+                    self.rulings.reason_to_stay(unit).or(withheld.contains(&unit).then_some(WITHHELD));
                 found.staying.entry(unit).or_insert(reason.unwrap_or(TRANSACTION));
             } else if !matches!(part.act, Act::Nest(_)) {
                 let later = BTreeSet::from_iter(overlapping(&later_units, path).map(|(_, later)| *later));
