@@ -174,19 +174,17 @@ pub enum Feature {
     Witnesses,
     /// Shards check the ballot of a transaction that moves a document.
     FencedMoves,
-    /// Nodes tell a node of another cluster that their cluster lists its address.
-    ForeignClusters,
-    /// The catalog records acknowledged writes that a shard has lost.
-    LostWrites,
-    /// Both copies of a shard without a witness vote.
+    /// The `electionId` of a replica set is a time, and no longer a term.
+    ElectionTimes,
+    /// A majority write waits for both copies of a shard without a witness.
     TwoDisks,
     /// Dropped collections that are kept for an undo move like other data.
     MovedDrops,
-    /// Forgetting a history also erases its values from Raft logs and derived indexes.
+    /// Forgetting a history also erases the documents in retry records.
     Erasure,
-    /// The history has the writes to one document that changed nothing, and streams report a restored collection.
+    /// The history has the updates of one document that changed nothing, and the catalog's log has the changes of users and roles.
     UnchangedWrites,
-    /// A retry finds its statement after its collection was renamed or replaced.
+    /// The catalog recognises the retry of a write whose collection has lost its name.
     RetriesAcrossRenames,
     /// The target of a migration refuses other writes until the cutover.
     MigrationTargets,
@@ -257,8 +255,7 @@ impl Feature {
             Feature::Scripts | Feature::ChosenBounds | Feature::BatchedPipelines => 24,
             Feature::Witnesses => 25,
             Feature::FencedMoves => 26,
-            Feature::ForeignClusters
-            | Feature::LostWrites
+            Feature::ElectionTimes
             | Feature::TwoDisks
             | Feature::MovedDrops
             | Feature::Erasure

@@ -13,7 +13,7 @@ const READS_MAX: usize = 3;
 pub(crate) fn has_connected(client: SocketAddr, server: SocketAddr) -> bool {
     let own = rustix::process::geteuid().as_raw();
     for _ in 0..READS_MAX {
-        let tables = TABLES.map(|path| std::fs::read_to_string(path));
+        let tables = TABLES.map(std::fs::read_to_string);
         let is_unlisted = match &tables[0] {
             Ok(table) => table.lines().nth(1).is_none(),
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,

@@ -61,7 +61,7 @@ impl Roster {
         let (leader, term) = (replica.leader_node(), replica.term());
         let catalog = self.catalog.copy();
         let nodes = catalog.nodes().filter(|node| node.is_member()).cloned().collect();
-        let election = match catalog.has(base::versions::Feature::ForeignClusters) {
+        let election = match catalog.has(base::versions::Feature::ElectionTimes) {
             true => replica.elected_at(term).map(base::Timestamp::to_u64),
             // Drivers would take a leader of an earlier release for outdated, once they have seen a time.
             false => Some(term.get()),

@@ -35,6 +35,10 @@ pub(super) struct Change {
 }
 
 /// What has changed.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all changes are of documents, and a box would cost each an allocation"
+)]
 pub(super) enum What {
     Document {
         collection: Arc<Watched>,

@@ -96,7 +96,7 @@ pub(super) async fn confirm_primary(host: Host, state: Arc<wire::WireState>) {
         };
         let (term, now) = (catalog.term(), Instant::now());
         let (_, since, due) = schedule.filter(|(known, _, _)| *known == term).unwrap_or((term, now, now));
-        if now < due || !catalog.state().has(Feature::ForeignClusters) || !state.is_replica_set() {
+        if now < due || !catalog.state().has(Feature::ElectionTimes) || !state.is_replica_set() {
             continue;
         }
         let time = host.clock().now();
