@@ -158,8 +158,9 @@ impl Reconciler {
         has_second_copy: bool,
     ) -> Option<Command> {
         let correction = catalog.pairs().correction(shard, membership.voters.len(), has_second_copy);
-        correction
-            .filter(|_| membership.voters.len() == 1 || !self.cluster.host.has_bug(Bug::ShrunkWithoutPair))
+        let is_before_shrinking = membership.voters.len() > 1
+            && matches!(correction, Some(Command::SetPaired { is_paired: true, .. }));
+        correction.filter(|_| !(is_before_shrinking && self.cluster.host.has_bug(Bug::ShrunkWithoutPair)))
     }
 
     /// The nodes that must not vote in a group if others can.
