@@ -5,6 +5,12 @@ use interchange::{ColumnType, DecimalMark, Error, ReadOptions, RowKind, Setting}
 use crate::support::{are, csv, open, options, read, read_with, readings, readings_with};
 
 #[test]
+fn round_amounts_with_points_are_refused_under_any_name() {
+    let refused = open("a.csv", "name,gehalt\nAda,45.000\nBob,52.500\n");
+    assert!(matches!(refused, Err(Error::Ambiguous(_))));
+}
+
+#[test]
 fn ordinary_tables_get_no_warning() {
     for text in [
         "name,city\nAda,Bonn\nBob,Ulm\n",

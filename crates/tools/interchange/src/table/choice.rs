@@ -266,7 +266,8 @@ impl<'c> Chooser<'c> {
                 let fits = if fractions == Some(DecimalMark::Comma) {
                     are_thousands
                 } else {
-                    !are_thousands && !numbers.has_unmarked
+                    // Round amounts, such as `45.000`, all end with a zero.
+                    !are_thousands && !numbers.has_unmarked && numbers.padded.count < numbers.marked.count
                 };
                 return fits.then_some(DecimalMark::Point);
             }
