@@ -23,6 +23,9 @@ const OF_ONE_COLLECTION: &[&str] = &[
     "findAndModify",
     "insert",
     "moveChunk",
+    "planCacheClear",
+    "planCacheClearFilters",
+    "planCacheSetFilter",
     "split",
     "splitVector",
     "update",
@@ -31,7 +34,9 @@ const OF_ONE_COLLECTION: &[&str] = &[
 const OF_ONE_DATABASE: &[&str] = &["explain", "mapReduce"];
 /// The commands that may have values of any database.
 const OF_ANY_DATABASE: &[&str] = &["bulkWrite", "psdbHistory", "psdbUndo"];
-const JOINS_AND_WRITES: &[&str] = &["$lookup", "$graphLookup", "$unionWith", "$merge", "$out"];
+/// The stages that read another collection of their database, and those that may write to any database.
+const JOINS: &[&str] = &["$lookup", "$graphLookup", "$unionWith"];
+const WRITES: &[&str] = &["$merge", "$out"];
 /// The field beside [`FULL_COMMAND`] with the database that its reader must be able to read, or with `""` for all databases. Without
 /// this field, the collection of the operation is enough.
 const FULL_COMMAND_DATABASE: &str = "fullCommandDatabase";
@@ -48,8 +53,9 @@ impl ShownCommand {
     /// A command whose form with values is truncated above `bytes_max`.
     pub(crate) fn of(name: &'static str, body: RawDoc<'_>, bytes_max: usize) -> ShownCommand {
         let own_database = body.get("$db").and_then(|database| database.as_str().map(str::to_owned));
-        let joins = body.get("pipeline").is_some_and(|stages| names_collections(&stages));
-        let database = if OF_ANY_DATABASE.contains(&name) {
+        let has = |names| body.get("pipeline").is_some_and(|stages| has_stage(&stages, names));
+        let joins = has(JOINS);
+        let database = if OF_ANY_DATABASE.contains(&name) || has(WRITES) {
             Some(String::new())
         } else if OF_ONE_DATABASE.contains(&name) || (name == "aggregate" && joins) {
             Some(own_database.clone().unwrap_or_default())
@@ -120,13 +126,13 @@ fn short_comment(body: RawDoc<'_>) -> Option<(String, Bson)> {
     is_short.then(|| ("comment".to_owned(), comment))
 }
 
-/// Whether a part of a pipeline may concern another collection. The depth of a command is limited.
-fn names_collections(part: &Value<'_>) -> bool {
+/// Whether a part of a pipeline has a stage with one of these names. The depth of a command is limited.
+fn has_stage(part: &Value<'_>, names: &[&str]) -> bool {
     match part {
         Value::Document(fields) => {
-            fields.iter().any(|(name, value)| JOINS_AND_WRITES.contains(&name) || names_collections(&value))
+            fields.iter().any(|(name, value)| names.contains(&name) || has_stage(&value, names))
         }
-        Value::Array(elements) => elements.iter().any(|element| names_collections(&element)),
+        Value::Array(elements) => elements.iter().any(|element| has_stage(&element, names)),
         _ => false,
     }
 }
