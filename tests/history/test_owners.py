@@ -49,6 +49,7 @@ def test_the_past_of_a_dropped_database_stays_with_those_who_had_it(processes, d
                 assert history(owner.slot.people, id=1)["versions"] == []
                 assert "secret" not in str(list(owner.slot.system.profile.find()))
                 assert [code_of(undo, owner, statement, dryRun=True) for statement in (insert, drop)] == [47, 47]
+                assert code_of(owner.admin.command, "psdbHistory", "slot.people", forget=True) == 13
                 assert undo(owner, 1, scope="slot", since=start)["statementCount"] == 0
                 assert [code_of(each.watch, start_at_operation_time=start) for each in (owner.slot, owner.slot.people)] == [13, 13]
         with node.connect(username="former", password="former") as former, former.slot.watch(start_at_operation_time=start) as stream:

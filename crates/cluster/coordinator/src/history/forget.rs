@@ -23,7 +23,6 @@ use shard::client::ShardCall;
 
 use super::History;
 use super::collections::side_name;
-use super::sight::Sight;
 use super::tally::may_be_wide;
 
 /// How long the newest event stays, so that the streams and backups of whole databases, which are a moment behind, can pass it.
@@ -60,11 +59,22 @@ impl History {
         authority: Option<Arc<Authority>>,
     ) -> Result<Document> {
         let scope = Scope::Collection(name.clone());
-        Sight::new(&scope, authority)?.check_undo(name, const { actions("remove") })?;
+        let sight = self.sight(cx, &scope, authority).await?;
+        sight.check_undo(name, const { actions("remove") })?;
         let limits = TrimLimits::new(self.changes.present(cx, &scope).await?, u64::MAX);
         let spared =
             self.cluster.catalog.now().await?.find(name).filter(|_| only_dropped).map(|record| record.id);
         let target = Target { name, spared };
+        let is_former = |record: &Arc<CollectionRecord>| {
+            record.kept_drop.as_ref().is_some_and(|kept| sight.is_former(name, kept.time))
+        };
+        if target.records(self.cluster.catalog.now().await?.as_ref()).any(is_former) {
+            let message = format!(
+                "not authorized on {name}: the history has a collection of the database's former owner under this name. A user who may \
+                 read all databases can remove it"
+            );
+            return Err(Error::new(Code::UNAUTHORIZED, message));
+        }
         let ids = self.remember(cx, target, limits.until).await?;
         let mut not_reached = self.inform_nodes(&[]).await;
         let mut released = 0;
