@@ -50,8 +50,10 @@ ARGUMENTS = {
     "$vectorSearch": {"index": "places", "path": "at", "queryVector": [0, 0], "limit": 2, "exact": True},
 }
 # These describe the server, and take an empty argument.
-REPORTS = """$changeStream $collStats $currentOp $indexStats $listClusterCatalog $listLocalSessions $listSearchIndexes $listSessions
-    $planCacheStats $querySettings $queryStats $shardedDataDistribution""".split()
+REPORTS = [
+    "$changeStream", "$collStats", "$currentOp", "$indexStats", "$listClusterCatalog", "$listLocalSessions", "$listSearchIndexes",
+    "$listSessions", "$planCacheStats", "$querySettings", "$queryStats", "$shardedDataDistribution",
+]
 # These show their effect only with a further stage.
 FOLLOWERS = {"$score": [{"$set": {"score": {"$meta": "score"}}}]}
 DOCUMENTS = [{"_id": n, "n": 2 * n, "at": [n, 0], "colour": ["red", "blue"][n % 2]} for n in range(6)]
