@@ -108,6 +108,19 @@ def test_a_copy_stays_after_anybody_has_deleted_its_id(db, other, copy):
     assert_withheld(db, choice)
 
 
+def test_a_copy_stays_after_anybody_has_unset_a_field_under_its_id(db, other):
+    choice = chosen(db, COPIES["same ids"])
+    other.a.update_one({}, {"$unset": {"price": 1}})
+    assert_withheld(db, choice)
+
+
+def test_a_copy_in_another_database_stays_after_anybody_has_deleted_its_id(client, db, other):
+    archive = client[f"{db.name}archive"]
+    choice = chosen(archive, lambda archive: archive.a.insert_many(db.a.find()))
+    other.a.delete_one({})
+    assert_withheld(archive, choice)
+
+
 def test_a_copy_stays_if_its_original_was_deleted_first_and_in_another_database(client, db):
     taken, archive = db.a.find_one_and_delete({}), client[f"{db.name}archive"]
     assert_withheld(archive, chosen(archive, lambda archive: archive.a.insert_one({"was": taken})))

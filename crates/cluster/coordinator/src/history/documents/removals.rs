@@ -34,7 +34,8 @@ pub(in crate::history) struct Vicinity {
     /// The databases of the statements. Some removals of other authors count there, from the `first` statement on.
     pub(in crate::history) databases: BTreeSet<String>,
     pub(in crate::history) first: Timestamp,
-    /// The collections into which the statements have inserted. Anybody's delete of one of these `_id`s counts.
+    /// The collections into which the statements have inserted. Anybody's delete of one of these `_id`s counts in all
+    /// databases, and an unset under such an `_id` counts in `databases`.
     pub(in crate::history) filled: BTreeSet<CollectionId>,
     /// Whether the undo removes a collection, whose `_id`s have no events. Then anybody's delete counts.
     pub(in crate::history) removes_collection: bool,
@@ -43,6 +44,10 @@ pub(in crate::history) struct Vicinity {
 }
 
 impl Vicinity {
+    fn has_database(&self, collection: &Watched) -> bool {
+        self.databases.contains(&collection.namespace.database)
+    }
+
     pub(in crate::history) fn has_author(&self, stamp: Option<&Stamp>) -> bool {
         stamp.is_some_and(|Stamp { author, .. }| {
             self.authors.iter().any(|(user, name)| user == author.user() && name == author.application())
@@ -101,14 +106,15 @@ impl History {
         now: Timestamp,
         missing: &mut Missing,
     ) -> Result<()> {
-        // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody's deletes.
+        // Outlines are cheap, and tell which collections must be read: first those of the authors, then those of anybody.
         let only_author = vicinity.authors.first().filter(|_| vicinity.authors.len() == 1).cloned();
         let (mut suspects, mut losses) = (BTreeSet::new(), BTreeMap::new());
-        let counts_deletes = vicinity.removes_collection || !vicinity.filled.is_empty();
-        let passes =
-            [(vicinity.since, only_author, None), (vicinity.first, None, Some(vicinity.databases.clone()))];
-        for (since, author, databases) in passes {
-            let ((user, application), is_anybody) = (author.unzip(), databases.is_some());
+        let has_inserted = !vicinity.filled.is_empty();
+        for (since, author, is_anybody) in
+            [(vicinity.since, only_author, false), (vicinity.first, None, true)]
+        {
+            let (user, application) = author.unzip();
+            let databases = (is_anybody && !has_inserted).then(|| vicinity.databases.clone());
             let read =
                 HistoryRead::Outlines(Selection { user, application, until: now, ..Selection::default() });
             let mut reader =
@@ -119,9 +125,11 @@ impl History {
             while let Some(events) = reader.next(cx).await? {
                 for past in &events {
                     let event = &past.logged.event;
+                    let is_beside = vicinity.has_database(&past.collection);
                     let may_remove = match event.change {
                         Change::Insert(_) => false,
-                        Change::Delete if is_anybody && counts_deletes => true,
+                        Change::Delete if is_anybody && (has_inserted || vicinity.removes_collection) => true,
+                        _ if is_anybody && has_inserted && is_beside => true,
                         _ => vicinity.has_author(event.stamp.as_ref()),
                     };
                     suspects.extend(
@@ -135,7 +143,7 @@ impl History {
         for (id, (collection, until)) in losses {
             // The expiry of a time series has no stamps.
             let is_series = catalog.collection(id).is_some_and(|record| record.options.time_series.is_some());
-            if until >= vicinity.first && !is_series {
+            if until >= vicinity.first && !is_series && vicinity.has_database(&collection) {
                 let name = chooser.sight.shown(&collection.namespace);
                 missing.add(format!("later writes to {name} have no history"), false);
             }
@@ -198,12 +206,11 @@ impl Search {
             return;
         }
         let is_own = vicinity.has_author(stamp);
-        let may_be_original = is_delete
-            && logged.position.time >= vicinity.first
-            && vicinity.databases.contains(&collection.namespace.database)
-            && (vicinity.removes_collection
-                || self.inserted_ids.contains(&id)
-                || self.inserted_ids.len() >= REMEMBERED_MAX);
+        let is_beside = vicinity.has_database(collection);
+        let is_inserted = self.inserted_ids.contains(&id) || self.inserted_ids.len() >= REMEMBERED_MAX;
+        let may_be_original = logged.position.time >= vicinity.first
+            && (is_inserted && (is_delete || is_beside)
+                || vicinity.removes_collection && is_delete && is_beside);
         let is_near = (is_own || may_be_original) && !is_undo && !vicinity.leaving.contains(&collection.id);
         let is_near = is_near && !self.written.contains(&(place, None));
         if is_delete && !is_undo {
