@@ -34,8 +34,8 @@ pub mod transactions;
 mod writes;
 mod statistics;
 pub mod advice;
-mod catalog_views;
 pub mod changes;
+mod catalog_views;
 
 mod reads;
 

@@ -499,21 +499,9 @@ pub(super) fn requests() -> Vec<PeerRequest> {
             key: Some(("a.b".to_owned(), "it pays".to_owned())),
         },
         catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },
-        catalog::Command::SetPaired { shard: ShardId(3), is_paired: true },
-        catalog::Command::HandOverSessions {
-            handover: catalog::watermarks::Handover {
-                namespace: namespace(),
-                collection: base::CollectionId(7),
-                shard: ShardId(3),
-                epoch: Epoch(2),
-                time: read_time().time,
-            },
-            sessions: [(SessionId([5; 16]), i64::MAX)].into_iter().collect(),
-        },
-        catalog::Command::SetReplicationFactor { factor: 3, changes_seen: 2 }
-            .stamped_with(Some(&changes::stamp()), &[base::CollectionId(7)]),
     ];
-    requests.extend(of_nodes.map(|command| PeerRequest::CatalogWrite(Box::new(command))));
+    let commands = of_nodes.into_iter().chain(definitions::of_version_27());
+    requests.extend(commands.map(|command| PeerRequest::CatalogWrite(Box::new(command))));
     requests.push(PeerRequest::CatalogIndex);
     requests.push(PeerRequest::ShardIndex(ShardId(COUNTER_MAX)));
     requests.push(PeerRequest::Loads);

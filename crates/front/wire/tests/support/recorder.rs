@@ -64,10 +64,13 @@ impl Recorder {
             write!(call, " txn={number}").expect("writing to a string does not fail");
         }
         let reads = &cx.reads;
-        if *reads != ReadPreference::default() {
+        if *reads != (ReadPreference { is_majority: reads.is_majority, ..ReadPreference::default() }) {
             write!(call, " reads={:?}", reads.mode).expect("writing to a string does not fail");
             write!(call, " tags={:?} stale={:?} causal={}", reads.tags, reads.staleness_max, reads.causal)
                 .expect("writing to a string does not fail");
+        }
+        if reads.is_majority {
+            call.push_str(" majority");
         }
         if let router::read_time::Cutoff::Wanted(time) = reads.cutoff {
             write!(call, " cutoff={time}").expect("writing to a string does not fail");

@@ -82,3 +82,22 @@ pub(super) fn created() -> catalog::Reply {
     catalog.apply(&changes).expect("its own changes");
     catalog.evaluate(&create).expect("a new collection").1
 }
+
+/// The commands and the fields that are new in that version.
+pub(super) fn of_version_27() -> [catalog::Command; 3] {
+    [
+        catalog::Command::SetPaired { shard: base::ShardId(3), is_paired: true },
+        catalog::Command::HandOverSessions {
+            handover: catalog::watermarks::Handover {
+                namespace: namespace(),
+                collection: base::CollectionId(7),
+                shard: base::ShardId(3),
+                epoch: base::Epoch(2),
+                time: super::read_time().time,
+            },
+            sessions: [(base::SessionId([5; 16]), i64::MAX)].into_iter().collect(),
+        },
+        catalog::Command::SetReplicationFactor { factor: 3, changes_seen: 2 }
+            .stamped_with(Some(&super::changes::stamp()), &[base::CollectionId(7)]),
+    ]
+}
