@@ -104,9 +104,9 @@ fn the_decimal_mark_comes_from_the_column_or_the_file() {
     csv("n,p\n\"12,500\",3.5\n").has("{n: 12500, p: 3.5}").is_clean();
     csv("n;p\n12.500;1.003,5\n").has("{n: 12500, p: 1003.5}").is_clean();
     csv("n;p\n12.500;3,5\n850;4\n").has("{n: 12500, p: 3.5}, {n: 850, p: 4.0}").is_clean();
-    csv("a,n\nx,12.500\n").has("{a: 'x', n: 12.5}").is_clean();
+    csv("a,n\nx,12.500\ny,1.250\n").has("{a: 'x', n: 12.5}, {a: 'y', n: 1.25}").is_clean();
     csv("k,n\n,\"12,500\"\n,850\n").has("{n: 12500}, {n: 850}").is_clean();
-    for text in ["a\tn\nx\t12.500\n", "a;n\nx;12.500\n"] {
+    for text in ["a\tn\nx\t12.500\n", "a;n\nx;12.500\n", "a,n\nx,12.500\n"] {
         are(readings(text, "12.500"), &["{a: 'x', n: 12.5}", "{a: 'x', n: 12500}"]);
     }
     are(readings("a,n\nx,\"12,500\"\n", "12,500"), &["{a: 'x', n: 12500}", "{a: 'x', n: 12.5}"]);

@@ -266,8 +266,8 @@ impl<'c> Chooser<'c> {
                 let fits = if fractions == Some(DecimalMark::Comma) {
                     are_thousands
                 } else {
-                    // Round amounts, such as `45.000`, all end with a zero.
-                    !are_thousands && !numbers.has_unmarked && numbers.padded.count < numbers.marked.count
+                    // Numbers that all end with `00`, such as `45.000` and `52.500`, may well be round amounts.
+                    !are_thousands && !numbers.has_unmarked && numbers.round < numbers.marked.count
                 };
                 return fits.then_some(DecimalMark::Point);
             }

@@ -32,6 +32,8 @@ pub(super) struct Numbers {
     pub(super) exceeds_decimal: bool,
     /// Numbers such as `1.10`.
     pub(super) padded: Tally,
+    /// How many of these end with two zeros.
+    pub(super) round: u64,
     /// The numbers of cells such as `10.2024`, and such as `2024.10`.
     pub(super) month_years: u64,
     pub(super) year_months: u64,
@@ -116,6 +118,7 @@ impl Numbers {
             self.scales = Some((fewest.min(spelling.scale), most.max(spelling.scale)));
             if spelling.scale > 1 && plain.ends_with('0') {
                 self.padded.add(text, line);
+                self.round += u64::from(plain.ends_with("00"));
             }
         }
     }
