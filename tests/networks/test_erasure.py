@@ -75,8 +75,9 @@ def test_a_change_log_does_not_follow_its_archive_out_of_the_area(tmp_path):
         client = nodes[min(archive & holders)].connect()
         with client.shop.watch() as stream:
             start = stream.resume_token
-        for number in range(300):
-            client.shop[name].insert_one({"_id": number, "noise": os.urandom(100_000)})
+        # The log is large, but the collection is too small to be kept for an undo. Each event also has the former document.
+        for _ in range(300):
+            client.shop[name].replace_one({"_id": 0}, {"noise": os.urandom(50_000)}, upsert=True)
         client.shop[name].insert_one({"_id": mark})
         # The copy would reach the mark after 30 seconds.
         client.admin.command("setParameter", backgroundMaxMiBPerSecond=1)
@@ -93,4 +94,4 @@ def test_a_change_log_does_not_follow_its_archive_out_of_the_area(tmp_path):
         until(lambda: not nodes_with(client, f"shop.{name}"), "the end of the copy")
         assert not folders_with(nodes[stranger], mark)
         with client.shop.watch([{"$project": {"documentKey": 1}}], resume_after=start) as stream:
-            assert [stream.next()["documentKey"]["_id"] for _ in range(301)] == [*range(300), mark]
+            assert [stream.next()["documentKey"]["_id"] for _ in range(301)] == [0] * 300 + [mark]
