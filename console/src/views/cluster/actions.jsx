@@ -38,7 +38,8 @@ function ChangeDialog({ title, namespace, changes, onClose }) {
   );
 }
 
-const ONE_DISK = " Shards need three nodes for their copies and witnesses. With fewer, writes stop while a node is down.";
+const ONE_DISK =
+  " Shards need three nodes for their copies and witnesses. With fewer, writes stop while a node is down.";
 
 const drain = (name, warning) => ({
   verb: "Drain",
