@@ -1,6 +1,8 @@
 """A driver never spreads its commands over two clusters unnoticed, but may outlive its cluster."""
 
+import contextlib
 import shutil
+import signal
 import subprocess
 
 import pymongo
@@ -31,6 +33,85 @@ def test_a_driver_of_two_clusters_is_refused_and_stays_with_one(tmp_path):
             with node.connect() as client:
                 counts.append(client.shop.late.count_documents({}))
         assert sorted(counts) == [0, accepted]
+
+
+def test_no_command_of_a_new_driver_reaches_a_second_cluster(tmp_path):
+    with Processes(tmp_path) as processes:
+        nodes = [Node(processes, PROGRAM, name).start() for name in "ab"]
+        with contextlib.ExitStack() as clients:
+            refused = 0
+            for job in range(20):
+                client = clients.enter_context(pymongo.MongoClient([node.address for node in nodes], localThresholdMS=10_000))
+                until(lambda client=client: len(client.nodes) == 2, "both nodes")
+                client.shop.orders.insert_one({"_id": job})
+                try:
+                    assert client.shop.orders.find_one(job)
+                except OperationFailure as refusal:
+                    assert "also uses a node of another cluster" in str(refusal)
+                    refused += 1
+            assert refused
+            # A driver that has seen its error stops nobody else.
+            for node in nodes:
+                with node.connect() as client:
+                    client.shop.orders.find_one()
+
+
+def test_jobs_of_one_command_stop_a_separate_node_until_an_operator_decides(tmp_path):
+    def count(*nodes):
+        with pymongo.MongoClient([node.address for node in nodes], localThresholdMS=10_000) as client:
+            until(lambda: len(client.nodes) == len(nodes), "the nodes")
+            return client.shop.orders.count_documents({})
+
+    def refusal(node):
+        try:
+            count(node)
+        except OperationFailure as error:
+            return error
+
+    with Processes(tmp_path) as processes:
+        nodes = [Node(processes, PROGRAM, name).start() for name in "ab"]
+        with pytest.raises(OperationFailure, match="psdb node keep-address"):
+            for _ in range(200):
+                count(*nodes)
+        stopped = next(node for node in nodes if refusal(node))
+        stopped.kill()
+        stopped.start()
+        assert refusal(stopped).code == 20
+        subprocess.run([PROGRAM, "node", "keep-address", "--uri", stopped.address], env=ENVIRONMENT, capture_output=True, check=True)
+        assert count(stopped) == 0
+
+
+def test_clients_that_move_to_a_new_cluster_for_good_stop_nobody(tmp_path):
+    with Processes(tmp_path) as processes:
+        old, new = [Node(processes, PROGRAM, name).start() for name in "ab"]
+        with old.connect() as client:
+            times = [client.shop.command("insert", "orders", documents=[{}])["$clusterTime"] for _ in range(5)]
+        old.kill()
+        for time in times:
+            with new.connect() as client, client.start_session() as session:
+                session.advance_cluster_time(time)
+                client.admin.command("endSessions", [], session=session)
+        with new.connect() as client:
+            assert client.shop.orders.count_documents({}) == 0
+
+
+def test_the_shell_outlives_a_cluster_of_several_addresses(tmp_path):
+    with Processes(tmp_path) as processes:
+        node = Node(processes, PROGRAM, "single").start()
+        uri = f"mongodb://{node.address},{node.address.replace('127.0.0.1', 'localhost')}/shop"
+        script = "for (let n = 0; n < 4; n++) db.orders.insertOne({}); print('written'); sleep(500); while (!db.go.findOne()) sleep(500)"
+        with subprocess.Popen([PROGRAM, "shell", uri, "--eval", script], env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as shell:
+            try:
+                assert shell.stdout.readline() == "written\n"
+                shell.send_signal(signal.SIGSTOP)
+                node.kill()
+                wipe(node)
+                with node.start().connect() as client:
+                    client.shop.go.insert_one({})
+                shell.send_signal(signal.SIGCONT)
+                assert shell.wait(60) == 0
+            finally:
+                shell.kill()
 
 
 def recover(node):

@@ -111,7 +111,7 @@ enum Action {
         #[arg(long)]
         yes: bool,
     },
-    /// Let a node serve clients again although another cluster lists its address.
+    /// Let a node serve clients again although another cluster, or the clients of one, have listed its address.
     #[command(after_help = "Examples:\n  psdb node keep-address --uri 10.0.0.1\n\n\
         First take the address out of the other cluster's connection strings: its clients would get this cluster's data.")]
     KeepAddress {
@@ -158,10 +158,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             drain(&target.connect()?, &distinct(names), yes).await
         }
         Action::KeepAddress { target } => {
-            target.connect()?.run_command("admin", doc! { "psdbNode": 1, "keepAddress": true }).await?;
-            output::say(
-                "The node serves clients again. Remove it from the other cluster with 'psdb node remove' there",
-            )
+            let reply =
+                target.connect()?.run_command("admin", doc! { "psdbNode": 1, "keepAddress": true }).await?;
+            output::say(match reply.get_array("clusters").is_ok_and(Vec::is_empty) {
+                true => "The node serves clients again",
+                false => {
+                    "The node serves clients again. Remove it from the other cluster with 'psdb node remove' there"
+                }
+            })
         }
         Action::DismissLoss { target, name } => {
             let reply = ask(&target.connect()?, "dismissLoss", &name).await?;

@@ -10,6 +10,7 @@ pub mod literal;
 // Messages.
 pub mod message;
 pub mod compression;
+pub mod signature;
 pub mod reply;
 
 // Signing in.

@@ -3,8 +3,6 @@
 //! The buffer starts with space for the message header, so that one system call sends the reply without another copy.
 //! Encoded documents are copied, never decoded.
 
-use std::sync::OnceLock;
-
 use base::{Code, Error, Reservation};
 use bson::{Bson, Document};
 use bytes::Bytes;
@@ -13,6 +11,7 @@ use document::value::ElementNames;
 use smallvec::SmallVec;
 
 use crate::message::REPLY_PREFIX_BYTES;
+use crate::signature::Signature;
 
 /// The initial size of the body, which is enough for a cursor with one small document. The allocator is faster up to 1 KiB.
 const INITIAL_BYTES: usize = 1024 - REPLY_PREFIX_BYTES;
@@ -250,14 +249,18 @@ impl Reply {
         }
     }
 
-    /// `operationTime` and `$clusterTime`. The signature has no hash, as in MongoDB without authentication. Its `keyId` names the cluster.
-    pub fn times(&mut self, operation: base::Timestamp, time: base::Timestamp, cluster_key: i64) {
+    /// `operationTime` and `$clusterTime`.
+    pub fn times(&mut self, operation: base::Timestamp, time: base::Timestamp, signature: Signature) {
         self.timestamp("operationTime", operation);
         self.begin_document("$clusterTime");
         self.timestamp("clusterTime", time);
         self.begin_document("signature");
-        self.fields_of(no_signature());
-        self.i64("keyId", cluster_key);
+        let hash = signature.hash();
+        self.name(0x05, "hash");
+        self.bytes.extend_from_slice(&(hash.len() as i32).to_le_bytes());
+        self.bytes.push(bson::spec::BinarySubtype::Generic.into());
+        self.bytes.extend_from_slice(&hash);
+        self.i64("keyId", signature.cluster_key);
         self.end();
         self.end();
     }
@@ -388,16 +391,6 @@ impl ArrayIndex {
         }
         self.digits.insert(0, b'1');
     }
-}
-
-/// An encoded document with the field `hash` of an empty signature.
-fn no_signature() -> &'static [u8] {
-    static ENCODED: OnceLock<Vec<u8>> = OnceLock::new();
-    ENCODED.get_or_init(|| {
-        let hash = bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: vec![0; 20] };
-        let signature = bson::doc! { "hash": hash };
-        signature.to_vec().expect("a constant document encodes")
-    })
 }
 
 /// Whether a driver may retry a retryable write that failed with this code.

@@ -1,6 +1,7 @@
 //! The claims of other clusters on this node's address, and the operator's decisions on them.
 //!
-//! `founding` records a claim when another cluster calls a node whose own cluster is in use. `wire` refuses clients while a claim is open.
+//! `founding` records a claim when another cluster calls a node whose own cluster is in use. `wire` records one when it shares its clients
+//! with another cluster, and refuses clients while a claim is open.
 //! Invariant: only an operator ends a claim. Neither a restart nor the silence of the callers does, because their clients may still come here.
 
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use rpc::Call;
 use serde::{Deserialize, Serialize};
 use storage::{DataDirectory, Fault};
-use wire::{AddressClaim, CLAIM_ADVICE};
+use wire::{AddressClaim, Claim};
 
 use crate::failure::describe_call;
 use crate::warnings::Warnings;
@@ -31,6 +32,9 @@ struct Saved {
     open: Vec<(String, String)>,
     /// The clusters whose claims an operator has rejected, the latest first.
     rejected: Vec<String>,
+    /// Whether [`Claim::SharedClients`] is open. Its rejection is not kept, because the claim returns only with new evidence.
+    #[serde(default)]
+    shares_clients: bool,
 }
 
 /// See the module's comment.
@@ -38,7 +42,8 @@ pub(crate) struct Claims {
     directory: Arc<DataDirectory>,
     warnings: Arc<Warnings>,
     saved: Mutex<Saved>,
-    is_open: AtomicBool,
+    is_called: AtomicBool,
+    shares_clients: AtomicBool,
 }
 
 impl Claims {
@@ -52,7 +57,13 @@ impl Claims {
             directory.load(FILE)?.map(|bytes| serde_json::from_slice::<Saved>(&bytes).map_err(damaged));
         let saved = saved.transpose()?.filter(|saved| saved.cluster_id == cluster_id);
         let saved = saved.unwrap_or_else(|| Saved { cluster_id: cluster_id.to_owned(), ..Saved::default() });
-        let claims = Claims { directory, warnings, saved: Mutex::new(saved), is_open: false.into() };
+        let claims = Claims {
+            directory,
+            warnings,
+            saved: Mutex::new(saved),
+            is_called: false.into(),
+            shares_clients: false.into(),
+        };
         claims.publish(&claims.saved.lock());
         Ok(claims)
     }
@@ -70,23 +81,27 @@ impl Claims {
             return;
         }
         saved.open.push((call.cluster_id.clone(), describe_call(call)));
-        self.publish(&saved);
-        if let Err(fault) = self.save(&saved) {
-            tracing::error!(%fault, "cannot save that another cluster lists this node's address");
+        self.record(&saved);
+    }
+
+    fn record(&self, saved: &Saved) {
+        self.publish(saved);
+        if let Err(fault) = self.save(saved) {
+            tracing::error!(%fault, "cannot save that this node's address is claimed for another cluster");
         }
     }
 
     fn publish(&self, saved: &Saved) {
-        self.is_open.store(!saved.open.is_empty(), Ordering::SeqCst);
-        match saved.open.first() {
-            Some((_, call)) => self.warnings.set(
-                WARNING,
-                format!(
-                    "{call}. This node belongs to another cluster, so it serves no clients. {CLAIM_ADVICE}"
-                ),
-            ),
-            None => self.warnings.clear(WARNING),
-        }
+        self.is_called.store(!saved.open.is_empty(), Ordering::SeqCst);
+        self.shares_clients.store(saved.shares_clients, Ordering::SeqCst);
+        let Some(claim) = self.open_claim() else { return self.warnings.clear(WARNING) };
+        let text = match saved.open.first() {
+            Some((_, call)) => {
+                format!("{call}. This node belongs to another cluster, so it serves no clients")
+            }
+            None => format!("this node serves no clients, because {}", claim.reason()),
+        };
+        self.warnings.set(WARNING, format!("{text}. {}", claim.advice()));
     }
 
     fn save(&self, saved: &Saved) -> storage::Result<()> {
@@ -101,15 +116,24 @@ impl std::fmt::Debug for Claims {
 }
 
 impl AddressClaim for Claims {
-    fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Relaxed)
+    fn open_claim(&self) -> Option<Claim> {
+        match self.is_called.load(Ordering::Relaxed) {
+            true => Some(Claim::Member),
+            false => self.shares_clients.load(Ordering::Relaxed).then_some(Claim::SharedClients),
+        }
+    }
+
+    fn note_shared_clients(&self) {
+        let mut saved = self.saved.lock();
+        saved.shares_clients = true;
+        self.record(&saved);
     }
 
     fn reject(&self) -> base::Result<Vec<String>> {
         let mut saved = self.saved.lock();
         let clusters = Vec::from_iter(saved.open.iter().map(|(cluster, _)| cluster.clone()));
         let rejected = clusters.iter().chain(&saved.rejected).take(CLAIMS_MAX).cloned().collect();
-        let decided = Saved { cluster_id: saved.cluster_id.clone(), open: Vec::new(), rejected };
+        let decided = Saved { cluster_id: saved.cluster_id.clone(), rejected, ..Saved::default() };
         self.save(&decided).map_err(|fault| {
             Error::new(Code::INTERNAL_ERROR, format!("cannot save the decision: {fault}"))
         })?;

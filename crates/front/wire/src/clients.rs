@@ -35,7 +35,7 @@ pub(crate) struct Client {
     pub(crate) application: Mutex<Option<String>>,
     /// The counter of the topology in the last reply of a stream of `hello` replies. Its request has the first one.
     pub(crate) streamed_topology: Mutex<Option<i64>>,
-    /// The `$clusterTime` of its last accepted command, as a number. The greatest number before the first (`other_cluster`).
+    /// The `$clusterTime` of its last accepted command, as a number. 0 before the first (`other_cluster`).
     pub(crate) gossiped: AtomicU64,
     /// The time of another cluster for which it was last refused, and since when.
     pub(crate) refused_gossip: Mutex<Option<(base::Timestamp, MonoTime)>>,
@@ -95,7 +95,7 @@ impl Client {
             conversation: Mutex::default(),
             application: Mutex::default(),
             streamed_topology: Mutex::default(),
-            gossiped: AtomicU64::new(u64::MAX),
+            gossiped: AtomicU64::new(0),
             refused_gossip: Mutex::default(),
             load_balanced: AtomicBool::new(false),
             running: Mutex::default(),

@@ -228,14 +228,17 @@ async fn execute<'r>(
     };
     client.end();
     // Only sessions use these times.
-    if call.context.session.is_some()
-        && crate::other_cluster::tells_time(&call, reply.effects.failure.is_some())
-    {
+    if call.context.session.is_some() {
         // A client may wait for the event of its write by this time, or watch for what its read lacks.
         let now = state.backend.operation_time();
         let offload = &call.context.offload;
         let cutoff = || offload.cutoff().filter(|_| !spec.writes);
-        reply.times(offload.event_time().or_else(cutoff).unwrap_or(now), now, state.settings.cluster_key);
+        crate::other_cluster::tell_times(
+            &call,
+            &mut reply,
+            offload.event_time().or_else(cutoff).unwrap_or(now),
+            now,
+        );
     }
     reply
 }

@@ -77,7 +77,7 @@ mod startup_parameters;
 mod service;
 
 pub use access_policy::{AccessPolicy, SignInPolicy};
-pub use address_claim::{AddressClaim, CLAIM_ADVICE};
+pub use address_claim::{AddressClaim, Claim};
 pub use doctor::{AccessSetup, CertificateExpiry, NodeSetup};
 pub use early_clients::answer_early_clients;
 pub use encryption::{KeyRequests, NodeEncryption};

@@ -146,8 +146,8 @@ impl ClientOperations for WireState {
         if let Some(reason) = self.refusal() {
             status.insert(router::REFUSES_CLIENTS, reason);
         }
-        if self.is_claimed() {
-            status.insert(router::REFUSAL_ADVICE, crate::address_claim::CLAIM_ADVICE);
+        if let Some(claim) = self.open_claim() {
+            status.insert(router::REFUSAL_ADVICE, claim.advice());
         }
         status
     }

@@ -1,12 +1,12 @@
 //! Keeps one client from using two clusters (`docs/decisions/138-one-cluster-at-an-address.md`).
 //!
-//! Every node looks like a router, so a driver spreads its commands over all its addresses, whatever clusters they belong to. `dispatch`
-//! therefore checks two things before every command:
+//! Every node looks like a router, so a driver spreads its commands over all its addresses, whatever clusters they belong to. But each
+//! `$clusterTime` names its cluster, and drivers send the latest one with every command. A client that has outlived its cluster brings a time
+//! from before this node's start, which never changes again. `dispatch` checks every command for the signs of a cluster that still runs:
 //!
-//! 1. A node whose address another cluster lists serves nobody (`address_claim`).
-//! 2. Each `$clusterTime` names its cluster, and drivers send the latest one with every command. A client that has moved here from
-//!    another cluster brings that cluster's last time, which never changes again. If a connection brings a newer one, its client is
-//!    still using the other cluster, and is refused.
+//! 1. A command is refused if its time was issued while this node ran, or is later than that of the connection's previous command.
+//! 2. A client that sends only one command shows no sign until its `endSessions`, whose errors nobody sees. If such clients keep bringing
+//!    new times, a node without other members opens a claim (`address_claim`). A node with an open claim serves nobody.
 //!
 //! Always holds: a refusal has no `$clusterTime`. The client thus stays with the other cluster, and that cluster accepts it.
 
@@ -15,13 +15,19 @@ use std::time::Duration;
 
 use base::{Code, Error, Result, Timestamp};
 use catalog::RecoveryId;
+use protocol::reply::Reply;
+use protocol::signature::Signature;
 
-use crate::address_claim::{CLAIM_ADVICE, CLAIM_REASON};
+use crate::address_claim::Claim;
 use crate::call::{Call, Needs};
 use crate::removed_node::is_answered;
 
 /// After a connection has brought the same time of another cluster for so long, its client has left that cluster.
 const REFUSAL_MAX: Duration = Duration::from_secs(5);
+/// A signature that is further in the future comes from a wrong clock, and does not show when its cluster ran.
+const CLOCK_ERROR_MAX_MS: i64 = 1000;
+/// Most clusters whose departing clients a node remembers. Clients choose how many there are.
+const DEPARTURES_MAX: usize = 16;
 
 /// The `keyId` by which `$clusterTime` names a cluster. A recovery makes another cluster.
 pub fn cluster_key(cluster_id: &str, recoveries: &[RecoveryId]) -> i64 {
@@ -33,43 +39,80 @@ pub fn cluster_key(cluster_id: &str, recoveries: &[RecoveryId]) -> i64 {
 }
 
 pub(crate) fn check(call: &Call<'_>) -> Result<()> {
-    if call.state.is_claimed() {
-        return check_claimed(call);
+    if let Some(claim) = call.state.open_claim() {
+        return check_claimed(call, claim);
     }
-    let Some((time, key)) = call.gossiped_time().filter(|_| !matches!(call.spec.needs, Needs::Nothing))
-    else {
-        return Ok(());
+    let Some((time, signature)) = call.gossiped_time() else { return Ok(()) };
+    if signature.cluster_key != call.state.settings.cluster_key {
+        return check_foreign(call, time, signature);
+    }
+    call.client.gossiped.store(time.to_u64(), Ordering::Relaxed);
+    Ok(())
+}
+
+/// Adds `operationTime` and `$clusterTime` to a reply, unless it is a refusal of this module.
+pub(crate) fn tell_times(call: &Call<'_>, reply: &mut Reply, operation: Timestamp, now: Timestamp) {
+    let is_refused = || {
+        let refused = *call.client.refused_gossip.lock();
+        refused.is_some_and(|(time, _)| time.to_u64() > call.client.gossiped.load(Ordering::Relaxed))
     };
-    // Earlier releases name no cluster.
-    let is_foreign = key != 0 && key != call.state.settings.cluster_key;
-    if is_foreign && time.to_u64() > call.client.gossiped.load(Ordering::Relaxed) {
+    if !(call.state.open_claim().is_some() || reply.effects.failure.is_some() && is_refused()) {
+        reply.times(operation, now, signature(call, call.state.clock.wall_ms()));
+    }
+}
+
+/// Adds these times to a `hello` without a session. Drivers take their first cluster time from a handshake. It has that of the node's
+/// start, because the present would replace the time that the client has from another cluster.
+pub(crate) fn tell_times_in_hello(call: &Call<'_>, reply: &mut Reply, is_handshake: bool) {
+    let now = call.state.backend.operation_time();
+    let (time, issued_ms) = match is_handshake {
+        true => (now.min(Timestamp::from_millis(call.state.started_ms)), call.state.started_ms),
+        false => (now, call.state.clock.wall_ms()),
+    };
+    reply.times(now, time, signature(call, issued_ms));
+}
+
+fn signature(call: &Call<'_>, issued_ms: i64) -> Signature {
+    Signature { cluster_key: call.state.settings.cluster_key, issued_ms }
+}
+
+#[cold]
+fn check_claimed(call: &Call<'_>, claim: Claim) -> Result<()> {
+    let decides = call.spec.name == "psdbNode" && call.fields.bool("keepAddress") == Some(true);
+    // Drivers avoid a node that refuses `hello`, and retry elsewhere after `ShutdownInProgress`. That is right if the other cluster is the
+    // real one. Of separate nodes, none has all data, so the application must see the error.
+    let (is_greeting, code) = match claim {
+        Claim::Member => (false, Code::SHUTDOWN_IN_PROGRESS),
+        Claim::SharedClients => (call.spec.name == "hello", Code::ILLEGAL_OPERATION),
+    };
+    if decides || is_greeting || is_answered(call) {
+        return Ok(());
+    }
+    Err(Error::new(
+        code,
+        format!("This node serves no clients, because {}. {}.", claim.reason(), claim.advice()),
+    ))
+}
+
+#[cold]
+fn check_foreign(call: &Call<'_>, time: Timestamp, signature: Signature) -> Result<()> {
+    let now_ms = call.state.clock.wall_ms();
+    let ran_beside =
+        (call.state.started_ms..=now_ms.saturating_add(CLOCK_ERROR_MAX_MS)).contains(&signature.issued_ms);
+    if matches!(call.spec.needs, Needs::Nothing) {
+        if ran_beside && call.spec.name == "endSessions" {
+            note_departure(call, signature, now_ms);
+        }
+        return Ok(());
+    }
+    let previous = call.client.gossiped.load(Ordering::Relaxed);
+    if time.to_u64() > previous && (previous != 0 || ran_beside) {
         check_still_used(call, time)?;
     }
     call.client.gossiped.store(time.to_u64(), Ordering::Relaxed);
     Ok(())
 }
 
-/// Whether a reply may have this cluster's time.
-pub(crate) fn tells_time(call: &Call<'_>, has_failed: bool) -> bool {
-    let is_refused = || {
-        let refused = *call.client.refused_gossip.lock();
-        refused.is_some_and(|(time, _)| time.to_u64() > call.client.gossiped.load(Ordering::Relaxed))
-    };
-    !(call.state.is_claimed() || has_failed && is_refused())
-}
-
-/// Fails with `ShutdownInProgress` (91), after which drivers avoid the node, and retry on another one.
-#[cold]
-fn check_claimed(call: &Call<'_>) -> Result<()> {
-    let decides = call.spec.name == "psdbNode" && call.fields.bool("keepAddress") == Some(true);
-    if decides || is_answered(call) {
-        return Ok(());
-    }
-    let message = format!("This node serves no clients, because {CLAIM_REASON}. {CLAIM_ADVICE}.");
-    Err(Error::new(Code::SHUTDOWN_IN_PROGRESS, message))
-}
-
-#[cold]
 fn check_still_used(call: &Call<'_>, time: Timestamp) -> Result<()> {
     let (mut refused, now) = (call.client.refused_gossip.lock(), call.state.clock.monotonic());
     let since = refused.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
@@ -81,4 +124,24 @@ fn check_still_used(call: &Call<'_>, time: Timestamp) -> Result<()> {
                    one cluster in the connection string or the load balancer: 'psdb node list' shows them. To make one cluster of \
                    separate nodes, start all but one on empty data directories with --join.";
     Err(Error::new(Code::ILLEGAL_OPERATION, message))
+}
+
+/// One departing client may have moved here for good. But if the other cluster has served a second one since, both clusters are in use.
+fn note_departure(call: &Call<'_>, signature: Signature, now_ms: i64) {
+    let (state, key) = (call.state, signature.cluster_key);
+    let is_stranger = state.settings.authorization && call.context.user.is_none();
+    let Some(claims) = &state.settings.address_claim else { return };
+    if is_stranger || state.backend.members().nodes.len() > 1 {
+        return;
+    }
+    let mut departures = state.departures.lock();
+    if departures.len() >= DEPARTURES_MAX && !departures.contains_key(&key) {
+        departures.pop_first();
+    }
+    if signature.issued_ms > *departures.entry(key).or_insert(now_ms.max(signature.issued_ms)) {
+        // Clients that have begun before the operator's decision prove nothing after it.
+        departures.clear();
+        drop(departures);
+        claims.note_shared_clients();
+    }
 }

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::access_policy::{AccessPolicy, SignInPolicy};
-use crate::address_claim::{AddressClaim, CLAIM_REASON};
+use crate::address_claim::{AddressClaim, Claim};
 use crate::clients::{Client, Clients};
 use crate::cursor_sessions::CursorSessions;
 use crate::facts::Facts;
@@ -144,6 +144,10 @@ pub struct WireState {
     /// Identifies this process in `topologyVersion`, and as `serviceId`.
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
+    /// The wall clock at that moment.
+    pub(crate) started_ms: i64,
+    /// For other clusters, by their keys: when one of their clients first ended its sessions here (`other_cluster`).
+    pub(crate) departures: Mutex<BTreeMap<i64, i64>>,
     topologies: Topologies,
     /// See [`WireState::confirm_primary`].
     pub(crate) confirmed_primary: Mutex<Timestamp>,
@@ -161,13 +165,16 @@ impl WireState {
         entropy: Arc<dyn Entropy>,
         settings: Settings,
     ) -> WireState {
-        let [s0, s1, s2, s3] = Timestamp::from_millis(clock.wall_ms()).seconds.to_be_bytes();
+        let started_ms = clock.wall_ms();
+        let [s0, s1, s2, s3] = Timestamp::from_millis(started_ms).seconds.to_be_bytes();
         let [a, b, c, d, e, f, g, h] = entropy.next_u64().to_be_bytes();
         let mut metrics = Metrics::default();
         metrics.commands.resize_with(commands, CommandCounts::default);
         WireState {
             process_id: ObjectId::from_bytes([s0, s1, s2, s3, a, b, c, d, e, f, g, h]),
             started: clock.monotonic(),
+            started_ms,
+            departures: Mutex::default(),
             issuers: IssuerKeys::of(&settings.access.providers),
             password_guesses: PasswordGuesses::default(),
             backend,
@@ -255,16 +262,16 @@ impl WireState {
 
     /// Why this node refuses reads and writes that another node would execute, if it does.
     pub fn refusal(&self) -> Option<&'static str> {
-        if self.is_claimed() {
-            return Some(CLAIM_REASON);
+        if let Some(claim) = self.open_claim() {
+            return Some(claim.reason());
         }
         let audits_data = !self.settings.access.audit_filter.is_empty();
         (audits_data && self.audit_log()?.is_refusing()).then_some("the required audit log cannot be written")
     }
 
-    /// Whether another cluster lists this node's address, and no operator has decided on that.
-    pub(crate) fn is_claimed(&self) -> bool {
-        self.settings.address_claim.as_ref().is_some_and(|claim| claim.is_open())
+    /// Why the clients at this address may mean another cluster, unless an operator has decided on that.
+    pub(crate) fn open_claim(&self) -> Option<Claim> {
+        self.settings.address_claim.as_ref()?.open_claim()
     }
 
     /// Why this node sends its clients to other nodes, if it does.

@@ -223,7 +223,7 @@ impl Servers {
         if socket.server.is_impaired {
             self.avoid(position);
         }
-        self.check_cluster(position, socket.server)?;
+        self.check_cluster(position, socket.server).await?;
         let signing_in = sign_in(&mut socket, &self.options.sign_in, &self.keys);
         match timeout(limit.saturating_sub(began.elapsed()).max(SIGN_IN_TIME_MIN), signing_in).await {
             Ok(Ok(())) => Ok(Ok(socket)),
@@ -234,18 +234,36 @@ impl Servers {
     }
 
     /// Fails if the server belongs to another cluster than one that is in use. Commands would go to both.
-    fn check_cluster(&self, position: usize, described: ServerDescription) -> Result<(), ClientError> {
-        let (server, key) = (self.server(position), described.cluster_key.filter(|_| !described.is_removed));
+    async fn check_cluster(
+        self: &Arc<Self>,
+        position: usize,
+        described: ServerDescription,
+    ) -> Result<(), ClientError> {
+        let key_of = |described: ServerDescription| described.cluster_key.filter(|_| !described.is_removed);
+        let (server, key) = (self.server(position), key_of(described));
         server.state.lock().cluster_key = key;
-        let differs =
-            |other: &&Server| other.state.lock().cluster_key.zip(key).is_some_and(|(one, two)| one != two);
-        match self.servers.iter().find(differs) {
-            Some(other) => Err(ClientError::Invalid(format!(
-                "{} and {} belong to different clusters: list only the nodes of one cluster, which 'psdb node list' shows",
-                other.host, server.host
-            ))),
-            None => Ok(()),
+        let differs = |other: Option<i64>| other.zip(key).is_some_and(|(one, two)| one != two);
+        for (at, other) in self.servers.iter().enumerate() {
+            if !differs(other.state.lock().cluster_key) {
+                continue;
+            }
+            // The whole cluster may have been replaced since the last connection to that server.
+            match Socket::open(&other.host, &self.options, CHECK_TIMEOUT).await {
+                Ok(socket) if differs(key_of(socket.server)) => {
+                    return Err(ClientError::Invalid(format!(
+                        "{} and {} belong to different clusters: list only the nodes of one cluster, which 'psdb node list' shows",
+                        other.host, server.host
+                    )));
+                }
+                Ok(socket) => {
+                    let mut state = other.state.lock();
+                    state.idle.clear();
+                    state.cluster_key = key_of(socket.server);
+                }
+                Err(reason) => self.mark_failed(at, reason),
+            }
         }
+        Ok(())
     }
 
     fn deadline(&self) -> Instant {

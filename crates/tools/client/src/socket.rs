@@ -20,6 +20,7 @@ use protocol::message::{
 };
 use protocol::reply::Reply;
 use protocol::scram::Mechanism;
+use protocol::signature::Signature;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -274,16 +275,10 @@ fn describe(hello: DocRef<'_>) -> ServerDescription {
         is_removed: is_set("removed"),
         is_impaired: is_set("psdbImpaired"),
         service_id,
-        cluster_key: cluster_key(hello),
+        cluster_key: hello
+            .get("$clusterTime")
+            .and_then(|time| Some(Signature::of(time.as_document()?.get("signature")?)?.cluster_key)),
     }
-}
-
-/// MongoDB has a hash beside its `keyId`, which changes with its keys.
-fn cluster_key(hello: DocRef<'_>) -> Option<i64> {
-    let signature = hello.get("$clusterTime")?.to_bson();
-    let signature = signature.as_document()?.get_document("signature").ok()?;
-    let has_no_hash = signature.get_binary_generic("hash").ok()?.iter().all(|byte| *byte == 0);
-    signature.get_i64("keyId").ok().filter(|key| *key != 0 && has_no_hash)
 }
 
 /// The first compressor in the server's list that the connection string has too.

@@ -414,13 +414,11 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The time in `$clusterTime`, and the `keyId` of its signature.
-    pub(crate) fn gossiped_time(&self) -> Option<(base::Timestamp, i64)> {
+    /// The time in `$clusterTime`, if it has a signature of PSDB.
+    pub(crate) fn gossiped_time(&self) -> Option<(base::Timestamp, protocol::signature::Signature)> {
         let given = self.common("$clusterTime")?;
-        match (given.get("clusterTime")?, given.get("signature")?.as_document()?.get("keyId")?) {
-            (Value::Timestamp(time), Value::Int64(key)) => Some((time, key)),
-            _ => None,
-        }
+        let Value::Timestamp(time) = given.get("clusterTime")? else { return None };
+        Some((time, protocol::signature::Signature::of(given.get("signature")?)?))
     }
 
     fn read_session(&mut self) -> Result<()> {

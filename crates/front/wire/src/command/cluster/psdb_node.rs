@@ -96,12 +96,13 @@ fn keep_address(call: &Call<'_>) -> Result<Reply> {
     if call.fields.bool("keepAddress") != Some(true) {
         return Err(Error::bad_value("psdbNode: keepAddress must be true"));
     }
-    let claim = call.state.settings.address_claim.as_ref();
-    let clusters = claim.map(|claim| claim.reject()).transpose()?.unwrap_or_default();
-    if clusters.is_empty() {
+    let Some(claims) =
+        call.state.settings.address_claim.as_ref().filter(|claims| claims.open_claim().is_some())
+    else {
         let message = "no other cluster claims the address of this node: connect only to the node that refuses its clients";
         return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-    }
+    };
+    let clusters = claims.reject()?;
     let mut reply = Reply::new();
     reply.strings("clusters", clusters.iter().map(String::as_str));
     Ok(reply.ok())

@@ -16,6 +16,7 @@ use protocol::compression::Compressor;
 use protocol::reply::Reply;
 use tracing::debug;
 
+use crate::address_claim::Claim;
 use crate::authentication::handshake;
 use crate::call::{Audit, Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored};
@@ -179,7 +180,7 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
     reply.i32("maxWireVersion", WIRE_VERSION_MAX);
     reply.bool("readOnly", false);
     // Only the command line gets this far on such a node (`removed_node`, `other_cluster`), and then prefers the other nodes.
-    if call.state.backend.is_removed() || call.state.is_claimed() {
+    if call.state.backend.is_removed() || call.state.open_claim() == Some(Claim::Member) {
         reply.bool("removed", true);
     }
     if call.state.impairment().is_some() {
@@ -190,10 +191,8 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
         reply.strings("compression", compressors);
     }
     reply.fields(sign_in);
-    // A handshake has no session, and drivers take their first cluster time from it.
     if call.context.session.is_none() {
-        let now = call.state.backend.operation_time();
-        reply.times(now, now, call.state.settings.cluster_key);
+        crate::other_cluster::tell_times_in_hello(call, &mut reply, call.fields.value("client").is_some());
     }
     reply.ok()
 }
