@@ -43,13 +43,6 @@ const TIMES: &str = "arrival checkin checkout clock departure duration times abf
 const BOUNDS: &str = "begin closes end finish from opening opens start to until beginn bis ende von";
 const AMOUNTS: &str = "amount balance betrag cost preis price rate value";
 
-/// Words that name a column of whole things, which have no fractions.
-const COUNTS: &str =
-    "count einwohner inhabitants people pieces population qty quantity stock units views visitors visits";
-
-/// Words that name a column of degrees, which have no thousands.
-const COORDINATES: &str = "lat latitude lng lon longitude";
-
 /// The usual names of an array of records.
 const LISTS: &str = "data docs documents entries features hits records results rows value";
 
@@ -134,16 +127,6 @@ pub(crate) fn names_a_time(name: &str) -> bool {
 /// Whether a column with this name has prices or the like.
 pub(crate) fn names_an_amount(name: &str) -> bool {
     words(name).iter().any(|word| has(AMOUNTS, word))
-}
-
-/// Whether a column with this name counts things.
-pub(crate) fn names_a_count(name: &str) -> bool {
-    words(name).iter().any(|word| has(COUNTS, word))
-}
-
-/// Whether a column with this name has latitudes or longitudes.
-pub(crate) fn names_a_coordinate(name: &str) -> bool {
-    name.eq_ignore_ascii_case("long") || words(name).last().is_some_and(|word| has(COORDINATES, word))
 }
 
 /// Whether a column with this name may have codes such as `1.10`.

@@ -5,9 +5,29 @@ use interchange::{ColumnType, DecimalMark, Error, ReadOptions, RowKind, Setting}
 use crate::support::{are, csv, open, options, read, read_with, readings, readings_with};
 
 #[test]
-fn round_amounts_with_points_are_refused_under_any_name() {
-    let refused = open("a.csv", "name,gehalt\nAda,45.000\nBob,52.500\n");
-    assert!(matches!(refused, Err(Error::Ambiguous(_))));
+fn the_name_of_a_column_never_chooses_its_decimal_mark() {
+    for name in ["gehalt", "population", "lat", "price", "v"] {
+        for delimiter in [",", ";", "\t"] {
+            let table = |rows: &str| format!("name|{name}|other\n{rows}").replace('|', delimiter);
+            for (first, second) in [("45.000", "52.500"), ("1.250", "2.125"), ("843.839", "850")] {
+                let both = readings(&table(&format!("a|{first}|1\nb|{second}|2\n")), first);
+                assert_eq!(
+                    [both[0].columns[1].kind, both[1].columns[1].kind],
+                    [ColumnType::Double, ColumnType::Int]
+                );
+            }
+            for rows in ["a|1.250|1\nb|0.125|2\n", "a|1.250|1.5\nb|2.125|2\n"] {
+                assert_eq!(csv(&table(rows)).documents[0].get_f64(name).ok(), Some(1.25));
+            }
+        }
+    }
+}
+
+#[test]
+fn only_numbers_show_the_mark_of_another_column() {
+    for other in ["192.168.100.200", "01.5", "1 234,5", "25,465,587"] {
+        readings(&format!("name\tv\tother\na\t1.250\t{other}\n"), "\"v\"");
+    }
 }
 
 #[test]
@@ -35,7 +55,7 @@ fn ordinary_tables_get_no_warning() {
         "name,price\na,1999.99\nb,12.2024\nc,2019.5\n",
         "Filiale,Q1,Q2\nBonn,1,2\nUlm,3,4\n",
         "name,time,price\na,9.58,10.30\nb,9.69,11.45\n",
-        "name,lat,lon\nBerlin,52.521,13.405\nMunich,48.137,11.575\n",
+        "name,lat,lon\nBerlin,52.521,13.405\nMunich,48.137,11.57\n",
         "Classifier,F1-score\nForest,0.91\nBayes,0.85\n",
         "price,opening_balance,debt_to_equity\n1.45,10.50,1.25\n2.30,11.25,0.4\n5.00,1.00,1\n",
         "name,price_from\na,0.25\nb,1.50\n",
@@ -171,9 +191,12 @@ fn each_reading_settles_all_doubts_unless_they_are_too_many() {
 
 #[test]
 fn times_and_versions_prove_no_decimal_point() {
-    for (delimiter, name) in [(";", "v"), (",", "time"), ("\t", "version")] {
+    for (delimiter, name, words) in
+        [(";", "v", "people"), (",", "time", "time"), ("\t", "version", "version")]
+    {
         let text = format!("city;people;{name}\nTurin;843.839;10.30\nGenoa;558.745;11.45\n");
-        readings(&text.replace(';', delimiter), "\"people\"");
+        let all = readings(&text.replace(';', delimiter), words);
+        assert!(all.iter().any(|reading| reading.documents[0].get_i32("people").is_ok()), "{all:?}");
     }
     readings("name,Net Long\nGold,215.301\nOil,850\n", "215.301");
 }
@@ -205,10 +228,8 @@ fn a_formula_that_is_only_text_gives_that_text() {
 
 #[test]
 fn periods_times_and_versions_never_become_numbers_silently() {
-    let months = "name;v\na;1.2024\nb;10.2024\nc;11.2020\n";
-    csv(months).has("{name: 'a', v: '1.2024'}, {name: 'b', v: '10.2024'}, {name: 'c', v: '11.2020'}");
-    csv(months).warns("a month", Some(Setting::Type("v".to_owned(), ColumnType::Double)));
     for (name, first, second) in [
+        ("v", "1.2024", "10.2024"),
         ("v", "2024.10", "2024.11"),
         ("v", "1.9", "1.10"),
         ("appVersion", "1.10", "1.11"),
@@ -239,7 +260,7 @@ fn periods_times_and_versions_never_become_numbers_silently() {
 fn each_column_may_have_its_own_decimal_mark() {
     let text = "name;price;lat\na;3,50;52.520\nb;4,20;48.137\n";
     let documents = "{name: 'a', price: 3.5, lat: 52.52}, {name: 'b', price: 4.2, lat: 48.137}";
-    csv(text).has(documents).is_clean();
+    readings(text, "\"lat\"")[0].has(documents).is_clean();
     let own = options!(column_marks: vec![("lat".to_owned(), DecimalMark::Point)]);
     read_with("a.csv", text, ReadOptions { decimal_mark: Some(DecimalMark::Comma), ..own }).has(documents);
     for text in [
@@ -261,6 +282,7 @@ fn one_column_may_mix_both_decimal_marks() {
         &["{v: 3.5}, {v: 52520.0}", "{v: '3,50'}, {v: '52.520'}"],
     );
     readings("k;v\n;3.5\n;1,250\n", "another decimal mark");
+    csv("k,v\n,3.5\n,\"1,250\"\n").has("{v: 3.5}, {v: 1250.0}").is_clean();
     csv("name;v\na;3,50\nb;52.520\nc;1.234,50\n").is_clean();
 }
 

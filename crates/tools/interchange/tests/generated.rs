@@ -1,4 +1,5 @@
-//! Generated tables, saved in the ways in which programs and people save them. `PSDB_FILE_ROUNDS` asks for more of them.
+//! Generated tables, saved in the ways in which programs and people save them. `PSDB_FILE_ROUNDS` asks for more of them, and
+//! `PSDB_FILE_SEED` is the first seed.
 //!
 //! A file gives exactly its table, or it is refused. It may be refused only if it has a trait with two readings, and then one of the
 //! offered readings gives its table.
@@ -192,9 +193,11 @@ fn leads_to(table: &Table, bytes: &[u8], options: &ReadOptions) -> bool {
 
 #[test]
 fn a_file_is_read_rightly_or_refused_with_its_readings() {
-    let rounds = std::env::var("PSDB_FILE_ROUNDS").map_or(600, |rounds| rounds.parse().expect("a number"));
+    let setting =
+        |name, usual: u64| std::env::var(name).map_or(usual, |text| text.parse().expect("a number"));
+    let (first, rounds) = (setting("PSDB_FILE_SEED", 0), setting("PSDB_FILE_ROUNDS", 600));
     let (mut faults, mut refused) = (Vec::new(), 0);
-    for seed in 0..rounds {
+    for seed in first..first + rounds {
         let (bytes, table, is_ambiguous) = generate(&mut Rng::with_seed(seed));
         let fault = match table_of(&bytes, &ReadOptions::default()) {
             Ok(Some(read)) if read == table => continue,

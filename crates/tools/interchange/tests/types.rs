@@ -104,7 +104,6 @@ fn the_decimal_mark_comes_from_the_column_or_the_file() {
     csv("n,p\n\"12,500\",3.5\n").has("{n: 12500, p: 3.5}").is_clean();
     csv("n;p\n12.500;1.003,5\n").has("{n: 12500, p: 1003.5}").is_clean();
     csv("n;p\n12.500;3,5\n850;4\n").has("{n: 12500, p: 3.5}, {n: 850, p: 4.0}").is_clean();
-    csv("a,n\nx,12.500\ny,1.250\n").has("{a: 'x', n: 12.5}, {a: 'y', n: 1.25}").is_clean();
     csv("k,n\n,\"12,500\"\n,850\n").has("{n: 12500}, {n: 850}").is_clean();
     for text in ["a\tn\nx\t12.500\n", "a;n\nx;12.500\n", "a,n\nx,12.500\n"] {
         are(readings(text, "12.500"), &["{a: 'x', n: 12.5}", "{a: 'x', n: 12500}"]);
@@ -230,7 +229,18 @@ fn lists_and_codes_never_become_numbers_silently() {
         let all = readings(&format!("k\t{name}\nx\t{cell}\n"), cell);
         all.last().expect("a reading").has(&format!("{{k: 'x', {name}: '{cell}'}}"));
     }
-    column(&["25,465,587", "22"], options!(), &["25465587", "22"]).is_clean();
+    for cell in ["25,465,587", "80,443", "101,102", "20,110", "2,3", "80,8081"] {
+        for other in ["1", "0.5"] {
+            let all = readings(&format!("k,v,w\nx,\"{cell}\",{other}\ny,22,2\n"), cell);
+            assert_eq!(all.last().and_then(|reading| reading.documents[0].get_str("v").ok()), Some(cell));
+        }
+    }
+    for (cell, number) in [("25,065,587", "25065587"), ("8,336,817", "8336817"), ("52,500,100", "52500100")] {
+        column(&["25,465,587", cell], options!(), &["25465587", number]).is_clean();
+    }
+    column(&["25,465,587"], options!(decimal_mark: Some(DecimalMark::Point)), &["25465587"]).is_clean();
+    csv("v,w\n\"80,443\",\"1,234.5\"\n").has("{v: 80443, w: 1234.5}").is_clean();
+    csv("v,w\n\"2,3\",\"3,50\"\n").has("{v: 2.3, w: 3.5}").is_clean();
     are(readings(&table(&["3", "1.200"]), "1.200"), &["{v: 3.0}, {v: 1.2}", "{v: 3}, {v: 1200}"]);
     column(&["1,234,567", "3.0"], typed(ColumnType::Int), &["1234567", "3"]).is_clean();
     are(readings_with("a.tsv", table(&["1.000"]), typed(ColumnType::Int), "1.000"), &["", "{v: 1000}"]);

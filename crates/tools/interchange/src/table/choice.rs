@@ -1,7 +1,7 @@
 //! Chooses the type of each column from its profile.
 //!
 //! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text. Where the
-//! same cells may be two different values, nothing is chosen: that is a doubt.
+//! same cells may be two different values, nothing is chosen: that is a doubt. The name of a column never chooses its decimal mark.
 
 use super::column::Column;
 use super::header::Heading;
@@ -12,15 +12,12 @@ use crate::number;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 use crate::warning::Warnings;
-use crate::words::{
-    names_a_code, names_a_coordinate, names_a_count, names_a_sequence, names_a_time, names_an_amount,
-};
+use crate::words::{names_a_code, names_a_sequence, names_a_time, names_an_amount};
 
 /// What holds for the whole table.
 pub(super) struct Chooser<'c> {
     options: &'c ReadOptions,
     delimiter: Option<u8>,
-    has_header: bool,
     /// Whether the writer has quoted some values and not others, or may be an export that has only strings.
     do_quotes_mean_text: bool,
     /// Whether a value has no quotes.
@@ -30,8 +27,8 @@ pub(super) struct Chooser<'c> {
     evident_order: Option<DateOrder>,
     /// Whether one of these columns has separators of thousands too.
     has_groups: bool,
-    /// Whether any column shows its own mark.
-    has_evident_marks: bool,
+    /// Whether any column shows its own mark, or may have lists. One mark for the whole file would override that.
+    has_own_marks: bool,
     warnings: &'c mut Warnings,
 }
 
@@ -48,20 +45,14 @@ impl<'c> Chooser<'c> {
         let may_be_export = heading.has_header
             && matches!(delimiter, Some(b',' | b'\t'))
             && !profiles.iter().any(|profile| profile.is_foreign);
-        // Times and versions have points in every country, and lists have commas.
-        let marked = profiles.iter().zip(&heading.names).filter_map(|(profile, name)| {
-            let mark = profile.evident_mark().filter(|_| profile.given.is_some() || !profile.texts.any())?;
-            let numbers = profile.with(mark);
-            let is_number = may_be_code(name, mark, numbers).is_none()
-                && !(delimiter == Some(b';') && numbers.may_be_times());
-            is_number.then_some((mark, numbers))
-        });
+        let marked = profiles.iter().filter_map(|profile| witness(profile, delimiter));
         Chooser {
             options,
-            has_evident_marks: profiles.iter().any(|profile| profile.evident_mark().is_some()),
-            has_groups: marked.clone().any(|(_, numbers)| numbers.has_groups),
+            has_own_marks: profiles
+                .iter()
+                .any(|it| it.evident_mark().is_some() || it.with_point.may_be_lists()),
+            has_groups: marked.clone().any(|(_, numbers)| numbers.has_evident_groups),
             delimiter,
-            has_header: heading.has_header,
             do_quotes_mean_text: !heading.is_quoted && (has_bare || may_be_export),
             has_bare,
             evident_mark: unanimous(marked.map(|(mark, _)| mark)),
@@ -71,8 +62,7 @@ impl<'c> Chooser<'c> {
     }
 
     pub(super) fn column(&mut self, name: String, profile: &Profile) -> Result<Column, Doubt> {
-        let mark =
-            profile.given_mark.or(profile.evident_mark()).or_else(|| self.implied_mark(&name, profile));
+        let mark = profile.given_mark.or(profile.evident_mark()).or_else(|| self.implied_mark(profile));
         let mut column = Column {
             name,
             kind: ColumnType::String,
@@ -215,11 +205,6 @@ impl<'c> Chooser<'c> {
             self.warn(column, text, setting);
             return ColumnType::String;
         }
-        if numbers.month_years > 0 && numbers.month_years == numbers.marked.count && !numbers.codes.any() {
-            let text = format!("is text, because {} may be a month and a year", numbers.marked.first);
-            self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::Double));
-            return ColumnType::String;
-        }
         let mut text_because = |tally: &Tally, reason: &str, kind| {
             let setting = Setting::Type(column.name.clone(), kind);
             column.remark = Some(Problem::new(format!("{} {reason}", tally.first)).see(setting));
@@ -250,37 +235,30 @@ impl<'c> Chooser<'c> {
         }
     }
 
-    /// The mark of a column whose numbers all fit both marks, as `1.250` does, if its name or the rest of the file leave no doubt.
-    fn implied_mark(&self, name: &str, profile: &Profile) -> Option<DecimalMark> {
-        let fractions =
-            [DecimalMark::Point, DecimalMark::Comma].into_iter().find(|mark| !profile.with(*mark).has_groups);
-        // In a workbook, such a text is not the program's.
-        let mark = self.evident_mark.filter(|_| self.delimiter.is_some());
+    /// The mark of a column whose numbers all fit both marks, as `1.250` does, if the rest of the file leaves no doubt.
+    fn implied_mark(&self, profile: &Profile) -> Option<DecimalMark> {
+        let own =
+            [DecimalMark::Point, DecimalMark::Comma].into_iter().find(|it| !profile.with(*it).has_groups)?;
+        let numbers = profile.with(own);
         // A program that writes `3` does not write `1.200` for 1.2.
-        let numbers = profile.with(fractions.or(mark)?);
-        let are_thousands = (numbers.padded.any() && numbers.has_unmarked) || names_a_count(name);
-        let is_plausible = match mark {
-            _ if names_a_coordinate(name) && fractions.is_some() => return fractions,
-            // Commas between cells are the convention of countries with a decimal point.
-            None if self.delimiter == Some(b',') && self.has_header && !self.has_evident_marks => {
-                let fits = if fractions == Some(DecimalMark::Comma) {
-                    are_thousands
-                } else {
-                    // Numbers that all end with `00`, such as `45.000` and `52.500`, may well be round amounts.
-                    !are_thousands && !numbers.has_unmarked && numbers.round < numbers.marked.count
-                };
-                return fits.then_some(DecimalMark::Point);
-            }
+        let are_thousands = numbers.padded.any() && numbers.has_unmarked;
+        // In a workbook, such a text is not the program's.
+        let delimiter = self.delimiter?;
+        let Some(shown) = self.evident_mark else {
+            let is_english = own == DecimalMark::Comma && delimiter == b',' && are_thousands;
+            return is_english.then_some(DecimalMark::Point);
+        };
+        let is_plausible = match (own, shown) {
             // Spreadsheets write semicolons where the comma is the decimal mark.
-            Some(DecimalMark::Point) if mark == fractions && self.delimiter == Some(b';') => {
+            (DecimalMark::Point, DecimalMark::Point) if delimiter == b';' => {
                 !are_thousands && numbers.padded.count < numbers.marked.count
             }
-            _ if mark == fractions => !are_thousands,
             // A column from another program may have decimal points beside the decimal commas. The reverse is not seen.
-            Some(DecimalMark::Comma) => are_thousands || self.has_groups,
-            _ => true,
+            (DecimalMark::Point, DecimalMark::Comma) => are_thousands || self.has_groups,
+            (DecimalMark::Comma, DecimalMark::Point) => true,
+            _ => !are_thousands,
         };
-        mark.filter(|_| is_plausible)
+        is_plausible.then_some(shown)
     }
 
     fn mark_doubt(&self, column: &Column, profile: &Profile) -> Doubt {
@@ -295,29 +273,35 @@ impl<'c> Chooser<'c> {
                 || format!("a decimal {name}"),
                 |value| format!("{} is {value}", excerpt(&marked.first_text)),
             );
-            // A mark for the whole file would override the columns that show their own.
-            doubt.or(meaning, |it| match self.has_evident_marks {
+            doubt.or(meaning, |it| match self.has_own_marks {
                 true => it.column_marks.push((column.name.clone(), *mark)),
                 false => it.decimal_mark = Some(*mark),
             })
         });
-        let may_be_text =
-            profile.given.is_none() && (names_a_code(&column.name) || names_a_sequence(&column.name));
-        if may_be_text { or_text(doubt, &column.name) } else { doubt }
+        let may_be_text = profile.with_point.may_be_lists() || names_a_code(&column.name);
+        if may_be_text && profile.given.is_none() { or_text(doubt, &column.name) } else { doubt }
     }
 
-    /// Fails if the numbers of a column may be codes, or may come from writers with different marks.
+    /// Fails if the numbers of a column may be lists or codes, or may come from writers with different marks.
     fn check_numbers(&self, column: &mut Column, profile: &Profile) -> Result<(), Doubt> {
         let numbers = profile.with(column.mark);
         let is_comma = column.mark == DecimalMark::Comma;
+        let is_shown = self.evident_mark == Some(column.mark);
+        let is_guess = profile.given_mark.is_none() && !(is_shown && self.has_groups);
         let doubt = match numbers.lone_groups.cases() {
             _ if profile.given.is_some() || column.kind == ColumnType::Auto => None,
             _ if Setting::ColumnMark(column.name.clone(), column.mark).is_given(self.options) => None,
-            // `3,50` and `52.520` may come from two writers, unless a number such as `1.234,5` shows that one uses both marks.
+            // Where the comma is the decimal mark, `3,50` and `52.520` may come from two writers.
             Some(groups)
-                if profile.given_mark.is_none() && numbers.has_fractions && !numbers.has_both_marks =>
+                if is_guess
+                    && numbers.has_fractions
+                    && !numbers.has_evident_groups
+                    && (is_comma || self.delimiter == Some(b';')) =>
             {
                 Some((groups, "have another decimal mark than the other numbers"))
+            }
+            _ if is_guess && !(is_shown && is_comma) && are_lists_plausible(numbers, self.delimiter) => {
+                Some((&numbers.marked, "be a list"))
             }
             _ => may_be_code(&column.name, column.mark, numbers),
         };
@@ -382,6 +366,25 @@ fn about(column: &str, what: &str) -> String {
     format!("the column {} {what}", excerpt(column))
 }
 
+/// The mark and the numbers of a column that shows how the file writes numbers. A column that has needed an option does not.
+fn witness(profile: &Profile, delimiter: Option<u8>) -> Option<(DecimalMark, &Numbers)> {
+    let mark = profile.evident_mark().filter(|_| profile.given_mark.is_none())?;
+    let numbers = profile.with(mark);
+    // Times and addresses have points in every country, and lists have commas.
+    let may_be_text = (profile.given.is_none() && profile.texts.any())
+        || numbers.codes.any()
+        || (numbers.doubtful.any() && !numbers.has_fractions)
+        || (delimiter == Some(b';') && numbers.may_be_times())
+        || are_lists_plausible(numbers, delimiter);
+    (!may_be_text).then_some((mark, numbers))
+}
+
+/// A decimal comma is usual unless commas separate the cells. There, only amounts such as `"3,50"` are.
+fn are_lists_plausible(numbers: &Numbers, delimiter: Option<u8>) -> bool {
+    numbers.may_be_lists()
+        && (numbers.has_groups || (delimiter == Some(b',') && numbers.scales != Some((2, 2))))
+}
+
 /// The numbers of a column whose marks may separate the parts of versions, periods, times, lists or other codes, and what they may do.
 fn may_be_code<'n>(name: &str, mark: DecimalMark, numbers: &'n Numbers) -> Option<(&'n Tally, &'static str)> {
     let marked = numbers.marked.cases()?;
@@ -389,17 +392,14 @@ fn may_be_code<'n>(name: &str, mark: DecimalMark, numbers: &'n Numbers) -> Optio
     // Neither a fixed number of digits nor the fewest: the zero of `1.10` beside `1.9` may mean something.
     let are_versions =
         numbers.versions == marked.count && numbers.scales.is_some_and(|(fewest, most)| fewest < most);
-    let what = if numbers.has_both_marks
-        || numbers.wholes == marked.count
-        || names_an_amount(name)
-        || names_a_coordinate(name)
-    {
+    let has_both_marks = numbers.has_evident_groups && numbers.has_fractions;
+    let what = if has_both_marks || numbers.wholes == marked.count || names_an_amount(name) {
         return None;
     } else if are_versions && numbers.padded.any() {
         return Some((&numbers.padded, "be a version, which needs its last zero"));
     } else if numbers.may_be_times() && (names_a_time(name) || numbers.are_quarter_hours()) {
         "be hours and minutes"
-    } else if numbers.year_months.max(numbers.month_years) * 2 > marked.count {
+    } else if numbers.periods * 2 > marked.count {
         "be a month with its year"
     } else if has_points && names_a_code(name) {
         "be a code"

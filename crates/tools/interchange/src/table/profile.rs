@@ -21,22 +21,22 @@ pub(super) struct Numbers {
     pub(super) codes: Tally,
     pub(super) doubtful: Tally,
     pub(super) has_fractions: bool,
+    /// Whether a point or a comma separates thousands.
     pub(super) has_groups: bool,
+    /// Whether it does so beyond doubt, as in `1.234,5` and `1.234.567`.
+    pub(super) has_evident_groups: bool,
     /// Numbers such as `52.520`, whose only mark is read as a separator of thousands.
     pub(super) lone_groups: Tally,
-    /// Whether a number has a separator of thousands and a fraction.
-    pub(super) has_both_marks: bool,
     pub(super) exceeds_int: bool,
     pub(super) beyond_long: Tally,
     pub(super) beyond_double: Tally,
     pub(super) exceeds_decimal: bool,
     /// Numbers such as `1.10`.
     pub(super) padded: Tally,
-    /// How many of these end with two zeros.
-    pub(super) round: u64,
-    /// The numbers of cells such as `10.2024`, and such as `2024.10`.
-    pub(super) month_years: u64,
-    pub(super) year_months: u64,
+    /// The number of cells such as `80,443`.
+    lists: u64,
+    /// The number of cells such as `10.2024` and `2024.10`.
+    pub(super) periods: u64,
     /// The number of cells such as `1.9` and `1.10`.
     pub(super) versions: u64,
     /// The number of cells such as `12.0`, as data frames write integers.
@@ -51,6 +51,11 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
+    /// Whether all commas may separate the elements of lists.
+    pub(super) fn may_be_lists(&self) -> bool {
+        self.lists > 0 && self.lists == self.marked.count
+    }
+
     /// Whether all fractions may be minutes. Tenths alone, as in `1.5`, are rather a measurement.
     pub(super) fn may_be_times(&self) -> bool {
         self.times > 0 && self.times == self.marked.count && self.scales.is_some_and(|(_, most)| most == 2)
@@ -71,9 +76,9 @@ impl Numbers {
             self.has_unmarked = true;
         } else if cell.marking != Marking::Number {
             self.marked.add(text, line);
+            self.lists += u64::from(may_be_list(text));
             if let Some((before, after)) = text.split_once('.') {
-                self.month_years += u64::from(is_period(after, before));
-                self.year_months += u64::from(is_period(before, after));
+                self.periods += u64::from(is_period(after, before) || is_period(before, after));
                 self.versions += u64::from(after == "0" || (!after.starts_with('0') && is_in(after, 1..=29)));
                 self.wholes += u64::from(after == "0");
                 self.times += u64::from(is_time(before, after));
@@ -87,11 +92,11 @@ impl Numbers {
         if spelling.is_doubtful {
             self.doubtful.add(text, line);
         }
-        self.has_groups |= spelling.separator.is_some();
         if matches!(spelling.separator, Some('.' | ',')) {
-            self.has_both_marks |= spelling.scale > 0;
-            if text.matches(['.', ',']).count() == 1 {
-                self.lone_groups.add(text, line);
+            self.has_groups = true;
+            match text.matches(['.', ',']).count() {
+                1 => self.lone_groups.add(text, line),
+                _ => self.has_evident_groups = true,
             }
         }
         self.has_fractions |= !spelling.is_integer() && !spelling.is_doubtful;
@@ -118,10 +123,17 @@ impl Numbers {
             self.scales = Some((fewest.min(spelling.scale), most.max(spelling.scale)));
             if spelling.scale > 1 && plain.ends_with('0') {
                 self.padded.add(text, line);
-                self.round += u64::from(plain.ends_with("00"));
             }
         }
     }
+}
+
+/// Whether the commas of a number may separate integers. They do not in `12,050`, and hardly in `1,250` and `52,500`.
+fn may_be_list(number: &str) -> bool {
+    let Some((first, rest)) = number.split_once(',') else { return false };
+    let is_element = |part: &str| !part.starts_with('0') && part.bytes().all(|byte| byte.is_ascii_digit());
+    let is_amount = rest.len() % 4 == 3 && (first.len() == 1 || (first.len() == 2 && rest.ends_with("00")));
+    !is_amount && number.split(',').all(is_element)
 }
 
 /// Whether these may be a year and one of its quarters, months or weeks.
