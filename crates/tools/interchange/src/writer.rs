@@ -1,7 +1,7 @@
 //! Writes documents as JSON, delimited text, BSON or a workbook, and compresses them.
 //!
 //! Delimited text is written so that a [`Reader`](crate::Reader) gets the same text back: a string that looks like another type has
-//! quotes, and one that a spreadsheet would run has an apostrophe. A table has a column for every field, so its rows wait for the last
+//! quotes, and what a spreadsheet would run has an apostrophe. A table has a column for every field, so its rows wait for the last
 //! document, unless the options give the columns.
 
 use std::collections::HashMap;
@@ -213,13 +213,14 @@ fn cannot_wait(error: io::Error) -> io::Error {
 fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptions, line: &mut String) {
     let has_quotes = is_deceptive || has_syntax(text);
     line.extend(has_quotes.then_some('"'));
-    line.extend((is_text && !options.verbatim && formula::needs_guard(text)).then_some(formula::GUARD));
+    let delimiter = if options.format == Format::Tsv { b'\t' } else { b',' };
+    let text = if options.verbatim { text.into() } else { formula::guarded(text, is_text, delimiter) };
     for part in text.split_inclusive('"') {
         line.push_str(part);
         line.extend(part.ends_with('"').then_some('"'));
     }
     line.extend(has_quotes.then_some('"'));
-    line.push(if options.format == Format::Tsv { '\t' } else { ',' });
+    line.push(char::from(delimiter));
 }
 
 /// Dotted paths, in the order of their first occurrence.

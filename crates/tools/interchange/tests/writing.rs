@@ -73,6 +73,28 @@ fn a_spreadsheet_runs_no_text_unless_that_is_asked_for() {
     assert_eq!(write("a.csv", true, &documents), b"v\n=1+1\n\"@SUM(1,1)\"\n-5\n");
 }
 
+#[test]
+fn no_part_of_a_text_is_a_formula_at_any_delimiter() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let pieces = ["x", "=x", "-x", "+x", "@x", "'", "\"", " ", ";", ",", "\t", "\n", "\r\n"];
+    for _ in 0..300 {
+        let text: String = (0..rng.usize(1..7)).map(|_| pieces[rng.usize(..pieces.len())]).collect();
+        let documents = [doc! { "_id": 1, "v": &text, "list": [&text, -2], "last": "x" }];
+        for (name, others) in [("a.csv", [';', '\t', '\r', '\n']), ("a.tsv", [';', ',', '\r', '\n'])] {
+            let file = String::from_utf8(write(name, false, &documents)).expect("UTF-8");
+            let mut cells = file.split(others).map(|cell| cell.trim_start_matches([' ', '"']));
+            assert!(
+                cells.all(|cell| !cell.starts_with(['=', '+', '-', '@']) || cell.starts_with("-2]")),
+                "{file:?}"
+            );
+            assert_eq!(read(name, &file).documents, documents, "{file:?}");
+        }
+    }
+    // No export writes these, so their apostrophes are text.
+    read("a.csv", "id,note\n1,a;'-'\n2,\"a;'-';-b\"\n")
+        .has(r#"{id: 1, note: "a;'-'"}, {id: 2, note: "a;'-';-b"}"#);
+}
+
 #[track_caller]
 fn round_trip(documents: &str, header: &str) -> Outcome {
     let list = literal::parse(&format!("[{documents}]")).expect("literals");

@@ -152,7 +152,7 @@ impl<'a> Sheet<'a> {
             Error::content(format!("the rows have more than {ROWS_RATIO_MAX} times the size of the workbook; save the sheet as CSV"))
         })?;
         if !self.verbatim {
-            row.tidy(false);
+            row.tidy(None);
         }
         Ok(())
     }

@@ -151,7 +151,7 @@ impl Rows for Delimited<'_> {
                     row.cells().any(|cell| cell.marking.has_quotes() && cell.text.len() > 1);
             }
             if !self.dialect.verbatim {
-                row.tidy(true);
+                row.tidy(Some(self.dialect.delimiter));
             }
             self.text.consume(length);
             self.line = row.next_line;

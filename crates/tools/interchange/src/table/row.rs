@@ -177,9 +177,17 @@ impl Row {
         }
     }
 
-    /// Removes the spaces around cells without quotes, and if `unguards`, what marks a cell as text for a spreadsheet.
-    pub(crate) fn tidy(&mut self, unguards: bool) {
+    /// Removes the spaces around cells without quotes. With the `delimiter` of a text file, also what keeps a spreadsheet from running a cell.
+    pub(crate) fn tidy(&mut self, delimiter: Option<u8>) {
+        let unguards = delimiter.is_some();
         for (range, marking) in &mut self.cells {
+            if let Some(delimiter) = delimiter.filter(|_| marking.has_quotes())
+                && let Some(plain) =
+                    self.text.get(range.clone()).and_then(|it| formula::unguarded_parts(it, delimiter))
+            {
+                *range = self.text.len()..self.text.len() + plain.len();
+                self.text.push_str(&plain);
+            }
             let mut text = self.text.get(range.clone()).unwrap_or_default();
             let is_plain = |byte: Option<&u8>| byte.is_none_or(u8::is_ascii_graphic);
             let is_trimmed = is_plain(text.as_bytes().first()) && is_plain(text.as_bytes().last());
