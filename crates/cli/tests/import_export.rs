@@ -96,6 +96,25 @@ fn new_ids_follow_the_rows() {
 }
 
 #[test]
+fn a_late_record_of_a_pipe_in_another_encoding_fails_the_import_and_prevents_a_drop() {
+    let node = NodeProcess::start(&[]);
+    let (file, start) =
+        (node.files().path("late"), format!("{{\"a\": \"{}\"}}\n", "x".repeat(1 << 20)).repeat(6));
+    std::fs::write(&file, [start.as_bytes(), b"{\"a\": \"Ay\xfee\"}\n{}\n"].concat()).expect("writes");
+    for (option, words) in [("", "1 rejected"), ("--drop", "was not changed")] {
+        let script = format!("cat \"$1\" | \"$0\" import t.c --uri \"$2\" {option}");
+        let arguments = ["-c", &script, env!("CARGO_BIN_EXE_psdb"), &file.to_string_lossy(), &node.uri()]
+            .map(str::to_owned);
+        let ended = std::process::Command::new("bash").args(arguments).output().expect("runs");
+        assert!(
+            ended.status.code() == Some(1) && String::from_utf8_lossy(&ended.stderr).contains(words),
+            "{ended:?}"
+        );
+    }
+    assert_eq!(count(&node, "t.c"), "7");
+}
+
+#[test]
 fn an_ambiguous_file_changes_nothing_and_each_printed_command_works() {
     let node = NodeProcess::start(&[]);
     let file = node.files().path("it's $HOME.csv");

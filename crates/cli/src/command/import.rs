@@ -149,6 +149,10 @@ fn examine(path: &Path, options: &ReadOptions, verify: Option<&LoadOptions>) -> 
     let mut source = file.and_then(Source::from_file).map_err(|error| named(error.into()))?;
     let bar = load::progress(&mut source);
     bar.set_message("checking");
+    if verify.is_some() {
+        // Only then is a pipe with JSON checked as a file is.
+        source.complete().map_err(|error| named(error.into()))?;
+    }
     let examined = Reader::open(source, FileName::of(path), options).and_then(|mut reader| {
         bar.suspend(|| report(&mut reader));
         if let Some(load) = verify {

@@ -74,7 +74,7 @@ impl Source {
     }
 
     /// Reads a pipe to its end, and returns the length of the input.
-    pub(crate) fn complete(&mut self) -> io::Result<u64> {
+    pub fn complete(&mut self) -> io::Result<u64> {
         if self.pipe.is_some() {
             self.go_to(self.stored)?;
             io::copy(self, &mut io::sink())?;

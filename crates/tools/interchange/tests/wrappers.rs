@@ -11,6 +11,22 @@ fn at(path: &str) -> ReadOptions {
 }
 
 #[test]
+fn a_long_pipe_repairs_nothing_after_its_checked_start() {
+    let start = format!("{{\"u\": {{\"a\": {{\"text\": \"{}\"}}}}}}\n", "x".repeat(1 << 20)).repeat(6);
+    let piped = |last: &[u8], path| {
+        let pipe = std::io::Cursor::new([start.as_bytes(), last].concat());
+        read_source(Source::from_pipe(Box::new(pipe)), "-", &at(path))
+            .map(|it| (it.documents.len(), it.rejected.len()))
+    };
+    for path in [".", "u.*"] {
+        assert_eq!(piped(b"{\"u\": {\"b\": {\"name\": \"Ay\xfee\"}}}", path).ok(), Some((6, 1)));
+    }
+    for last in [&b"{\"u\": {\"Ay\xfee\": {}}}"[..], br#"{"u": {"\u12": {}}}"#] {
+        assert!(matches!(piped(last, "u.*"), Err(Error::Content(_))));
+    }
+}
+
+#[test]
 fn a_wrapper_is_refused_with_the_path_of_its_records() {
     for (text, path) in [
         (r#"{"info": {"total": 2}, "data": [{"a": 1}, {"a": 2}]}"#, "data"),

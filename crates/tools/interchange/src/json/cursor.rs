@@ -5,6 +5,7 @@ use protocol::literal;
 
 use super::frame::{self, gap_length};
 use crate::buffer::{Buffer, RECORD_BYTES_MAX, count_lines};
+use crate::encoding::invalid_text;
 use crate::problem::{Error, excerpt};
 
 /// See the module's comment.
@@ -83,8 +84,10 @@ impl<'a> Cursor<'a> {
             return Ok(None);
         }
         let length = self.measure(&frame::token)?;
-        let token = String::from_utf8_lossy(self.start(length)).trim_end().to_owned();
         let line = self.line;
+        // A name may become an `_id`, so it is never repaired.
+        let token =
+            std::str::from_utf8(self.start(length)).map_err(|_| invalid_text(line))?.trim_end().to_owned();
         self.consume(length);
         if !self.eat(b':')? {
             return Err(Error::content(format!(
@@ -92,10 +95,11 @@ impl<'a> Cursor<'a> {
                 excerpt(&token)
             )));
         }
-        Ok(Some(match token.starts_with(['"', '\'']).then(|| literal::parse(&token)) {
-            Some(Ok(Bson::String(name))) => name,
-            _ => token,
-        }))
+        match token.starts_with(['"', '\'']).then(|| literal::parse(&token)) {
+            None => Ok(Some(token)),
+            Some(Ok(Bson::String(name))) => Ok(Some(name)),
+            Some(_) => Err(Error::content(format!("the name {} in line {line} is invalid", excerpt(&token)))),
+        }
     }
 
     /// Consumes a value of any size. With a `depth` of 1, it consumes the rest of the open document or array instead.
