@@ -146,6 +146,31 @@ scenario("the overview and the status recommend approximation for a large exact 
   await cluster.shell("library", "db.dropDatabase()");
 });
 
+scenario("an export has none of the writes meanwhile, and saves nothing if its snapshot ends", async () => {
+  await cluster.shell("bank", `insert accounts ${JSON.stringify(Array.from({ length: 150 }, (_, _id) => ({ _id })))}`);
+  await visit(page, "data?db=bank&collection=accounts");
+  const beforeNextBatch = (action) =>
+    page.route("**/api/command", (route) =>
+      route.request().postData().includes("getMore") ? action(route) : route.continue(),
+    );
+  let find = "";
+  page.on("request", (request) => (find = request.postData()?.includes('"find"') ? request.postData() : find));
+  await beforeNextBatch(async (route) => {
+    assert.match(find, /snapshot/);
+    await cluster.shell("bank", "db.accounts.deleteMany({_id: {$gte: 140}})");
+    await route.continue();
+  });
+  assert.equal((await exported("JSON lines"))[1].trim().split("\n").length, 150);
+  const lost = { ok: 0, code: 246, codeName: "SnapshotUnavailable", errmsg: "The snapshot has ended." };
+  await beforeNextBatch((route) => route.fulfill({ json: lost }));
+  await button(page, "Export").click();
+  await button(dialog, "Export").last().click();
+  await sees(dialog, "Nothing was saved");
+  await page.unrouteAll();
+  await page.keyboard.press("Escape");
+  await cluster.shell("bank", "db.dropDatabase()");
+});
+
 scenario("an export and an import keep every type, and other files get the command", async () => {
   await visit(page, "data?db=geo&collection=types");
   await sees(result, /^1 document/);

@@ -69,12 +69,14 @@ test("no text in a CSV file is a formula, and numbers keep their sign and digits
   const rows = [
     "'=h,n,a.b,a.c,d",
     `'=1+1,-5,'@x,"[1, ""y""]",`,
-    `' +1,-9007199254740993,"'\t-2",,2020-01-02T00:00:00.000Z`,
+    `' +1,-9007199254740993,"'\t'-2",,2020-01-02T00:00:00.000Z`,
     `''=1,-0.5,"say ""a,b""\n",,`,
     "'＝1,,,,",
     "it's a-b,,,,",
   ];
   assert.equal(written("CSV", documents), `${rows.join("\n")}\n`);
+  const parts = String.raw`[{a: "x;=1+1;", b: ["y;@z"]}, {a: 'x\r\n "+1\t', b: "a;b, -c"}]`;
+  assert.equal(written("CSV", parts), `a,b\n"x;'=1+1;","[""y;'@z""]"\n"x\r\n' ""+1\t","a;b, -c"\n`);
   assert.equal(written("CSV", "[{a: null}]"), 'a\n""\n');
   assert.throws(() => written("CSV", '[{"a.b": 1, a: {b: 2}}]'), /two fields for the column a.b/);
 });

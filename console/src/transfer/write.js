@@ -17,11 +17,13 @@ import { isDocument, toNumber, typeOf, unwrap } from "../bson/value.js";
  * the cell text. Text that has apostrophes there already gets one more, so that a reader can undo it.
  */
 const FORMULA = /^'*(?:[\t\r\n]|\s*[-=+@－＝＋＠])/;
+/** A spreadsheet that splits at semicolons or tabs overlooks the quotes, and begins a cell there and at each line end. */
+const BEFORE_FORMULA = /[;\t\r\n](?='*(?:"|[^\S;\t\r\n])*[-=+@－＝＋＠])/g;
 
 /** @type {(text: string) => string} */
 function textCell(text) {
-  const safe = FORMULA.test(text) ? `'${text}` : text;
-  return /[",;\t\r\n]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
+  const safe = (FORMULA.test(text) ? `'${text}` : text).replace(BEFORE_FORMULA, "$&'");
+  return /[",;\t\r\n]|^\s|\s$/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
 /** @type {(value: any) => string} */

@@ -1,5 +1,5 @@
 // Saves the documents of a collection that match a filter as a file. The file is made in the page's memory, and is only
-// offered when it is complete.
+// offered when it is complete. It has one snapshot: another cursor can miss or repeat a document that is updated meanwhile.
 
 import { useState } from "preact/hooks";
 import { batchOf, closeCursor, nextBatch, run } from "../../api.js";
@@ -67,7 +67,11 @@ export function ExportDialog({ db, collection, filter: initial, onClose, onDone 
     const [filter, writer] = [parseValue(filterText), FORMATS[format].writer()];
     if (!isDocument(filter)) throw new Error("The filter must be a document: {...}.");
     setRead(0);
-    const total = await collect(db, { find: collection, filter }, writer, setRead, signal);
+    const find = { find: collection, filter, readConcern: { level: "snapshot" } };
+    const total = await collect(db, find, writer, setRead, signal).catch((error) => {
+      if (!/^Snapshot/.test(error.codeName)) throw error;
+      throw new Error(`Nothing was saved. Export again, or use the command above. ${error.message}`);
+    });
     download(name, writer.finish());
     onDone(`Exported ${count(total, "document")} to ${name}.`);
   }

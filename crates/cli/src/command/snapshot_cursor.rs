@@ -43,7 +43,7 @@ impl<'c> SnapshotCursor<'c> {
         at_snapshot.insert("readConcern", doc! { "level": "snapshot" });
         let (cursor, returned) = match client.open_cursor(database, at_snapshot).await {
             Err(refusal @ ClientError::Refused(_)) => {
-                (client.open_cursor(database, command.clone()).await.inspect(|_| warn(&refusal))?, None)
+                (open_current(client, database, &command).await.inspect(|_| warn(&refusal))?, None)
             }
             opened => (opened?, Some(BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX)))),
         };
@@ -58,7 +58,7 @@ impl<'c> SnapshotCursor<'c> {
                         && let Some(returned) = self.returned.take() =>
                 {
                     self.skipped = counted(returned)?;
-                    self.cursor = self.client.open_cursor(self.database, self.command.clone()).await?;
+                    self.cursor = open_current(self.client, self.database, &self.command).await?;
                     warn(&error);
                     continue;
                 }
@@ -74,6 +74,23 @@ impl<'c> SnapshotCursor<'c> {
             }
             return Ok(Some(document.to_document()));
         }
+    }
+}
+
+/// Reads without an index, because an update can move a document past the cursor of an index, or ahead of it again.
+async fn open_current(
+    client: &Client,
+    database: &str,
+    command: &Document,
+) -> Result<DocumentCursor, ClientError> {
+    let mut scan = command.clone();
+    scan.insert("hint", doc! { "$natural": 1 });
+    match client.open_cursor(database, scan).await {
+        // `$text` needs its index.
+        Err(error) if error.code() == Some(Code::BAD_VALUE) => {
+            client.open_cursor(database, command.clone()).await
+        }
+        opened => opened,
     }
 }
 
