@@ -92,7 +92,7 @@ pub(super) struct FileOptions {
     /// Make a document with the field "0" of a name such as tags.0.
     #[arg(long, conflicts_with = "array_indexes", help_heading = "Tables")]
     no_array_indexes: bool,
-    /// Keep the spaces around cells, the apostrophe before a formula, and all of ="01234".
+    /// Keep the spaces around cells, the apostrophe before a formula, all of ="01234", and the zeros of formulas that a workbook has not computed.
     #[arg(long, help_heading = "Tables")]
     verbatim: bool,
 }
@@ -264,6 +264,7 @@ pub(super) fn added_options(given: &ReadOptions, chosen: &ReadOptions) -> Vec<St
         new(&given.header, &chosen.header).map(|it| flag(it, "header")),
         new(&given.array_indexes, &chosen.array_indexes).map(|it| flag(it, "array-indexes")),
         (given.row_names != chosen.row_names).then(|| "--row-names".to_owned()),
+        (given.verbatim != chosen.verbatim).then(|| "--verbatim".to_owned()),
     ];
     let entries = (chosen.skip_rows.iter().skip(given.skip_rows.len()).map(|kind| Setting::SkipRows(*kind)))
         .chain(chosen.keep_rows.iter().skip(given.keep_rows.len()).map(|kind| Setting::KeepRows(*kind)))

@@ -255,6 +255,6 @@ pub struct ReadOptions {
     pub flat: bool,
     /// Whether the elements of arrays have names such as `tags.0`, instead of `tags[0]`.
     pub array_indexes: Option<bool>,
-    /// Whether cells keep the spaces around them, and an apostrophe before a formula.
+    /// Whether cells keep the spaces around them, and an apostrophe before a formula, and whether all results of formulas may be 0.
     pub verbatim: bool,
 }

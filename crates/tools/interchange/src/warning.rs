@@ -16,7 +16,6 @@ pub(crate) enum Notice {
     MissingRecords,
     ShortRow,
     UncomputedFormula,
-    ZeroFormulas,
     DayZero,
     MergedColumns,
 }
@@ -34,9 +33,6 @@ impl Notice {
             Notice::ShortRow => format!("a row has fewer cells than there are columns: {cases}"),
             Notice::UncomputedFormula => {
                 format!("a formula has no stored result, so its cell is empty: {cases}")
-            }
-            Notice::ZeroFormulas => {
-                format!("all formulas have the result 0, and may never have been computed: {cases}")
             }
             Notice::DayZero => {
                 format!("a date is on day 0, so it may stand for no date or for a time: {cases}")

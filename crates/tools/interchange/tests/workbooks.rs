@@ -242,13 +242,11 @@ fn options_settle_hidden_rows_merged_cells_and_ids() {
 }
 
 #[test]
-fn what_a_spreadsheet_shows_otherwise_gets_a_warning() {
-    for (row, words) in [
-        (r#"<row><c t="str"><f>A1</f></c></row>"#, "no stored result"),
-        ("<row><c><f>1+1</f><v>0</v></c></row>", "never have been computed"),
-    ] {
-        read("-", book(&(grid(&["v"]) + row), "", "")).warns(words, None);
-    }
+fn a_formula_that_was_never_computed_gives_no_value() {
+    let with = |cell: &str| book(&format!("{}<row>{cell}</row>", grid(&["v"])), "", "");
+    read("-", with(r#"<c t="str"><f>A1</f></c>"#)).warns("no stored result", None);
+    let zero = with("<c><f>1+1</f><v>0</v></c>");
+    are(readings_with("-", zero, options!(), "never have been computed"), &["{v: 0}"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::workbook::Workbook;
 use super::xml::{Tag, Xml, attribute, damaged, is_set};
 use crate::buffer::RECORD_BYTES_MAX;
 use crate::date::WrittenDate;
+use crate::doubt::Doubt;
 use crate::options::{MergedCells, ReadOptions};
 use crate::problem::{Error, Tally};
 use crate::source::Source;
@@ -100,8 +101,13 @@ impl<'a> Sheet<'a> {
             (Survey::run(&mut rows, heading, options)?, rows.merged, rows.gaps)
         };
         let may_be_uncomputed = workbook.properties.needs_computing && !gaps.has_other_results;
+        if let Some(zeros) = gaps.zeros.cases().filter(|_| may_be_uncomputed && !options.verbatim) {
+            let text = format!(
+                "all formulas have the result 0, and may never have been computed: {zeros}; a spreadsheet computes them when it saves the workbook"
+            );
+            return Err(Doubt::new(text, options).or("the results are 0", |it| it.verbatim = true).into());
+        }
         warnings.notice(Notice::UncomputedFormula, gaps.uncomputed.cases());
-        warnings.notice(Notice::ZeroFormulas, gaps.zeros.cases().filter(|_| may_be_uncomputed));
         warnings.notice(Notice::DayZero, gaps.dayless.cases());
         let spans = merged.conclude(heading, options, warnings)?;
         if options.merged_cells != Some(MergedCells::First) {
