@@ -4,7 +4,7 @@
 //! Always holds: a replica is rewritten only after it has applied the removal, so a node that was down erases as much as the others.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::{Code, Error, ReplicaId, Result, ShardId};
@@ -21,12 +21,20 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 const AWAITED_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 
-/// Rewrites the replicas that may have values of these histories, except those that are `done`, and adds them to those. Returns their
-/// shards, with those of witnesses. The error says what it must wait for.
+/// What the earlier attempts at a purge have done.
+#[derive(Default)]
+pub struct PurgeProgress {
+    rewritten: BTreeSet<ReplicaId>,
+    /// Their files go with the last scan that uses them, once their upkeep has noticed the removal.
+    dropped_columns: Vec<Weak<dyn Send + Sync>>,
+}
+
+/// Rewrites the replicas that may have values of these histories, and that earlier attempts have left. Returns the shards of all of
+/// them, with those of witnesses. The error says what the next attempt must wait for.
 pub async fn purge(
     cluster: &Arc<Cluster>,
     requests: &[ErasureRequest],
-    done: &mut BTreeSet<ReplicaId>,
+    progress: &mut PurgeProgress,
 ) -> Result<BTreeSet<ShardId>> {
     let (catalog, host) = (cluster.catalog.now().await?, &cluster.host);
     let mut held = host
@@ -53,7 +61,8 @@ pub async fn purge(
             if replica.as_ref().map(ShardHandle::replica) != placed {
                 return Err(waiting(format!("its replica of {name} is being moved or rebuilt")));
             }
-            let Some(replica) = replica.filter(|replica| !done.contains(&replica.replica())) else {
+            let Some(replica) = replica.filter(|replica| !progress.rewritten.contains(&replica.replica()))
+            else {
                 continue;
             };
             // An ended shard has documents that were deleted later, and a target may still get some.
@@ -65,10 +74,15 @@ pub async fn purge(
             if !catch_up(cluster, &replica, CATCH_UP_MAX).await {
                 return Err(waiting(format!("its replica of {name} has not caught up with a primary")));
             }
-            purge_derived(cluster, &catalog, record, &replica).await?;
+            purge_derived(cluster, &catalog, record, &replica, progress).await?;
             replica.compact().await?;
-            done.insert(replica.replica());
+            progress.rewritten.insert(replica.replica());
         }
+    }
+    progress.dropped_columns.retain(|index| index.strong_count() > 0);
+    if !progress.dropped_columns.is_empty() {
+        cluster.columns_due.notify_one();
+        return Err(waiting("a scan or a build still uses dropped columns".to_owned()));
     }
     Ok(shards)
 }
@@ -79,6 +93,7 @@ async fn purge_derived(
     catalog: &Catalog,
     record: &CollectionRecord,
     replica: &ShardHandle,
+    progress: &mut PurgeProgress,
 ) -> Result<()> {
     let is_indexed = indexed_shards(record).any(|shard| shard == replica.shard());
     let listed = record.search_indexes.iter().filter(|_| is_indexed).flat_map(SearchIndexRecord::parts);
@@ -88,7 +103,10 @@ async fn purge_derived(
     );
     let (segments, keyspace) = (Arc::clone(&cluster.search.segments), replica.keyspace());
     let columns = segments.optional_indexes().into_iter().filter(|index| index.keyspace() == keyspace);
-    let columns = Vec::from_iter(columns.map(|index| Arc::downgrade(&index)));
+    for index in columns {
+        let weak = Arc::downgrade(&index);
+        progress.dropped_columns.push(weak);
+    }
     let work = |offload: offload::Offload| async move {
         offload.leave(u64::MAX).await;
         segments.remove(&|index| index.keyspace() == keyspace && index.definition().is_some());
@@ -99,13 +117,7 @@ async fn purge_derived(
         Ok(())
     };
     let purged = offload::run(|task| cluster.spawner.spawn_query(task), base::Interrupt::new(), work).await;
-    purged.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "rewriting a search index panicked")))?;
-    // The files of the columns go when their upkeep has noticed the removal.
-    while columns.iter().any(|index| index.strong_count() > 0) {
-        cluster.columns_due.notify_one();
-        tokio::time::sleep(POLL).await;
-    }
-    Ok(())
+    purged.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "rewriting a search index panicked")))
 }
 
 /// Waits until the nodes that answer have erased all removed histories. Returns the names of the nodes that have not.

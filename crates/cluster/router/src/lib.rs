@@ -38,6 +38,7 @@ pub use controller::nodes::preview::Shrink;
 pub use controller::nodes::remove::NodeProgress;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::policies::PlacementRequest;
+pub use controller::purge::PurgeProgress;
 pub use controller::replication::ReplicationProgress;
 pub use controller::sharding::{self, KeyCandidates, KeyRequest, ShardCount, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;

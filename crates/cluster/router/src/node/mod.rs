@@ -9,7 +9,7 @@ mod serve;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use base::{ReplicaId, ShardId};
+use base::ShardId;
 use cluster::{ClientOperations, Cluster, RouterOptions};
 use controller::Controller;
 use coordinator::Coordinator;
@@ -72,9 +72,9 @@ impl Router {
     pub fn purge<'a>(
         &'a self,
         requests: &'a [catalog::ErasureRequest],
-        done: &'a mut BTreeSet<ReplicaId>,
+        progress: &'a mut controller::purge::PurgeProgress,
     ) -> BoxFuture<'a, base::Result<BTreeSet<ShardId>>> {
-        controller::purge::purge(&self.cluster, requests, done).boxed()
+        controller::purge::purge(&self.cluster, requests, progress).boxed()
     }
 
     /// Says how large this node's disk is, of which the change logs may take a part.

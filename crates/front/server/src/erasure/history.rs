@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use base::ShardId;
 use catalog::ErasureRequest;
-use router::Router;
+use router::{PurgeProgress, Router};
 
 use super::{Erasure, INTERVAL, PAUSE_FACTOR, PAUSE_MAX, WARN_AFTER};
 
@@ -41,7 +41,7 @@ impl Erasure {
     }
 
     async fn carry_out(self: &Arc<Erasure>, router: &Router, due: &[ErasureRequest]) {
-        let (began, mut purged) = (Instant::now(), BTreeSet::new());
+        let (began, mut purged) = (Instant::now(), PurgeProgress::default());
         // First, so that no replica gets the entries from this node any more.
         self.host.release_logs("a history was removed");
         let shards: BTreeSet<ShardId> = loop {
