@@ -132,3 +132,16 @@ def test_a_change_of_area_between_two_runs_needs_a_decision(processes: Processes
     backup.fails(1, "it had the placement --only eu before", *restore)
     backup.ok(*restore, "--placement", "backup")
     assert placements(source) == {"": {}, "copy": {"only": "dc1"}}
+
+
+def test_a_restore_takes_no_witness_from_existing_data(processes: Processes, backup: Backup) -> None:
+    source = in_region(processes, "source", "eu")
+    place(source, "shop", only="eu")
+    source.client.shop.users.insert_one({})
+    backup.ok("create", source)
+    target = Cluster(processes, "target", 2, ["--region", "eu"])
+    target.add(["--witness", "--region", "us"])
+    target.client.shop.orders.insert_one({})
+    backup.fails(1, "would lose their witnesses", "restore", target, "--placement", "backup")
+    assert placements(target) == {"": {}} and target.client.shop.list_collection_names() == ["orders"]
+    backup.ok("restore", target, "--placement", "cluster")

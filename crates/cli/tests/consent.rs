@@ -1,6 +1,8 @@
 //! A script changes nothing that does lasting harm, unless it says `--yes`.
 
-use crate::process::NodeProcess;
+use std::time::Duration;
+
+use crate::process::{NodeProcess, run};
 use crate::recover::peer;
 
 #[test]
@@ -30,4 +32,48 @@ fn a_lower_quorum_and_the_end_of_a_confinement_take_yes() {
     assert!(!first.ok(&["node", "list"]).contains("is being drained"));
     first.ok(&["node", "drain", "n4"]);
     first.ok(&["node", "remove", "n4"]);
+}
+
+#[test]
+fn drains_that_are_harmful_only_together_take_yes_also_at_the_same_time() {
+    let first = NodeProcess::start(&[]);
+    let _others = [(); 3].map(|()| NodeProcess::start(&["--join", &peer(&first)]));
+    first.ok(&["node", "replication", "2"]);
+    let uri = &first.uri();
+    for _ in 0..4 {
+        let codes = std::thread::scope(|scope| {
+            let drain = |name| scope.spawn(move || run(&["node", "drain", name, "--uri", uri], "").code);
+            ["n3", "n4"].map(drain).map(|drain| drain.join().expect("ends"))
+        });
+        let draining = first.ok(&["node", "list"]).matches("is being drained").count();
+        assert!(draining < 2 && draining == codes.iter().filter(|code| **code == 0).count(), "{codes:?}");
+        first.ok(&["node", "drain", "n3", "n4", "--cancel"]);
+    }
+    first.ok(&["node", "drain", "n3", "n4", "--yes"]);
+    assert_eq!(first.run(&["node", "drain", "n4"], "").code, 1, "a drain that has begun is judged too");
+}
+
+#[test]
+fn removing_the_last_replica_of_a_kept_drop_takes_yes() {
+    let first = NodeProcess::start(&[]);
+    let [_second, _third, fourth] = [(); 3].map(|()| NodeProcess::start(&["--join", &peer(&first)]));
+    first.ok(&["balancer", "stop"]);
+    first.ok(&["node", "replication", "1", "--yes"]);
+    let shell = |script: &str| {
+        let done = first.shell(&[], script);
+        assert_eq!(done.code, 0, "{}", done.stderr);
+    };
+    shell("db.orders.insertMany(Array.from({length: 1000}, (_, _id) => ({_id})))");
+    shell("db.adminCommand({moveChunk: 'test.orders', find: {_id: 1}, to: 'n4'})");
+    first.ok(&["node", "replication", "1"]);
+    shell("db.orders.drop(); db.adminCommand({psdbBalancer: 1, nodeDeadAfterSeconds: 5})");
+    drop(fourth.kill());
+    let is_dead = || {
+        std::thread::sleep(Duration::from_millis(250));
+        first.ok(&["node", "list"]).contains("n4 is dead")
+    };
+    assert!((0..240).any(|_| is_dead()));
+    let refused = first.run(&["node", "remove", "n4"], "");
+    assert!(refused.code == 1 && refused.stderr.contains("test.orders"), "{}", refused.stderr);
+    first.ok(&["node", "remove", "n4", "--yes"]);
 }

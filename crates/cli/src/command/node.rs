@@ -107,7 +107,7 @@ enum Action {
         /// The names of the nodes.
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
-        /// Do not ask. A script needs this for a removal that lowers a quorum.
+        /// Do not ask. A script needs this for a removal that lowers a quorum, or gives up what an undo needs.
         #[arg(long)]
         yes: bool,
     },
@@ -216,8 +216,18 @@ fn distinct(mut names: Vec<String>) -> Vec<String> {
 }
 
 async fn drain(client: &Client, names: &[String], yes: bool) -> Result<(), Failure> {
-    agree(client, doc! { "psdbNode": 1, "drain": names }, yes).await?;
-    client.run_command("admin", doc! { "psdbNode": 1, "drain": names }).await?;
+    let command = doc! { "psdbNode": 1, "drain": names };
+    let has_agreed = agree(client, command.clone(), yes).await?;
+    client.run_command("admin", command.clone()).await?;
+    // Two drains that begin at the same time can each be harmless alone.
+    if !has_agreed && let Some(harm) = harms(client, command).await?.first() {
+        for name in names {
+            ask(client, "cancelDrain", name).await?;
+        }
+        return Err(Failure::refused(format!(
+            "the drain was cancelled, because the cluster has changed at the same time: {harm}. --yes does it all the same"
+        )));
+    }
     let bar = output::progress(Some(0), TEMPLATE).with_message(names.join(", "));
     let mut stall = Stall::default();
     let mut empty_since: Option<Instant> = None;
@@ -350,10 +360,16 @@ impl Stall {
     }
 }
 
-/// Lets the server tell what a command would harm, and fails unless the user agrees to that.
-async fn agree(client: &Client, mut command: Document, yes: bool) -> Result<(), Failure> {
+/// Fails unless the user agrees to what a command would harm. Returns false if nobody has agreed to anything.
+async fn agree(client: &Client, command: Document, yes: bool) -> Result<bool, Failure> {
+    let harms = harms(client, command).await?;
+    consent::require(yes, &harms).map(|()| yes || !harms.is_empty())
+}
+
+/// Lets the server tell what a command would harm.
+async fn harms(client: &Client, mut command: Document) -> Result<Vec<String>, Failure> {
     command.insert("dryRun", true);
-    let harms = match client.run_command("admin", command).await {
+    Ok(match client.run_command("admin", command).await {
         Ok(reply) => {
             let harms = reply.get_array("harms").into_iter().flatten().filter_map(Bson::as_str);
             harms.map(|harm| format!("after this change, {harm}")).collect()
@@ -365,8 +381,7 @@ async fn agree(client: &Client, mut command: Document, yes: bool) -> Result<(), 
             ]
         }
         Err(error) => return Err(error.into()),
-    };
-    consent::require(yes, &harms)
+    })
 }
 
 async fn remove(client: &Client, name: &str) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use base::versions::Feature;
 use base::{NodeId, Result};
-use catalog::{Catalog, Command};
+use catalog::{Catalog, CollectionRecord, Command, NodeState};
 
 use super::Nodes;
 
@@ -25,9 +25,14 @@ impl Nodes {
     /// A clause for each harm of a change. If there is any, fails like the change.
     pub async fn preview(&self, change: Shrink<NodeId>) -> Result<Vec<String>> {
         let catalog = self.cluster.catalog.now().await?;
-        let (harms, commands) = match change {
+        let (mut harms, commands) = match change {
             Shrink::Drain(nodes) => {
-                let mut harms = catalog.lowered_quorums(&nodes, None);
+                // A drain that has begun is judged too, so that a client can check it against those that began at the same time.
+                let is_draining =
+                    |node: &NodeId| catalog.node(*node).is_some_and(|node| node.state == NodeState::Draining);
+                let cancels =
+                    nodes.iter().copied().filter(is_draining).map(|node| Command::CancelDrain { node });
+                let mut harms = after(&catalog, cancels.collect())?.lowered_quorums(&nodes, None);
                 harms.extend(released_drops(&catalog, &nodes));
                 (harms, vec![Command::DrainNodes { nodes }])
             }
@@ -44,14 +49,35 @@ impl Nodes {
                 (catalog.lowered_quorums(&[], Some(factor)), vec![command])
             }
         };
-        if !harms.is_empty() {
-            let mut next = Catalog::clone(&catalog);
-            for command in commands {
-                next = next.after(&next.evaluate(&command)?.0)?;
-            }
+        match after(&catalog, commands) {
+            Ok(next) => harms.extend(lost_pasts(&catalog, &next)),
+            Err(error) if !harms.is_empty() => return Err(error),
+            // The change itself says why, or waits until it is possible.
+            Err(_) => {}
         }
         Ok(harms)
     }
+}
+
+fn after(catalog: &Catalog, commands: Vec<Command>) -> Result<Catalog> {
+    commands.iter().try_fold(catalog.clone(), |next, command| next.after(&next.evaluate(command)?.0))
+}
+
+/// A dead node may have the last replicas of a kept drop, or of a change log that is not archived yet.
+fn lost_pasts(catalog: &Catalog, next: &Catalog) -> Option<String> {
+    let is_lost = |record: &CollectionRecord| {
+        let later = next.collection(record.id);
+        record.can_be_restored() && !later.is_some_and(|later| later.can_be_restored())
+            || record.logging_shards().any(|shard| !later.is_some_and(|later| later.must_archive(shard)))
+    };
+    let lost = catalog.collections().filter(|record| is_lost(record));
+    let names = Vec::from_iter(BTreeSet::from_iter(lost.map(|record| record.namespace.full_name())));
+    (!names.is_empty()).then(|| {
+        format!(
+            "`psdb undo` cannot bring back the drop or the earlier changes of these collections, even if the dead nodes return: {}",
+            names.join(", ")
+        )
+    })
 }
 
 /// Until the cluster can move kept drops, a drain deletes those on its nodes.

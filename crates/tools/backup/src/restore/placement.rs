@@ -2,7 +2,7 @@
 //!
 //! Always holds: planning changes nothing. Unless the operator has decided that, a restore neither ignores the placement of a database,
 //! nor replaces one of the cluster, nor moves data that the cluster has. It never replaces the placement of the cluster itself,
-//! which also holds for databases that are not restored, and never lets data that the cluster has leave its area.
+//! which also holds for databases that are not restored, and never lets data that the cluster has leave its area, or lose its witnesses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +42,8 @@ enum Fit {
     Conflict(String),
     /// It would let data of the cluster leave its area, as the clause says.
     Confined(String),
+    /// It would lower the quorum of data of the cluster, or delete a kept drop, as the clause says.
+    Harmful(String),
     /// The cluster refuses it with this message.
     Impossible(String),
 }
@@ -53,6 +55,7 @@ impl Fit {
             Fit::Confined(_) => {
                 Some("Change the placement with `psdb placement` if that data may leave its area")
             }
+            Fit::Harmful(_) => Some("Set that placement with `psdb placement` first, if you mean that"),
             Fit::Impossible(_) => Some("Add the nodes that the placement needs"),
             Fit::Present | Fit::Free | Fit::Conflict(_) => None,
         }
@@ -88,7 +91,7 @@ impl Plan {
                     changes.push((None, wanted.clone()));
                     inherits = true;
                 }
-                Fit::Conflict(why) | Fit::Confined(why) | Fit::Impossible(why) => progress.say(format!(
+                Fit::Conflict(why) | Fit::Confined(why) | Fit::Harmful(why) | Fit::Impossible(why) => progress.say(format!(
                     "the cluster's placement in the backup, {wanted}, holds only for the restored databases, because {why}"
                 )),
             }
@@ -137,12 +140,12 @@ impl Plan {
                     changes.push((Some(database), wanted.clone()));
                 }
                 (
-                    Fit::Conflict(why) | Fit::Confined(why) | Fit::Impossible(why),
+                    Fit::Conflict(why) | Fit::Confined(why) | Fit::Harmful(why) | Fit::Impossible(why),
                     Some(PlacementChoice::Cluster),
                 ) => {
                     progress.say(format!("{database} does not get the placement {wanted}, because {why}"));
                 }
-                (Fit::Conflict(why) | Fit::Confined(why) | Fit::Impossible(why), _) => {
+                (Fit::Conflict(why) | Fit::Confined(why) | Fit::Harmful(why) | Fit::Impossible(why), _) => {
                     obstacles.push(format!(
                         "the data for {database} has the placement {wanted} {origin}, but {why}"
                     ));
@@ -234,10 +237,14 @@ async fn fit(
         let is_empty = matches!(reply.get("shards"), Some(Bson::Int32(0) | Bson::Int64(0)));
         Ok::<_, Error>(if previewed.as_ref() == Some(&present) {
             if lacks_own { Fit::Free } else { Fit::Present }
+        } else if preview.get_array("dropsToRelease").is_ok_and(|drops| !drops.is_empty()) {
+            Fit::Harmful(format!("{name} has dropped collections, which that placement would delete"))
         } else if is_empty && (is_default || !present.is_set()) {
             Fit::Free
         } else if leaves_area && !is_empty {
             Fit::Confined(format!("{name} has the placement {present}, and data that must stay there"))
+        } else if preview.get_bool("losesWitness").unwrap_or(false) && !is_empty {
+            Fit::Harmful(format!("{name} has collections that would lose their witnesses"))
         } else if present.is_set() {
             Fit::Conflict(format!("{name} has the placement {present}"))
         } else {
