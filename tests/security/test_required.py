@@ -3,6 +3,7 @@
 import json
 import os
 
+import pymongo
 import pytest
 from support import PASSWORD, psdb, refusal, root_uri
 
@@ -95,3 +96,19 @@ def test_a_backup_in_clear_text_goes_on_as_a_problem_and_no_other_begins(own, ke
     assert not any(names for _, _, names in os.walk(tmp_path / "new"))
     assert back_up("new", "--key-file", key).returncode == 0
     assert back_up("asked", "--unencrypted").returncode == 0
+
+
+def test_an_earlier_tool_begins_no_first_backup_and_a_report_is_clear_text_only_on_request(own, key, tmp_path):
+    node = own.add(["--encryption-key-file", key])
+    until(lambda: "Required of each node" in psdb("status", "--uri", node.address).stdout, "the requirement")
+    with pymongo.MongoClient(node.address, directConnection=True) as client:
+        with pytest.raises(pymongo.errors.OperationFailure, match="clear text"):
+            client.admin.command("psdbDefinitions", 1)
+        assert psdb("backup", "create", tmp_path / "backup", "--key-file", key, "--uri", node.address).returncode == 0
+        assert client.admin.command("psdbDefinitions", 1)["cursor"]["firstBatch"]
+
+    node.kill()
+    report = ["recover", "--data", node.data, "--encryption-key-file", key, "--report", tmp_path / "report"]
+    refused = psdb(*report)
+    assert refused.returncode == 1 and "--unencrypted" in refused.stderr and not (tmp_path / "report").exists()
+    assert psdb(*report, "--unencrypted").returncode == 0

@@ -31,6 +31,9 @@ pub(super) struct Arguments {
     /// For survivors on several machines: only write what this one has to a new file. It contains the cluster's keys, and the documents in its witnesses' logs.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["yes", "with"])]
     report: Option<PathBuf>,
+    /// With --report: write the file, which is clear text, although the data directory is encrypted.
+    #[arg(long, requires = "report")]
+    unencrypted: bool,
     /// The report of a survivor. Give the reports of all survivors to each of them, its own included.
     #[arg(long, value_name = "FILE")]
     with: Vec<PathBuf>,
@@ -41,6 +44,12 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let keys = arguments.keys.source();
     if let Some(file) = &arguments.report {
+        if keys.is_some() && !arguments.unencrypted {
+            return Err(Failure::refused(
+                "the report would have the cluster's keys and the documents of witnesses in clear text. Copy the encrypted directories to \
+                 one machine, and repeat --data for each. Or add --unencrypted, and write the report to a safe place such as /dev/shm",
+            ));
+        }
         let warning = match Recovery::write_report(&arguments.data, keys.as_ref(), file)? {
             true => " The file is not encrypted, and has the documents in the logs of this node's witnesses.",
             false => "",

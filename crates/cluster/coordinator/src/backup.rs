@@ -39,6 +39,17 @@ impl Backups {
         }
     }
 
+    /// See `router::BackupBackend::admit_earlier_tool`.
+    pub async fn admit_earlier_tool(&self) -> Result<()> {
+        let catalog = self.cluster.catalog.now().await?;
+        if !catalog.requires(Protection::Encryption) || catalog.holds().all().next().is_some() {
+            return Ok(());
+        }
+        let message = "the cluster is encrypted, and this release of psdb would back it up in clear text without asking: begin the \
+                       backup with the release of the cluster";
+        Err(Error::new(Code::ILLEGAL_OPERATION, message))
+    }
+
     /// See `router::BackupBackend::definitions`.
     pub async fn definitions(&self, cx: &OperationContext, is_whole: bool) -> Result<CursorReply> {
         self.cluster.catalog.copy().gate().check_backups()?;

@@ -19,7 +19,8 @@ impl Source for Client {
     fn open(&self, read: Read) -> BoxFuture<'_, Result<Box<dyn Cursor>>> {
         let is_scan = matches!(read, Read::Scan { .. });
         let command = match read {
-            Read::Definitions { is_whole } => doc! { "psdbDefinitions": 1, "whole": is_whole },
+            // The value 2 says that this tool begins no backup of an encrypted cluster in clear text unasked.
+            Read::Definitions { is_whole } => doc! { "psdbDefinitions": 2, "whole": is_whole },
             Read::Scan { collection, after } => {
                 doc! { "psdbScan": collection.get().cast_signed(), "after": after.map(|after| after.to_document()) }
             }

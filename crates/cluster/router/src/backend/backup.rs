@@ -10,6 +10,9 @@ use crate::Router;
 
 /// The part of [`Backend`](super::Backend) for backups.
 pub trait BackupBackend: Send + Sync + 'static {
+    /// Fails with `IllegalOperation` (20) if a tool that ignores the cluster's encryption can only be beginning a backup, because the
+    /// cluster knows none. A tool says which backup it writes, and whether that has a key, only after it has begun to write.
+    fn admit_earlier_tool(&self) -> BoxFuture<'_, Result<()>>;
     /// A cursor over users, roles and search indexes. With `is_whole`, also over all collections with their sizes, and all views.
     fn definitions<'a>(
         &'a self,
@@ -36,6 +39,10 @@ pub trait BackupBackend: Send + Sync + 'static {
 }
 
 impl BackupBackend for Router {
+    fn admit_earlier_tool(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.coordinator.backups.admit_earlier_tool())
+    }
+
     fn definitions<'a>(
         &'a self,
         cx: &'a OperationContext,

@@ -665,6 +665,10 @@ impl AccessBackend for Recorder {
 }
 
 impl BackupBackend for Recorder {
+    fn admit_earlier_tool(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn definitions<'a>(
         &'a self,
         cx: &'a OperationContext,

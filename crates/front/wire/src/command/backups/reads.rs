@@ -54,7 +54,15 @@ pub(crate) const CHANGES: Spec = Spec {
 
 fn definitions<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     let is_whole = call.fields.bool("whole").unwrap_or(true);
-    async move { call.state.backend.definitions(&call.context, is_whole).await.map(first_batch) }.boxed()
+    // With the value 2, a tool says that it checks the cluster's encryption itself.
+    let is_earlier = !matches!(call.target.decode(), Some(Value::Int32(2)));
+    async move {
+        if is_earlier {
+            call.state.backend.admit_earlier_tool().await?;
+        }
+        call.state.backend.definitions(&call.context, is_whole).await.map(first_batch)
+    }
+    .boxed()
 }
 
 fn scan<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
