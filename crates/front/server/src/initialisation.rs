@@ -2,6 +2,7 @@
 //!
 //! For that time, the node listens only on a port of loopback that the system chooses, so no health check succeeds early. As scripts
 //! for MongoDB expect, it asks for neither TLS nor a password there. So it admits only its own account (`own_account`), and no other node.
+//! On a system that does not tell the account of a connection, a node with passwords runs scripts only with `--insecure`.
 //!
 //! Invariant: clients get the result of all scripts or nothing. After a failure or a crash, the next start begins with no data.
 
@@ -15,7 +16,7 @@ use crate::key_source::open_directory;
 use crate::logging::{self, RecentLog};
 use crate::process::Signals;
 use crate::runtime::run_until_exit;
-use crate::{Failure, Options, SecuritySettings, Server, Settings};
+use crate::{Failure, Options, SecuritySettings, Server, Settings, own_account};
 
 /// How [`initialise`] has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,12 +38,13 @@ pub fn initialise(
     has_scripts: bool,
     scripts: impl AsyncFnOnce(SocketAddr) -> Result<(), String>,
 ) -> Result<Initialisation, Failure> {
-    let settings = private(options.resolve()?);
+    let settings = options.resolve()?;
     let mut directory = open_directory(&settings.data, settings.key_source.as_ref())?;
     let is_needed = if directory.is_initialising()? { has_scripts } else { directory.identity().is_none() };
     if !is_needed {
         return Ok(Initialisation::NotNeeded);
     }
+    let settings = private(settings, has_scripts, own_account::is_known())?;
     let recent = Arc::new(RecentLog::default());
     logging::start(settings.log_format, &recent);
     if has_scripts {
@@ -68,17 +70,45 @@ pub fn initialise(
     })
 }
 
-fn private(settings: Settings) -> Settings {
+fn private(settings: Settings, has_scripts: bool, knows_accounts: bool) -> Result<Settings, Failure> {
+    if has_scripts && settings.auth && !knows_accounts && !settings.insecure {
+        return Err(Failure::Start(
+            "init scripts connect without a password, and on this system every account of the machine could do so meanwhile. If you \
+             trust them all, add --insecure to the first start. Otherwise start without the scripts, and run them signed in"
+                .to_owned(),
+        ));
+    }
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    Settings {
+    Ok(Settings {
         listen: any_port,
         also_listen: Vec::new(),
         peer_listen: any_port,
         admin: None,
-        auth: false,
+        auth: settings.auth && !has_scripts,
         security: SecuritySettings::default(),
         port_file: None,
         is_initialising: true,
         ..settings
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_unknown_account_connects_without_a_password_that_the_node_will_need() {
+        let needs_password = |auth, insecure, has_scripts, knows_accounts| {
+            let options = Options { data: Some("x".into()), auth, insecure, ..Options::default() };
+            private(options.resolve().expect("valid"), has_scripts, knows_accounts).ok().map(|own| own.auth)
+        };
+        assert_eq!(needs_password(true, false, true, false), None);
+        assert_eq!(needs_password(true, false, false, false), Some(true));
+        for (auth, insecure, knows_accounts) in
+            [(true, false, true), (true, true, false), (false, false, false)]
+        {
+            assert_eq!(needs_password(auth, insecure, true, knows_accounts), Some(false));
+        }
+        assert_eq!(own_account::is_known(), cfg!(target_os = "linux"));
     }
 }

@@ -1,24 +1,35 @@
 //! Tells whether a connection over loopback comes from the node's own account, for the port of the init scripts, which needs no password.
 //!
-//! Linux lists the owner of each TCP socket. Invariant: where that list exists, a socket that is not found in it is refused.
+//! Linux lists the owner of each TCP socket. Invariant: where that list exists, a socket that is not found in it is refused. Where it does
+//! not, `initialisation` runs no scripts for a node with passwords.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 /// A client may reach an IPv4 address through an IPv6 socket, as Java does.
 const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 /// A table that changes while it is read may lack a row.
 const READS_MAX: usize = 3;
 
+/// Whether the system lists the owners of sockets.
+pub(crate) fn is_known() -> bool {
+    // A table without rows proves nothing unless there is a socket.
+    let _listed = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+    !is_unlisted(&std::fs::read_to_string(TABLES[0]))
+}
+
+fn is_unlisted(table: &std::io::Result<String>) -> bool {
+    match table {
+        Ok(table) => table.lines().nth(1).is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
 /// Whether the socket at `client` belongs to this process's account or to root. True on a system that lists no sockets.
 pub(crate) fn has_connected(client: SocketAddr, server: SocketAddr) -> bool {
     let own = rustix::process::geteuid().as_raw();
     for _ in 0..READS_MAX {
         let tables = TABLES.map(std::fs::read_to_string);
-        let is_unlisted = match &tables[0] {
-            Ok(table) => table.lines().nth(1).is_none(),
-            Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-        };
-        if is_unlisted {
+        if is_unlisted(&tables[0]) {
             return true;
         }
         let mut rows = tables.iter().flatten().flat_map(|table| table.lines());
