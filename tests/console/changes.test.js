@@ -307,3 +307,18 @@ scenario("a loss is named first, and happens only after consent", async () => {
   assert.doesNotMatch(await cluster.shell("admin", "show dbs"), /shop/);
   await page.context().close();
 });
+
+scenario("a drain that lowers a quorum must be accepted", async () => {
+  await cluster.psdb("node", "replication", "2");
+  await visit(page, "cluster");
+  await button(page.getByRole("article", { name: "Node n3" }), "Drain").click();
+  await sees(dialog, "psdb node drain n3 --yes");
+  await button(dialog, "Drain").click();
+  await checkAccessibility();
+  assert.doesNotMatch(await cluster.psdb("node", "list"), /is being drained/);
+  await dialog.getByLabel("shards lose their witness").check();
+  await confirm("Drain");
+  assert.match(await cluster.psdb("node", "list"), /n3 is being drained/);
+  await cluster.psdb("node", "drain", "n3", "--cancel");
+  await cluster.psdb("node", "replication", "3");
+});

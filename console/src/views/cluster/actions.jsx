@@ -5,6 +5,7 @@ import { admin, splitNamespace } from "../../api.js";
 import { print } from "../../bson/print.js";
 import { unwrap } from "../../bson/value.js";
 import { byName, commandLine } from "../../format.js";
+import { useLoad } from "../../hooks.js";
 import { useMay } from "../../privileges.js";
 import { Action, Dialog } from "../../ui/dialog.jsx";
 import { Choice, Select } from "../../ui/parts.jsx";
@@ -17,35 +18,63 @@ const bounds = ({ first, next }) => [
   { hash: next ?? { $maxKey: 1 } },
 ];
 
+/** One change. It does no lasting harm that the user has not seen and accepted. */
+function Change({ change: { words, needs, inputs, dryRun, perform, ...shown }, namespace, onDone }) {
+  const allowed = useMay()(needs, ...(namespace ? splitNamespace(namespace) : []));
+  const readHarms = async (signal) =>
+    dryRun && allowed ? (await admin({ ...dryRun, dryRun: true }, signal)).harms : [];
+  const { data: harms = [], reload } = useLoad(readHarms, []);
+  async function performAsShown() {
+    if ((await readHarms()).some((harm) => !harms.includes(harm))) {
+      reload();
+      throw new Error("Nothing was changed. Accept the warning, and repeat this.");
+    }
+    await perform();
+  }
+  const isHarmful = harms.length > 0;
+  const command = commandLine("psdb", ...words, ...(isHarmful ? ["--yes"] : []));
+  return (
+    <Action
+      {...shown}
+      command={command}
+      allowed={allowed}
+      destroys={isHarmful}
+      perform={performAsShown}
+      onDone={onDone}
+    >
+      {inputs}
+      {harms.map((harm) => (
+        <label key={harm} class="check notice critical">
+          <input type="checkbox" required />I accept that after this change, {harm}.
+        </label>
+      ))}
+    </Action>
+  );
+}
+
 /**
- * Offers changes `{verb, about, words, needs, perform, inputs}`. `words` are the arguments of `psdb`, and `needs` is
- * an action on `namespace`, or on the cluster if there is none.
+ * Offers changes `{verb, about, words, needs, perform, inputs, dryRun}`. `words` are the arguments of `psdb`, and `needs` is
+ * an action on `namespace`, or on the cluster if there is none. `dryRun` is the command whose dry run lists the harms.
  */
 function ChangeDialog({ title, namespace, changes, onClose }) {
-  const may = useMay();
   const [verb, setVerb] = useState(changes[0].verb);
-  const { words, needs, inputs, ...change } = changes.find((each) => each.verb === verb);
-  const allowed = may(needs, ...(namespace ? splitNamespace(namespace) : []));
+  const change = changes.find((each) => each.verb === verb);
   return (
     <Dialog title={title} onClose={onClose}>
       {changes.length > 1 && (
         <Choice label="Action" options={changes.map((each) => each.verb)} value={verb} onChange={setVerb} />
       )}
-      <Action key={verb} {...change} command={commandLine("psdb", ...words)} allowed={allowed} onDone={onClose}>
-        {inputs}
-      </Action>
+      <Change key={verb} change={change} namespace={namespace} onDone={onClose} />
     </Dialog>
   );
 }
 
-const ONE_DISK =
-  " Shards need three nodes for their copies and witnesses. With fewer, writes stop while a node is down.";
-
-const drain = (name, warning) => ({
+const drain = (name) => ({
   verb: "Drain",
-  about: `All replicas of ${name} move to other nodes, while clients continue to work. Then the node can be removed.${warning}`,
+  about: `All replicas of ${name} move to other nodes, while clients continue to work. Then the node can be removed.`,
   words: ["node", "drain", name],
   needs: "removeShard",
+  dryRun: { psdbNode: 1, drain: name },
   perform: () => admin({ psdbNode: 1, drain: name }),
 });
 
@@ -57,20 +86,18 @@ const cancelDrain = (name) => ({
   perform: () => admin({ psdbNode: 1, cancelDrain: name }),
 });
 
-const remove = (name, warning) => ({
+const remove = (name) => ({
   verb: "Remove",
-  about: `${name} leaves the cluster. It can only join again with an empty data directory.${warning}`,
+  about: `${name} leaves the cluster. It can only join again with an empty data directory.`,
   words: ["node", "remove", name],
   needs: "removeShard",
+  dryRun: { psdbNode: 1, remove: name },
   perform: () => admin({ psdbNode: 1, remove: name }),
 });
 
 function nodeChanges({ name, dead, draining, replicas, witnesses }) {
   const removable = dead || (draining && !replicas && !witnesses);
-  return [
-    ...(removable ? [remove(name, dead ? ONE_DISK : "")] : []),
-    draining ? cancelDrain(name) : drain(name, witnesses ? ONE_DISK : ""),
-  ];
+  return [...(removable ? [remove(name)] : []), draining ? cancelDrain(name) : drain(name)];
 }
 
 /** The label of the button that opens a `NodeDialog`. */
