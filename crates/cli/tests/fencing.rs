@@ -152,6 +152,28 @@ fn writes_that_a_snapshot_has_lost_are_set_aside_and_reported_until_an_operator_
 }
 
 #[test]
+fn a_fork_is_noticed_although_the_snapshot_is_from_the_moment_before_a_crash() {
+    let ([one, two, three], [first, second, third]) = cluster();
+    third.stop();
+    first.ok(&["insert", "shop.orders", "{_id: 2}"]);
+    let pid = i32::try_from(second.pid()).ok().and_then(Pid::from_raw).expect("an id");
+    kill_process(pid, Signal::STOP).expect("the node runs");
+    two.save();
+    kill_process(pid, Signal::CONT).expect("the node exists");
+    for id in 3..6 {
+        first.ok(&["insert", "shop.orders", &format!("{{_id: {id}}}")]);
+    }
+    first.kill();
+    second.kill();
+    two.restore();
+    let (second, _third) = (two.start(&[]), three.start(&[]));
+    second.ok(&["insert", "shop.orders", "{_id: 'later'}"]);
+    let first = one.start(&[]);
+    await_copies(&second, [2, 3, 4], 3);
+    assert!(first.log().contains("n1 is fenced") && one.has_set_aside(), "{}", first.log());
+}
+
+#[test]
 fn the_original_is_fenced_while_its_copy_runs_and_is_rebuilt_afterwards() {
     let ([_, machine, _], [first, second, _third]) = cluster();
     second.stop();

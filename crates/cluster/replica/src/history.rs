@@ -40,6 +40,8 @@ const PEER_HISTORIES_MAX: usize = 256;
 const PROCESSES_MAX: usize = 128;
 /// Under load, the marks of other nodes are stored with one of this many writes.
 const PEERS_EVERY_WRITES: u64 = 64;
+/// After another node has appended entries, they are stored with the next write. A large cluster waits, to average this many marks a write.
+const MARKS_PER_WRITE: u64 = 8;
 
 /// A point in the life of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -140,6 +142,8 @@ pub struct HistoryKeeper {
     /// Whether this process has submitted such entries. The first are recorded at once, so that a fork is still seen after a crash.
     has_appended: AtomicBool,
     peers: Mutex<Peers>,
+    /// The next write whose count is a multiple of this stores the marks.
+    peers_every_writes: AtomicU64,
     bug: InjectedBug,
 }
 
@@ -243,6 +247,7 @@ impl HistoryKeeper {
             has_peer: false.into(),
             has_appended: false.into(),
             peers: Mutex::new(peers),
+            peers_every_writes: PEERS_EVERY_WRITES.into(),
             bug: InjectedBug::default(),
         })
     }
@@ -306,20 +311,36 @@ impl HistoryKeeper {
         };
         self.has_peer.store(true, Ordering::SeqCst);
         if is_new {
-            // A fault also fails the next write of a replica, which stops the node.
-            self.submit(LogBatch::default(), Box::new(drop));
+            self.store_peers();
         }
         Ok(())
     }
 
-    /// Notes the counts that come with a message. Fails if its process is not the one that was last admitted as the node.
-    pub fn hear(&self, node: NodeId, mark: Mark, appended: Option<u64>) -> Result<(), Superseded> {
-        self.peers.lock().raise(node, mark, appended).then_some(()).ok_or(Superseded)
+    /// Notes the counts that come with a message, and returns whether the node has appended further entries. Fails if its process is not
+    /// the one that was last admitted as the node.
+    pub fn hear(&self, node: NodeId, mark: Mark, appended: Option<u64>) -> Result<bool, Superseded> {
+        let mut peers = self.peers.lock();
+        let has_appended = peers.histories.get(&node).is_some_and(|known| appended > known.appended);
+        if !peers.raise(node, mark, appended) {
+            return Err(Superseded);
+        }
+        if has_appended {
+            let writes = (peers.histories.len() as u64 / MARKS_PER_WRITE).max(1);
+            self.peers_every_writes.store(writes, Ordering::Relaxed);
+        }
+        Ok(has_appended)
+    }
+
+    /// Stores what is known of other nodes in a write of its own.
+    pub fn store_peers(&self) {
+        // A fault also fails the next write of a replica, which stops the node.
+        self.submit(LogBatch::default(), Box::new(drop));
     }
 
     /// What has changed about other nodes since the last call, for the write with this count.
     fn take_peers(&self, writes: u64, appends: bool, is_first_append: bool) -> Vec<(String, Bytes)> {
         let mut peers = self.peers.lock();
+        self.peers_every_writes.store(PEERS_EVERY_WRITES, Ordering::Relaxed);
         if std::mem::replace(&mut peers.is_stored, true) && !is_first_append {
             return Vec::new();
         }
@@ -363,8 +384,9 @@ impl LogWriter for HistoryKeeper {
         let appends = self.has_peer.load(Ordering::SeqCst)
             && batch.replicas.iter().any(|(_, changes)| !changes.entries.is_empty());
         let is_first_append = appends && !self.has_appended.swap(true, Ordering::Relaxed);
+        let is_due = writes.is_multiple_of(self.peers_every_writes.load(Ordering::Relaxed));
         // The bound of the clock is a batch without replicas, and is written every few seconds.
-        if is_first_append || batch.replicas.is_empty() || writes.is_multiple_of(PEERS_EVERY_WRITES) {
+        if is_first_append || batch.replicas.is_empty() || is_due {
             batch.node.extend(self.take_peers(writes, appends, is_first_append));
         }
         batch.node.push(value(COUNT_KEY, &writes));
@@ -456,6 +478,25 @@ mod tests {
         let restored = start(&snapshot, 3);
         append(&restored);
         assert!(start(&own, 4).peer_histories()[&PEER].is_fork_of(&start(&snapshot, 5).history()));
+    }
+
+    #[test]
+    fn a_fork_is_seen_although_the_snapshot_is_only_two_entries_older_than_the_crash() {
+        let (own, original) = (new_log(), new_log());
+        let (keeper, process) = (start(&own, 1), start(&original, 2));
+        assert_eq!(keeper.admit(PEER, &process.history()), Ok(()));
+        let commit = || {
+            append(&keeper);
+            append(&process);
+            assert_eq!(keeper.hear(PEER, process.history().newest, process.appended()), Ok(true));
+        };
+        commit();
+        let snapshot = copy(&original);
+        commit();
+        commit();
+        let restored = start(&snapshot, 3);
+        append(&restored);
+        assert!(start(&own, 4).peer_histories()[&PEER].is_fork_of(&restored.history()));
     }
 
     #[test]

@@ -24,6 +24,8 @@ use crate::messages::hello::Hello;
 
 /// A process with an open stream counts as running until it has been silent for this long. It pings about once a second.
 const RUNNING_SILENCE_MAX: Duration = Duration::from_millis(2_500);
+/// Entries of another node after so long without any are stored at once. Otherwise the next write does it, at no cost.
+const QUIET_MIN: Duration = Duration::from_millis(100);
 
 /// What the fence needs of its node.
 pub trait Local: Send + Sync + 'static {
@@ -61,6 +63,8 @@ struct Started {
     is_fenced: AtomicBool,
     /// The process of each node that has last opened a stream, while one is open.
     callers: Mutex<BTreeMap<NodeId, Weak<Process>>>,
+    /// When another node has last told of further entries.
+    entries_heard: Mutex<Option<Instant>>,
 }
 
 struct Process {
@@ -106,7 +110,8 @@ impl std::fmt::Debug for Fence {
 impl Fence {
     /// Starts to check hellos. Call it before the node connects to others or accepts them.
     pub fn start(&self, node: NodeId, keeper: Arc<HistoryKeeper>, local: Arc<dyn Local>) {
-        let started = Started { node, keeper, local, is_fenced: false.into(), callers: Mutex::default() };
+        let (callers, entries_heard) = Default::default();
+        let started = Started { node, keeper, local, is_fenced: false.into(), callers, entries_heard };
         *self.started.write() = Some(Arc::new(started));
     }
 
@@ -231,7 +236,8 @@ impl Started {
             known.get(*node).is_some_and(|own| own.is_fork_of(history))
         };
         let senders = hello.history.iter().map(|history| (&hello.node, history));
-        let Some((&node, _)) = senders.chain(theirs).find(is_fork) else { return Ok(()) };
+        let forked = senders.chain(theirs).find(is_fork).map(|(node, _)| *node);
+        let Some(node) = forked.or_else(|| self.fork_by_mark(hello, &known, theirs)) else { return Ok(()) };
         let has_leader = hello.has_leader == Some(true);
         self.consider(hello.node, &Refusal::Fork { node, has_leader });
         let [own, from, forked] = [hello.to, hello.node, node].map(|node| self.name_of(node));
@@ -241,6 +247,38 @@ impl Started {
         );
         let has_leader = self.local.has_leader() && !self.is_fenced.load(Ordering::SeqCst);
         Err(refusal(Code::FailedPrecondition, message, &Refusal::Fork { node, has_leader }))
+    }
+
+    /// Releases before version 27 stored only marks, which do not tell a fork from an old directory. A node that lacks such a mark but knows a
+    /// leader has gone on with a majority, so the node with the mark yields. Returns the former, and fences this node if it is the latter.
+    fn fork_by_mark(
+        &self,
+        hello: &Hello,
+        known: &BTreeMap<NodeId, History>,
+        theirs: &BTreeMap<NodeId, History>,
+    ) -> Option<NodeId> {
+        let lacks = |history: Option<&History>, mark: Option<Mark>| {
+            history
+                .zip(mark)
+                .is_some_and(|(history, mark)| history.boot() != mark.boot && !history.contains(mark))
+        };
+        if hello.has_leader == Some(true)
+            && !known.contains_key(&hello.node)
+            && lacks(hello.history.as_ref(), self.keeper.mark_of(hello.node))
+        {
+            self.fence(self.fork_reason(hello.node, &self.name_of(hello.node)), FenceCause::Fork);
+            return Some(hello.node);
+        }
+        let has_gone_on = !theirs.contains_key(&hello.to) && self.local.has_leader();
+        (has_gone_on && lacks(known.get(&hello.to), hello.seen)).then_some(hello.to)
+    }
+
+    fn fork_reason(&self, forked: NodeId, from: &str) -> String {
+        format!(
+            "{} has run on an old or copied directory, and {from} has gone on with another state of it than this node \
+             knows. This directory may have the only copy of acknowledged writes",
+            self.name_of(forked)
+        )
     }
 
     /// Fences this node if what another one says shows that it is outdated.
@@ -265,11 +303,7 @@ impl Started {
             Refusal::Recoveries(theirs) if is_before(theirs) => {
                 format!("{from} reports that the cluster was recovered without this data directory")
             }
-            Refusal::Fork { node, has_leader: true } if yields(*node) => format!(
-                "{} has run on an old or copied directory, and {from} has gone on with another state of it than this node \
-                 knows. This directory may have the only copy of acknowledged writes",
-                self.name_of(*node)
-            ),
+            Refusal::Fork { node, has_leader: true } if yields(*node) => self.fork_reason(*node, &from),
             Refusal::Lacks(_) | Refusal::Recoveries(_) | Refusal::Fork { .. } => return,
         };
         let cause = match said {
@@ -277,6 +311,10 @@ impl Started {
             Refusal::Recoveries(_) => FenceCause::LeftBehind,
             Refusal::Fork { .. } => FenceCause::Fork,
         };
+        self.fence(reason, cause);
+    }
+
+    fn fence(&self, reason: String, cause: FenceCause) {
         if !self.is_fenced.swap(true, Ordering::SeqCst) {
             self.local.fence(reason, cause);
         }
@@ -302,7 +340,8 @@ impl Admitted {
         let Some((started, node, process)) = &self.0 else { return Ok(()) };
         let Some(started) = started.upgrade() else { return Ok(()) };
         started.check_running()?;
-        *process.heard.lock() = Instant::now();
+        let now = Instant::now();
+        *process.heard.lock() = now;
         let mark = Mark { boot: process.boot, writes: writes.unwrap_or_default() };
         let superseded = |_| {
             Status::failed_precondition(format!(
@@ -310,7 +349,13 @@ impl Admitted {
                 started.name_of(*node)
             ))
         };
-        started.keeper.hear(*node, mark, appended).map_err(superseded)
+        if started.keeper.hear(*node, mark, appended).map_err(superseded)? {
+            let before = started.entries_heard.lock().replace(now);
+            if before.is_none_or(|before| now.duration_since(before) >= QUIET_MIN) {
+                started.keeper.store_peers();
+            }
+        }
+        Ok(())
     }
 }
 
@@ -428,6 +473,39 @@ pub(crate) mod tests {
         assert!(restored.call(&third) && first.call(&third));
         assert!(!restored.call(&third) && !first.is_fenced() && !third.is_fenced());
         assert_eq!(*restored.reasons.causes.lock(), [FenceCause::Outdated]);
+    }
+
+    #[test]
+    fn a_node_that_has_only_the_mark_of_an_earlier_release_yields_to_a_restored_one_with_a_leader() {
+        for (is_caller, has_leader) in [(true, true), (false, true), (true, false), (false, false)] {
+            let (disk, own) = (MemoryDisk::new(), MemoryDisk::new());
+            let (first, second) = (Node::start(1, 1, &own), Node::start(2, 2, &disk));
+            let snapshot = disk.copy();
+            second.commit_with(&first);
+            first.keeper.store_peers();
+            let no_histories = vec![("peer-histories".to_owned(), bytes::Bytes::from_static(&[0xa0]))];
+            first.keeper.submit(LogBatch { replicas: Vec::new(), node: no_histories }, Box::new(drop));
+            let (first, restored) = (Node::start(1, 3, &own.copy()), Node::start(2, 4, &snapshot));
+            restored.reasons.has_leader.store(has_leader, Ordering::SeqCst);
+            assert!(!if is_caller { first.call(&restored) } else { restored.call(&first) });
+            assert_eq!(first.reasons.causes.lock().contains(&FenceCause::Fork), has_leader);
+            assert_eq!(restored.is_fenced(), !has_leader);
+        }
+    }
+
+    #[tokio::test]
+    async fn entries_after_a_quiet_time_are_stored_at_once_and_others_cost_no_write() {
+        let [first, second] = [1, 2].map(|node: u32| Node::start(node, node.into(), &MemoryDisk::new()));
+        tokio::time::pause();
+        let stream = first.fence.check(&second.hello(1), true).expect("admitted");
+        let writes_for = |count: u64| {
+            let before = first.keeper.writes();
+            stream.hear(Some(count), Some(count)).expect("it is still the node");
+            first.keeper.writes() - before
+        };
+        assert_eq!([10, 11, 12].map(writes_for), [1, 0, 0]);
+        tokio::time::advance(QUIET_MIN).await;
+        assert_eq!([12, 13].map(writes_for), [0, 1]);
     }
 
     /// A hello with all fields.
