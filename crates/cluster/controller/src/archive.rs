@@ -43,6 +43,8 @@ const SPACE_NOTICED_AFTER: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A larger log stays in its shard while a copy of the archive is away, because the archive's witness would have to keep it.
 const WITNESSED_BYTES_MAX: u64 = 256 << 10;
+/// A dropped shard whose log and files are both smaller frees too little on a full disk to give up its events.
+const DISCARDED_BYTES_MIN: u64 = 1 << 20;
 
 /// Archives the logs of the ended shards that this node leads.
 pub(crate) struct Archiver {
@@ -142,7 +144,7 @@ impl Archiver {
             match self.copy_log(replica, view, (collection, shard), None).await {
                 Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
                 Err(error) => {
-                    if !self.fills_witness_log(replica).await && !self.vacate(replica).await? {
+                    if !self.fills_witness_log(replica).await && !self.vacate(replica, head.bytes).await? {
                         return Err(error);
                     }
                     tracing::warn!(%error, %shard, "the change log of a dropped collection is discarded, so that writes can go on");
@@ -154,20 +156,31 @@ impl Archiver {
         self.cluster.catalog.change(Command::LogArchived { shard, newest, area }).await.map(drop)
     }
 
-    /// Frees the documents of a shard whose log waits for space. Returns whether it was dropped, and full disks refuse writes even so.
-    async fn vacate(&self, replica: &ShardHandle) -> Result<bool> {
+    /// Frees the documents of a shard whose log waits for space. Returns whether it was dropped and is still large, and full disks
+    /// refuse writes even so.
+    async fn vacate(&self, replica: &ShardHandle, log_bytes: u64) -> Result<bool> {
         let state = replica.state();
         if !state.is_vacated && state.may_be_vacated() && self.cluster.catalog.has(Feature::ParallelSplits) {
             replica.write_internal(ShardCommand::Vacate).await?;
         }
-        if !self.is_drop_on_full_disk(replica) {
+        let is_in_the_way = || {
+            self.is_drop_on_full_disk(replica)
+                && log_bytes.max(self.stored_bytes(replica)) >= DISCARDED_BYTES_MIN
+        };
+        if !is_in_the_way() {
             return Ok(false);
         }
         match replica.compact().await {
             Err(error) if error.code != Code::OUT_OF_DISK_SPACE => return Err(error),
             _ => tokio::time::sleep(SPACE_NOTICED_AFTER).await,
         }
-        Ok(self.is_drop_on_full_disk(replica))
+        Ok(is_in_the_way())
+    }
+
+    fn stored_bytes(&self, replica: &ShardHandle) -> u64 {
+        let host = &self.cluster.host;
+        let own = host.replicas().into_iter().find(|listed| listed.name.replica == replica.replica());
+        own.and_then(|own| host.store().size_bytes(own.name).ok()).unwrap_or_default()
     }
 
     /// Whether the collection of a shard was dropped, and writes are refused while a running node with one of its copies is full.

@@ -141,6 +141,8 @@ async fn full_nodes_read_delete_and_drop_and_recover() {
     for (nodes, free) in [(1, SCARCE), (1, FULL), (3, SCARCE), (3, FULL)] {
         let cluster = filled(nodes, SUPPORTED).await;
         cluster.try_index(1, "a").await.expect("builds");
+        let large = insertion(&doc! { "text": "x".repeat(2 << 20) });
+        cluster.try_write(1, "large", large).await.expect("writes");
         cluster.leave(&Vec::from_iter((1..=nodes).map(|node| (node, free)))).await;
         assert_no_space(cluster.try_write(1, "things", insertion(&doc! { "_id": 10 })).await);
         assert_no_space(cluster.try_index(1, "b").await);
@@ -155,16 +157,25 @@ async fn full_nodes_read_delete_and_drop_and_recover() {
             .drop_collection(&OperationContext::default(), named("other"))
             .await
             .expect("drops");
-        until(|| {
+        cluster
+            .node(1)
+            .router()
+            .drop_collection(&OperationContext::default(), named("large"))
+            .await
+            .expect("drops");
+        let is_gone = |name: &str| {
             (1..=nodes).all(|node| {
                 cluster.node(node).host().catalog_state().is_some_and(|catalog| {
-                    catalog.collections().all(|record| record.namespace != named("other"))
+                    catalog.collections().all(|record| record.namespace != named(name))
                 })
             })
-        })
-        .await;
+        };
+        until(|| is_gone("large")).await;
+        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        assert!(!is_gone("other"), "its log is too small to make room");
 
         cluster.leave(&Vec::from_iter((1..=nodes).map(|node| (node, PLENTY)))).await;
+        until(|| is_gone("other")).await;
         cluster.insert(1, 10..11).await;
         cluster.try_index(1, "b").await.expect("builds");
     }
