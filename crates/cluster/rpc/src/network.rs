@@ -158,10 +158,17 @@ impl Network {
     }
 
     /// Shows this node's hello to a node that a recovery has given up, which stops that node. Returns whether it has
-    /// refused the hello for that reason.
+    /// refused the hello for that reason. Any other process at the address is only greeted: a hello would claim its address for this cluster.
     pub async fn dismiss(&self, node: NodeId, address: &str) -> bool {
         let context = &self.inner.context;
         let patience = context.options.dead_after;
+        let greeting = crate::member::greet(address, &context.security, patience * 4).await;
+        let is_there = greeting.is_ok_and(|greeting| {
+            greeting.node == Some(node) && greeting.cluster_id.as_ref() == Some(&context.identity.cluster_id)
+        });
+        if !is_there {
+            return false;
+        }
         let ping = Ping { hello: Some(context.hello(node)), number: 0, writes: None, appended: None };
         let refusal = async {
             let channel = connection::connect(context.destination(node, address), patience).await.ok()?;
